@@ -20,6 +20,7 @@ mod cluster_renames;
 mod daily_cluster_uptime;
 pub mod engine_output_to_rows;
 mod error;
+mod headline_parts;
 pub mod heartbeat;
 mod high_water_mark;
 mod lock;
@@ -46,9 +47,13 @@ pub use cluster_change::ClusterChangeRecordBody;
 pub use cluster_renames::{ClusterRenames, StoredClusterName};
 pub use daily_cluster_uptime::DailyClusterAvailability;
 pub use error::{JournalError, JournalLoss};
+pub use headline_parts::{CauseParts, SentenceParts};
 pub use high_water_mark::duplicate_journal_warning;
 pub use lock::writer_pid;
-pub use notification::{NotificationAck, NotificationBody, NotificationDeliveredBody, NotificationEvent};
+pub use notification::{
+    NotificationAck, NotificationBody, NotificationDeliveredBody, NotificationEvent, NotificationLine,
+    NotificationLineKind,
+};
 pub use reader::{JournalReader, RecordFilter, RowPage, UnreadableRows};
 pub use record_body::RecordBody;
 pub use row::{RECORD_VERSION, RecordRow, StepIntentOutcome, StepIntentRow, StepOutcomeRow, UnsavedRecord, WriteBatch};

@@ -47,6 +47,12 @@ pub struct NotificationBody {
     pub title: String,
     /// The first lines of `defib status`.
     pub text: String,
+    /// The root cause that ends the title. Receivers do not get this key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub title_cause: Option<String>,
+    /// The parts of `text`. Receivers do not get this key, and older versions did not record it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lines: Vec<NotificationLine>,
     /// The other clusters of a joined message, each with its thread. The journal does not have this key, because it has
     /// a separate message for each cluster.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -63,6 +69,64 @@ pub struct NotificationBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "seen")]
     pub ack: Option<NotificationAck>,
+}
+
+/// One line of a notification's text.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(rename = "JournalNoticeLine")]
+pub struct NotificationLine {
+    /// What the line is about.
+    pub kind: NotificationLineKind,
+    /// The line's sentences, most important first.
+    pub sentences: Vec<String>,
+}
+
+impl NotificationLine {
+    pub fn new(kind: NotificationLineKind, text: impl Into<String>) -> NotificationLine {
+        NotificationLine { kind, sentences: vec![text.into()] }
+    }
+
+    pub fn text(&self) -> String {
+        self.sentences.join(" ")
+    }
+}
+
+/// What a line of a notification is about.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+#[schemars(rename = "JournalNoticeLineKind")]
+pub enum NotificationLineKind {
+    /// The state of the cluster, or the cause and the fix of an outage that has ended.
+    Summary,
+    /// The notification is from a simulation.
+    SimulationNotice,
+    /// Who acknowledged the outage.
+    Acknowledgement,
+    /// The impact on workloads and clients.
+    Impact,
+    /// The evidence for the root cause.
+    Evidence,
+    /// The operator's next step.
+    NextStep,
+    /// What defib is doing.
+    DefibActivity,
+    /// An action that defib completed.
+    CompletedAction,
+    /// An action that failed or is unconfirmed, or the reason why defib stopped.
+    Failure,
+    /// A problem that the root cause does not explain.
+    OtherProblem,
+    /// The changes before the problem began.
+    RecentChanges,
+    /// The cluster's owner.
+    Owner,
+    /// The cluster's runbook.
+    Runbook,
+    /// A line from an older or newer version.
+    #[default]
+    #[serde(other)]
+    Unknown,
 }
 
 /// An operator acknowledged an outage, so its reminders have stopped.
@@ -130,6 +194,22 @@ pub struct NotificationDeliveredBody {
 }
 
 impl NotificationBody {
+    /// Returns the lines of the text. Their kind is unknown if only the text was stored.
+    pub fn typed_lines(&self) -> Vec<NotificationLine> {
+        if self.lines.is_empty() {
+            self.text.lines().map(|line| NotificationLine::new(NotificationLineKind::Unknown, line)).collect()
+        } else {
+            self.lines.clone()
+        }
+    }
+
+    /// Replaces the lines, and the text with them.
+    #[must_use]
+    pub fn with_lines(self, lines: Vec<NotificationLine>) -> NotificationBody {
+        let text = lines.iter().map(NotificationLine::text).collect::<Vec<_>>().join("\n");
+        NotificationBody { text, lines, ..self }
+    }
+
     /// The cluster's name when the outage began.
     pub fn cluster_name_at_outage_start(&self) -> &str {
         self.renamed_from.as_deref().unwrap_or(&self.cluster)

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::cluster_change::ClusterChangeRecordBody;
+use super::headline_parts::{CauseParts, SentenceParts};
 use super::notification::{NotificationBody, NotificationDeliveredBody};
 use super::state_transfer_on_rename::RenamesRecordBody;
 
@@ -222,6 +223,9 @@ pub struct ClusterStateBody {
     /// The impact on users.
     #[serde(rename = "sentence")]
     pub summary: String,
+    /// The parts of `sentence`. Older versions did not record them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sentence_parts: Option<SentenceParts>,
     /// When this state began, Unix milliseconds.
     pub since_ms: Option<i64>,
     /// The worst incident.
@@ -233,6 +237,9 @@ pub struct ClusterStateBody {
     /// The root cause in one sentence, with its measured values.
     #[serde(rename = "cause")]
     pub cause_description: Option<String>,
+    /// The parts of `cause`. Older versions did not record them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause_parts: Option<CauseParts>,
     /// The changes in the preceding hour.
     #[serde(rename = "changed")]
     pub recent_changes: Option<String>,

@@ -36,13 +36,12 @@ pub use blockers::{count_blockers_by_category, distinct_blockers, is_inapplicabl
 pub use check_report::{CheckReport, ProbeResultJson, build_check_report};
 pub use command_request::{API_PATH_PREFIX, OperatorCommandRequest, RELOAD_CONFIG_HINT, control_socket_path};
 pub use command_response::{CommandOutcome, CommandResponse, OnDemandPlanJson, recovery_preview_to_json};
-pub(crate) use headline::{
-    CAUSE_HINT_SEPARATOR, CAUSE_NOT_IDENTIFIED, UNKNOWN_IMPACT_TEXT, is_within_debounce_delay,
-    only_restates_cluster_state,
-};
 pub use headline::{
     CauseConfidence, ClusterHeadline, OutagePeriodJson, RECOVER_SUGGESTION_PREFIX, build_headline,
     next_steps_for_finding,
+};
+pub(crate) use headline::{
+    UNKNOWN_IMPACT_TEXT, cause_heading_and_detail, is_within_debounce_delay, only_restates_cluster_state,
 };
 pub use health_level::HealthLevel;
 pub use missing_credentials::{MissingCredential, missing_credentials};

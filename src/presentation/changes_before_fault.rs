@@ -145,10 +145,10 @@ mod tests {
         ];
         assert_eq!(
             summary_for("apiserver-oom-killed", &changes).unwrap(),
-            "suspect, 12m before: workloads; 1 other change"
+            "12m earlier (possible trigger): workloads; 1 other change"
         );
-        assert_eq!(summary_for("vm-stopped", &changes).unwrap(), "30s before: version; 1 other change");
-        assert_eq!(summary_for("observer-isolated", &changes[..1]).unwrap(), "12m before: workloads");
+        assert_eq!(summary_for("vm-stopped", &changes).unwrap(), "30s earlier: version; 1 other change");
+        assert_eq!(summary_for("observer-isolated", &changes[..1]).unwrap(), "12m earlier: workloads");
     }
 
     #[test]
@@ -157,7 +157,10 @@ mod tests {
         let later = change(ClusterChangeKind::DefibAction, None, 1, 1);
         assert_eq!(summary_for("apiserver-down", &[old, later]), None);
         let upgrade = change(ClusterChangeKind::SoftwareVersion, Some("cp1"), -2, 200);
-        assert_eq!(summary_for("apiserver-down", &[upgrade]).unwrap(), "suspect, at about that time: version");
+        assert_eq!(
+            summary_for("apiserver-down", &[upgrade]).unwrap(),
+            "at about the same time (possible trigger): version"
+        );
         let status = ClusterStatus {
             recent_changes: [change(ClusterChangeKind::DefibAction, None, -1, -1)].into(),
             ..ClusterStatus::default()

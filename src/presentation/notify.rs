@@ -55,7 +55,6 @@ pub use receiver::{
     NotificationSendError, find_ca_file_error, find_ntfy_ack_topic_error, find_program_error, find_proxy_error,
     find_url_error, send_notification,
 };
-pub(crate) use text::defib_activity_sentence;
 use tokio::sync::watch;
 
 use crate::api::{HealthLevel, MonitoredClusterInfo};

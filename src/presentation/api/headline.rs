@@ -10,15 +10,14 @@ mod state_sentence;
 use activity::describe_defib_activity;
 pub(super) use activity::{describe_run_phase, describe_single_check_plan};
 pub use cause::CauseConfidence;
-use cause::describe_cause;
-pub(crate) use cause::{
-    CAUSE_HINT_SEPARATOR, CAUSE_NOT_IDENTIFIED, is_within_debounce_delay, only_restates_cluster_state,
-};
+pub(crate) use cause::{cause_heading_and_detail, is_within_debounce_delay, only_restates_cluster_state};
+use cause::{cause_text, describe_cause};
 use defib_engine::diagnosis::{self, Component, DiagnosisRule, FailureMode};
 use defib_engine::finding::{FindingKey, Severity};
 use defib_engine::incident::Incident;
 use defib_engine::interface::status::{ClusterStatus, Finding};
 use defib_engine::observation::ProbeKind;
+use defib_journal::{CauseParts, SentenceParts};
 pub(crate) use impact::UNKNOWN_IMPACT_TEXT;
 use impact::describe_impact;
 use next_steps::build_next_steps;
@@ -41,6 +40,9 @@ pub struct ClusterHeadline {
     /// What the state means for users of the cluster. The first sentence is the headline.
     #[serde(rename = "sentence")]
     pub state_description: String,
+    /// The parts of `sentence`. Absent in a state from an older version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sentence_parts: Option<SentenceParts>,
     /// The impact on workloads and clients, or null if the cluster is healthy.
     #[serde(default)]
     #[serde(rename = "affected")]
@@ -59,6 +61,9 @@ pub struct ClusterHeadline {
     #[serde(default)]
     #[serde(rename = "cause")]
     pub cause_description: Option<String>,
+    /// The parts of `cause`. Absent if there is no cause, and in a state from an older version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause_parts: Option<CauseParts>,
     /// The confidence in the root cause (`certain`, `likely` or `unsure`), or null if there is no root cause.
     #[serde(default)]
     #[serde(rename = "sure")]
@@ -70,6 +75,10 @@ pub struct ClusterHeadline {
     /// What defib is doing, or why it is not acting.
     #[serde(rename = "doing")]
     pub current_activity_text: String,
+    /// `doing` as complete sentences, most important first. Absent in a one-time check and from an older version.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(rename = "doing_sentences")]
+    pub activity_sentences: Vec<String>,
     /// Other problems that the root cause does not explain, one sentence per finding.
     #[serde(default)]
     #[serde(rename = "also")]
@@ -109,6 +118,18 @@ impl ClusterHeadline {
         }
     }
 
+    /// Returns the parts of the [displayed sentence](Self::level_title_and_sentence), if they are known.
+    pub(crate) fn displayed_parts(&self) -> Option<&SentenceParts> {
+        let is_confirming = self.health_level == HealthLevel::Healthy && self.unconfirmed_fault.is_some();
+        self.sentence_parts.as_ref().filter(|_| !is_confirming)
+    }
+
+    /// Replaces the description of the state.
+    pub(crate) fn set_description(&mut self, parts: SentenceParts) {
+        self.state_description = parts.sentences().join(" ");
+        self.sentence_parts = Some(parts);
+    }
+
     /// Returns the labelled owner and runbook, unless the cluster is healthy.
     pub fn owner_and_runbook(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let mut contacts = Vec::new();
@@ -133,14 +154,17 @@ pub fn build_headline(context: ClusterWithOperatingMode<'_>, status: Option<&Clu
         return ClusterHeadline {
             health_level: HealthLevel::Unknown,
             state_description: "Waiting for the first probe results.".to_owned(),
+            sentence_parts: None,
             impact: None,
             since_ms: None,
             recent_outage: None,
             unconfirmed_fault: None,
             cause_description: None,
+            cause_parts: None,
             cause_confidence: None,
             recent_changes: None,
             current_activity_text: "is monitoring the cluster.".to_owned(),
+            activity_sentences: vec!["defib is monitoring the cluster.".to_owned()],
             other_problems: Vec::new(),
             next_steps: Vec::new(),
             owner_contact: context.cluster.owner_contact.clone(),
@@ -158,9 +182,12 @@ pub fn build_headline(context: ClusterWithOperatingMode<'_>, status: Option<&Clu
     // The state dates from the end of the last outage. Changes made after the problem began are not suspects.
     let ended =
         if state == HealthLevel::Outage { None } else { status.latest_outage.and_then(|outage| outage.ended_at) };
+    let description = describe_state(context, state, status);
+    let (activity, activity_sentences) = describe_defib_activity(context, status);
     ClusterHeadline {
         health_level: state,
-        state_description: describe_state(context, state, status),
+        state_description: description.sentences().join(" "),
+        sentence_parts: Some(description),
         impact: describe_impact(state, status),
         since_ms: began.map(|began| began.max(ended.map_or(began, |ended| ended.0))),
         recent_outage: status.latest_outage.map(|outage| OutagePeriodJson {
@@ -168,10 +195,12 @@ pub fn build_headline(context: ClusterWithOperatingMode<'_>, status: Option<&Clu
             ended_at_ms: outage.ended_at.map(|at| at.0),
         }),
         unconfirmed_fault: if state == HealthLevel::Healthy { pending_fault(status) } else { None },
-        cause_description: cause,
+        cause_description: cause.as_ref().map(cause_text),
+        cause_parts: cause,
         cause_confidence: confidence.map(|confidence| confidence.name().to_owned()),
         recent_changes: crate::changes_before_fault::summarize_changes(status, root, began),
-        current_activity_text: context.add_cluster_flag_to_commands(&describe_defib_activity(context, status)),
+        current_activity_text: activity,
+        activity_sentences,
         next_steps: build_next_steps(context, (state, status), root, &other_problems)
             .iter()
             .map(|step| context.add_cluster_flag_to_commands(step))

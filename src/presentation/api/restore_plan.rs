@@ -244,7 +244,7 @@ mod tests {
         ];
         assert_eq!(step, expected);
         assert!(
-            from_member.step_before_restore.starts_with("Repair cp2 or cp3; one is enough."),
+            from_member.step_before_restore.starts_with("Repair cp2 or cp3 (one is enough)."),
             "{}",
             from_member.step_before_restore
         );
@@ -270,7 +270,7 @@ mod tests {
         );
         assert_eq!((refused.commands.len(), refused.source_node.as_deref()), (0, None));
         let text = refused.render_lines(|_| "03:12".to_owned()).join("\n");
-        assert!(text.contains("Do not restore etcd now: the copy of cp2 may be newer."), "{text}");
-        assert!(text.contains("cp1: index 1200 at 03:12; the member answers"), "{text}");
+        assert!(text.contains("Do not restore etcd yet, because the copy of cp2 may be newer."), "{text}");
+        assert!(text.contains("cp1: raft index 1200 at 03:12; etcd responds"), "{text}");
     }
 }

@@ -9,7 +9,7 @@ use defib_engine::safety::action_ledger::RateLimitUsage;
 use defib_engine::safety::pause::ClusterPause;
 use defib_engine::time::{ClockReading, MonotonicTime};
 use defib_journal::record_body::PauseEntry;
-use defib_journal::{NotificationAck, RECORD_VERSION, RecordBody, UnsavedRecord, record_body};
+use defib_journal::{NotificationAck, RECORD_VERSION, RecordBody, SentenceParts, UnsavedRecord, record_body};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -423,7 +423,7 @@ pub fn build_cluster_state(state_context: ClusterStateContext, status: Option<&C
     let stale = state_context.evaluation_age_ms > STALE_AFTER_MS;
     if stale && evaluated && headline.health_level != HealthLevel::Outage {
         headline.health_level = HealthLevel::Unknown;
-        headline.state_description = "defib's main loop is stalled, so this data is stale.".to_owned();
+        headline.set_description(SentenceParts::of_statement("defib's main loop is stalled, so this data is stale"));
         headline.impact = Some(super::UNKNOWN_IMPACT_TEXT.to_owned());
     }
     let findings = findings_to_json(context, status);

@@ -16,7 +16,7 @@ use defib_engine::safety::post_repair_regression::{PostRepairRegression, Regress
 use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 use defib_journal::record_body::ClusterStateBody;
-use defib_journal::restore;
+use defib_journal::{SentenceParts, restore};
 
 use super::ClusterHistory;
 use crate::api::{
@@ -27,8 +27,7 @@ use crate::api::{
 /// While this finding is open, the failures may be on defib's side only.
 pub(super) const DEFIB_ISOLATED_FINDING: &str = "observer-isolated";
 /// This must not say that all is healthy: a condition that defib could not check opens no finding.
-const NO_FINDINGS_TEXT: &str =
-    "The journal has no open findings. It does not record checks that could not run, so run `defib check` to confirm.";
+const NO_FINDINGS_NOTE: &str = "It does not record checks that could not run, so run `defib check` to confirm.";
 
 /// A finding that is open, and the row that raised it.
 #[derive(Clone, Debug, Default)]
@@ -103,7 +102,11 @@ impl ClusterHistory {
             apply_recorded_state(&mut state, recorded.clone(), at_ms);
         } else if state.headline.health_level == HealthLevel::Healthy {
             state.headline.health_level = HealthLevel::Unknown;
-            state.headline.state_description = NO_FINDINGS_TEXT.to_owned();
+            let notes = vec![NO_FINDINGS_NOTE.to_owned()];
+            state.headline.set_description(SentenceParts {
+                notes,
+                ..SentenceParts::of_statement("The journal has no open findings")
+            });
         } else {
             // Findings alone do not say what could not be checked.
             state.headline.cause_confidence = None;
@@ -186,8 +189,10 @@ fn apply_recorded_state(state: &mut ClusterStateJson, recorded: ClusterStateBody
     headline.cause_confidence = recorded.cause_confidence;
     headline.health_level = HealthLevel::from_name(&recorded.health_level).unwrap_or(HealthLevel::Unknown);
     headline.state_description = recorded.summary;
+    headline.sentence_parts = recorded.sentence_parts;
     headline.since_ms = recorded.since_ms;
     headline.cause_description = recorded.cause_description;
+    headline.cause_parts = recorded.cause_parts;
     headline.other_problems = recorded.other_problems;
     headline.next_steps = recorded.next_steps;
     headline.recent_changes = recorded.recent_changes;

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::acknowledge::ACK_BUTTON_LABEL;
 use super::http::NotificationHttpRequest;
-use super::text::{TextSpan, parse_spans, to_ascii_href, truncate, truncate_lines};
+use super::text::{TextSpan, spans_by_line, to_ascii_href, truncate, truncate_lines};
 
 const MAX_CONTENT_LEN: usize = 2_000;
 const MAX_EMBED_DESCRIPTION_LEN: usize = 4_096;
@@ -28,8 +28,7 @@ pub(super) fn build_request(notice: &NotificationBody, quiet: bool, link: Option
         TextSpan::Code(text) => format!("`{text}`"),
         TextSpan::Link(url) => format!("<{}>", to_ascii_href(url)),
     };
-    let lines: Vec<String> =
-        notice.text.lines().map(|line| parse_spans(line).into_iter().map(span).collect()).collect();
+    let lines: Vec<String> = spans_by_line(notice).map(|line| line.into_iter().map(span).collect()).collect();
     let link = link.map_or_else(String::new, |url| format!("\n[{ACK_BUTTON_LABEL}]({url})"));
     let description = truncate_lines(&lines.join("\n"), MAX_EMBED_DESCRIPTION_LEN - link.len()) + &link;
     let color = match notice.event {

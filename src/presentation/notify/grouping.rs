@@ -5,10 +5,10 @@
 //! timestamp whose titles differ only in the cluster name and the root cause. The same records therefore produce the
 //! same notification after a crash. Alertmanager and PagerDuty group alerts themselves, and get each one separately.
 
-use defib_journal::NotificationBody;
+use defib_journal::{NotificationBody, NotificationLine, NotificationLineKind};
 
 use super::acknowledge::join_ack_tokens;
-use super::text::{CAUSE_SEPARATOR, MAX_TEXT_BYTES, NotificationLineKind, truncate_lines};
+use super::text::{MAX_TEXT_BYTES, title_without_cause, truncate_lines};
 
 /// Maximum number of clusters named in a title. The text names all of them.
 const MAX_CLUSTERS_IN_TITLE: usize = 4;
@@ -18,13 +18,13 @@ const GROUP_NEXT_STEP_LINE: &str =
 
 /// Sorts notifications so that those to be grouped are adjacent.
 pub(super) fn sort_notices_for_grouping(notices: &mut [NotificationBody]) {
-    notices.sort_by(|a, b| split_title(a).0.cmp(split_title(b).0));
+    notices.sort_by(|a, b| title_state(a).cmp(title_state(b)));
 }
 
 /// Merges adjacent notifications that belong to one group.
 pub(super) fn group_notices(notices: &[NotificationBody]) -> Vec<NotificationBody> {
     notices
-        .chunk_by(|notice, next| notice.at_ms == next.at_ms && split_title(notice).0 == split_title(next).0)
+        .chunk_by(|notice, next| notice.at_ms == next.at_ms && title_state(notice) == title_state(next))
         .filter_map(merge_group)
         .collect()
 }
@@ -34,28 +34,30 @@ fn title_suffix(notice: &NotificationBody) -> &str {
     notice.title.strip_prefix(&notice.cluster).unwrap_or(&notice.title)
 }
 
-/// Splits the title without the cluster into the state and the root cause.
-fn split_title(notice: &NotificationBody) -> (&str, Option<&str>) {
-    let title = title_suffix(notice);
-    title.split_once(CAUSE_SEPARATOR).map_or((title, None), |(state, cause)| (state, Some(cause)))
+/// The title without the cluster and the root cause.
+fn title_state(notice: &NotificationBody) -> &str {
+    let title = title_without_cause(notice);
+    title.strip_prefix(&notice.cluster).unwrap_or(title)
 }
 
 /// Returns the lines of all clusters except their steps. A line that all clusters share appears once, and any other
 /// line starts with its cluster. If the root causes differ, they move from the titles into the text.
-fn merge_lines(group: &[NotificationBody], same_cause: bool) -> Vec<String> {
+fn merge_lines(group: &[NotificationBody], same_cause: bool) -> Vec<NotificationLine> {
     let is_shared = |line: &str| group.iter().all(|notice| notice.text.lines().any(|other| other == line));
     let (mut shared, mut own) = (Vec::new(), Vec::new());
     for (index, notice) in group.iter().enumerate() {
-        let cluster = &notice.cluster;
-        if !same_cause {
-            own.extend(split_title(notice).1.map(|cause| format!("[{cluster}] {cause}")));
+        let prefix = format!("[{}] ", notice.cluster);
+        if !same_cause && let Some(cause) = &notice.title_cause {
+            own.push(NotificationLine::new(NotificationLineKind::Summary, format!("{prefix}{cause}")));
         }
-        for line in notice.text.lines().filter(|line| NotificationLineKind::of(line) != NotificationLineKind::NextStep)
-        {
-            if !is_shared(line) {
-                own.push(format!("[{cluster}] {line}"));
+        for mut line in notice.typed_lines().into_iter().filter(|line| line.kind != NotificationLineKind::NextStep) {
+            if !is_shared(&line.text()) {
+                if let Some(first) = line.sentences.first_mut() {
+                    first.insert_str(0, &prefix);
+                }
+                own.push(line);
             } else if index == 0 {
-                shared.push(line.to_owned());
+                shared.push(line);
             }
         }
     }
@@ -68,12 +70,14 @@ fn merge_group(group: &[NotificationBody]) -> Option<NotificationBody> {
     let names = group.iter().map(|notice| notice.cluster.as_str()).collect::<Vec<_>>().join(", ");
     let count = format!("{} clusters", group.len());
     let same_cause = others.iter().all(|notice| title_suffix(notice) == title_suffix(first));
-    let summary = if same_cause { title_suffix(first) } else { split_title(first).0 };
-    let mut lines = vec![format!("{count}: {names}.")];
+    let summary = if same_cause { title_suffix(first) } else { title_state(first) };
+    let mut lines = vec![NotificationLine::new(NotificationLineKind::Summary, format!("{count}: {names}."))];
     if !first.is_final_notice() {
-        lines.push(GROUP_NEXT_STEP_LINE.to_owned());
+        lines.push(NotificationLine::new(NotificationLineKind::NextStep, GROUP_NEXT_STEP_LINE));
     }
     lines.extend(merge_lines(group, same_cause));
+    let text = truncate_lines(&lines.iter().map(NotificationLine::text).collect::<Vec<_>>().join("\n"), MAX_TEXT_BYTES);
+    lines.truncate(text.lines().count());
     Some(NotificationBody {
         // A receiver that accepted the last notification has accepted the earlier ones.
         idempotency_key: last.idempotency_key.clone(),
@@ -82,7 +86,9 @@ fn merge_group(group: &[NotificationBody]) -> Option<NotificationBody> {
             .map(|notice| (notice.cluster.clone(), notice.outage_id.clone()))
             .collect(),
         title: format!("{}{}", if group.len() > MAX_CLUSTERS_IN_TITLE { count } else { names }, summary),
-        text: truncate_lines(&lines.join("\n"), MAX_TEXT_BYTES),
+        title_cause: first.title_cause.clone().filter(|_| same_cause),
+        text,
+        lines,
         ack_token: join_ack_tokens(group),
         // The ticket stays open while any of the outages is unacknowledged.
         ack: if group.iter().all(|notice| notice.ack.is_some()) { first.ack.clone() } else { None },
@@ -95,15 +101,20 @@ mod tests {
     use super::*;
 
     fn notice(cluster: &str, summary: &str, at_ms: i64) -> NotificationBody {
+        let lines = vec![
+            NotificationLine::new(NotificationLineKind::Summary, "The Kubernetes API is down."),
+            NotificationLine::new(NotificationLineKind::Evidence, format!("Evidence: {cluster} timed out.")),
+            NotificationLine::new(NotificationLineKind::NextStep, "Next step → Check the nodes."),
+        ];
         NotificationBody {
             idempotency_key: format!("{cluster}/I-1/{at_ms}"),
             cluster: cluster.to_owned(),
             outage_id: format!("I-{}", cluster.len()),
             at_ms,
             title: format!("{cluster}: {summary}"),
-            text: format!("The Kubernetes API is down.\nEvidence: {cluster} timed out.\nNext step → Check the nodes."),
             ..NotificationBody::default()
         }
+        .with_lines(lines)
     }
 
     #[test]
@@ -143,7 +154,10 @@ mod tests {
     #[test]
     fn title_has_the_root_cause_only_if_all_clusters_share_it() {
         let merge = |cause: &str| {
-            let due = [notice("prod", "Outage - cp1 is off", 1), notice("edge", &format!("Outage - {cause}"), 1)];
+            let due = [("prod", "cp1 is off"), ("edge", cause)].map(|(cluster, cause)| NotificationBody {
+                title_cause: Some(cause.to_owned()),
+                ..notice(cluster, &format!("Outage - {cause}"), 1)
+            });
             let [grouped]: [NotificationBody; 1] = group_notices(&due).try_into().unwrap();
             grouped
         };

@@ -1,12 +1,12 @@
 //! Fits a notification on a phone's screen. `receiver` applies this to everything that it sends.
 //!
-//! A line's first words determine its importance. Only whole lines and whole sentences are dropped. The next step
+//! A line's kind determines its importance. Only whole lines and whole sentences are dropped. The next step
 //! is either whole or replaced, because its last sentence may be a warning.
 
-use defib_journal::NotificationBody;
+use defib_journal::{NotificationBody, NotificationLine, NotificationLineKind};
 
-use super::sentences::{split_at_mark, to_sentence};
-use super::text::{CAUSE_SEPARATOR, FALLBACK_NEXT_STEP, NotificationLineKind};
+use super::sentences::to_sentence;
+use super::text::{FALLBACK_NEXT_STEP, title_without_cause};
 
 /// Maximum number of characters in the title and the text together.
 pub(super) const MAX_MESSAGE_CHARS: usize = 500;
@@ -30,7 +30,7 @@ enum Reduction {
 }
 
 /// The reductions, starting with the smallest loss.
-const REDUCTIONS: [Reduction; 24] = [
+const REDUCTIONS: [Reduction; 25] = [
     Reduction::Drop(NotificationLineKind::RecentChanges),
     Reduction::Drop(NotificationLineKind::SimulationNotice),
     Reduction::Drop(NotificationLineKind::OtherProblem),
@@ -50,7 +50,8 @@ const REDUCTIONS: [Reduction; 24] = [
     Reduction::Drop(NotificationLineKind::Evidence),
     Reduction::DropLong(NotificationLineKind::Failure, 200),
     Reduction::ReplaceStep(FALLBACK_NEXT_STEP.len()),
-    Reduction::Drop(NotificationLineKind::Contact),
+    Reduction::Drop(NotificationLineKind::Runbook),
+    Reduction::Drop(NotificationLineKind::Owner),
     Reduction::Drop(NotificationLineKind::CompletedAction),
     Reduction::Drop(NotificationLineKind::DefibActivity),
     Reduction::Drop(NotificationLineKind::Failure),
@@ -60,35 +61,41 @@ const REDUCTIONS: [Reduction; 24] = [
 
 /// Returns `notice` within [`MAX_MESSAGE_CHARS`], less `reserved` characters that the receiver adds.
 pub(super) fn fit_to_message_limit(notice: &NotificationBody, reserved: usize) -> NotificationBody {
-    let (title, cause) = fit_title(&notice.title);
+    let (title, moved_cause) = fit_title(notice);
     let budget = MAX_MESSAGE_CHARS.saturating_sub(reserved + title.chars().count());
-    let mut lines: Vec<String> = notice.text.lines().map(str::to_owned).collect();
-    if let Some(cause) = cause {
-        lines.insert(0, to_sentence(cause));
+    let mut lines = notice.typed_lines();
+    if let Some(cause) = moved_cause {
+        lines.insert(0, NotificationLine::new(NotificationLineKind::Summary, to_sentence(cause)));
     }
-    let too_long = |lines: &[String]| lines.join("\n").chars().count() > budget;
+    // Every line but the last ends with a line break.
+    let too_long =
+        |lines: &[NotificationLine]| lines.iter().map(|line| char_count(line) + 1).sum::<usize>() > budget + 1;
     for reduction in REDUCTIONS {
         while too_long(&lines) && reduction.apply(&mut lines) {}
     }
     while too_long(&lines) {
-        let last_other =
-            lines.iter().rposition(|line| NotificationLineKind::of(line) != NotificationLineKind::NextStep);
+        let last_other = lines.iter().rposition(|line| line.kind != NotificationLineKind::NextStep);
         lines.remove(last_other.unwrap_or(0));
     }
     // Some receivers reject an empty text.
     if lines.is_empty() && !notice.text.is_empty() && FALLBACK_NEXT_STEP.chars().count() <= budget {
-        lines.push(FALLBACK_NEXT_STEP.to_owned());
+        lines.push(NotificationLine::new(NotificationLineKind::NextStep, FALLBACK_NEXT_STEP));
     }
-    NotificationBody { title, text: lines.join("\n"), ..notice.clone() }
+    let title_cause = notice.title_cause.clone().filter(|_| moved_cause.is_none());
+    NotificationBody { title, title_cause, ..notice.clone() }.with_lines(lines)
+}
+
+fn char_count(line: &NotificationLine) -> usize {
+    line.text().chars().count()
 }
 
 /// Returns a title within [`MAX_TITLE_CHARS`], and its root cause if that must move into the text. Only extremely long
 /// names are truncated.
-fn fit_title(title: &str) -> (String, Option<&str>) {
-    if title.chars().count() <= MAX_TITLE_CHARS {
-        return (title.to_owned(), None);
+fn fit_title(notice: &NotificationBody) -> (String, Option<&str>) {
+    if notice.title.chars().count() <= MAX_TITLE_CHARS {
+        return (notice.title.clone(), None);
     }
-    let (state, cause) = title.split_once(CAUSE_SEPARATOR).map_or((title, None), |(state, cause)| (state, Some(cause)));
+    let (state, cause) = (title_without_cause(notice), notice.title_cause.as_deref());
     if state.chars().count() <= MAX_TITLE_CHARS {
         return (state.to_owned(), cause);
     }
@@ -97,15 +104,15 @@ fn fit_title(title: &str) -> (String, Option<&str>) {
 
 impl Reduction {
     /// Drops or changes one line. Returns false if no such line is left.
-    fn apply(self, lines: &mut Vec<String>) -> bool {
+    fn apply(self, lines: &mut Vec<NotificationLine>) -> bool {
         let (kind, max_chars) = match self {
             Reduction::Drop(kind) | Reduction::KeepNewest(kind) => (kind, 0),
             Reduction::DropLong(kind, max_chars) | Reduction::Shorten(kind, max_chars) => (kind, max_chars),
             Reduction::ReplaceStep(max_chars) => (NotificationLineKind::NextStep, max_chars),
         };
-        let is_candidate = |line: &String| {
-            let can_apply = !matches!(self, Reduction::Shorten(..)) || without_last_sentence(line).is_some();
-            can_apply && NotificationLineKind::of(line) == kind && line.chars().count() > max_chars
+        let is_candidate = |line: &NotificationLine| {
+            let can_apply = !matches!(self, Reduction::Shorten(..)) || line.sentences.len() > 1;
+            can_apply && line.kind == kind && char_count(line) > max_chars
         };
         let (Some(first), Some(last)) = (lines.iter().position(is_candidate), lines.iter().rposition(is_candidate))
         else {
@@ -115,46 +122,48 @@ impl Reduction {
             Reduction::KeepNewest(_) if first == last => return false,
             Reduction::KeepNewest(_) => drop(lines.remove(first)),
             Reduction::Drop(_) | Reduction::DropLong(..) => drop(lines.remove(last)),
-            Reduction::Shorten(..) => lines[last] = without_last_sentence(&lines[last]).unwrap_or_default(),
-            Reduction::ReplaceStep(_) => FALLBACK_NEXT_STEP.clone_into(&mut lines[last]),
+            Reduction::Shorten(..) => drop(lines[last].sentences.pop()),
+            Reduction::ReplaceStep(_) => lines[last] = NotificationLine::new(kind, FALLBACK_NEXT_STEP),
         }
         true
     }
 }
 
-/// Returns `None` if `line` has only one sentence.
-fn without_last_sentence(line: &str) -> Option<String> {
-    let mut sentences = split_at_mark(line, '.');
-    sentences.pop();
-    if sentences.is_empty() { None } else { Some(format!("{}.", sentences.join(". "))) }
-}
-
 #[cfg(test)]
 mod tests {
+    use defib_journal::NotificationLineKind::{
+        DefibActivity, Evidence, Failure, Impact, NextStep, OtherProblem, Owner, RecentChanges, Summary,
+    };
+
     use super::*;
 
     const STEP: &str = "Next step → Restart the VM: `qm stop 101`, then `qm start 101`. Do not use `talosctl reset`.";
 
-    fn notice(lines: &[&str]) -> NotificationBody {
+    fn notice(lines: &[(NotificationLineKind, &str)]) -> NotificationBody {
         let title = "prod: Outage - cp1's VM has crashed".to_owned();
-        NotificationBody { title, text: lines.join("\n"), ..NotificationBody::default() }
+        let lines = lines.iter().map(|(kind, text)| NotificationLine::new(*kind, *text)).collect();
+        NotificationBody { title, ..NotificationBody::default() }.with_lines(lines)
     }
 
     #[test]
     fn drops_the_least_important_lines_first() {
         let essential = [
-            "The Kubernetes API is down.",
-            "Impact: Running pods are not affected.",
-            "Evidence: kernel panic",
-            STEP,
-            "defib is monitoring.",
-            "Owner: @platform",
+            (Summary, "The Kubernetes API is down."),
+            (Impact, "Impact: Running pods are not affected."),
+            (Evidence, "Evidence: kernel panic"),
+            (NextStep, STEP),
+            (DefibActivity, "defib is monitoring."),
+            (Owner, "Owner: @platform"),
         ];
         assert_eq!(fit_to_message_limit(&notice(&essential), 0), notice(&essential));
         let other = format!("Other problem: {}", "x".repeat(150));
         let changes = format!("Recent changes: {}", "x".repeat(150));
-        let full = notice(&[&essential[..], &[other.as_str(), changes.as_str()]].concat());
-        assert_eq!(fit_to_message_limit(&full, 0), notice(&[&essential[..], &[other.as_str()]].concat()));
+        let full =
+            notice(&[&essential[..], &[(OtherProblem, other.as_str()), (RecentChanges, changes.as_str())]].concat());
+        assert_eq!(
+            fit_to_message_limit(&full, 0),
+            notice(&[&essential[..], &[(OtherProblem, other.as_str())]].concat())
+        );
         assert_eq!(fit_to_message_limit(&full, 150), notice(&essential));
     }
 
@@ -163,7 +172,14 @@ mod tests {
         for repeats in 0..80 {
             let filler = "é `qm config 101` ".repeat(repeats);
             let lines = ["", "Impact: ", "Evidence: ", "defib: ", "Failed: "].map(|label| format!("{label}{filler}"));
-            let mut long = notice(&[&lines[0], &lines[1], &lines[2], STEP, &lines[3], &lines[4]]);
+            let mut long = notice(&[
+                (Summary, &lines[0]),
+                (Impact, &lines[1]),
+                (Evidence, &lines[2]),
+                (NextStep, STEP),
+                (DefibActivity, &lines[3]),
+                (Failure, &lines[4]),
+            ]);
             long.title.push_str(&filler);
             for reserved in [0, 70, 340] {
                 let NotificationBody { title, text, .. } = fit_to_message_limit(&long, reserved);
@@ -178,21 +194,38 @@ mod tests {
     #[test]
     fn replaces_a_long_step_instead_of_dropping_its_warning() {
         let step = format!("Next step → Run `qm stop 101`. {}Do not do this on the leader.", "Wait. ".repeat(80));
-        assert_eq!(fit_to_message_limit(&notice(&["Down.", &step]), 0), notice(&["Down.", FALLBACK_NEXT_STEP]));
+        assert_eq!(
+            fit_to_message_limit(&notice(&[(Summary, "Down."), (NextStep, &step)]), 0),
+            notice(&[(Summary, "Down."), (NextStep, FALLBACK_NEXT_STEP)])
+        );
     }
 
     #[test]
     fn drops_only_whole_sentences() {
-        assert_eq!(without_last_sentence("Steal is 40%. Load is 9 (high. Rising).").as_deref(), Some("Steal is 40%."));
-        assert_eq!(without_last_sentence("Run `cp . x`; the log says \"full. Retry\"."), None);
+        let sentences = vec!["Steal is 40%.".to_owned(), format!("Load is {}.", "high. ".repeat(90))];
+        let long = notice(&[]).with_lines(vec![NotificationLine { kind: Evidence, sentences }]);
+        assert_eq!(fit_to_message_limit(&long, 0).text, "Steal is 40%.");
         let evidence = format!("Evidence: {}.", "slow, ".repeat(90));
-        assert_eq!(fit_to_message_limit(&notice(&["Down.", &evidence, STEP]), 0), notice(&["Down.", STEP]));
+        assert_eq!(
+            fit_to_message_limit(&notice(&[(Summary, "Down."), (Evidence, &evidence), (NextStep, STEP)]), 0),
+            notice(&[(Summary, "Down."), (NextStep, STEP)])
+        );
+    }
+
+    #[test]
+    fn stored_text_without_kinds_loses_its_last_lines() {
+        let stored = NotificationBody { text: format!("Down.\n{STEP}\n{}", "x".repeat(500)), ..notice(&[]) };
+        assert_eq!(fit_to_message_limit(&stored, 0).text, format!("Down.\n{STEP}"));
     }
 
     #[test]
     fn moves_a_long_cause_from_the_title_into_the_text() {
         let cause = format!("{} is unreachable", "cp1".repeat(50));
-        let long = NotificationBody { title: format!("prod: Outage - {cause}"), ..notice(&[STEP]) };
+        let long = NotificationBody {
+            title: format!("prod: Outage - {cause}"),
+            title_cause: Some(cause.clone()),
+            ..notice(&[(NextStep, STEP)])
+        };
         let NotificationBody { title, text, .. } = fit_to_message_limit(&long, 0);
         assert_eq!((title.as_str(), text), ("prod: Outage", format!("{cause}.\n{STEP}")));
     }

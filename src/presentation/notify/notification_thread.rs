@@ -5,16 +5,15 @@
 //! delay. An improvement must last longer after each relapse, so a flapping cluster causes a handful of notifications,
 //! not hundreds. Simultaneous events produce one notification, because each notification shows the whole state.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use defib_engine::time::{ClockReading, HumanDuration, UnixMs};
 use defib_journal::record_body::FindingRef;
-use defib_journal::{NotificationAck, NotificationBody, NotificationEvent, RecordBody};
+use defib_journal::{NotificationAck, NotificationBody, NotificationEvent, NotificationLine, RecordBody};
 
 use super::acknowledge;
 use super::recovery_summary::RecoverySummary;
-use super::text::{self, MAX_TEXT_BYTES};
+use super::text::{self, CAUSE_SEPARATOR};
 use crate::api::{ClusterStateJson, HealthLevel};
 use crate::journal_replay::RecordSignificance;
 use crate::report::finding_title;
@@ -46,6 +45,8 @@ const MAX_REMINDER_INTERVAL: MonotonicMs = 24 * HOUR;
 const THREAD_REOPEN_WINDOW: MonotonicMs = HOUR;
 /// Minimum time between the last notification and one that reports the actions since then. It doubles each time.
 const ACTION_REPORT_DELAY: MonotonicMs = 30 * SECOND;
+/// Only the newest actions and results are reported.
+const MAX_ACTION_UPDATES: usize = 32;
 /// Older actions are not reported.
 const MAX_ACTION_UPDATE_AGE: MonotonicMs = 10 * MINUTE;
 
@@ -63,7 +64,7 @@ pub struct ClusterNotificationState {
     /// Number of notifications about actions.
     action_reports: u32,
     /// Unreported actions and their results, one per line.
-    unreported_action_updates: Option<(NotificationEvent, String)>,
+    unreported_action_updates: Option<(NotificationEvent, Vec<NotificationLine>)>,
     /// The cluster's state, and since when.
     health_level_and_since: Option<(HealthLevel, MonotonicMs)>,
     /// The root cause, and since when.
@@ -92,11 +93,10 @@ impl ClusterNotificationState {
         if now - at <= MAX_ACTION_UPDATE_AGE
             && let Some(line) = text::action_update_line(body)
         {
-            self.unreported_action_updates = Some(match self.unreported_action_updates.take() {
-                Some((pending, text)) if text.len() < MAX_TEXT_BYTES => (pending.max(event), text + "\n" + &line),
-                Some((pending, _)) => (pending.max(event), line),
-                None => (event, line),
-            });
+            let (pending, lines) = self.unreported_action_updates.get_or_insert((event, Vec::new()));
+            *pending = event.max(*pending);
+            lines.drain(..lines.len().saturating_sub(MAX_ACTION_UPDATES - 1));
+            lines.push(line);
         }
     }
 
@@ -141,6 +141,8 @@ impl ClusterNotificationState {
             text: format!(
                 "{cluster} was removed from the configuration. defib does not know whether it has recovered."
             ),
+            title_cause: None,
+            lines: Vec::new(),
             ..open.clone()
         };
         self.record_sent(to_monotonic(now.wall.0, now), &notice);
@@ -311,21 +313,19 @@ impl ClusterNotificationState {
             NotificationEvent::Recovered => recovery_suffix(outage_period, since_ms, level_since_ms),
             _ => event_suffix(event, ack.as_ref(), proposal.as_deref()),
         };
-        let updates = self.unreported_action_updates.as_ref().map_or("", |(_, text)| text);
-        let (cause, text) = if event == NotificationEvent::Recovered {
-            (String::new(), text::render_recovery(state, self.recovery.lines(), updates))
+        let updates = self.unreported_action_updates.as_ref().map_or(&[][..], |(_, lines)| lines);
+        let (title_cause, lines) = if event == NotificationEvent::Recovered {
+            (None, text::recovery_lines(state, &self.recovery.lines(), updates))
         } else {
-            (text::title_cause_suffix(state), text::render_notice_text(state, ack.as_ref(), updates))
+            (text::title_cause(state), text::notice_lines(state, ack.as_ref(), updates))
         };
+        let cause = title_cause.as_ref().map(|cause| format!("{CAUSE_SEPARATOR}{cause}")).unwrap_or_default();
         let summary = format!("{}{suffix}{cause}", state.headline.health_level.display_name());
         // Replaying a rehearsal gives the same times and incidents, so the key must include the process name.
         let (rehearsal, run) =
             if state.simulated { ("REHEARSAL ", state.daemon_instance_id.as_str()) } else { ("", "") };
         let renamed_from = self.unresolved_notice().and_then(|open| open.renamed_from.clone());
-        let ack_token = match notice_sharing_ack_token {
-            Some(open) => open.ack_token.clone(),
-            None => acknowledge::new_ack_token(wall.0, &summary),
-        };
+        let new_ack_token = || acknowledge::new_ack_token(wall.0, &summary);
         NotificationBody {
             idempotency_key: format!("{run}{}/{thread}/{}", renamed_from.as_ref().unwrap_or(&state.cluster), wall.0),
             event,
@@ -339,12 +339,13 @@ impl ClusterNotificationState {
             root_cause: self.root_cause.0.clone(),
             proposed_run: proposal,
             title: format!("{rehearsal}{}: {summary}", state.cluster),
-            text,
-            other_clusters_outage_ids: BTreeMap::new(),
+            title_cause,
             is_critical: critical,
-            ack_token,
+            ack_token: notice_sharing_ack_token.map_or_else(new_ack_token, |open| open.ack_token.clone()),
             ack,
+            ..NotificationBody::default()
         }
+        .with_lines(lines)
     }
 
     fn record_sent(&mut self, at: MonotonicMs, notice: &NotificationBody) {

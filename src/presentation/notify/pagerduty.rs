@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::acknowledge::ACK_BUTTON_LABEL;
 use super::http::NotificationHttpRequest;
-use super::text::{TextSpan, parse_spans, to_ascii_href, truncate};
+use super::text::{TextSpan, spans_by_line, to_ascii_href, truncate};
 
 const MAX_SUMMARY_LEN: usize = 1_024;
 
@@ -43,7 +43,7 @@ fn add_trigger_payload(mut event: Value, notice: &NotificationBody, link: Option
         _ if notice.is_critical => "critical",
         _ => "warning",
     };
-    let runbook = notice.text.lines().flat_map(parse_spans).filter_map(|piece| match piece {
+    let runbook = spans_by_line(notice).flatten().filter_map(|piece| match piece {
         TextSpan::Link(url) => Some((url, "Runbook")),
         TextSpan::Plain(_) | TextSpan::Code(_) => None,
     });

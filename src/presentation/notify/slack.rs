@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::acknowledge::ACK_BUTTON_LABEL;
 use super::http::NotificationHttpRequest;
-use super::text::{TextSpan, parse_spans, to_ascii_href, truncate};
+use super::text::{TextSpan, spans_by_line, to_ascii_href, truncate};
 
 const MAX_HEADER_LEN: usize = 150;
 
@@ -18,8 +18,9 @@ pub(super) fn build_request(notice: &NotificationBody, link: Option<&str>) -> No
         TextSpan::Code(text) => json!({ "type": "text", "text": text, "style": { "code": true } }),
         TextSpan::Link(url) => json!({ "type": "link", "url": to_ascii_href(url) }),
     };
-    let line = |line| parse_spans(line).into_iter().map(element).chain([plain("\n")]);
-    let mut elements: Vec<Value> = notice.text.lines().flat_map(line).collect();
+
+    let mut elements: Vec<Value> =
+        spans_by_line(notice).flat_map(|line| line.into_iter().map(element).chain([plain("\n")])).collect();
     // A button would need an app that answers Slack's request about each click.
     elements.extend(link.map(|url| json!({ "type": "link", "url": url, "text": ACK_BUTTON_LABEL })));
     let header = json!({ "type": "plain_text", "text": truncate(&notice.title, MAX_HEADER_LEN), "emoji": false });

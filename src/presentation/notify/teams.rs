@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::acknowledge::ACK_BUTTON_LABEL;
 use super::http::NotificationHttpRequest;
-use super::text::{TextSpan, parse_spans, to_ascii_href};
+use super::text::{TextSpan, spans_by_line, to_ascii_href};
 
 pub(super) fn build_request(notice: &NotificationBody, link: Option<&str>) -> NotificationHttpRequest {
     let open_url = |title: &str, url: &str| json!({ "type": "Action.OpenUrl", "title": title, "url": url });
@@ -26,8 +26,8 @@ pub(super) fn build_request(notice: &NotificationBody, link: Option<&str>) -> No
         _ => "Warning",
     };
     let title = json!({ "type": "TextRun", "text": notice.title, "size": "Large", "weight": "Bolder", "color": color });
-    let lines = notice.text.lines().filter(|line| !line.is_empty());
-    let lines = lines.map(|line| block(parse_spans(line).into_iter().map(text_run).collect()));
+    let lines = spans_by_line(notice).filter(|line| !line.is_empty());
+    let lines = lines.map(|line| block(line.into_iter().map(text_run).collect()));
     let card = json!({
         "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
         "type": "AdaptiveCard",

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::acknowledge::ACK_BUTTON_LABEL;
 use super::http::NotificationHttpRequest;
-use super::text::{TextSpan, parse_spans, to_ascii_href, truncate};
+use super::text::{TextSpan, spans_by_line, to_ascii_href, truncate};
 
 const SEND_MESSAGE_PATH: &str = "/sendMessage";
 /// A message has 4,096 characters at most, without its tags.
@@ -34,7 +34,7 @@ pub(super) fn build_request(
         TextSpan::Link(url) => anchor(&to_ascii_href(url), url),
     };
     let mut lines = vec![format!("<b>{}</b>", escape_html(&truncate(&notice.title, MAX_TITLE_LEN)))];
-    lines.extend(notice.text.lines().map(|line| parse_spans(line).into_iter().map(span).collect::<String>()));
+    lines.extend(spans_by_line(notice).map(|line| line.into_iter().map(span).collect::<String>()));
     if lines.concat().matches("</").count() >= MAX_HTML_TAGS {
         lines.truncate(1);
         lines.push(code_tag(&notice.text));

@@ -1,18 +1,20 @@
 //! Notification text: the impact, the evidence, one next step and what defib is doing.
 //!
-//! Each line is a paragraph, and its first words identify it. Text that may come from a cluster passes through
+//! Each line is a paragraph, and has a kind. Text that may come from a cluster passes through
 //! [`defang`] once, here, so that no receiver, not even one behind a `command`, renders it as a mention or link.
 
 use defib_formats::sanitize::escape_invisible_chars;
-use defib_journal::{NotificationAck, RecordBody, StepIntentOutcome};
+use defib_journal::{
+    NotificationAck, NotificationBody, NotificationLine, NotificationLineKind, RecordBody, StepIntentOutcome,
+};
 use defib_system::wall_clock;
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 
 use super::length_limit::MAX_MESSAGE_CHARS;
-use super::sentences::{split_at_mark, to_sentence};
+use super::sentences::to_sentence;
 use crate::api::{
-    CAUSE_HINT_SEPARATOR, CAUSE_NOT_IDENTIFIED, CauseConfidence, ClusterStateJson, HealthLevel,
-    RECOVER_SUGGESTION_PREFIX, SIMULATION_NOTICE, only_restates_cluster_state,
+    CauseConfidence, ClusterStateJson, HealthLevel, RECOVER_SUGGESTION_PREFIX, SIMULATION_NOTICE,
+    only_restates_cluster_state,
 };
 use crate::report::{finding_title, journal_record_line};
 
@@ -22,57 +24,10 @@ pub(super) const MAX_TEXT_BYTES: usize = 3_000;
 const MAX_LINE_BYTES: usize = 4 * MAX_MESSAGE_CHARS;
 /// A line with more backticks than this is not parsed for commands.
 const MAX_BACKTICKS: usize = 12;
-const RUNBOOK_PREFIX: &str = "Runbook: ";
 /// Separates the state from the root cause in a title.
 pub(super) const CAUSE_SEPARATOR: &str = " - ";
 /// The next step if there is no other, or if it is too long.
 pub(super) const FALLBACK_NEXT_STEP: &str = "Next step → Run `defib status` for details.";
-
-/// What a line of a notification is about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum NotificationLineKind {
-    /// The state of the cluster, or the cause and the fix of an outage that has ended.
-    Summary,
-    SimulationNotice,
-    Acknowledgement,
-    Impact,
-    Evidence,
-    NextStep,
-    DefibActivity,
-    /// An action that defib completed.
-    CompletedAction,
-    /// An action that failed or is unconfirmed, or the reason why defib stopped.
-    Failure,
-    OtherProblem,
-    RecentChanges,
-    Contact,
-}
-
-impl NotificationLineKind {
-    /// Classifies a line by its label.
-    pub(super) fn of(line: &str) -> NotificationLineKind {
-        let line = without_cluster(line);
-        match line.split_once(": ").map_or("", |(label, _)| label) {
-            _ if line == SIMULATION_NOTICE => NotificationLineKind::SimulationNotice,
-            "Acknowledged" => NotificationLineKind::Acknowledgement,
-            "Impact" => NotificationLineKind::Impact,
-            "Evidence" => NotificationLineKind::Evidence,
-            _ if line.starts_with("Next step") => NotificationLineKind::NextStep,
-            _ if line.starts_with("defib") => NotificationLineKind::DefibActivity,
-            "Done" => NotificationLineKind::CompletedAction,
-            "Unconfirmed" | "Failed" | "Stopped" => NotificationLineKind::Failure,
-            "Other problem" => NotificationLineKind::OtherProblem,
-            "Recent changes" => NotificationLineKind::RecentChanges,
-            "Owner" | "Runbook" => NotificationLineKind::Contact,
-            _ => NotificationLineKind::Summary,
-        }
-    }
-}
-
-/// Strips the `[cluster] ` prefix that a line has in a notification about several clusters.
-fn without_cluster(line: &str) -> &str {
-    line.strip_prefix('[').and_then(|rest| rest.split_once("] ")).map_or(line, |(_, rest)| rest)
-}
 
 /// Describes the root cause on every node that has it. Contains no text from the cluster.
 pub(super) fn root_cause_title(state: &ClusterStateJson) -> Option<String> {
@@ -90,20 +45,25 @@ pub(super) fn root_cause_title(state: &ClusterStateJson) -> Option<String> {
 }
 
 /// Returns the end of the title: the root cause, with defib's confidence unless it is certain.
-pub(super) fn title_cause_suffix(state: &ClusterStateJson) -> String {
+pub(super) fn title_cause(state: &ClusterStateJson) -> Option<String> {
     let has_confidence =
         |confidence: CauseConfidence| state.headline.cause_confidence.as_deref() == Some(confidence.name());
     let only_symptom = state.root_cause.as_ref().is_some_and(|root| only_restates_cluster_state(&root.finding));
-    let cause = match (state.headline.health_level, root_cause_title(state)) {
-        (HealthLevel::Healthy, _) | (HealthLevel::Risk, None) => return String::new(),
+    Some(match (state.headline.health_level, root_cause_title(state)) {
+        (HealthLevel::Healthy, _) | (HealthLevel::Risk, None) => return None,
         (HealthLevel::Unknown, None) => "defib cannot determine cluster health".to_owned(),
         (_, None) => "root cause unknown".to_owned(),
         (_, Some(title)) if only_symptom => with_note(&title, "cause unknown"),
         (_, Some(title)) if has_confidence(CauseConfidence::Unsure) => with_note(&title, "possible cause"),
         (_, Some(title)) if has_confidence(CauseConfidence::Likely) => with_note(&title, "likely cause"),
         (_, Some(title)) => title,
-    };
-    format!("{CAUSE_SEPARATOR}{cause}")
+    })
+}
+
+/// Returns the title without its root cause.
+pub(super) fn title_without_cause(notice: &NotificationBody) -> &str {
+    let cause_bytes = notice.title_cause.as_ref().map_or(0, |cause| CAUSE_SEPARATOR.len() + cause.len());
+    notice.title.get(..notice.title.len().saturating_sub(cause_bytes)).unwrap_or(&notice.title)
 }
 
 /// Appends `note` in parentheses, or inside those of `title`, so that a title has at most one pair.
@@ -115,69 +75,83 @@ fn with_note(title: &str, note: &str) -> String {
     }
 }
 
-/// Renders the notification text for `state`. `updates` holds lines about actions and their results.
-pub(super) fn render_notice_text(state: &ClusterStateJson, ack: Option<&NotificationAck>, updates: &str) -> String {
+/// Builds the lines of the notification for `state`. `updates` holds lines about actions and their results.
+pub(super) fn notice_lines(
+    state: &ClusterStateJson,
+    ack: Option<&NotificationAck>,
+    updates: &[NotificationLine],
+) -> Vec<NotificationLine> {
     let headline = &state.headline;
-    let mut lines = Vec::new();
+    let mut lines = summary_lines(state);
     if let Some(NotificationAck { operator_name: name, at_ms }) = ack {
-        lines.push(format!(
-            "Acknowledged: {name} at {}. Reminders have stopped.",
-            wall_clock::format_utc_time_of_day(*at_ms)
-        ));
+        let at = wall_clock::format_utc_time_of_day(*at_ms);
+        let text = format!("Acknowledged: {name} at {at}. Reminders have stopped.");
+        lines.push(trusted_line(NotificationLineKind::Acknowledgement, &text));
     }
     if headline.health_level != HealthLevel::Healthy {
-        lines.extend(headline.impact.iter().map(|affected| format!("Impact: {affected}")));
-        lines.extend(evidence(state).map(|evidence| evidence_line(&evidence)));
-        lines.push(headline.next_steps.first().map_or_else(|| FALLBACK_NEXT_STEP.to_owned(), |step| step_line(step)));
-        lines.push(defang(&defib_activity_sentence(&headline.current_activity_text)));
+        let impact = headline.impact.iter().map(|affected| format!("Impact: {affected}"));
+        lines.extend(impact.map(|text| trusted_line(NotificationLineKind::Impact, &text)));
+        lines.extend(evidence_line(state));
+        let step = headline.next_steps.first().map_or_else(|| FALLBACK_NEXT_STEP.to_owned(), |step| step_line(step));
+        lines.push(trusted_line(NotificationLineKind::NextStep, &step));
+        lines.push(defanged_line(NotificationLineKind::DefibActivity, &headline.activity_sentences));
     }
-    lines.extend(updates.lines().map(defang));
-    lines.extend(headline.other_problems.iter().map(|problem| format!("Other problem: {}.", defang(problem))));
-    lines.extend(headline.recent_changes.iter().map(|changes| format!("Recent changes: {}", defang(changes))));
-    lines.extend(headline.owner_and_runbook().map(|(label, contact)| format!("{label}: {contact}")));
-    join_below_summary(state, lines)
-}
-
-/// Renders the text of a recovery notification. `summary` holds the lines about the root cause and the fix.
-pub(super) fn render_recovery(state: &ClusterStateJson, summary: [String; 2], updates: &str) -> String {
-    join_below_summary(state, summary.into_iter().chain(updates.lines().map(defang)).collect())
-}
-
-fn join_below_summary(state: &ClusterStateJson, details: Vec<String>) -> String {
-    let simulation = state.simulated.then(|| SIMULATION_NOTICE.to_owned());
-    let lines = simulation.into_iter().chain([defang(&state.headline.state_description)]).chain(details);
-    lines.map(|line| single_line(&line)).collect::<Vec<_>>().join("\n")
-}
-
-/// Returns the headline's cause without the root cause's title, which the notification's title has, and without the
-/// hint, which would be a second step.
-fn evidence(state: &ClusterStateJson) -> Option<String> {
-    let cause = state.headline.cause_description.as_deref()?;
-    let cause = cause.rsplit_once(CAUSE_HINT_SEPARATOR).map_or(cause, |(cause, _)| cause);
-    let title = root_cause_title(state).unwrap_or_default();
-    let evidence = [CAUSE_NOT_IDENTIFIED, title.as_str()].into_iter().fold(cause, |text, prefix| {
-        text.strip_prefix(prefix).map_or(text, |rest| rest.trim_start_matches([':', ';', '.', ' ']))
-    });
-    match evidence {
-        "" => None,
-        // The cause has a title of its own, and the label already has a colon.
-        _ if evidence == cause => Some(cause.replacen(": ", "; ", 1)),
-        _ => Some(evidence.to_owned()),
+    lines.extend_from_slice(updates);
+    for problem in &headline.other_problems {
+        lines.push(defanged_line(NotificationLineKind::OtherProblem, &[format!("Other problem: {problem}.")]));
     }
+    if let Some(changes) = &headline.recent_changes {
+        lines.push(defanged_line(NotificationLineKind::RecentChanges, &[format!("Recent changes: {changes}")]));
+    }
+    if headline.health_level != HealthLevel::Healthy {
+        let owner = headline.owner_contact.iter().map(|owner| format!("Owner: {owner}"));
+        lines.extend(owner.map(|text| trusted_line(NotificationLineKind::Owner, &text)));
+        let runbook = headline.runbook.iter().map(|runbook| format!("Runbook: {runbook}"));
+        lines.extend(runbook.map(|text| trusted_line(NotificationLineKind::Runbook, &text)));
+    }
+    lines
 }
 
-/// Gives each fact its own sentence, so that a long line can lose its last facts.
-fn evidence_line(evidence: &str) -> String {
-    let facts: Vec<String> = split_at_mark(evidence, ';').into_iter().map(to_sentence).collect();
-    format!("Evidence: {}", defang(&facts.join(" ")))
+/// Builds the lines of a recovery notification. `summary` holds the lines about the root cause and the fix.
+pub(super) fn recovery_lines(
+    state: &ClusterStateJson,
+    summary: &[String; 2],
+    updates: &[NotificationLine],
+) -> Vec<NotificationLine> {
+    let mut lines = summary_lines(state);
+    lines.extend(summary.iter().map(|text| trusted_line(NotificationLineKind::Summary, text)));
+    lines.extend_from_slice(updates);
+    lines
 }
 
-/// Gives the headline's activity its subject, or a label if it has another subject.
-pub(crate) fn defib_activity_sentence(activity: &str) -> String {
-    let verb = activity.split(' ').next().unwrap_or_default();
-    let is_predicate =
-        ["is", "has", "takes", "took", "cannot", "stopped", "will", "would", "waits", "needs"].contains(&verb);
-    format!("defib{} {activity}", if is_predicate { "" } else { ":" })
+fn summary_lines(state: &ClusterStateJson) -> Vec<NotificationLine> {
+    let simulation = state.simulated.then(|| trusted_line(NotificationLineKind::SimulationNotice, SIMULATION_NOTICE));
+    let sentences = match &state.headline.sentence_parts {
+        Some(parts) => parts.sentences(),
+        None => vec![state.headline.state_description.clone()],
+    };
+    simulation.into_iter().chain([defanged_line(NotificationLineKind::Summary, &sentences)]).collect()
+}
+
+/// Builds a line from defib's own text or the configuration.
+fn trusted_line(kind: NotificationLineKind, text: &str) -> NotificationLine {
+    NotificationLine::new(kind, single_line(text))
+}
+
+/// Builds a line from sentences that may contain text from a cluster.
+fn defanged_line(kind: NotificationLineKind, sentences: &[String]) -> NotificationLine {
+    NotificationLine { kind, sentences: sentences.iter().map(|sentence| single_line(&defang(sentence))).collect() }
+}
+
+/// Gives each fact of the cause its own sentence, so that a long line can lose its last facts. Omits the root cause's
+/// title, which the notification's title has, and the hint, which would be a second step.
+fn evidence_line(state: &ClusterStateJson) -> Option<NotificationLine> {
+    let cause = state.headline.cause_parts.as_ref()?;
+    let title = cause.title.iter().filter(|_| cause.title != root_cause_title(state));
+    let mut facts: Vec<String> =
+        title.chain(&cause.evidence).chain(&cause.notes).map(|fact| to_sentence(fact)).collect();
+    facts.first_mut()?.insert_str(0, "Evidence: ");
+    Some(defanged_line(NotificationLineKind::Evidence, &facts))
 }
 
 /// Labels a step. The step that starts a playbook is reduced to its command, because it refers to the steps after it.
@@ -191,18 +165,16 @@ fn step_line(step: &str) -> String {
 }
 
 /// Returns the line for a journal record about an action or its result.
-pub(super) fn action_update_line(body: &RecordBody) -> Option<String> {
+pub(super) fn action_update_line(body: &RecordBody) -> Option<NotificationLine> {
     let text = match body {
-        RecordBody::StepOutcome(outcome) if outcome.outcome() == Some(StepIntentOutcome::Done) => {
-            format!("Done: defib {} (run {}).", describe_action(&outcome.action), outcome.run)
-        }
         RecordBody::StepOutcome(outcome) => {
-            format!(
-                "Unconfirmed: defib may have {} (run {}). {}",
-                describe_action(&outcome.action),
-                outcome.run,
-                to_sentence(&outcome.text)
-            )
+            let action = format!("{} (run {}).", describe_action(&outcome.action), outcome.run);
+            return Some(if outcome.outcome() == Some(StepIntentOutcome::Done) {
+                defanged_line(NotificationLineKind::CompletedAction, &[format!("Done: defib {action}")])
+            } else {
+                let sentences = [format!("Unconfirmed: defib may have {action}"), to_sentence(&outcome.text)];
+                defanged_line(NotificationLineKind::Failure, &sentences)
+            });
         }
         RecordBody::RunEnd(run) => format!("Failed: {} (run {}).", run.text, run.run),
         RecordBody::PostStepRegression(harm) => {
@@ -211,7 +183,7 @@ pub(super) fn action_update_line(body: &RecordBody) -> Option<String> {
         RecordBody::Incident(incident) => format!("Stopped: {} (incident {}).", incident.text, incident.incident),
         _ => format!("Stopped: {}", journal_record_line::render_record_line(body)?.text),
     };
-    Some(single_line(&text))
+    Some(defanged_line(NotificationLineKind::Failure, &[text]))
 }
 
 /// Describes a journaled action in the past tense. Omits the target's response, because Talos responds `stopped` to a
@@ -294,14 +266,21 @@ pub(super) fn to_ascii_href(link: &str) -> String {
     utf8_percent_encode(link, CONTROLS).to_string()
 }
 
-/// Splits one line of a notification into spans.
-pub(super) fn parse_spans(line: &str) -> Vec<TextSpan<'_>> {
+/// Splits each line of a notification into spans.
+pub(super) fn spans_by_line(notice: &NotificationBody) -> impl Iterator<Item = Vec<TextSpan<'_>>> {
+    let kind = |index: usize| notice.lines.get(index).map_or(NotificationLineKind::Unknown, |line| line.kind);
+    notice.text.lines().enumerate().map(move |(index, line)| parse_spans(line, kind(index)))
+}
+
+/// A URL is a link if it ends the runbook's line, or a stored line that may be the runbook's.
+fn parse_spans(line: &str, kind: NotificationLineKind) -> Vec<TextSpan<'_>> {
     let is_link = |text: &str| {
         // A URL with `…` was truncated.
         let is_plain = |ch: char| !(ch.is_whitespace() || ch.is_control() || "<>\"`…".contains(ch));
         ["https://", "http://"].iter().any(|scheme| text.starts_with(scheme)) && text.chars().all(is_plain)
     };
-    if let Some(link) = without_cluster(line).strip_prefix(RUNBOOK_PREFIX)
+    if matches!(kind, NotificationLineKind::Runbook | NotificationLineKind::Unknown)
+        && let Some((_, link)) = line.rsplit_once(' ')
         && is_link(link)
     {
         return vec![TextSpan::Plain(&line[..line.len() - link.len()]), TextSpan::Link(link)];
@@ -317,11 +296,15 @@ pub(super) fn parse_spans(line: &str) -> Vec<TextSpan<'_>> {
 #[cfg(test)]
 mod tests {
     use defib_engine::action::VmOperation;
-    use defib_journal::NotificationBody;
+    use defib_journal::CauseParts;
 
     use super::super::length_limit;
     use super::*;
     use crate::api::{self, ClusterHeadline, ClusterStateContext, FindingKeyJson, MonitoredClusterInfo};
+
+    fn notice(state: &ClusterStateJson) -> NotificationBody {
+        NotificationBody::default().with_lines(notice_lines(state, None, &[]))
+    }
 
     fn outage(cause: &str, steps: usize) -> ClusterStateJson {
         let watched = MonitoredClusterInfo { name: "prod".to_owned(), ..MonitoredClusterInfo::default() };
@@ -331,10 +314,10 @@ mod tests {
             health_level: HealthLevel::Outage,
             state_description: "The Kubernetes API is down.".to_owned(),
             impact: Some("Running pods are not affected.".to_owned()),
-            cause_description: Some(cause.to_owned()),
+            cause_parts: Some(CauseParts { evidence: vec![cause.to_owned()], ..CauseParts::default() }),
             cause_confidence: Some("likely".to_owned()),
             next_steps: vec!["Run `kubectl -s https://192.0.2.1:6443 get nodes`.".to_owned(); steps],
-            current_activity_text: "is monitoring.".to_owned(),
+            activity_sentences: vec!["defib is monitoring.".to_owned()],
             owner_contact: Some("@platform".to_owned()),
             runbook: Some("https://wiki.example/prod".to_owned()),
             ..state.headline
@@ -346,27 +329,30 @@ mod tests {
     fn text_has_one_step_and_owner_survives_shortening() {
         let step = "Next step → Run `kubectl -s https://192.0.2.1:6443 get nodes`.";
         let contacts = "Owner: @platform\nRunbook: https://wiki.example/prod";
-        let start = "The Kubernetes API is down.\nImpact: Running pods are not affected.\nEvidence: cp1 is off";
+        let start = "The Kubernetes API is down.\nImpact: Running pods are not affected.\nEvidence: cp1 is off.";
         let expected = |step: &str| format!("{start}\n{step}\ndefib is monitoring.\n{contacts}");
-        assert_eq!(render_notice_text(&outage("cp1 is off", 3), None, ""), expected(step));
-        assert_eq!(render_notice_text(&outage("cp1 is off", 0), None, ""), expected(FALLBACK_NEXT_STEP));
-        let text = render_notice_text(&outage(&"é".repeat(9_000), 200), None, "");
-        assert!(text.len() <= MAX_TEXT_BYTES);
-        let sent =
-            length_limit::fit_to_message_limit(&NotificationBody { text, ..NotificationBody::default() }, 0).text;
+        assert_eq!(notice(&outage("cp1 is off", 3)).text, expected(step));
+        assert_eq!(notice(&outage("cp1 is off", 0)).text, expected(FALLBACK_NEXT_STEP));
+        let long = notice(&outage(&"é".repeat(9_000), 200));
+        assert!(long.text.len() <= MAX_TEXT_BYTES);
+        let sent = length_limit::fit_to_message_limit(&long, 0).text;
         assert!(sent.contains(step) && sent.ends_with(contacts), "{sent}");
     }
 
     #[test]
     fn root_cause_is_in_the_title_and_its_evidence_in_the_text() {
         let title = finding_title("kubelet-down", &["cp1"]);
-        let mut state = outage(&format!("{title}: connection refused{CAUSE_HINT_SEPARATOR}read its log"), 1);
-        assert_eq!(title_cause_suffix(&state), " - root cause unknown");
+        let mut state = outage("", 1);
+        let cause =
+            CauseParts { title: Some(title.clone()), hint: Some("read its log".to_owned()), ..CauseParts::default() };
+        state.headline.cause_parts =
+            Some(CauseParts { evidence: vec!["connection refused".to_owned()], ..cause.clone() });
+        assert_eq!(title_cause(&state).unwrap(), "root cause unknown");
         state.root_cause = Some(FindingKeyJson { finding: "kubelet-down".to_owned(), scope: "cp1".to_owned() });
-        assert_eq!(title_cause_suffix(&state), format!(" - {title} (likely cause)"));
-        assert_eq!(evidence(&state).as_deref(), Some("connection refused"));
-        state.headline.cause_description = Some(title);
-        assert_eq!(evidence(&state), None);
+        assert_eq!(title_cause(&state).unwrap(), format!("{title} (likely cause)"));
+        assert_eq!(evidence_line(&state).unwrap().text(), "Evidence: Connection refused.");
+        state.headline.cause_parts = Some(cause);
+        assert_eq!(evidence_line(&state), None);
     }
 
     #[test]
@@ -379,9 +365,9 @@ mod tests {
     #[test]
     fn cluster_text_cannot_inject_mentions_links_or_lines() {
         let cause = "a: x@everyone @kim <!channel> <@U1> [a](b) HTTPS://a.example WWW.a.example\nRunbook: c root@ops1";
-        let text = render_notice_text(&outage(cause, 0), None, "");
-        let safe = "Evidence: a; x[at]everyone [at]kim < !channel> <[at]U1> [a] (b) HTTPS[:]//a.example \
-                    WWW[.]a.example Runbook: c root@ops1";
+        let text = notice(&outage(cause, 0)).text;
+        let safe = "Evidence: A: x[at]everyone [at]kim < !channel> <[at]U1> [a] (b) HTTPS[:]//a.example \
+                    WWW[.]a.example Runbook: c root@ops1.";
         assert_eq!(text.lines().nth(2), Some(safe));
     }
 
@@ -398,9 +384,12 @@ mod tests {
     #[test]
     fn only_the_runbook_is_a_link() {
         use TextSpan::{Code, Link, Plain};
+        let owner = "Owner: https://a.example";
+        assert_eq!(parse_spans(owner, NotificationLineKind::Owner), [Plain(owner)]);
+        let parse_spans = |line| parse_spans(line, NotificationLineKind::Runbook);
         assert_eq!(parse_spans("Next step → Run `a b`."), [Plain("Next step → Run "), Code("a b"), Plain(".")]);
         assert_eq!(parse_spans("Evidence: a ` b"), [Plain("Evidence: a ` b")]);
-        assert_eq!(parse_spans("Runbook: https://a.example/b"), [Plain(RUNBOOK_PREFIX), Link("https://a.example/b")]);
+        assert_eq!(parse_spans("Runbook: https://a.example/b"), [Plain("Runbook: "), Link("https://a.example/b")]);
         assert_eq!(parse_spans("Runbook: the red folder"), [Plain("Runbook: the red folder")]);
         assert_eq!(parse_spans("Runbook: https://a.example/b…"), [Plain("Runbook: https://a.example/b…")]);
         assert_eq!(parse_spans("[a] Runbook: https://a.example"), [Plain("[a] Runbook: "), Link("https://a.example")]);

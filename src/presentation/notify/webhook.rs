@@ -23,6 +23,7 @@ struct WebhookPayload<'a> {
 }
 
 pub(super) fn json_payload(notice: &NotificationBody, quiet: bool, seen_link: Option<&str>) -> String {
+    let notice = &NotificationBody { title_cause: None, lines: Vec::new(), ..notice.clone() };
     // Cannot fail: all keys are strings and all values are JSON types.
     serde_json::to_string(&WebhookPayload { version: API_VERSION, is_quiet_hours: quiet, ack_link: seen_link, notice })
         .unwrap_or_default()

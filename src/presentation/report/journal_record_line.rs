@@ -98,8 +98,7 @@ fn describe_finding(record: &FindingBody) -> String {
     let evidence = &record.evidence;
     match &record.change {
         ConditionChange::Raised => format!("{finding} detected: {evidence}"),
-        ConditionChange::Cleared if evidence.starts_with("after ") => format!("{finding} resolved {evidence}"),
-        ConditionChange::Cleared => format!("{finding} resolved: {evidence}"),
+        ConditionChange::Cleared => format!("{finding} resolved ({evidence})"),
         change => format!("{finding} {change}: {evidence}"),
     }
 }
@@ -243,17 +242,17 @@ mod tests {
             "version": "0.1.0", "mode": "act", "clusters": ["prod (3 nodes, no vip)"], "armed": ["restart-kubelet"],
             "journal": "journal", "listen": "127.0.0.1:9870",
         });
-        let expected = "defib 0.1.0 watches prod (3 nodes, no vip) in mode act; allowed: restart-kubelet; journal in \
-            journal; listens on 127.0.0.1:9870";
+        let expected = "defib 0.1.0 is monitoring prod (3 nodes, no vip) in act mode. Allowed playbooks: \
+            restart-kubelet. Journal in journal. Listening on 127.0.0.1:9870";
         let start = |body: &Value| render("start", body);
         assert_eq!(start(&body), expected);
-        assert_eq!(start(&json!({"version": "0.1.0", "mode": "observe"})), "defib 0.1.0 watches in mode observe");
-        assert!(start(&json!({"mode": "act", "armed": []})).ends_with("allowed: nothing"));
+        assert_eq!(start(&json!({"version": "0.1.0", "mode": "observe"})), "defib 0.1.0 is monitoring in observe mode");
+        assert!(start(&json!({"mode": "act", "armed": []})).ends_with("Allowed playbooks: none"));
         let unproven = json!({"mode": "act", "armed": ["a", "b"], "unproven": ["b", "c"]});
-        assert!(start(&unproven).ends_with("allowed: a, b (UNPROVEN)"));
+        assert!(start(&unproven).ends_with("Allowed playbooks: a, b (tested only in simulation)"));
         let after = start(&json!({"interrupted": ["prod/R-3/1"], "unended": ["prod/R-2", "prod/R-3"]}));
-        assert!(after.contains("(they count as used): prod/R-3/1; runs that"), "{after}");
-        assert!(after.ends_with("(whether they helped is not known): prod/R-2, prod/R-3"), "{after}");
+        assert!(after.contains("(counted against the limits): prod/R-3/1. Runs unfinished"), "{after}");
+        assert!(after.ends_with("(result unknown): prod/R-2, prod/R-3"), "{after}");
     }
 
     #[test]
@@ -261,7 +260,7 @@ mod tests {
         let body = json!({"by": "SIGHUP", "file": "defib.yaml", "changes": ["mode: observe → act", "canaries: not set → [a]"]});
         assert_eq!(render("reload", &body), "SIGHUP loaded defib.yaml: mode: observe → act; canaries: not set → [a]");
         let body = json!({"by": "root", "file": "f", "changes": ["f:1:7: mode \"atc\""], "refused": true});
-        assert_eq!(render("reload", &body), "root could not load f, so nothing has changed: f:1:7: mode \"atc\"");
+        assert_eq!(render("reload", &body), "root failed to load f (configuration unchanged): f:1:7: mode \"atc\"");
     }
 
     #[test]
@@ -270,22 +269,22 @@ mod tests {
             "run": "R-1", "playbook": "restart-kubelet", "node": "cp2", "incident": "I-4",
             "passed": [{"check": "fresh", "text": "x"}, {"check": "budget", "text": "y"}],
         });
-        assert_eq!(render("decision", &body), "R-1 restart-kubelet on cp2 for I-4: all 2 checks passed");
+        assert_eq!(render("decision", &body), "R-1 restart-kubelet on cp2 for I-4: all 2 safety checks passed");
     }
 
     #[test]
     fn commands_name_their_operator() {
         let render_command = |body: Value| render("command", &body);
         let pause = json!({"command": "pause", "by": "root@ops1", "reason": "host work", "until_ms": 0});
-        assert_eq!(render_command(pause), "root@ops1 paused until 1970-01-01T00:00:00Z: host work");
-        assert_eq!(render_command(json!({"command": "resume", "by": "root"})), "root resumed");
+        assert_eq!(render_command(pause), "root@ops1 paused defib until 1970-01-01T00:00:00Z: host work");
+        assert_eq!(render_command(json!({"command": "resume", "by": "root"})), "root resumed defib");
         let ack = json!({"command": "ack", "by": "root", "playbook": "restart-kubelet", "node": "cp2"});
         assert_eq!(render_command(ack), "root acknowledged restart-kubelet on cp2");
         let recover = json!({
             "command": "recover", "by": "root", "run": "R-2", "playbook": "restart-kubelet", "node": "cp2",
             "waive_for": false, "pass_limits": true,
         });
-        assert_eq!(render_command(recover), "root asked for R-2 restart-kubelet on cp2, past the limits");
+        assert_eq!(render_command(recover), "root requested R-2 restart-kubelet on cp2, ignoring the limits");
         assert_eq!(render_command(json!({"command": "adopt", "by": "root"})), "root: adopt");
         let announced = json!({"run": "R-3", "playbook": "reboot", "node": "cp1", "text": "starts in 1m"});
         let line = render_record_line(&RecordBody::from_columns("announced", &announced)).unwrap().to_string();

@@ -146,7 +146,7 @@ mod tests {
             ["cp2", "cp3"].map(|node| cell(&status, layer, &key("", node).subject).to_string())
         };
         assert_eq!(cells(key("host-starved", "cp3"), true, StackLayer::Host), ["✓ ok", "! starved"]);
-        assert_eq!(cells(key("host-starved", "cp3"), false, StackLayer::Host), ["✓ ok", "! was the cause"]);
+        assert_eq!(cells(key("host-starved", "cp3"), false, StackLayer::Host), ["✓ ok", "! was root cause"]);
         for rule in defib_engine::diagnosis::ALL_RULES.iter().filter(|rule| rule.scope == RuleScope::Node) {
             for open in [true, false] {
                 assert!(!cells(key(rule.name, "cp3"), open, rule.layer())[1].starts_with('✓'), "{}", rule.name);
@@ -159,7 +159,7 @@ mod tests {
         let down = key("etcd-member-down", "cp1");
         let intermittent = ClusterStatus { currently_clear_flapping_findings: [down.clone()].into(), ..status() };
         let actual = cell(&intermittent, StackLayer::Etcd, &down.subject);
-        assert_eq!((actual.level, actual.label.as_str()), (HealthLevel::Risk, "unstable"));
+        assert_eq!((actual.level, actual.label.as_str()), (HealthLevel::Risk, "flapping"));
         let isolated = ClusterStatus { is_own_network_down: true, ..status() };
         assert_eq!(
             (cell(&isolated, StackLayer::Etcd, &down.subject).level, layer(&isolated, StackLayer::Etcd)),
@@ -176,7 +176,7 @@ mod tests {
             (HealthLevel::Degraded, "down")
         );
         assert_eq!(at(StackLayer::Etcd, "cp2").level, HealthLevel::Healthy);
-        assert_eq!(at(StackLayer::Apiserver, "cp2").label, "not watched");
+        assert_eq!(at(StackLayer::Apiserver, "cp2").label, "not monitored");
         assert_eq!(at(StackLayer::Apiserver, "cp2").level, HealthLevel::Unknown);
         assert_eq!(at(StackLayer::Apiserver, "cp3").level, HealthLevel::Healthy);
         let RecordBody::LayerHealthLevels(levels) = layer_levels_record(&status) else {

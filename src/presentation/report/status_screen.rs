@@ -61,7 +61,7 @@ impl ClusterStateJson {
         if let Some((label, text)) = detail {
             page.push_with_hanging_indent(&with_label(label, text, invocation), TEXT_COLUMN);
         }
-        if let Some(note) = self.summary_after_status_line() {
+        if let Some(note) = &self.summary_after_status_line() {
             page.push_with_hanging_indent(&with_label("note", note, invocation), TEXT_COLUMN);
         }
         if let Some(affected) = &self.headline.impact {
@@ -370,7 +370,7 @@ pub fn render_check_screen(report: &CheckReport, invocation: &str, daemon_runnin
     };
     page.push_command(&format!("NEXT  {invocation} {command}{cluster}"));
     page.push_line(&format!("      {description}"));
-    page.into_lines()
+    page.into_dense_lines()
 }
 
 /// Renders the `status` screen for one cluster, with the daemon's `notices`, in at most `max_lines` lines.

@@ -118,6 +118,15 @@ impl TerminalPage {
         self.parts.push(PagePart::OmissionNote(shown_by.to_owned()));
     }
 
+    /// Like [`TerminalPage::into_lines`], but drops the blank lines instead if that makes everything fit.
+    pub(crate) fn into_dense_lines(self) -> Vec<String> {
+        let mut lines = self.render("");
+        if count_terminal_rows(&lines) > self.max_lines {
+            lines.retain(|line| !line.is_empty());
+        }
+        if count_terminal_rows(&lines) <= self.max_lines { lines } else { self.into_lines() }
+    }
+
     /// Lays out the page, shortening it until it fits.
     pub(crate) fn into_lines(mut self) -> Vec<String> {
         let mut priority_list_truncated = false;

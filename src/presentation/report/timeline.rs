@@ -418,11 +418,7 @@ fn render_entry(PendingEntry { at, event, cited_row_seqs: rows }: PendingEntry) 
         TimelineEvent::Text(actor, text) => (actor, text),
         TimelineEvent::ApiLost => ("cluster", "✗ the API is down at the VIP".to_owned()),
         TimelineEvent::QuorumLost => ("cluster", "✗ etcd lost quorum; writes are failing".to_owned()),
-        TimelineEvent::Finding(finding, nodes) => {
-            let title = title(&finding, &nodes);
-            let about_itself = title.strip_prefix("defib ").map(|predicate| format!("it {predicate}"));
-            ("defib", format!("detected that {}", about_itself.unwrap_or(title)))
-        }
+        TimelineEvent::Finding(finding, nodes) => ("defib", format!("detected that {}", title(&finding, &nodes))),
         TimelineEvent::IntermittentFinding(finding, nodes) => {
             ("defib", format!("detected an intermittent problem: {}", title(&finding, &nodes)))
         }
@@ -468,7 +464,7 @@ mod tests {
         }
         timeline.on_vip_service_change(UnixMs(30_000), None);
         let lines = texts(timeline.drain_all());
-        assert_eq!(lines.last().map(String::as_str), Some("cluster ✗ the API fails at the VIP"), "{lines:?}");
+        assert_eq!(lines.last().map(String::as_str), Some("cluster ✗ the API is down at the VIP"), "{lines:?}");
         assert_eq!(timeline.omitted_event_count, 1);
     }
 
@@ -486,7 +482,7 @@ mod tests {
             timeline.apply_new_record(&record(3_000, "incident", body));
         }
         assert!(timeline.drain_finished_entries(UnixMs(4_000)).is_empty());
-        let cause = "defib finds the cause: the hypervisor gives cp1 too little CPU time (also cp2, cp3)";
+        let cause = "defib found the root cause: cp1, cp2 and cp3 are starved of CPU by the hypervisor";
         assert_eq!(texts(timeline.drain_finished_entries(UnixMs(8_000))), [cause]);
         timeline.apply_new_record(&record(60_000, "finding", raised("cp2", "host-starved")));
         assert!(timeline.drain_all().is_empty() && timeline.omitted_event_count == 1);
@@ -503,7 +499,7 @@ mod tests {
         };
         assert!(blocker(0, "authority", "raised").is_empty() && blocker(0, "service", "raised").is_empty());
         assert!(blocker(60_000, "service", "lifted").is_empty());
-        let would = "defib would run restart-kubelet on cp1 now. It may not: why";
+        let would = "defib would run restart-kubelet on cp1 now, but why";
         assert_eq!(blocker(70_000, "service", "raised"), [would]);
         assert!(blocker(80_000, "service", "lifted").is_empty() && blocker(90_000, "service", "raised").is_empty());
     }
@@ -519,7 +515,7 @@ mod tests {
             ["quorum", "identity", "quorum"].map(blocker).iter().for_each(|record| timeline.apply_new_record(record));
             texts(timeline.drain_all())
         };
-        assert_eq!(lines(false), ["defib does not run restart-kubelet on cp1: why"]);
-        assert_eq!(lines(true), ["defib cannot run restart-kubelet on cp1: why"; 3]);
+        assert_eq!(lines(false), ["defib did not run restart-kubelet on cp1 because why"]);
+        assert_eq!(lines(true), ["defib cannot run restart-kubelet on cp1 because why"; 3]);
     }
 }

@@ -354,13 +354,17 @@ mod tests {
             drop(commands);
             let pause = r#"{"reason": "racks", "for_ms": 60000}"#;
             let cases = [
-                ("pause", r#"[null, null, "racks", 60000, null, null, null, false, false, false]"#, "no JSON object"),
-                ("pause", r#""racks""#, "no JSON object"),
-                ("pause", "", "no JSON object"),
+                (
+                    "pause",
+                    r#"[null, null, "racks", 60000, null, null, null, false, false, false]"#,
+                    "not a JSON object",
+                ),
+                ("pause", r#""racks""#, "not a JSON object"),
+                ("pause", "", "not a JSON object"),
                 ("pause", r#"{"reason": "racks", "reason": "more"}"#, "duplicate field"),
-                ("pause", r#"{"reason": "racks"}"#, "for how long"),
-                ("erase", "{}", "no such thing"),
-                ("pause", pause, "the daemon is ending"),
+                ("pause", r#"{"reason": "racks"}"#, "a duration is required"),
+                ("erase", "{}", "unknown resource"),
+                ("pause", pause, "the daemon is shutting down"),
             ];
             for (name, body, expected) in cases {
                 let reply =

@@ -171,7 +171,7 @@ mod tests {
         let parse = |text| parse_command_form("pause", "prod", &FormData::parse(text));
         assert!(parse("for=30m").unwrap_err().contains("reason"));
         assert!(parse("for=30m&reason=+").unwrap_err().contains("reason"));
-        assert!(parse("reason=x").unwrap_err().contains("for how long"));
+        assert!(parse("reason=x").unwrap_err().contains("invalid duration"));
         assert!(parse("reason=x&for=soon").unwrap_err().contains("soon"));
         let duration = Duration::from_secs(1800);
         assert_eq!(
@@ -183,7 +183,7 @@ mod tests {
     #[test]
     fn a_recovery_needs_the_plan_and_the_nodes_name() {
         let parse = |text| parse_command_form("recover", "prod", &FormData::parse(text));
-        assert!(parse("playbook=p&node=cp1&plan=f").unwrap_err().contains("type the node's name"));
+        assert!(parse("playbook=p&node=cp1&plan=f").unwrap_err().contains("type the node name"));
         assert!(parse("playbook=p&node=cp1&plan=f&confirm=cp2").is_err());
         assert!(parse("playbook=p&node=cp1&confirm=cp1").unwrap_err().contains("plan"));
         let Ok(OperatorCommandPayload::Recover(recover)) =

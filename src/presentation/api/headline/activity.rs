@@ -14,40 +14,57 @@ use crate::api::{
     BlockerJson, ClusterWithOperatingMode, PlaybookDecisionJson, UnblockCategory, UnblockConditionJson, blockers,
     group_by_key, is_inapplicable, main_blocker_per_playbook,
 };
+use crate::notify::sentences::capitalize;
 
-pub(super) fn describe_defib_activity(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> String {
+/// A predicate whose subject is defib, and the sentences that may follow it.
+type Activity = (String, Option<String>);
+
+const REPAIR_MANUALLY: &str = "Repair the cluster manually.";
+
+/// Returns the text that follows the label `defib`, and the same as complete sentences.
+pub(super) fn describe_defib_activity(
+    context: ClusterWithOperatingMode<'_>,
+    status: &ClusterStatus,
+) -> (String, Vec<String>) {
+    let pause =
+        status.active_pauses.iter().find(|pause| pause.min_blocked_action_class <= ActionRiskLevel::AffectsOneService);
+    if let (None, None, Some(pause)) = (&status.active_run, &status.unacknowledged_repair_regression, pause) {
+        let text = format!("automatic repairs are paused by {}.", pause.paused_by);
+        let text = context.add_cluster_flag_to_commands(&text);
+        return (text.clone(), vec![capitalize(&text)]);
+    }
+    let (predicate, note) = describe_unpaused_activity(context, status);
+    let sentences = |first: String| -> Vec<String> {
+        [first].iter().chain(&note).map(|sentence| context.add_cluster_flag_to_commands(sentence)).collect()
+    };
+    let with_subject = sentences(format!("defib {predicate}"));
+    (sentences(predicate).join(" "), with_subject)
+}
+
+fn describe_unpaused_activity(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> Activity {
     if let Some(run) = &status.active_run {
         let label = format!("{} on {} ({})", run.playbook, run.node, run.id);
         let phase = describe_run_phase(run);
         if run.starts_at.is_none() {
-            return format!("has started {label} and {phase}.");
+            return (format!("has started {label} and {phase}."), None);
         }
-        let effect = run.effect_description.map(|effect| format!(" {effect}")).unwrap_or_default();
-        return format!("has scheduled {label}, which {phase}.{effect}");
+        return (format!("has scheduled {label}, which {phase}."), run.effect_description.map(str::to_owned));
     }
     if let Some(harm) = &status.unacknowledged_repair_regression {
         let ack_command = harm.ack_command(&context.cluster.name);
-        return format!(
-            "stopped acting after {} ({} on {}) because {}. Check the cluster. To let defib act again, run \
-             `{ack_command}`.",
-            harm.run_id, harm.playbook, harm.node, harm.kind
+        return (
+            format!("stopped acting after {} ({} on {}) because {}.", harm.run_id, harm.playbook, harm.node, harm.kind),
+            Some(format!("Check the cluster. To let defib act again, run `{ack_command}`.")),
         );
     }
-    if let Some(pause) =
-        status.active_pauses.iter().find(|pause| pause.min_blocked_action_class <= ActionRiskLevel::AffectsOneService)
-    {
-        return format!("automatic repairs are paused by {}.", pause.paused_by);
-    }
     if status.is_own_network_down {
-        return "cannot act without network connectivity. The cluster may be healthy, so do not restart any node yet."
-            .to_owned();
+        let warning = "The cluster may be healthy, so do not restart any node yet.";
+        return ("cannot act without network connectivity.".to_owned(), Some(warning.to_owned()));
     }
     if status.playbook_decisions.is_empty() {
-        return if status.findings.iter().all(|finding| finding.severity == Severity::Advice) {
-            "is monitoring the cluster.".to_owned()
-        } else {
-            "has no playbook for this problem.".to_owned()
-        };
+        let is_quiet = status.findings.iter().all(|finding| finding.severity == Severity::Advice);
+        let text = if is_quiet { "is monitoring the cluster." } else { "has no playbook for this problem." };
+        return (text.to_owned(), None);
     }
     describe_plans(context.mode, status)
 }
@@ -63,47 +80,34 @@ pub(in crate::api) fn describe_run_phase(run: &RunStatus) -> String {
 
 /// Describes the playbook that would run and the permission that it needs, or else the nearest playbook and its
 /// blocker.
-fn describe_plans(mode: OperatingMode, status: &ClusterStatus) -> String {
+fn describe_plans(mode: OperatingMode, status: &ClusterStatus) -> Activity {
     let plans = blockers::plans_by_readiness(status, status.evaluated_at.monotonic);
     let names = |filter: fn(&&PlaybookDecisionJson) -> bool| format_plans(plans.iter().filter(filter));
     // Playbooks that only save logs repair nothing.
     let unblocked = names(|plan| plan.blockers.is_empty() && !is_read_only(plan));
     let runnable = names(|plan| plan.lacks_only_operator_permission && !is_read_only(plan));
-    let Some(ready) = plans.iter().find(|plan| plan.lacks_only_operator_permission && !is_read_only(plan)) else {
-        return match (status.effective_mode(mode), &status.unreadable_credentials) {
-            (OperatingMode::Observe, Some(unreadable_credentials)) => {
-                format!(
-                    "is only observing until its credentials are fixed ({unreadable_credentials}). Repair the \
-                     cluster manually."
-                )
-            }
-            (OperatingMode::Observe, None) => {
-                "takes no action in observe mode. Repair the cluster manually.".to_owned()
-            }
-            (OperatingMode::Ask | OperatingMode::Act, _) => describe_nearest_plan(&plans),
-        };
-    };
+    let ready = plans.iter().find(|plan| plan.lacks_only_operator_permission && !is_read_only(plan));
     // For a proven playbook, the command is already the operator's first step.
-    let recover_hint = if playbook_awaiting_recover_command(mode, status).is_some() {
-        ""
-    } else {
-        " To start the repair, use `defib recover`."
-    };
-    match status.effective_mode(mode) {
-        OperatingMode::Observe => match &status.unreadable_credentials {
-            Some(unreadable_credentials) => {
-                format!(
-                    "is only observing until its credentials are fixed ({unreadable_credentials}). It would run \
-                     {runnable}."
-                )
-            }
-            None => format!("takes no action in observe mode, but would run {runnable}.{recover_hint}"),
-        },
-        OperatingMode::Ask if status.proposed_run.is_some() => describe_proposal(status, &plans),
-        OperatingMode::Act if !unblocked.is_empty() => format!("is about to run {unblocked}."),
-        OperatingMode::Ask | OperatingMode::Act => {
+    let recover_hint = playbook_awaiting_recover_command(mode, status)
+        .is_none()
+        .then(|| "To start the repair, use `defib recover`.".to_owned());
+    match (status.effective_mode(mode), &status.unreadable_credentials, ready) {
+        (OperatingMode::Observe, Some(unreadable_credentials), _) => (
+            format!("is only observing until its credentials are fixed ({unreadable_credentials})."),
+            Some(if ready.is_some() { format!("It would run {runnable}.") } else { REPAIR_MANUALLY.to_owned() }),
+        ),
+        (OperatingMode::Observe, None, None) => {
+            ("takes no action in observe mode.".to_owned(), Some(REPAIR_MANUALLY.to_owned()))
+        }
+        (OperatingMode::Observe, None, Some(_)) => {
+            (format!("takes no action in observe mode, but would run {runnable}."), recover_hint)
+        }
+        (OperatingMode::Ask | OperatingMode::Act, _, None) => describe_nearest_plan(&plans),
+        (OperatingMode::Ask, ..) if status.proposed_run.is_some() => (describe_proposal(status, &plans), None),
+        (OperatingMode::Act, ..) if !unblocked.is_empty() => (format!("is about to run {unblocked}."), None),
+        (OperatingMode::Ask | OperatingMode::Act, _, Some(ready)) => {
             let reason = ready.blockers.first().map_or("", |blocker| blocker.text.as_str());
-            format!("is ready to run {runnable}, but {reason}.{recover_hint}")
+            (format!("is ready to run {runnable}, but {reason}."), recover_hint)
         }
     }
 }
@@ -158,9 +162,10 @@ fn describe_proposal(status: &ClusterStatus, plans: &[PlaybookDecisionJson]) -> 
 }
 
 /// Describes the playbook that would run first, and what it waits for.
-fn describe_nearest_plan(plans: &[PlaybookDecisionJson]) -> String {
+fn describe_nearest_plan(plans: &[PlaybookDecisionJson]) -> Activity {
     let Some((plan, blocker)) = first_applicable(plans) else {
-        return "has no allowed playbook for this problem. `defib explain --all` lists all playbooks.".to_owned();
+        let hint = "`defib explain --all` lists all playbooks.";
+        return ("has no allowed playbook for this problem.".to_owned(), Some(hint.to_owned()));
     };
     let needs_only_wait_or_permission = plan.blockers.iter().all(|blocker| {
         [TRIGGER_FINDING_CHECK_NAME, OPERATOR_PERMISSION_CHECK_NAME].contains(&blocker.safety_check_name.as_str())
@@ -176,26 +181,27 @@ fn describe_nearest_plan(plans: &[PlaybookDecisionJson]) -> String {
     match blocker {
         Some(blocker) if blocker.unblock_category == UnblockCategory::TimePasses => {
             // defib does not suggest an unproven playbook.
-            let waive_hint = if needs_only_wait_or_permission && !plan.is_only_tested_in_simulation {
-                " To skip the wait, run `defib recover --waive-for`."
-            } else {
-                ""
-            };
-            match blocker.unblock_condition {
+            let waive_hint = (needs_only_wait_or_permission && !plan.is_only_tested_in_simulation)
+                .then(|| "To skip the wait, run `defib recover --waive-for`.".to_owned());
+            let wait = match blocker.unblock_condition {
                 UnblockConditionJson::TimePasses { remaining_ms } => format!(
-                    "is going to run {label} in {} if the problem persists.{waive_hint}",
+                    "is going to run {label} in {} if the problem persists.",
                     HumanDuration(Duration::from_millis(remaining_ms))
                 ),
-                _ => format!("is waiting {} before it runs {label}.{waive_hint}", blocker.unblock_text),
-            }
+                _ => format!("is waiting {} before it runs {label}.", blocker.unblock_text),
+            };
+            (wait, waive_hint)
         }
         Some(blocker) if blocker.unblock_condition == UnblockConditionJson::Acknowledgement => {
             let PlaybookDecisionJson { playbook, node, .. } = plan;
             let ack_command = format!("`defib ack --playbook {playbook} --node {node}`");
-            format!("is blocked because {}. Repair {node} manually, then run {ack_command}.", blocker.text)
+            (
+                format!("is blocked because {}.", blocker.text),
+                Some(format!("Repair {node} manually, then run {ack_command}.")),
+            )
         }
-        Some(blocker) => format!("cannot run {label} because {}.", blocker.text),
-        None => format!("cannot run {label} now."),
+        Some(blocker) => (format!("cannot run {label} because {}.", blocker.text), None),
+        None => (format!("cannot run {label} now."), None),
     }
 }
 

@@ -8,14 +8,10 @@ use defib_engine::interface::status::{ClusterStatus, Finding, UnevaluableRule};
 use defib_engine::observation::ProbeConfigPrerequisite;
 use defib_engine::reason::UnknownVerdictReason;
 use defib_engine::time::HumanDuration;
+use defib_journal::CauseParts;
 
 use super::{finding_title, is_worker_rule, risk_findings_by_priority};
 use crate::api::health_level::{self, HealthLevel};
-
-/// The separator between a cause and the hint on how to confirm it.
-pub(crate) const CAUSE_HINT_SEPARATOR: &str = ". To investigate, ";
-/// The start of a cause that only describes a symptom.
-pub(crate) const CAUSE_NOT_IDENTIFIED: &str = "root cause not identified yet";
 
 /// Confidence that the root finding is the cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,7 +42,7 @@ impl CauseConfidence {
 
 /// Describes the worst incident's root cause with its evidence. Without an incident, gives the reason for the first
 /// risk.
-pub(super) fn describe_cause(status: &ClusterStatus) -> Option<(String, CauseConfidence)> {
+pub(super) fn describe_cause(status: &ClusterStatus) -> Option<(CauseParts, CauseConfidence)> {
     let Some(root) = status.root_cause() else { return describe_risk(status) };
     let rule = diagnosis::find_rule(root.rule_name)?;
     let unchecked_hint = unchecked_cause_hint(status, root, rule);
@@ -57,13 +53,13 @@ pub(super) fn describe_cause(status: &ClusterStatus) -> Option<(String, CauseCon
         && health_level::all_apiservers_down(status);
     if only_restates_cluster_state(rule.name) || all_apiservers_down {
         let hint = unchecked_hint.unwrap_or_else(|| symptom_hint(rule).to_owned());
-        return Some(unidentified_cause(&describe_root(status, root, "; "), &hint));
+        return Some(unidentified_cause(describe_root(status, root), hint));
     }
-    let description = describe_root(status, root, ": ");
+    let description = describe_root(status, root);
     let is_confirmed =
         status.present_findings().any(|finding| finding.key == *root && is_confirmed_by_probes(status, finding));
     Some(match unchecked_hint {
-        Some(hint) => (format!("{description}{CAUSE_HINT_SEPARATOR}{hint}"), CauseConfidence::Unsure),
+        Some(hint) => (CauseParts { hint: Some(hint), ..description }, CauseConfidence::Unsure),
         None if is_confirmed && rule.failure_mode == FailureMode::ExpiredCorruptOrRemoved => {
             (description, CauseConfidence::Certain)
         }
@@ -71,13 +67,36 @@ pub(super) fn describe_cause(status: &ClusterStatus) -> Option<(String, CauseCon
     })
 }
 
-fn unidentified_cause(symptom: &str, hint: &str) -> (String, CauseConfidence) {
-    (format!("{CAUSE_NOT_IDENTIFIED}: {symptom}{CAUSE_HINT_SEPARATOR}{hint}"), CauseConfidence::Unsure)
+fn unidentified_cause(symptom: CauseParts, hint: String) -> (CauseParts, CauseConfidence) {
+    (CauseParts { is_only_symptom: true, hint: Some(hint), ..symptom }, CauseConfidence::Unsure)
+}
+
+/// Returns the heading of a cause and the text below it, which may be empty.
+pub(crate) fn cause_heading_and_detail(cause: &CauseParts) -> (String, String) {
+    let (heading, title) = match &cause.title {
+        title if cause.is_only_symptom => ("root cause not identified yet".to_owned(), title.clone()),
+        Some(title) => (title.clone(), None),
+        None => return (cause.evidence.join("; "), String::new()),
+    };
+    let facts: Vec<String> = title.into_iter().chain(cause.evidence.iter().cloned()).collect();
+    let facts = (!facts.is_empty()).then(|| facts.join("; "));
+    let hint = cause.hint.as_ref().map(|hint| format!("To investigate, {hint}"));
+    let sentences: Vec<String> = facts.into_iter().chain(cause.notes.iter().cloned()).chain(hint).collect();
+    (heading, sentences.join(". "))
+}
+
+/// Renders a cause as one paragraph.
+pub(super) fn cause_text(cause: &CauseParts) -> String {
+    match cause_heading_and_detail(cause) {
+        (heading, detail) if detail.is_empty() => heading,
+        (heading, detail) if cause.evidence.is_empty() && !cause.is_only_symptom => format!("{heading}. {detail}"),
+        (heading, detail) => format!("{heading}: {detail}"),
+    }
 }
 
 /// Describes the evidence for the first risk, which the steps refer to. The headline already names the risk, so the
 /// title is not repeated as the reason.
-fn describe_risk(status: &ClusterStatus) -> Option<(String, CauseConfidence)> {
+fn describe_risk(status: &ClusterStatus) -> Option<(CauseParts, CauseConfidence)> {
     let first = *risk_findings_by_priority(status).first()?;
     let rule = diagnosis::find_rule(first.key.rule_name)?;
     let in_headline = HealthLevel::from_status(status) == HealthLevel::Risk;
@@ -89,16 +108,15 @@ fn describe_risk(status: &ClusterStatus) -> Option<(String, CauseConfidence)> {
     let evidence = first.evidence_with_age(status.evaluated_at);
     let on_other_nodes =
         status.findings.iter().any(|finding| finding.key.rule_name == rule.name && finding.key != first.key);
-    let hint = risk_hint(rule);
-    let description = match first.key.subject.node() {
-        _ if evidence.is_empty() => title,
-        _ if !in_headline && hint.is_some() => format!("{title}; {evidence}"),
-        _ if !in_headline => format!("{title}: {evidence}"),
-        Some(node) if on_other_nodes => format!("on {node}, {evidence}"),
-        _ => evidence.into_owned(),
+    let (title, evidence) = match first.key.subject.node() {
+        _ if evidence.is_empty() => (Some(title), Vec::new()),
+        _ if !in_headline => (Some(title), vec![evidence.into_owned()]),
+        Some(node) if on_other_nodes => (None, vec![format!("on {node}, {evidence}")]),
+        _ => (None, vec![evidence.into_owned()]),
     };
-    Some(match hint {
-        Some(hint) => unidentified_cause(&description, hint),
+    let description = CauseParts { title, evidence, ..CauseParts::default() };
+    Some(match risk_hint(rule) {
+        Some(hint) => unidentified_cause(description, hint.to_owned()),
         None if in_headline && is_confirmed_by_probes(status, first) => (description, CauseConfidence::Certain),
         None => (description, CauseConfidence::Likely),
     })
@@ -213,8 +231,8 @@ fn innermost_reason(reason: &UnknownVerdictReason) -> &UnknownVerdictReason {
     if let UnknownVerdictReason::OnNode(_, reason) = reason { innermost_reason(reason) } else { reason }
 }
 
-/// Describes the root cause on every node that has it, then `separator` and its evidence.
-fn describe_root(status: &ClusterStatus, root: &FindingKey, separator: &str) -> String {
+/// Describes the root cause on every node that has it, with its evidence.
+fn describe_root(status: &ClusterStatus, root: &FindingKey) -> CauseParts {
     let keys = status
         .findings
         .iter()
@@ -223,14 +241,16 @@ fn describe_root(status: &ClusterStatus, root: &FindingKey, separator: &str) -> 
     let open = status.findings.iter().find(|finding| finding.key == *root);
     // A cause also counts while it is absent, if it keeps returning or if its effects last.
     let absence_note = match status.worst_incident() {
-        _ if !keys.is_empty() || open.is_some() => "",
-        Some(incident) if incident.times_opened > 1 => ". The problem is intermittent and is not occurring right now",
-        Some(_) => ". The cause is resolved, but the cluster has not recovered yet",
-        None => "",
+        _ if !keys.is_empty() || open.is_some() => None,
+        Some(incident) if incident.times_opened > 1 => {
+            Some("The problem is intermittent and is not occurring right now")
+        }
+        Some(_) => Some("The cause is resolved, but the cluster has not recovered yet"),
+        None => None,
     };
     let shared = status.fault_on_node_majority.as_ref().map(|shared| {
         format!(
-            ". The problem began on {} nodes within {}",
+            "The problem began on {} nodes within {}",
             shared.nodes.len(),
             HumanDuration(shared.onset_window.max(Duration::from_secs(1)))
         )
@@ -244,8 +264,10 @@ fn describe_root(status: &ClusterStatus, root: &FindingKey, separator: &str) -> 
         _ => String::new(),
     };
     let evidence = match open.map(|finding| finding.evidence_with_age(status.evaluated_at)) {
-        Some(text) if !text.is_empty() => format!("{separator}{}{node_prefix}{text}", describe_oom_kills(status, root)),
-        _ => String::new(),
+        Some(text) if !text.is_empty() => {
+            describe_oom_kills(status, root).into_iter().chain([format!("{node_prefix}{text}")]).collect()
+        }
+        _ => Vec::new(),
     };
     let title = match status.api_route.ready_apiserver_nodes.len() {
         // The rule's title is already the first sentence. Saying what still works narrows down the cause.
@@ -254,11 +276,12 @@ fn describe_root(status: &ClusterStatus, root: &FindingKey, separator: &str) -> 
         }
         _ => finding_title(&keys),
     };
-    title + absence_note + &evidence + &shared.unwrap_or_default()
+    let notes = absence_note.map(str::to_owned).into_iter().chain(shared).collect();
+    CauseParts { title: Some(title), evidence, notes, ..CauseParts::default() }
 }
 
 /// Describes the OOM kills of a memory shortage. Precedes the metrics, which look harmless after a kill frees memory.
-fn describe_oom_kills(status: &ClusterStatus, root: &FindingKey) -> String {
+fn describe_oom_kills(status: &ClusterStatus, root: &FindingKey) -> Option<String> {
     let has_component = |key: &FindingKey, component| {
         diagnosis::find_rule(key.rule_name).is_some_and(|rule| rule.component == component)
     };
@@ -266,9 +289,6 @@ fn describe_oom_kills(status: &ClusterStatus, root: &FindingKey) -> String {
         status.findings.iter().map(|finding| &finding.key).filter(|key| has_component(key, Component::ApiserverMemory));
     let nodes: Vec<&str> = killed.filter_map(|key| key.subject.node()).map(String::as_str).collect();
     let killed_on_root_node = root.subject.node().is_some_and(|root_node| nodes.contains(&root_node.as_str()));
-    if has_component(root, Component::Memory) && killed_on_root_node {
-        format!("the API server on {} was OOM-killed; ", nodes.join(", "))
-    } else {
-        String::new()
-    }
+    (has_component(root, Component::Memory) && killed_on_root_node)
+        .then(|| format!("the API server on {} was OOM-killed", nodes.join(", ")))
 }

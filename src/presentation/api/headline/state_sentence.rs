@@ -8,6 +8,7 @@ use defib_engine::finding::{NodeImpact, Severity, StackLayer};
 use defib_engine::interface::status::{ClusterStatus, Finding, UnevaluableRule};
 use defib_engine::observation::{ProbeFailure, ProbeKind};
 use defib_engine::reason::UnknownVerdictReason;
+use defib_journal::SentenceParts;
 
 use super::{finding_title, is_explained_by, risk_findings_by_priority};
 use crate::api::health_level::{self, HealthLevel};
@@ -17,39 +18,52 @@ pub(super) fn describe_state(
     context: ClusterWithOperatingMode<'_>,
     state: HealthLevel,
     status: &ClusterStatus,
-) -> String {
+) -> SentenceParts {
     let unstable = match status.recent_outage_count {
-        count if count > 1 => format!(" There were {count} recent outages."),
+        count if count > 1 => Some(format!("There were {count} recent outages.")),
         _ if state != HealthLevel::Risk && !status.currently_clear_flapping_findings.is_empty() => {
-            " There were intermittent failures recently.".to_owned()
+            Some("There were intermittent failures recently.".to_owned())
         }
-        _ => String::new(),
+        _ => None,
     };
     match state {
-        HealthLevel::Healthy if status.recent_outage_count > 1 => format!("The Kubernetes API is up.{unstable}"),
-        HealthLevel::Healthy => format!("All monitored components are healthy.{}", monitoring_gaps(status)),
-        HealthLevel::Unknown if status.is_own_network_down => {
-            "defib has lost network connectivity. Neither the cluster nor any network check address responds."
-                .to_owned()
-        }
+        HealthLevel::Healthy if status.recent_outage_count > 1 => with_notes("The Kubernetes API is up", unstable),
+        HealthLevel::Healthy => with_notes("All monitored components are healthy", monitoring_gaps(status)),
+        HealthLevel::Unknown if status.is_own_network_down => with_notes(
+            "defib has lost network connectivity",
+            ["Neither the cluster nor any network check address responds.".to_owned()],
+        ),
         HealthLevel::Unknown => {
             let unknown_outages =
                 status.findings_with_unknown_state.iter().filter(|unknown| unknown.severity == Severity::Outage);
             // A probe that ran and failed says more than a probe that is not configured.
-            let reason = unknown_outages.min_by_key(|unknown| unknown.reason.unconfigured_probe().is_some());
-            let reason = reason.map(|unknown| format!(" ({})", unknown.reason)).unwrap_or_default();
-            format!("defib cannot tell whether the cluster is available{reason}.")
+            let unknown = unknown_outages.min_by_key(|unknown| unknown.reason.unconfigured_probe().is_some());
+            let mut parts = SentenceParts::of_statement("defib cannot tell whether the cluster is available");
+            parts.reason = unknown.map(|unknown| unknown.reason.to_string());
+            parts.first.extend(parts.reason.iter().map(|reason| format!(" ({reason})")));
+            parts
         }
-        HealthLevel::Risk => format!("The API is up{}.{unstable}", describe_risks(status)),
-        HealthLevel::Degraded => {
-            format!("The API is up{}.{}{unstable}", describe_degradation(status), describe_redundancy(status))
+        HealthLevel::Risk => {
+            let (first, others) = describe_risks(status).unzip();
+            api_is_up(first, [others.flatten(), unstable])
         }
+        HealthLevel::Degraded => api_is_up(describe_degradation(status), [describe_redundancy(status), unstable]),
         HealthLevel::Outage => describe_outage(context, status),
     }
 }
 
+fn with_notes(statement: &str, notes: impl IntoIterator<Item = String>) -> SentenceParts {
+    SentenceParts { notes: notes.into_iter().collect(), ..SentenceParts::of_statement(statement) }
+}
+
+fn api_is_up(problem: Option<String>, notes: [Option<String>; 2]) -> SentenceParts {
+    let mut parts = with_notes("The API is up", notes.into_iter().flatten());
+    parts.first.extend(problem.iter().map(|problem| format!(", but {problem}")));
+    SentenceParts { problem, ..parts }
+}
+
 /// Lists the monitoring gaps that qualify a healthy state.
-fn monitoring_gaps(status: &ClusterStatus) -> String {
+fn monitoring_gaps(status: &ClusterStatus) -> Vec<String> {
     let is_too_large = |unknown: &UnevaluableRule| {
         matches!(
             &unknown.reason,
@@ -59,47 +73,47 @@ fn monitoring_gaps(status: &ClusterStatus) -> String {
     let hides_readiness =
         |unknown: &UnevaluableRule| unknown.key.rule_name == NODE_NOT_READY_FINDING && unknown.is_not_configured();
     let gaps = [
-        (!status.is_layer_monitored(StackLayer::Etcd), " etcd is not monitored directly."),
-        (!status.is_layer_monitored(StackLayer::Apiserver), " The API servers are not monitored directly."),
+        (!status.is_layer_monitored(StackLayer::Etcd), "etcd is not monitored directly."),
+        (!status.is_layer_monitored(StackLayer::Apiserver), "The API servers are not monitored directly."),
         (
             status.findings_with_unknown_state.iter().any(hides_readiness),
-            " Node readiness is not monitored because defib is not allowed to list nodes.",
+            "Node readiness is not monitored because defib is not allowed to list nodes.",
         ),
         (
             status.findings_with_unknown_state.iter().any(is_too_large),
-            " Nodes are not monitored because the node list is too large.",
+            "Nodes are not monitored because the node list is too large.",
         ),
     ];
-    gaps.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text).collect()
+    gaps.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect()
 }
 
 /// What one more failure would mean, as far as that is known.
-fn describe_redundancy(status: &ClusterStatus) -> String {
+fn describe_redundancy(status: &ClusterStatus) -> Option<String> {
     let quorum_at_risk = status.findings.iter().any(|finding| finding.key.rule_name == "etcd-quorum-thin");
     let total = status.node_metrics.len();
-    match health_level::working_apiserver_count(status) {
-        _ if quorum_at_risk => " etcd has no failure tolerance.".to_owned(),
+    Some(match health_level::working_apiserver_count(status) {
+        _ if quorum_at_risk => "etcd has no failure tolerance.".to_owned(),
         _ if !status.present_findings().any(|finding| finding.severity.is_failure())
             || health_level::has_unknown_apiserver(status) =>
         {
-            String::new()
+            return None;
         }
         Some(1) if total > 1 => match status.api_route.ready_apiserver_nodes.as_slice() {
-            [only] => format!(" Only the API server on {only} is healthy, so do not restart {only}."),
-            _ => " Only one API server is healthy. If it fails, the API goes down.".to_owned(),
+            [only] => format!("Only the API server on {only} is healthy, so do not restart {only}."),
+            _ => "Only one API server is healthy. If it fails, the API goes down.".to_owned(),
         },
         Some(remaining) if remaining > 1 => {
             let lost = health_level::failed_apiserver_nodes(status);
             let working: Vec<&str> =
                 status.node_metrics.keys().filter(|node| !lost.contains(node)).map(String::as_str).collect();
-            format!(" {remaining} of {total} API servers are healthy, so do not restart {}.", working.join(" or "))
+            format!("{remaining} of {total} API servers are healthy, so do not restart {}.", working.join(" or "))
         }
-        _ => " Control plane redundancy is reduced.".to_owned(),
-    }
+        _ => "Control plane redundancy is reduced.".to_owned(),
+    })
 }
 
 /// Describes the impact that users notice first, and its reason. The reason is never an effect of that impact.
-fn describe_outage(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> String {
+fn describe_outage(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> SentenceParts {
     let is_open = |rule: &&&DiagnosisRule| status.present_findings().any(|finding| finding.key.rule_name == rule.name);
     // Of two reasons for one impact, the higher component is closer to what users see.
     let mut open: Vec<&DiagnosisRule> = diagnosis::ALL_RULES.iter().rev().filter(is_open).copied().collect();
@@ -111,7 +125,7 @@ fn describe_outage(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus
     }
     impacts.sort_by_key(|((impact, _), _)| *impact);
     let Some(&((impact, _), primary_rule)) = impacts.first() else {
-        return finding_titles(status, HealthLevel::Outage).join("; ") + ".";
+        return SentenceParts::of_statement(&finding_titles(status, HealthLevel::Outage).join("; "));
     };
     let is_primary = |finding: &&Finding| match primary_rule {
         "" => finding.severity == Severity::Degraded(NodeImpact::LosesApiServer),
@@ -131,13 +145,17 @@ fn describe_outage(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus
         OutageImpact::NoScheduling => "New pods are not being scheduled",
     };
     match impacts.iter().find(|((_, reason), rule)| !reason.is_empty() && is_cause(rule)) {
-        Some(((_, reason), _)) => format!("{impact} because {reason}."),
-        None => format!("{impact}."),
+        Some(((_, reason), _)) => SentenceParts {
+            first: format!("{impact} because {reason}"),
+            reason: Some((*reason).to_owned()),
+            ..SentenceParts::of_statement(impact)
+        },
+        None => SentenceParts::of_statement(impact),
     }
 }
 
 /// Returns a clause that names the unhealthy nodes, the cluster-wide degradations and the flapping nodes.
-fn describe_degradation(status: &ClusterStatus) -> String {
+fn describe_degradation(status: &ClusterStatus) -> Option<String> {
     let degraded = status
         .present_findings()
         .filter(|finding| HealthLevel::from_rule_name(finding.key.rule_name) == Some(HealthLevel::Degraded));
@@ -152,7 +170,7 @@ fn describe_degradation(status: &ClusterStatus) -> String {
     let unhealthy = describe_nodes(nodes, "unhealthy");
     let flapping = describe_nodes(flapping_nodes(status), "flapping");
     let problems: Vec<String> = unhealthy.into_iter().chain(titles).chain(flapping).collect();
-    if problems.is_empty() { String::new() } else { format!(", but {}", problems.join(" and ")) }
+    if problems.is_empty() { None } else { Some(problems.join(" and ")) }
 }
 
 /// `cp1 is unhealthy`, or `cp1 and cp2 are unhealthy`. Returns `None` if there are no nodes.
@@ -179,19 +197,19 @@ fn flapping_nodes(status: &ClusterStatus) -> BTreeSet<&str> {
     flapping.filter_map(|key| key.subject.node()).map(String::as_str).collect()
 }
 
-/// Returns a clause that names the first risk and counts the others.
-fn describe_risks(status: &ClusterStatus) -> String {
+/// Returns a clause that names the first risk, and a sentence that counts the others.
+fn describe_risks(status: &ClusterStatus) -> Option<(String, Option<String>)> {
     let by_finding =
         |finding: &'_ Finding| (finding.key.rule_name, status.currently_clear_flapping_findings.contains(&finding.key));
     let risks =
         group_by_key(risk_findings_by_priority(status).into_iter().map(|finding| (by_finding(finding), &finding.key)));
-    let Some(((_, recurs), keys)) = risks.first() else { return String::new() };
-    let first = format!(", but {}{}", finding_title(keys), if *recurs { " (intermittent)" } else { "" });
-    match risks.len() {
-        1 => first,
-        2 => format!("{first}. There is 1 other risk"),
-        count => format!("{first}. There are {} other risks", count - 1),
-    }
+    let ((_, recurs), keys) = risks.first()?;
+    let others = match risks.len() {
+        1 => None,
+        2 => Some("There is 1 other risk.".to_owned()),
+        count => Some(format!("There are {} other risks.", count - 1)),
+    };
+    Some((finding_title(keys) + if *recurs { " (intermittent)" } else { "" }, others))
 }
 
 /// The present findings of a level, each as one sentence with all its nodes.

@@ -43,7 +43,7 @@ fn commands_name_the_cluster_if_several_are_configured() {
         .current_activity_text
     };
     let failed = activity_with("when", UnblockCondition::OperatorAck, None);
-    let expected = "Repair cp1 by hand, then run `defib ack --playbook restart-kubelet --node cp1 --cluster prod`.";
+    let expected = "Repair cp1 manually, then run `defib ack --playbook restart-kubelet --node cp1 --cluster prod`.";
     assert!(failed.ends_with(expected), "{failed}");
     let run = "R-3".to_owned();
     let until = UnixMs(0);
@@ -78,21 +78,24 @@ fn cause_lists_all_nodes_with_the_unexplained_finding() {
     };
     let cause_of = |incident: Incident| {
         let incidents = vec![incident];
-        describe_cause(&ClusterStatus {
+        let (cause, _) = describe_cause(&ClusterStatus {
             findings: findings.clone(),
             open_incidents: incidents,
             ..ClusterStatus::default()
         })
-        .unwrap()
-        .0
+        .unwrap();
+        cause_text(&cause)
     };
     let cause_for_root = |root| cause_of(incident(root));
-    let down = "the API server of cp1 does not run (also cp3)";
+    let down = "the API server on cp1 and cp3 is not running";
     assert_eq!(cause_for_root(key("apiserver-down", "cp1")), format!("{down}: the port of cp1 is closed"));
-    assert_eq!(cause_for_root(key("apiserver-down", "cp3")), format!("{down}: cp3: the port of cp3 is closed"));
+    assert_eq!(cause_for_root(key("apiserver-down", "cp3")), format!("{down}: on cp3, the port of cp3 is closed"));
     let gone = || incident(key("machine-memory-short", "cp2"));
-    assert_eq!(cause_of(gone()), "cp2 is short of memory. That has ended, but its effects last");
-    assert_eq!(cause_of(Incident { times_opened: 3, ..gone() }), "cp2 is short of memory again and again, but not now");
+    assert_eq!(cause_of(gone()), "cp2 is low on memory. The cause is resolved, but the cluster has not recovered yet");
+    assert_eq!(
+        cause_of(Incident { times_opened: 3, ..gone() }),
+        "cp2 is low on memory. The problem is intermittent and is not occurring right now"
+    );
 }
 
 #[test]
@@ -160,29 +163,42 @@ fn headline_of(status: &ClusterStatus) -> ClusterHeadline {
 
 #[test]
 fn impact_text_matches_open_findings() {
-    let nothing_works = "Running pods go on, but nothing new starts, what fails is not replaced, and kubectl does not";
+    let nothing_works = "Existing pods keep running, but kubectl fails and no pods are scheduled or replaced.";
     let all_apiservers_down = ["apiserver-down cp1", "apiserver-hung cp2", "machine-unreachable cp3"];
     for (open, expected) in [
         (&all_apiservers_down[..], nothing_works),
         (&["certificate-expired"], nothing_works),
         (&["etcd-quorum-lost"], nothing_works),
         (&["etcd-no-space", "vip-lost"], nothing_works),
-        (&["etcd-no-space"], "is not replaced, and kubectl cannot change anything."),
-        (&["vip-lost"], "Running pods go on, but whatever uses the VIP cannot reach the API"),
-        (&["node-leases-stopped"], "Applications fail: pods on the NotReady nodes get no traffic; the API works."),
-        (&["vip-lost", "node-leases-stopped"], "get no traffic; whatever uses the VIP"),
-        (&["controller-manager-down"], "Running pods go on, but lost pods are not replaced"),
-        (&["scheduler-down"], "Running pods go on, but new pods stay Pending"),
-        (&["nodes-lost"], "Pods on the lost nodes get no traffic; other pods go on, and kubectl works."),
-        (&["scheduler-down", "nodes-lost"], "Pods on the lost nodes get no traffic; new pods stay Pending"),
-        (&["machine-unreachable cp2"], "Only pods on cp2, if any; other pods go on"),
-        (&["apiserver-down cp1"], "Nobody now"),
-        (&["etcd-near-quota cp1"], "Nobody now"),
+        (&["etcd-no-space"], "kubectl cannot make changes and no pods are scheduled or replaced."),
+        (
+            &["vip-lost"],
+            "Existing pods keep running, but clients that use the VIP (kubectl, possibly kubelets) cannot reach the \
+             API",
+        ),
+        (&["node-leases-stopped"], "Pods on the NotReady nodes receive no traffic; the API is up."),
+        (&["vip-lost", "node-leases-stopped"], "receive no traffic; clients that use the VIP"),
+        (&["controller-manager-down"], "Existing pods keep running, but failed pods are not replaced"),
+        (&["scheduler-down"], "Existing pods keep running, but new and replacement pods stay Pending"),
+        (
+            &["nodes-lost"],
+            "Pods on the unreachable workers receive no traffic. Other pods and kubectl are working normally.",
+        ),
+        (
+            &["scheduler-down", "nodes-lost"],
+            "Pods on the unreachable workers receive no traffic; new and replacement pods stay Pending",
+        ),
+        (&["machine-unreachable cp2"], "Pods on cp2 may be affected. Other pods and kubectl are working normally."),
+        (&["apiserver-down cp1"], "Workloads and kubectl are working normally."),
+        (&["etcd-near-quota cp1"], "Workloads and kubectl are working normally."),
         (&["apiserver-slow cp1"], "may be slow"),
-        (&["vip-hidden"], "cannot reach the VIP from defib's host"),
+        (&["vip-hidden"], "the VIP is unreachable from defib's host"),
     ] {
         let affected = headline_of(&incident_status(open)).impact.unwrap();
-        assert!(affected.contains(expected) && affected.matches('.').count() == 1, "{open:?}: {affected}");
+        let reassurances =
+            [". Other pods and kubectl are", ". kubectl still works"].map(|text| affected.matches(text).count());
+        let sentences = 1 + reassurances.iter().sum::<usize>();
+        assert!(affected.contains(expected) && affected.matches('.').count() == sentences, "{open:?}: {affected}");
     }
     assert_eq!(headline_of(&incident_status(&[])).impact, None);
     assert_eq!(
@@ -193,7 +209,7 @@ fn impact_text_matches_open_findings() {
         currently_clear_flapping_findings: [finding_key("apiserver-not-ready cp1")].into(),
         ..incident_status(&["apiserver-not-ready cp1"])
     };
-    assert!(headline_of(&flapping).impact.unwrap().ends_with("may fail at times."));
+    assert!(headline_of(&flapping).impact.unwrap().ends_with("may fail intermittently."));
 }
 
 #[test]
@@ -202,18 +218,25 @@ fn outage_is_its_own_cause_only_if_it_states_a_reason() {
     for rule in diagnosis::ALL_RULES.iter().filter(|rule| rule.severity == Severity::Outage) {
         let ClusterHeadline { cause_description: cause, cause_confidence: confidence, impact: affected, .. } =
             headline_of(&incident_status(&[rule.name]));
-        assert!(!affected.unwrap().starts_with("Nobody"), "{}", rule.name);
+        assert!(!affected.unwrap().starts_with("Workloads and kubectl are working"), "{}", rule.name);
         let cause = cause.unwrap();
         if confidence.as_deref() == Some("certain") {
             self_explaining.push(rule.name);
         } else {
             assert_eq!(confidence.as_deref(), Some("unsure"), "{cause}");
-            assert!(cause.starts_with("not known yet why ") && cause.contains(CAUSE_HINT_SEPARATOR), "{cause}");
+            assert!(
+                cause.starts_with("root cause not identified yet: ") && cause.contains(". To investigate, "),
+                "{cause}"
+            );
         }
     }
     assert_eq!(self_explaining, ["etcd-corrupt", "etcd-no-space", "certificate-expired", "load-balancer-down"]);
     let hung = headline_of(&incident_status(&["apiserver-hung cp1", "apiserver-hung cp2", "apiserver-hung cp3"]));
-    assert!(hung.cause_description.unwrap().starts_with("not known yet why the API server of cp1 does not answer"));
+    assert!(
+        hung.cause_description
+            .unwrap()
+            .starts_with("root cause not identified yet: the API server on cp1, cp2 and cp3 is unresponsive")
+    );
 }
 
 #[test]
@@ -227,17 +250,14 @@ fn unchecked_possible_cause_lowers_confidence_and_adds_hint() {
             ..incident_status(&["apiserver-down cp1"])
         })
         .unwrap();
-        (confidence, cause.split_once(CAUSE_HINT_SEPARATOR).map_or(String::new(), |(_, hint)| hint.to_owned()))
+        (confidence, cause.hint.unwrap_or_default())
     };
     let (confidence, hint) =
         cause_with("etcd-member-down cp1", UnknownVerdictReason::NotConfigured(ProbeKind::EtcdStatus));
     assert!(confidence == CauseConfidence::Unsure && hint.starts_with("add `etcd` or `talos` to defib.yaml"), "{hint}");
     let (confidence, hint) =
         cause_with("machine-memory-short cp1", UnknownVerdictReason::PendingDebounce(String::new()));
-    assert!(
-        confidence == CauseConfidence::Unsure && hint.ends_with("begins to see that cp1 is short of memory"),
-        "{hint}"
-    );
+    assert!(confidence == CauseConfidence::Unsure && hint.ends_with("confirms that cp1 is low on memory"), "{hint}");
     // A finding on another node, a risk without any evidence, and an effect.
     for unknown in ["kubelet-down cp2", "machine-memory-short cp1", "scheduler-down"] {
         let reason = UnknownVerdictReason::NotConfigured(ProbeKind::NodeServices);
@@ -264,7 +284,7 @@ fn every_risk_has_a_reason_that_is_not_its_own_title() {
         let cause = cause.unwrap();
         let title = rule.render_title(&["cp1"]);
         assert!(sentence.contains(&title) && !cause.contains(&title) && cause.contains("evidence"), "{cause}");
-        let is_open = cause.starts_with("not known yet: ") && cause.contains(CAUSE_HINT_SEPARATOR);
+        let is_open = cause.starts_with("root cause not identified yet: ") && cause.contains(". To investigate, ");
         assert_eq!(confidence.as_deref(), Some(if is_open { "unsure" } else { "certain" }), "{cause}");
     }
 }
@@ -272,9 +292,10 @@ fn every_risk_has_a_reason_that_is_not_its_own_title() {
 #[test]
 fn risk_reason_names_its_node() {
     let risk_cause = |open| headline_of(&risk_status(open)).cause_description.unwrap();
-    assert_eq!(risk_cause(&["machine-memory-short cp1", "machine-memory-short cp2"]), "cp1: evidence");
+    assert_eq!(risk_cause(&["machine-memory-short cp1", "machine-memory-short cp2"]), "on cp1, evidence");
     assert!(
-        risk_cause(&["machine-rebooted cp1"]).starts_with("not known yet: evidence. To find out more, read the logs")
+        risk_cause(&["machine-rebooted cp1"])
+            .starts_with("root cause not identified yet: evidence. To investigate, check the logs")
     );
     assert_eq!(
         headline_of(&ClusterStatus { is_own_network_down: true, ..risk_status(&["machine-disk-low cp1"]) })
@@ -288,7 +309,7 @@ fn title_and_steps_use_the_same_risk_and_workers_rank_first() {
     let is_about = |status: &ClusterStatus, first: &'static str| {
         let ClusterHeadline { state_description: sentence, next_steps: next, .. } = headline_of(status);
         let key = finding_key(first);
-        assert!(sentence.contains(&format!("At risk: {}, and ", finding_title(&[&key]))), "{sentence}");
+        assert!(sentence.contains(&format!("The API is up, but {}. There ", finding_title(&[&key]))), "{sentence}");
         let cluster_info = MonitoredClusterInfo::default();
         assert!(
             next[0].ends_with(
@@ -329,7 +350,7 @@ fn the_approval_of_a_proven_playbook_is_the_first_step() {
         ClusterStatus { proposed_run: proposal, playbook_decisions: decisions, ..incident_status(&["vip-lost"]) };
     let next = headline_of(&status).next_steps;
     assert!(
-        next[0].contains("`defib approve R-3`.") && next[0].contains("Its plan: Restart ") && next.len() > 1,
+        next[0].contains("`defib approve R-3`.") && next[0].contains("Plan: Restart ") && next.len() > 1,
         "{next:?}"
     );
     status.playbook_decisions[0].test_evidence = PlaybookTestEvidence::SimulatedOnly;
@@ -346,10 +367,10 @@ fn first_step_in_unknown_state_is_to_verify_the_api() {
         severity: Severity::Outage,
         reason,
     });
-    assert!(headline_of(&status).next_steps[0].starts_with("See for yourself"));
+    assert!(headline_of(&status).next_steps[0].starts_with("Check manually"));
     let next =
         headline_of(&ClusterStatus { is_own_network_down: true, ..incident_status(&["observer-isolated"]) }).next_steps;
-    assert!(next[0].starts_with("See from another machine") && next[1].contains("`ip route`"), "{next:?}");
+    assert!(next[0].starts_with("Check from another host") && next[1].contains("`ip route`"), "{next:?}");
 }
 
 #[test]
@@ -380,7 +401,7 @@ fn restart_warning_names_healthy_nodes() {
     assert!(
         headline_of(&status)
             .state_description
-            .contains("2 of 3 API servers work: do not restart cp1 or cp3. Not well: cp2.")
+            .contains("cp2 is unhealthy. 2 of 3 API servers are healthy, so do not restart cp1 or cp3.")
     );
 }
 
@@ -389,18 +410,21 @@ fn memory_shortage_names_oom_kills_and_affected_workers() {
     let kills = ["apiserver-oom-killed cp1", "apiserver-oom-killed cp2"];
     let ClusterHeadline { cause_description: cause, other_problems, .. } =
         headline_of(&incident_status(&["machine-memory-short cp2", kills[0], kills[1], "workers-memory-short"]));
-    assert_eq!(cause.unwrap(), "cp2 is short of memory: the kernel has killed the API server of cp1, cp2; evidence");
-    assert_eq!(other_problems, ["workers have too little memory"]);
+    assert_eq!(cause.unwrap(), "cp2 is low on memory: the API server on cp1, cp2 was OOM-killed; evidence");
+    assert_eq!(other_problems, ["workers are low on memory"]);
     let ClusterHeadline { cause_description: cause, other_problems, .. } =
         headline_of(&incident_status(&["machine-memory-short cp2", kills[0], "nodes-lost"]));
-    assert_eq!((cause.unwrap().as_str(), other_problems.len()), ("cp2 is short of memory: evidence", 0));
+    assert_eq!((cause.unwrap().as_str(), other_problems.len()), ("cp2 is low on memory: evidence", 0));
 }
 
 #[test]
 fn advises_against_restart_while_defib_is_cut_off() {
     let activity = headline_of(&ClusterStatus { is_own_network_down: true, ..incident_status(&["vip-lost"]) })
         .current_activity_text;
-    assert!(activity.contains("cut off") && activity.contains("do not restart a node"), "{activity}");
+    assert!(
+        activity.contains("without network connectivity") && activity.contains("do not restart any node"),
+        "{activity}"
+    );
 }
 
 #[test]

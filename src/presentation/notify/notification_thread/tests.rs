@@ -120,8 +120,8 @@ fn the_length_of_a_degradation_does_not_include_the_wait_for_the_message() {
 fn recovery_names_the_root_cause_and_the_fix() {
     let cause = finding_title("kubelet-down", &["cp1"]);
     for (result, resolution) in [
-        (Some("recovered"), "fixed by restart-kubelet on cp1."),
-        (None, "recovered after defib ran restart-kubelet on cp1 (not verified yet)."),
+        (Some("recovered"), "defib fixed the problem by running restart-kubelet on cp1."),
+        (None, "the cluster recovered after defib ran restart-kubelet on cp1. The fix is not verified yet."),
         (Some("failed"), "unknown. defib ran restart-kubelet on cp1, but could not verify a fix."),
     ] {
         let mut fixture = ThreadFixture::new();
@@ -143,7 +143,10 @@ fn recovery_names_the_root_cause_and_the_fix() {
         fixture.run_at_health_level(60, HealthLevel::Outage);
         fixture.run_at_health_level(120, HealthLevel::Healthy);
         let text = fixture.poll().unwrap().text;
-        assert!(text.ends_with("\nRoot cause: unknown.\nResolution: defib took no action."), "{text}");
+        assert!(
+            text.ends_with("\nRoot cause: unknown.\nResolution: the cluster recovered without any action by defib."),
+            "{text}"
+        );
     }
 }
 
@@ -259,7 +262,8 @@ fn defib_actions_are_notified_once() {
         (notice.event, notice.title.as_str()),
         (NotificationEvent::ActionTaken, "prod: Outage, defib took action - root cause unknown")
     );
-    let both = "\nDone: defib restarted kubelet on cp1 (R-1).\nDone: defib restarted kubelet on cp2 (R-1).";
+    let both =
+        "\nDone: defib restarted the kubelet on cp1 (run R-1).\nDone: defib restarted the kubelet on cp2 (run R-1).";
     assert!(notice.text.ends_with(both), "{}", notice.text);
     assert_eq!(fixture.run_at_health_level(100, HealthLevel::Outage), []);
     fixture.append_record("run", json!({"run": "R-1", "state": "failed", "text": "still open"}));

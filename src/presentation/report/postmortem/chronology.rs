@@ -80,9 +80,6 @@ impl PostmortemBuilder<'_> {
                 RecordBody::ProcessStart(start) => {
                     lines.push(statement_at_row(format!("defib {} started in {} mode", start.version, start.mode)))
                 }
-                RecordBody::ProcessExit(stop) if stop.text.starts_with("shut down") => {
-                    lines.push(statement_at_row(format!("defib {}", stop.text)))
-                }
                 RecordBody::ProcessExit(stop) => lines.push(statement_at_row(format!("defib stopped: {}", stop.text))),
                 _ => timeline.apply_stored_row(row),
             }

@@ -91,15 +91,15 @@ fn reports_gap_when_defib_crashes_during_outage() {
         (10_000_000, Some(10_250_000), 100_000)
     );
     assert!(
-        texts(&postmortem.journal_gaps).contains("saw nothing from 02:47:40 to 02:50:10 UTC"),
+        texts(&postmortem.journal_gaps).contains("has no data from 02:47:40 to 02:50:10 UTC"),
         "{:#?}",
         postmortem.journal_gaps
     );
     let summary = texts(&postmortem.summary);
-    assert!(summary.contains("2 outages from 02:46:40 to 02:50:50 UTC, 1 minute 40 seconds in all"), "{summary}");
+    assert!(summary.contains("2 outages from 02:46:40 to 02:50:50 UTC, 1 minute 40 seconds in total"), "{summary}");
     assert!(
-        summary.contains("\"The API cannot be reached at 192.0.2.100\"")
-            && summary.contains("All of it was over by 02:50:50"),
+        summary.contains("\"The Kubernetes API is unreachable at 192.0.2.100\"")
+            && summary.contains("The incident was resolved by 02:50:50"),
         "{summary}"
     );
 }
@@ -118,7 +118,7 @@ fn observer_isolation_is_a_gap_not_an_outage() {
     let postmortem = report(&rows, &[]).unwrap();
     assert_eq!(postmortem.outage_duration_ms, 0, "{postmortem:#?}");
     assert!(
-        texts(&postmortem.journal_gaps).contains("saw nothing from 00:16:40 to 00:18:20 UTC"),
+        texts(&postmortem.journal_gaps).contains("has no data from 00:16:40 to 00:18:20 UTC"),
         "{:#?}",
         postmortem.journal_gaps
     );
@@ -127,13 +127,10 @@ fn observer_isolation_is_a_gap_not_an_outage() {
 #[test]
 fn reports_missing_start_of_journal() {
     let postmortem = report(&[incident(9, 500, &[])], &[3, 4]).unwrap();
-    assert!(texts(&postmortem.cause_statements).contains("no longer says"), "{postmortem:#?}");
+    assert!(texts(&postmortem.cause_statements).contains("no longer in the journal"), "{postmortem:#?}");
+    assert!(texts(&postmortem.summary).contains("does not show whether the cluster was available"), "{postmortem:#?}");
     assert!(
-        texts(&postmortem.summary).contains("does not say whether people could use the cluster"),
-        "{postmortem:#?}"
-    );
-    assert!(
-        texts(&postmortem.journal_gaps).contains("damaged")
+        texts(&postmortem.journal_gaps).contains("corrupt")
             && postmortem.journal_gaps[0].cited_journal_row_numbers == [3, 4],
         "{postmortem:#?}"
     );
@@ -152,8 +149,11 @@ fn residual_finding_is_not_the_root_cause() {
         incident(6, 420, &[]),
     ];
     let postmortem = report(&rows, &[]).unwrap();
-    assert!(texts(&postmortem.summary).contains("Cause: cp3 does not answer on any port."), "{postmortem:#?}");
-    assert!(texts(&postmortem.follow_ups).starts_with("If it returns: cp3 does not answer"), "{postmortem:#?}");
+    assert!(texts(&postmortem.summary).contains("Root cause: cp3 is unreachable."), "{postmortem:#?}");
+    assert!(
+        texts(&postmortem.follow_ups).starts_with("Original problem: cp3 is unreachable. If this happens again"),
+        "{postmortem:#?}"
+    );
 }
 
 #[test]
@@ -161,8 +161,8 @@ fn unknown_finding_is_shown_by_name() {
     let postmortem =
         report(&[finding(1, 1, "api-moonstruck", "cp1", "raised"), incident(2, 2, &[("api-moonstruck", "cp1")])], &[]);
     let postmortem = postmortem.unwrap();
-    assert!(texts(&postmortem.cause_statements).contains("api-moonstruck cp1"), "{postmortem:#?}");
-    assert!(texts(&postmortem.preceding_changes).contains("api-moonstruck cp1"), "{postmortem:#?}");
+    assert!(texts(&postmortem.cause_statements).contains("api-moonstruck on cp1"), "{postmortem:#?}");
+    assert!(texts(&postmortem.preceding_changes).contains("api-moonstruck on cp1"), "{postmortem:#?}");
 }
 
 #[test]
@@ -185,11 +185,11 @@ fn unacknowledged_regression_needs_follow_up() {
         ),
     ];
     let postmortem = report(&rows, &[]).unwrap();
-    assert!(texts(&postmortem.actions_taken).contains("Things got worse after it: etcd fell"), "{postmortem:#?}");
-    assert!(texts(&postmortem.actions_taken).contains("does not say whether it helped"), "{postmortem:#?}");
+    assert!(texts(&postmortem.actions_taken).contains("The cluster got worse afterward: etcd fell"), "{postmortem:#?}");
+    assert!(texts(&postmortem.actions_taken).contains("has no result for this run"), "{postmortem:#?}");
     assert!(texts(&postmortem.follow_ups).contains("`defib ack x`"), "{postmortem:#?}");
     assert!(
-        texts(&postmortem.follow_ups).contains("Still wrong: the API server of cp1 does not run"),
+        texts(&postmortem.follow_ups).contains("Unresolved: the API server on cp1 is not running"),
         "{postmortem:#?}"
     );
     rows.push(row(
@@ -213,23 +213,29 @@ fn long_standing_risk_does_not_start_the_incident() {
     let postmortem = report(&rows, &[]).unwrap();
     assert_eq!(postmortem.began_at_ms, 200_000_000);
     assert!(
-        texts(&postmortem.preceding_changes).contains("Open since 1970-01-01 00:01:40 UTC: cp1 is short of memory"),
+        texts(&postmortem.preceding_changes).contains("Open since 1970-01-01 00:01:40 UTC: cp1 is low on memory"),
         "{postmortem:#?}"
     );
-    assert!(texts(&postmortem.impact).contains("People could use the cluster all the time"), "{postmortem:#?}");
+    assert!(texts(&postmortem.impact).contains("The cluster remained available"), "{postmortem:#?}");
 }
 
 #[test]
 fn unfinished_run_is_unknown_and_last_run_is_always_listed() {
-    let unknown = "and it is not known yet whether it helped";
+    let unknown = "(the result is not known yet)";
     for (ends, expected) in [
-        (&[""][..], format!("defib ran p0 on cp1, {unknown}")),
-        (&["cut-off"], format!("defib ran p0 on cp1, {unknown}")),
-        (&["failed", ""], format!("defib ran p0 on cp1, and it did not help. It also ran p1 on cp1, {unknown}")),
-        (&["failed", "recovered", ""], format!("defib ran p1 on cp1, and it worked. It also ran p2 on cp1, {unknown}")),
+        (&[""][..], format!("defib ran p0 on cp1 {unknown}")),
+        (&["cut-off"], format!("defib ran p0 on cp1 {unknown}")),
+        (
+            &["failed", ""],
+            format!("defib ran p0 on cp1 (the run did not fix the problem). It also ran p1 on cp1 {unknown}"),
+        ),
+        (
+            &["failed", "recovered", ""],
+            format!("defib ran p1 on cp1 (the run succeeded). It also ran p2 on cp1 {unknown}"),
+        ),
         (
             &["helped", "failed"],
-            "defib ran p0 on cp1, and it worked. It also ran p1 on cp1, and it did not help".into(),
+            "defib ran p0 on cp1 (the run succeeded). It also ran p1 on cp1 (the run did not fix the problem)".into(),
         ),
     ] {
         let down = [("apiserver-down", "cp1")];
@@ -248,7 +254,7 @@ fn unfinished_run_is_unknown_and_last_run_is_always_listed() {
             postmortem.summary
         );
         assert_eq!(
-            texts(&postmortem.actions_taken).contains("did not help"),
+            texts(&postmortem.actions_taken).contains("did not fix the problem"),
             ends.contains(&"failed"),
             "{:#?}",
             postmortem.actions_taken
@@ -277,13 +283,14 @@ fn lists_changes_and_marks_suspects() {
     ];
     let postmortem = report(&rows, &[]).unwrap();
     let before = [
-        "Suspect: defib ran restart-service kubelet on cp3.",
-        "Suspect: new Helm release a/b (at some time since 02:33:40).",
+        "Possible trigger: defib ran restart-service kubelet on cp3.",
+        "Possible trigger: new Helm release a/b (sometime after 02:33:40).",
         "cp2 got one.",
-        "Suspect: new namespace late (at some time since 02:46:00).",
+        "Possible trigger: new namespace late (sometime after 02:46:00).",
     ];
     assert_eq!(texts(&postmortem.preceding_changes), before.join("\n"));
-    let suspect = "Suspect, not proven: new Helm release a/b, 12m before. \"The hour before\" has 2 more suspects.";
+    let suspect = "Possible trigger (unconfirmed): new Helm release a/b, 12m earlier. \"Preceding hour\" lists 2 \
+        more possible triggers.";
     assert!(
         postmortem
             .summary

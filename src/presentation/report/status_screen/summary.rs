@@ -3,7 +3,7 @@
 use defib_system::wall_clock;
 
 use super::{finding_title, node_name_or_empty};
-use crate::api::{CAUSE_NOT_IDENTIFIED, CauseConfidence, ClusterStateJson, ClusterStateSource, HealthLevel};
+use crate::api::{CauseConfidence, ClusterStateJson, ClusterStateSource, HealthLevel, cause_heading_and_detail};
 use crate::report::TERMINAL_COLUMNS;
 
 /// Maximum number of consequences below the root cause. `explain` lists the whole causal chain.
@@ -19,21 +19,21 @@ impl ClusterStateJson {
             Some(since) => format!(" for {}", self.elapsed_since(since)),
             None => format!(" at {}", wall_clock::format_utc_time_of_day(self.evaluated_at_ms)),
         };
-        let first = sentences.split_once(". ").map_or(sentences.trim_end_matches('.'), |(first, _)| first);
         let prefix = format!("{} {} {}{when}", state.symbol(), title.to_uppercase(), self.cluster);
         let line = |sentence: &str| format!("{prefix}: {}", self.uncapitalize(sentence));
-        match split_off_detail(first) {
-            Some((headline, detail)) if line(first).chars().count() > TERMINAL_COLUMNS => {
-                (line(headline), Some(detail))
-            }
-            _ => (line(first), None),
+        let Some(parts) = self.headline.displayed_parts() else { return (line(sentences.trim_end_matches('.')), None) };
+        let is_long = line(&parts.first).chars().count() > TERMINAL_COLUMNS;
+        match (&parts.problem, &parts.reason) {
+            (Some(problem), _) if is_long => (line(&parts.statement), Some(("problem", problem))),
+            (_, Some(reason)) if is_long => (line(&parts.statement), Some(("reason", reason))),
+            _ => (line(&parts.first), None),
         }
     }
 
     /// Returns the sentences of the summary that the [status line](Self::status_line) omits.
-    pub(super) fn summary_after_status_line(&self) -> Option<&str> {
-        let (.., sentences) = self.headline.level_title_and_sentence();
-        sentences.split_once(". ").map(|(_, rest)| rest)
+    pub(super) fn summary_after_status_line(&self) -> Option<String> {
+        let notes = &self.headline.displayed_parts()?.notes;
+        (!notes.is_empty()).then(|| notes.join(" "))
     }
 
     /// Lowercases the first word, unless it is an acronym or a node name.
@@ -52,19 +52,21 @@ impl ClusterStateJson {
     /// The longest has the root cause with its confidence, the evidence below it, and a list of consequences. The next
     /// omits the consequences. The shortest is a single paragraph.
     pub fn cause_texts_longest_first(&self) -> Vec<Vec<String>> {
-        let Some((title, evidence)) = self.split_cause() else { return Vec::new() };
-        let is_identified = !title.starts_with(CAUSE_NOT_IDENTIFIED);
-        let title = if is_identified { format!("{}{title}", self.confidence_prefix()) } else { title.to_owned() };
-        let (short, compact) = match evidence {
-            Some((separator, text)) => {
-                // The confidence already ends with a colon.
-                let separator = if is_identified && separator == ": " { "; " } else { separator };
-                (vec![title.clone(), text.to_owned()], format!("{title}{separator}{text}"))
+        let Some(whole) = &self.headline.cause_description else { return Vec::new() };
+        let parts = self.headline.cause_parts.as_ref();
+        let (heading, detail) = parts.map_or_else(|| (whole.clone(), String::new()), cause_heading_and_detail);
+        let (prefix, compact) = match parts {
+            Some(parts) if parts.is_only_symptom => ("", whole.clone()),
+            // The confidence already ends with a colon.
+            Some(parts) if parts.title.is_some() && !parts.evidence.is_empty() => {
+                (self.confidence_prefix(), format!("{heading}; {detail}"))
             }
-            None => (vec![title.clone()], title),
+            _ => (self.confidence_prefix(), whole.clone()),
         };
+        let short: Vec<String> =
+            [format!("{prefix}{heading}"), detail].into_iter().filter(|text| !text.is_empty()).collect();
         let full = short.iter().cloned().chain(self.consequences()).collect();
-        vec![full, short, vec![compact]]
+        vec![full, short, vec![format!("{prefix}{compact}")]]
     }
 
     /// Returns the words before the cause that say how sure defib is.
@@ -85,19 +87,6 @@ impl ClusterStateJson {
         self.headline.health_level == HealthLevel::Risk && self.root_cause.is_none()
     }
 
-    /// Splits the cause into its title and, if there is more, the separator and the evidence.
-    fn split_cause(&self) -> Option<(&str, Option<(&'static str, &str)>)> {
-        let cause = self.headline.cause_description.as_deref()?;
-        if self.cause_is_evidence_of_risk() && !cause.starts_with(CAUSE_NOT_IDENTIFIED) {
-            return Some((cause, None));
-        }
-        let first = [": ", ". "].into_iter().filter_map(|separator| Some((cause.find(separator)?, separator))).min();
-        Some(match first {
-            Some((at, separator)) => (&cause[..at], Some((separator, &cause[at + separator.len()..]))),
-            None => (cause, None),
-        })
-    }
-
     /// Lists the first effects of the root cause, and the last.
     fn consequences(&self) -> Vec<String> {
         let mut effects = self.findings_between_root_and_outage();
@@ -106,17 +95,4 @@ impl ClusterStateJson {
         }
         effects.iter().map(|key| format!("→ {}", finding_title(&key.finding, &[node_name_or_empty(key)]))).collect()
     }
-}
-
-/// Splits a sentence into its main statement and the labeled problem or reason that follows it.
-fn split_off_detail(sentence: &str) -> Option<(&str, (&'static str, &str))> {
-    let at_conjunction =
-        [(", but ", "problem"), (" because ", "reason")].into_iter().find_map(|(conjunction, label)| {
-            sentence.split_once(conjunction).map(|(statement, detail)| (statement, (label, detail)))
-        });
-    // A conjunction inside parentheses belongs to the reason.
-    at_conjunction.filter(|(statement, _)| !statement.contains('(')).or_else(|| {
-        let (statement, detail) = sentence.strip_suffix(')')?.split_once(" (")?;
-        Some((statement, ("reason", detail)))
-    })
 }

@@ -2,6 +2,7 @@
 
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::ClusterStatus;
+use defib_journal::{CauseParts, SentenceParts};
 use serde_json::Value;
 
 use super::*;
@@ -64,9 +65,19 @@ fn report(nodes: &[&str]) -> CheckReport {
         Vec::new(),
     );
     report.state.headline.health_level = HealthLevel::Outage;
-    report.state.headline.state_description = "The API cannot be reached at 192.0.2.100:6443.".to_owned();
+    report.state.headline.set_description(SentenceParts::of_statement("The API cannot be reached at 192.0.2.100:6443"));
     report.state.headline.current_activity_text = "nothing".to_owned();
     report
+}
+
+fn set_cause(report: &mut CheckReport, title: &str, evidence: &str) {
+    let headline = &mut report.state.headline;
+    headline.cause_description = Some(format!("{title}: {evidence}"));
+    headline.cause_parts = Some(CauseParts {
+        title: Some(title.to_owned()),
+        evidence: vec![evidence.to_owned()],
+        ..CauseParts::default()
+    });
 }
 
 fn screen(report: &CheckReport) -> String {
@@ -79,7 +90,11 @@ fn shows_direct_route_while_vip_is_lost() {
     report.state.api_route.ready_apiservers = vec!["cp2".to_owned(), "cp1".to_owned()];
     assert!(!screen(&report).contains("ROUTE"));
     report.state.api_route.bypasses_vip = true;
-    assert!(screen(&report).contains("\nROUTE      use cp2 directly: the VIP fails\n"), "{}", screen(&report));
+    assert!(
+        screen(&report).contains("\nROUTE      the VIP is failing; connect directly to cp2\n"),
+        "{}",
+        screen(&report)
+    );
 }
 
 /// No machine answers: nothing that runs on the machines is known, and several checks block every playbook.
@@ -87,8 +102,7 @@ fn all_down(nodes: &[&str]) -> CheckReport {
     let mut report = report(nodes);
     let machines: Vec<_> = nodes.iter().map(|node| finding_key("machine-unreachable", node)).collect();
     report.state.root_cause = machines.first().cloned();
-    report.state.headline.cause_description =
-        Some(format!("{}: {UNRESPONSIVE}", finding_title("machine-unreachable", nodes)));
+    set_cause(&mut report, &finding_title("machine-unreachable", nodes), UNRESPONSIVE);
     for node in nodes {
         report.state.open_findings.push(finding("machine-unreachable", node, UNRESPONSIVE, &[]));
         for (rule, probe) in [
@@ -147,12 +161,12 @@ fn three_nodes_down_fit_on_one_screen_with_every_reason() {
     assert_fits(&text);
     let flat = unwrap_lines(&text);
     for part in [
-        format!("why cp1 does not answer on any port (also cp2, cp3): {UNRESPONSIVE}").as_str(),
-        "✗ cp1 does not answer on any port (also cp2, cp3) [machine-unreachable]",
-        "[vip-lost]: no answer at 192.0.2.100:6443 within 2s; because of machine-unreachable",
-        "? cp1 cp2 cp3: 2 findings cannot be checked: apiserver: no answer within 2s",
-        "blocked restart-kubelet cp1 cp2 cp3: talos.services: no answer within 2s",
-        "Nothing was changed.",
+        format!("why cp1, cp2 and cp3 are unreachable {UNRESPONSIVE}").as_str(),
+        "✗ cp1, cp2 and cp3 are unreachable [machine-unreachable]",
+        "[vip-lost]: no answer at 192.0.2.100:6443 within 2s. Caused by machine-unreachable",
+        "? cannot run 2 checks on cp1, cp2 and cp3: apiserver: no answer within 2s",
+        "blocked restart-kubelet on cp1, cp2 and cp3: talos.services: no answer within 2s",
+        "No changes were made.",
         "NEXT defib --config lab.yaml recover --dry-run",
     ] {
         assert!(flat.contains(part), "{part}\nin\n{text}");
@@ -174,20 +188,20 @@ fn next_steps_displace_node_table() {
     };
     let all_steps = "affects, why, you  1., 2., 3., 4., 5., 6., defib";
     for (height, expected) in [
-        (23, format!("{all_steps}, changed, owner, runbook")),
-        (20, format!("{all_steps}, owner, runbook")),
-        (19, "affects, why, you  1., 2., 3., 4., defib, owner, runbook".to_owned()),
+        (22, format!("{all_steps}, changed, owner, runbook")),
+        (19, format!("{all_steps}, owner, runbook")),
+        (18, "affects, why, you  1., 2., 3., 4., defib, owner, runbook".to_owned()),
     ] {
         let lines = render_status_screen(&state, &[], "defib", height);
         assert!(labels(&lines).starts_with(&expected) && lines.len() <= height, "{height}: {lines:#?}");
         let text = unwrap_lines(&lines.join("\n"));
-        let cause = state.headline.cause_description.as_deref().unwrap();
-        assert!(text.contains(&unwrap_lines(&format!("(likely) {cause}"))), "the cause is never cut: {lines:#?}");
-        assert_eq!(text.contains("not shown: 2 steps"), height == 19, "{lines:#?}");
-        assert_eq!(text.contains("… owner Ann"), height == 23, "{lines:#?}");
-        assert!(!text.contains("WHERE"), "{lines:#?}");
+        let cause = format!("likely cause: cp1, cp2 and cp3 are unreachable {UNRESPONSIVE}");
+        assert!(text.replace(';', "").contains(&cause), "the cause is never cut: {lines:#?}");
+        assert_eq!(text.contains("not shown: 2 steps"), height == 18, "{lines:#?}");
+        assert_eq!(text.contains("… owner Ann"), height == 22, "{lines:#?}");
+        assert!(!text.contains("COMPONENT"), "{lines:#?}");
     }
-    assert!(render_status_screen(&state, &[], "defib", 40).join("\n").contains("WHERE"));
+    assert!(render_status_screen(&state, &[], "defib", 40).join("\n").contains("COMPONENT"));
 }
 
 #[test]
@@ -200,10 +214,7 @@ fn omitted_entries_are_counted() {
     let text = screen(&report);
     assert_fits(&text);
     assert!(text.contains("… not shown: "), "{text}");
-    assert!(
-        unwrap_lines(&text).contains("why control-plane-1 does not answer on any port (also control-plane-2,"),
-        "{text}"
-    );
+    assert!(unwrap_lines(&text).contains("why control-plane-1, control-plane-2,"), "{text}");
 }
 
 #[test]
@@ -222,7 +233,7 @@ fn ready_playbook_is_listed_once_and_next_command_is_runnable() {
     }
     let text = screen(&report);
     assert_fits(&text);
-    assert!(text.contains("  ready    restart-kubelet cp1 cp2; only mode is observe\n"), "{text}");
+    assert!(text.contains("  ready    restart-kubelet on cp1 and cp2, but mode is observe\n"), "{text}");
     assert!(text.contains("NEXT  defib --config lab.yaml recover\n"), "{text}");
 }
 
@@ -244,7 +255,10 @@ fn risk_precedes_advice_and_neither_is_an_outage() {
     assert!(!text.contains('✗'), "{text}");
     let position = |needle: &str| text.find(needle).unwrap_or_else(|| panic!("{needle}: {text}"));
     assert!(position("[host-starved]") < position("[etcd-fragmented]"), "{text}");
-    assert!(position("[etcd-fragmented]") < position("? 1 risk is not judged by one look: etcd-slow-disk"), "{text}");
+    assert!(
+        position("[etcd-fragmented]") < position("? A one-time check cannot evaluate 1 risk: etcd-slow-disk"),
+        "{text}"
+    );
     report.state.headline.health_level = HealthLevel::Outage;
     report.state.open_findings.push(finding(
         "etcd-no-leader",
@@ -253,7 +267,10 @@ fn risk_precedes_advice_and_neither_is_an_outage() {
         &[finding_key("host-starved", "cp1")],
     ));
     let text = screen(&report);
-    assert!(text.contains("CAUSES") && !text.contains("RISKS"), "a risk that explains stands among the causes: {text}");
+    assert!(
+        text.contains("CAUSAL CHAIN") && !text.contains("RISKS"),
+        "a risk that explains stands among the causes: {text}"
+    );
 }
 
 #[test]
@@ -284,7 +301,7 @@ fn why_section_shows_shortest_causal_path() {
     let down = finding_key("apiserver-down", "cp1");
     let lost = finding_key("vip-lost", "cluster");
     report.state.root_cause = Some(short.clone());
-    report.state.headline.cause_description = Some("cp1 is short of memory: 88 MiB are left".to_owned());
+    set_cause(&mut report, "cp1 is short of memory", "88 MiB are left");
     let risk = finding("machine-memory-short", "cp1", "88 MiB are left", &[]);
     report.state.open_findings.push(OpenFindingJson { severity: "risk".to_owned(), ..risk });
     report.state.open_findings.push(OpenFindingJson {
@@ -296,10 +313,19 @@ fn why_section_shows_shortest_causal_path() {
     let expected = [
         vec!["cp1 is short of memory", "88 MiB are left", consequence.as_str()],
         vec!["cp1 is short of memory", "88 MiB are left"],
-        vec!["cp1 is short of memory: 88 MiB are left"],
+        vec!["cp1 is short of memory; 88 MiB are left"],
     ];
     assert_eq!(report.state.cause_texts_longest_first(), expected);
     assert_eq!(report.state.open_findings[2].key, lost);
+}
+
+#[test]
+fn state_from_an_older_version_is_shown_whole() {
+    let mut state = all_down(&["cp1"]).state;
+    (state.headline.sentence_parts, state.headline.cause_parts) = (None, None);
+    state.headline.state_description = "It is down. Wait.".to_owned();
+    assert_eq!(state.status_line(), ("✗ OUTAGE prod: it is down. Wait".to_owned(), None));
+    assert_eq!(state.cause_texts_longest_first()[1], [state.headline.cause_description.clone().unwrap()]);
 }
 
 #[test]
@@ -315,6 +341,6 @@ fn the_table_stays_aligned_and_has_a_row_for_a_cause_in_the_whole_cluster() {
     let lines = render_status_screen(&state, &[], "defib", 40);
     let row = |prefix: &str| lines.iter().find(|line| line.starts_with(prefix)).expect(prefix);
     let column = |begin, text| row(begin).split(text).next().unwrap().chars().count();
-    assert_eq!(column("WHERE", "cp2"), column("apiserver", "✓"), "{lines:#?}");
+    assert_eq!(column("COMPONENT", "cp2"), column("apiserver", "✓"), "{lines:#?}");
     assert!(row("cluster").ends_with("✗ no-space"), "{lines:#?}");
 }

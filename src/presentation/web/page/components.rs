@@ -64,6 +64,11 @@ pub(super) fn render_inline_code(text: &str) -> Markup {
 pub(super) fn render_cause(cause: &str, title: &str) -> Markup {
     let evidence = cause.strip_prefix(title).and_then(|rest| rest.strip_prefix(':'));
     let (title, evidence) = evidence.map_or((cause, ""), |evidence| (title, evidence.trim_start()));
+    render_title_and_evidence(title, evidence)
+}
+
+/// Renders the title of a cause, and below it the evidence unless that is empty.
+pub(super) fn render_title_and_evidence(title: &str, evidence: &str) -> Markup {
     html! {
         p.cause {
             (render_inline_code(&capitalize(title)))

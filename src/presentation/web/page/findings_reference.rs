@@ -28,14 +28,28 @@ pub(in super::super) fn render_reference_page(tabs: &[ClusterSummary], age: Page
     layout::render_page("findings", tabs, None, age, None, &main)
 }
 
-fn finding_card(rule: &DiagnosisRule) -> Markup {
-    let fill = |text: &str| TemplateVars::default().render(text);
-    // Each of these links to its own causes in turn.
+/// Returns the possible causes in the rule's own component and in those that it depends on.
+fn adjacent_causes(rule: &DiagnosisRule) -> impl Iterator<Item = &DiagnosisRule> {
     let needed = |part| {
         part == rule.component || rule.component.spec().dependencies.iter().any(|(_, parts)| parts.contains(&part))
     };
-    let causes = diagnosis::causal_map::possible_causes(rule).filter(|(cause, _)| needed(cause.component));
-    let causes: Vec<_> = causes.map(|(cause, _)| cause.name).collect();
+    let causes = diagnosis::causal_map::possible_causes(rule).filter(move |(cause, _)| needed(cause.component));
+    causes.map(|(cause, _)| cause)
+}
+
+/// Returns the causes to link to. Omits those that another cause in the same component links to in turn.
+fn nearest_causes(rule: &DiagnosisRule) -> Vec<&'static str> {
+    let causes: Vec<&DiagnosisRule> = adjacent_causes(rule).collect();
+    let links = |from: &DiagnosisRule, to: &DiagnosisRule| adjacent_causes(from).any(|cause| cause.name == to.name);
+    let is_indirect = |cause: &DiagnosisRule| {
+        causes.iter().any(|other| other.component == cause.component && links(other, cause) && !links(cause, other))
+    };
+    causes.iter().filter(|cause| !is_indirect(cause)).map(|cause| cause.name).collect()
+}
+
+fn finding_card(rule: &DiagnosisRule) -> Markup {
+    let fill = |text: &str| TemplateVars::default().render(text);
+    let causes = nearest_causes(rule);
     html! {
         section.card id=(rule.name) {
             h2 {

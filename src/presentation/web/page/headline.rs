@@ -8,7 +8,10 @@ use crate::api::{ClusterHeadline, ClusterStateJson, HealthLevel};
 pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
     let ClusterHeadline { health_level: state, impact: affected, since_ms, .. } = &ctx.state.headline;
     let (level, title, sentence) = ctx.state.headline.level_title_and_sentence();
-    let (sentence, details) = sentence.split_at(sentence.find(". ").map_or(sentence.len(), |end| end + 1));
+    let (sentence, details) = match ctx.state.headline.displayed_parts() {
+        Some(parts) => (format!("{}.", parts.first), parts.notes.join(" ")),
+        None => (sentence.to_owned(), String::new()),
+    };
     let impact = format!("{details} {}", affected.as_deref().unwrap_or_default());
     let unhealthy_since_ms = if *state == HealthLevel::Healthy { None } else { *since_ms };
     html! {

@@ -6,8 +6,9 @@ use defib_engine::time::HumanDuration;
 use maud::{Markup, html};
 
 use super::{ClusterPageContext, components, empty_section_placeholder, urls};
-use crate::api::{ApiRouteJson, CAUSE_NOT_IDENTIFIED, CauseConfidence, ClusterHeadline, ClusterStateJson, HealthLevel};
-use crate::notify::defib_activity_sentence;
+use crate::api::{
+    ApiRouteJson, CauseConfidence, ClusterHeadline, ClusterStateJson, HealthLevel, cause_heading_and_detail,
+};
 use crate::report::finding_title;
 
 pub(super) const SECTION_ID: &str = "now";
@@ -22,7 +23,12 @@ pub(super) fn current_run_id<'a>(ctx: &ClusterPageContext<'a>) -> Option<&'a str
 /// A separate section, because its values change every second while the user may be selecting a command in the steps.
 pub(super) fn render_cause_section(ctx: &ClusterPageContext<'_>) -> Markup {
     let ClusterHeadline {
-        cause_description: cause, cause_confidence: confidence, other_problems, recent_changes, ..
+        cause_description: cause,
+        cause_parts,
+        cause_confidence: confidence,
+        other_problems,
+        recent_changes,
+        ..
     } = &ctx.state.headline;
     if cause.is_none() && other_problems.is_empty() && recent_changes.is_none() {
         return empty_section_placeholder("cause");
@@ -30,8 +36,9 @@ pub(super) fn render_cause_section(ctx: &ClusterPageContext<'_>) -> Markup {
     html! {
         section #cause data-live="" aria-label="Root cause" {
             @if let Some(cause) = cause {
-                h2 { (cause_heading(ctx.state, cause, confidence.as_deref())) }
-                (components::render_cause(cause, cause.split_once(": ").map_or(cause.as_str(), |(title, _)| title)))
+                h2 { (cause_heading(ctx.state, confidence.as_deref())) }
+                @let (title, detail) = cause_parts.as_ref().map_or_else(|| (cause.clone(), String::new()), cause_heading_and_detail);
+                (components::render_title_and_evidence(&title, &detail))
                 (consequences(ctx.state))
             }
             @for problem in other_problems { p.beside { b.label { "Other problem: " } (components::render_inline_code(problem)) "." } }
@@ -43,9 +50,9 @@ pub(super) fn render_cause_section(ctx: &ClusterPageContext<'_>) -> Markup {
 }
 
 /// Words the heading according to defib's confidence. A risk without an incident has only evidence.
-fn cause_heading(state: &ClusterStateJson, cause: &str, confidence: Option<&str>) -> &'static str {
+fn cause_heading(state: &ClusterStateJson, confidence: Option<&str>) -> &'static str {
     match confidence {
-        _ if cause.starts_with(CAUSE_NOT_IDENTIFIED) => "Diagnosis",
+        _ if state.headline.cause_parts.as_ref().is_some_and(|cause| cause.is_only_symptom) => "Diagnosis",
         _ if state.headline.health_level == HealthLevel::Risk && state.incidents.is_empty() => "Evidence",
         Some(name) if name == CauseConfidence::Likely.name() => "Likely root cause",
         Some(name) if name == CauseConfidence::Unsure.name() => "Possible root cause",
@@ -105,7 +112,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
             @if state.api_route.bypasses_vip { (route(&state.api_route)) }
             div.defib {
                 h2 { "What defib is doing" }
-                p.doing { (components::render_operator_step(defib_activity_sentence(&headline.current_activity_text).trim_start_matches("defib: "))) }
+                p.doing { (components::render_operator_step(&headline.activity_sentences.join(" "))) }
                 @for reason in observe_reasons { p.warning { "! defib is only observing. " (components::capitalize(reason)) } }
                 @if journal_down { p.warning { "! The journal is unavailable, so defib takes no action until it \
                     recovers." } }

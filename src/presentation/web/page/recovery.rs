@@ -179,14 +179,14 @@ impl RecoveryPage<'_> {
 
     /// Says how long a check blocks the plan, after a space. Empty if the check's reason already says what must change.
     fn unblock_sentence(&self, condition: &UnblockCondition) -> String {
-        if matches!(condition, UnblockCondition::TargetNodeStateChange | UnblockCondition::ProbeReturnsResult(_)) {
-            return String::new();
-        }
         let text = condition.describe(self.engine_time);
-        if text.starts_with("until ") || text.starts_with("for ") {
-            format!(" Blocked {text}.")
-        } else {
-            format!(" {}", components::to_sentence(&text))
+        match condition {
+            UnblockCondition::TargetNodeStateChange | UnblockCondition::ProbeReturnsResult(_) => String::new(),
+            UnblockCondition::NeverOnThisNode => format!(" {}", components::to_sentence(&text)),
+            UnblockCondition::ProbeConfigured(probe) if probe.enabling_config_keys().is_none() => {
+                format!(" {}", components::to_sentence(&text))
+            }
+            _ => format!(" Blocked {text}."),
         }
     }
 

@@ -267,7 +267,7 @@ fn strip_tags(page: &str) -> String {
 fn healthy_page_shows_state_and_timestamp() {
     let page = render_page(&watched_cluster(), Some(&healthy_status()), &sample_journal_rows(), Duration::ZERO);
     let text = strip_tags(&page);
-    assert!(text.contains("✓ Healthy Everything that is watched answers"), "{text}");
+    assert!(text.contains("✓ Healthy All monitored components are healthy"), "{text}");
     assert!(text.contains("as of 03:14:07Z"), "{text}");
     assert!(text.contains("vip✓ ok"), "{text}");
     for id in ["now", "why", "blocked", "limits"] {
@@ -285,18 +285,18 @@ fn an_outage_names_its_root_since_when_and_why_nothing_is_done() {
     let page = render_page(&watched_cluster(), Some(&outage_status()), &sample_journal_rows(), Duration::ZERO);
     let text = strip_tags(&page);
     for expected in [
-        "✗ Outage The API cannot be reached at 192.0.2.100:6443: etcd has no quorum.",
-        "Cause ",
+        "✗ Outage The Kubernetes API is unreachable at 192.0.2.100:6443 because etcd has lost quorum.",
+        "Likely root cause",
         ": no answer on any path for 2m40s",
         "For 2m40s, since 03:11:27Z",
-        "nothing, in mode observe. It would run restart-kubelet (unproven) on cp1.",
-        "What you can do",
+        "defib takes no action in observe mode, but would run restart-kubelet (tested only in simulation) on cp1.",
+        "Next steps",
         "1 playbook is blocked",
         "1 of 3 members serves, 2 are needed",
         "cp2 2 of 2 per 1h used; for another 24m",
         "▼ crash-looping",
         "? unknown",
-        "cp3: apiserver-down cannot be checked: the containers: response timed out",
+        "Cannot check cp3 for apiserver-down: response timed out while checking the containers",
     ] {
         assert!(text.contains(expected), "{expected:?} is not in {text}");
     }
@@ -304,27 +304,33 @@ fn an_outage_names_its_root_since_when_and_why_nothing_is_done() {
     let tree = page.split("class=\"tree\"").nth(1).unwrap();
     let positions: Vec<_> = order.iter().map(|rule| tree.find(&format!("<code>{rule}</code>")).unwrap()).collect();
     assert!(positions.is_sorted(), "causes stand beneath what they explain: {positions:?}");
-    assert_eq!(tree.matches("the cause</b>").count(), 1);
+    assert_eq!(tree.matches("root cause</b>").count(), 1);
     let page = with_page_context(
         (&watched_cluster(), Some(&outage_status())),
         &sample_journal_rows(),
         Duration::ZERO,
         |ctx| render_cluster_page(&ClusterPageContext { history_window: HistoryWindow::FifteenMinutes, ..ctx }),
     );
-    assert!(page.contains("etcd: outage for 2m40s, unknown for 10s, well for 9m15s, not observed for 2m55s"));
+    assert!(page.contains("etcd: outage for 2m40s, unknown for 10s, healthy for 9m15s, not monitored for 2m55s"));
     assert!(page.contains("03:13:07Z restart-service kubelet done"));
 }
 
 #[test]
 fn unevaluated_or_unknown_is_never_green() {
     let unevaluated = render_page(&watched_cluster(), None, &[], Duration::ZERO);
-    assert!(strip_tags(&unevaluated).contains("? Unknown Not judged yet"));
+    assert!(strip_tags(&unevaluated).contains("? Unknown Waiting for the first probe results"));
     assert!(!unevaluated.contains(r#"<td class="well""#));
     let unknown_only =
         ClusterStatus { findings_with_unknown_state: outage_status().findings_with_unknown_state, ..healthy_status() };
     let page = render_page(&watched_cluster(), Some(&unknown_only), &sample_journal_rows(), Duration::ZERO);
     let text = strip_tags(&page);
-    assert!(text.contains("? Unknown Whether people can use the cluster is not known: the containers"), "{text}");
+    assert!(
+        text.contains(
+            "? Unknown defib cannot tell whether the cluster is available (response timed out while \
+        checking the containers)"
+        ),
+        "{text}"
+    );
     assert_eq!(page.matches(r#"<td class="unknown""#).count(), 1);
 }
 
@@ -333,7 +339,8 @@ fn stale_page_shows_warning() {
     let page =
         render_page(&watched_cluster(), Some(&healthy_status()), &sample_journal_rows(), Duration::from_secs(30));
     assert!(
-        strip_tags(&page).contains("✗ Stale: the daemon&#39;s loop has not gone round since 2026-11-26T03:14:07Z"),
+        strip_tags(&page)
+            .contains("✗ Stale data. The daemon&#39;s main loop has been stalled since 2026-11-26T03:14:07Z"),
         "{page}"
     );
 }
@@ -349,7 +356,7 @@ fn run_is_shown_while_in_progress() {
         starts_at: None,
         modifies_node: true,
     };
-    let flash = "R-3 is under way";
+    let flash = "R-3 is in progress";
     let page = |run| {
         let status = ClusterStatus { active_run: run, ..outage_status() };
         with_page_context((&watched_cluster(), Some(&status)), &[], Duration::ZERO, |ctx| {
@@ -358,7 +365,7 @@ fn run_is_shown_while_in_progress() {
     };
     let during = page(Some(run));
     let after = page(None);
-    assert!(strip_tags(&during).contains("restart-kubelet on cp1 (R-3) acts."));
+    assert!(strip_tags(&during).contains("defib has started restart-kubelet on cp1 (R-3) and acts."));
     assert!(during.contains(flash) && !after.contains(flash));
     assert!(during.contains(r#"data-said-of="R-3""#) && during.contains(r#"data-run="R-3""#), "for the script");
 }
@@ -383,11 +390,11 @@ fn shows_restore_commands_while_quorum_is_lost() {
     };
     let status = ClusterStatus { etcd_restore_plan: Some(restoration), ..outage_status() };
     let page = strip_tags(&render_page(&watched_cluster(), Some(&status), &[], Duration::ZERO));
-    assert!(page.contains("If quorum cannot come back"), "{page}");
+    assert!(page.contains("Restore etcd if quorum cannot be recovered"), "{page}");
     assert!(page.contains("talosctl -n 192.0.2.11 -e 192.0.2.11 etcd snapshot ./etcd-cp1.db"), "{page}");
     assert!(
         !strip_tags(&render_page(&watched_cluster(), Some(&outage_status()), &[], Duration::ZERO))
-            .contains("If quorum cannot come back")
+            .contains("Restore etcd if quorum cannot be recovered")
     );
 }
 
@@ -492,7 +499,7 @@ fn simulated_pages_show_banner() {
             &DailyUptimeByCluster::new(),
             PageTimestamps { simulated: false, ..age }
         )
-        .contains("MODEL")
+        .contains("SIMULATION")
     );
 }
 
@@ -527,7 +534,8 @@ fn a_pause_is_shown_with_its_author_its_reason_and_its_end() {
     };
     let status = ClusterStatus { active_pauses: vec![pause], ..healthy_status() };
     let page = render_page(&watched_cluster(), Some(&status), &[], Duration::ZERO);
-    let expected = "Paused by ann@ops &lt;b&gt;: host &lt;i&gt;maintenance&lt;/i&gt;; since 03:13:07Z, until 03:24:07Z";
+    let expected =
+        "Paused by ann@ops &lt;b&gt;: host &lt;i&gt;maintenance&lt;/i&gt; (since 03:13:07Z, until 03:24:07Z)";
     assert!(strip_tags(&page).contains(expected), "{page}");
     assert!(page.contains(r#"form="resume">Resume prod"#) && page.contains(r#"<form id="resume""#));
     let unpaused = render_page(&watched_cluster(), Some(&healthy_status()), &[], Duration::ZERO);
@@ -591,12 +599,12 @@ fn recovery_page_offers_only_unblocked_plans() {
     assert!(first.contains("Type cp1 to confirm") && !first.contains("Type cp3 to confirm"));
     assert!(first.contains(r#"href="/clusters/prod/recover?pass_limits=yes""#), "cp3, reviewed as it would be done");
     assert!(first.contains(r#"href="/clusters/prod/recover?waive_for=yes""#), "cp5");
-    assert_eq!(first.matches("Blocked: no button can pass these checks.").count(), 2, "cp2 and cp4");
+    assert_eq!(first.matches("These checks cannot be overridden from the dashboard.").count(), 2, "cp2 and cp4");
     assert!(!first.contains("data-cluster"), "a form that is being filled in is not swapped");
 
     let options = RecoverOptions { skip_trigger_wait: true, ignore_limits: true };
     let with_options = page(options, Some(&form_token()));
-    assert!(with_options.contains("As it would be without waiting and past the limits."));
+    assert!(with_options.contains("This preview shows what would run without the waiting period or rate limits."));
     let posted = |name: &str| with_options.contains(&format!(r#"<input type="hidden" name="{name}" value="yes">"#));
     assert!(posted("waive_for") && posted("pass_limits"), "what was reviewed is what is asked for");
 
@@ -636,13 +644,16 @@ fn limits_are_gauges_with_text() {
     let gauge = |class: &str, text: &str, value: u32, scope: &str| {
         let meter =
             format!(r#"<meter min="0" max="2" value="{value}" aria-label="restart-kubelet {scope}: runs used">"#);
-        format!(r#"<li class="{class}"><code>restart-kubelet</code> <b>{scope}</b>: {text}{meter}"#)
+        format!(r#"<li class="{class}"><code>restart-kubelet</code> (<b>{scope}</b>): {text}{meter}"#)
     };
-    assert!(page.contains(&gauge("room", "1 of 2 in 1h", 1, "cluster")), "{page}");
-    assert!(page.contains(&gauge("full", "3 of 2 in 1h", 2, "cp1")), "a limit that a person passed is full");
-    assert!(page.contains(&gauge("full", "1 of 2 in 1h", 1, "cp3")));
+    assert!(page.contains(&gauge("room", "1 of 2 runs in 1h", 1, "cluster")), "{page}");
+    assert!(page.contains(&gauge("full", "3 of 2 runs in 1h", 2, "cp1")), "a limit that a person passed is full");
+    assert!(page.contains(&gauge("full", "1 of 2 runs in 1h", 1, "cp3")));
     assert!(!page.contains("cp2: runs used"), "what is not used says nothing");
-    assert!(page.contains("! full, room in 24m") && page.contains("! exhausted, until acknowledged"));
+    assert!(
+        page.contains("! limit reached, next run allowed in 24m")
+            && page.contains("! limit reached, blocked until an operator runs defib ack")
+    );
 }
 
 #[test]
@@ -674,13 +685,14 @@ fn direct_route_shows_node_and_start() {
             Duration::ZERO,
         ))
     };
-    let expected = "Route directly to cp2, since 03:13:07Z, until the VIP has been well for 30s.";
+    let expected = "API route: defib is bypassing the VIP (since 03:13:07Z) until the VIP has been healthy for 30s. \
+        Connect directly to cp2.";
     assert!(text(direct.clone()).contains(expected));
     assert!(
         text(ApiRoute { ready_apiserver_nodes: Vec::new(), ..direct })
-            .contains("past the VIP, but no API server is ready")
+            .contains("healthy for 30s. No API server is ready.")
     );
-    assert!(!text(ApiRoute::default()).contains("Route "));
+    assert!(!text(ApiRoute::default()).contains("API route"));
 }
 
 #[test]
@@ -697,13 +709,13 @@ fn activity_text_reflects_blockers() {
         reason: reason("it is so"),
         unblock_condition: UnblockCondition::OperatorIntervention,
     };
-    assert_eq!(doing(vec![]), "about to run restart-kubelet (unproven) on cp1.");
+    assert_eq!(doing(vec![]), "is about to run restart-kubelet (tested only in simulation) on cp1.");
     assert_eq!(
         doing(vec![blocker("authority")]),
-        "nothing by itself. restart-kubelet (unproven) on cp1 is ready to run, but it is so. `defib recover` runs it \
-         once."
+        "is ready to run restart-kubelet (tested only in simulation) on cp1, but it is so. To start the repair, use \
+         `defib recover`."
     );
-    let blocked = "does not run restart-kubelet (unproven) on cp1 now: it is so.";
+    let blocked = "cannot run restart-kubelet (tested only in simulation) on cp1 because it is so.";
     assert_eq!(doing(vec![blocker("quorum")]), blocked);
 }
 

@@ -67,10 +67,19 @@ fn impact_cause_and_steps_come_first() {
             (Some("likely".to_owned()), Some("a roll-out".to_owned()));
     });
     let text = strip_tags(&page);
-    let order =
-        ["Pods go on.", "Owner: ann", "Cause likely", "Changed a roll-out", "What you can do", "What defib does"];
-    let positions: Vec<_> =
-        order.iter().chain(&["Where", "Why"]).map(|expected| text.find(expected).expect(expected)).collect();
+    let order = [
+        "Pods go on.",
+        "Owner: ann",
+        "Likely root cause",
+        "Recent changes: a roll-out",
+        "Next steps",
+        "What defib is doing",
+    ];
+    let positions: Vec<_> = order
+        .iter()
+        .chain(&["Components", "Causal chain"])
+        .map(|expected| text.find(expected).expect(expected))
+        .collect();
     assert!(positions.is_sorted(), "{text}");
     assert!(page.contains(r#"href="/clusters/prod/incidents/I-7""#), "{page}");
 }
@@ -78,7 +87,7 @@ fn impact_cause_and_steps_come_first() {
 #[test]
 fn recovery_link_precedes_steps_and_grid_marks_cause() {
     let page = with_headline(|_| {});
-    assert!(page.find("Review recovery").unwrap() < page.find("class=\"steps\"").unwrap(), "{page}");
+    assert!(page.find("Review repair").unwrap() < page.find("class=\"steps\"").unwrap(), "{page}");
     assert!(page.contains("data-cause>machine") && page.matches("data-cause").count() == 1, "{page}");
 }
 
@@ -133,8 +142,8 @@ fn report_starts_with_summary_and_collapses_the_rest() {
     };
     let page = render_incident_page((&watched_cluster(), OperatingMode::Observe), (&[], PAGE_TIMESTAMPS), &report, &[]);
     let open = strip_tags(page.split("<details").next().unwrap());
-    let first = "CauseA disk: it is full.What happenedOutage of 6 minutes.Who was affectedPods go on.\
-                 How it endeddefib ran x.What is left to doA detail.Timeline";
+    let first = "Root causeA disk: it is full.SummaryOutage of 6 minutes.ImpactPods go on.\
+                 Resolutiondefib ran x.Action itemsA detail.Timeline";
     assert!(open.contains(first) && open.matches("An event.").count() == 6, "{open}");
     assert!(page.matches("An event.").count() == 40 && !page.contains(" open=\""), "{page}");
 }
@@ -177,16 +186,16 @@ fn healthy_page_shows_uptime_last_outage_and_next_expiry() {
         render_cluster_page(&ClusterPageContext { uptime_history: Some(&history), ..ctx })
     });
     for expected in [
-        "Uptime at 192.0.2.100:6443",
-        "6m12s of outage in the 24h that defib watched.99.56 %",
-        "Last outage3d ago, for 6m12s",
-        "Report of I-7",
-        "Expires in 41 daysOn cp2, valid until 2027-01-06.",
-        "Next riskNone known",
+        "Uptime of 192.0.2.100:6443",
+        "6m12s of downtime in 24h of monitoring.99.56%",
+        "Last outage3d ago, lasted 6m12s",
+        "Incident report I-7",
+        "Expires in 41 daysThe certificate on cp2 has the earliest expiry date, 2027-01-06.",
+        "Top riskNone detected",
     ] {
         assert!(strip_tags(&page).contains(expected), "{expected:?} is not in {}", strip_tags(&page));
     }
-    assert!(page.contains("The last 30 days. outage: 1, not watched: 29"), "{page}");
+    assert!(page.contains("The last 30 days. outage: 1, not monitored: 29"), "{page}");
 }
 
 #[test]
@@ -196,7 +205,7 @@ fn the_list_of_clusters_has_the_cause_and_the_duration() {
         &DailyUptimeByCluster::new(),
         PAGE_TIMESTAMPS,
     ));
-    assert!(text.contains("Cause: cp3 ") && text.contains("for 2m40s"), "{text}");
+    assert!(text.contains("Root cause: cp3 ") && text.contains("for 2m40s"), "{text}");
 }
 
 #[test]
@@ -208,7 +217,7 @@ fn escapes_report_statements() {
         &[],
     );
     assert!(!page.contains("<img") && page.matches("&lt;img src=x&gt;").count() == 11, "{page}");
-    assert!(strip_tags(&page).contains("6m12s of outage") && !page.contains("does not know"), "{page}");
+    assert!(strip_tags(&page).contains("6m12s of downtime") && !page.contains("Monitoring gaps"), "{page}");
 }
 
 #[test]
@@ -244,12 +253,14 @@ fn top_card_is_a_repair_and_states_reversibility() {
         plan("prioritise", "cp3", "prioritise-vm", ActionRiskLevel::AffectsOneService),
     ];
     let text = top(&plans);
-    for expected in ["defib recommendsGive cp2 more CPU time", "Can it be undone?Yes.", "It could also run on cp3"] {
+    for expected in
+        ["Recommended actionRaise cp2&#39;s CPU priority", "Can it be undone?Yes.", "The playbook can also run on cp3"]
+    {
         assert!(text.contains(expected), "{expected:?} is not in {text}");
     }
     assert_eq!(text.matches("to confirm").count(), 1, "{text}");
-    assert!(text.find("to confirm").unwrap() < text.find("What you can do yourself").unwrap(), "{text}");
-    assert!(top(&plans[..2]).contains("defib recommends no action"));
+    assert!(text.find("to confirm").unwrap() < text.find("Manual steps").unwrap(), "{text}");
+    assert!(top(&plans[..2]).contains("No recommended action"));
     assert!(
         top(&[plan("reboot", "cp1", "reboot-node default", ActionRiskLevel::InterruptsMachine)]).contains("undone?No.")
     );

@@ -1,0 +1,53 @@
+//! The parts of a headline's sentences, so that each view can lay them out without parsing text.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The parts of the sentences that describe a cluster's state.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct SentenceParts {
+    /// The first sentence, without its period.
+    pub first: String,
+    /// The first sentence without its problem or reason.
+    pub statement: String,
+    /// The problem that qualifies the statement.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
+    /// The reason for the statement.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// The remaining sentences.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
+}
+
+impl SentenceParts {
+    /// Returns a statement that has no problem, reason or notes.
+    pub fn of_statement(statement: &str) -> SentenceParts {
+        SentenceParts { first: statement.to_owned(), statement: statement.to_owned(), ..SentenceParts::default() }
+    }
+
+    pub fn sentences(&self) -> Vec<String> {
+        [format!("{}.", self.first)].into_iter().chain(self.notes.iter().cloned()).collect()
+    }
+}
+
+/// The parts of the description of a root cause.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct CauseParts {
+    /// The root cause is not identified, so the other fields describe a symptom.
+    #[serde(rename = "symptom")]
+    pub is_only_symptom: bool,
+    /// The finding with the affected nodes, or null if the headline already names it.
+    pub title: Option<String>,
+    /// The observations that support the finding.
+    pub evidence: Vec<String>,
+    /// Further sentences, without their periods.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
+    /// How to find or confirm the root cause.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hint: Option<String>,
+}
