@@ -32,7 +32,7 @@ fn probe_round(model: &mut ClusterModel, at: MonotonicTime) -> Vec<Observation> 
     let cluster = "prod".to_owned();
     let nodes = NODES.map(str::to_owned);
     let probes_of = |kind: ProbeKind| kind.targets(&cluster, &nodes).into_iter().map(move |target| (target, kind));
-    let probes = ProbeKind::kinds_without_optional_features().flat_map(probes_of);
+    let probes = ProbeKind::kinds_enabled_by_default().flat_map(probes_of);
     model.advance_to(at);
     probes
         .map(|(target, kind)| {
@@ -46,7 +46,7 @@ fn probe_round(model: &mut ClusterModel, at: MonotonicTime) -> Vec<Observation> 
 fn repeated_observation_does_not_allocate() {
     let cluster = ClusterSettings {
         nodes: NODES.map(str::to_owned).to_vec(),
-        enabled_probes: ProbeKind::kinds_without_optional_features().collect(),
+        enabled_probes: ProbeKind::kinds_enabled_by_default().collect(),
         ..ClusterSettings::default()
     };
     let playbooks = defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None).unwrap();

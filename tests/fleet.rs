@@ -224,7 +224,7 @@ fn disruptive_limit_is_shared_by_all_clusters() {
     assert!(apart >= Duration::from_secs(3_600) && apart < Duration::from_secs(3_720), "{apart:?}");
     let blocked = fixture.written.iter().any(|(_, owner, record)| match record {
         JournalRecord::BlockerChanged { check_name: "budget", is_raised: true, text, .. } => {
-            owner == WEST && text.contains("1 of 1 runs used on all clusters in the last 1h")
+            owner == WEST && text.contains("1 of 1 runs used across all clusters in the last 1h")
         }
         _ => false,
     });
@@ -257,7 +257,7 @@ fn disruptive_run_counts_after_its_cluster_is_removed() {
     let mut fixture = FleetFixture::with_limit(RateLimit { max_runs: 1, window: Duration::from_secs(3_600) }, &saved);
     fixture.inject(EAST, FaultKind::HangEtcd, "cp2");
     fixture.run_for(Duration::from_secs(400));
-    let is_limit_reached = |(.., record): &(MonotonicTime, ClusterId, JournalRecord)| matches!(record, JournalRecord::BlockerChanged { check_name: "budget", text, .. } if text.contains("1 of 1 runs used on all clusters"));
+    let is_limit_reached = |(.., record): &(MonotonicTime, ClusterId, JournalRecord)| matches!(record, JournalRecord::BlockerChanged { check_name: "budget", text, .. } if text.contains("1 of 1 runs used across all clusters"));
     assert!(fixture.started.is_empty() && fixture.written.iter().any(is_limit_reached), "{:?}", fixture.started);
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A client takes one request and returns the response or a [`defib_transport::ProbeError`]. One deadline covers
 //! everything, including the dial. The size of a response is limited. Each client connects to exactly one address,
-//! never through another node. Interpreting responses and scheduling probes is the job of `observe`.
+//! never through another node. Interpreting responses and scheduling probes is the job of `probing`.
 
 pub mod cluster_api;
 pub mod config_file_credential;

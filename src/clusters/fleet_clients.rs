@@ -1,4 +1,4 @@
-//! Builds the clients for everything in the configuration, once. `observe`, `execute` and the snapshots borrow them.
+//! Builds the clients for everything in the configuration, once. `probing`, `execute` and the snapshots borrow them.
 //! Observing and acting use different credentials by having one [`FleetClients`] each.
 //!
 //! `config::ClusterConfig::enabled_probes` decides which client serves which probe. Probe scheduling is done elsewhere.

@@ -1,7 +1,7 @@
 //! The interface between defib and a hypervisor, with one submodule per driver.
 //!
 //! A [`VmHandle`] supports three operations: probe the VM, probe its host, and execute a request. Drivers return the
-//! engine's types. The engine interprets the results, and `observe` schedules the probes.
+//! engine's types. The engine interprets the results, and `probing` schedules the probes.
 
 pub mod proxmox;
 

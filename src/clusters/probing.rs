@@ -135,7 +135,7 @@ impl ClusterObserver {
             add(
                 ProbeTarget::NetworkCheck(canary.to_string()),
                 kind,
-                kind.spec().path,
+                kind.spec().access_route,
                 ProbeClient::OwnNetworkCheck(*canary),
             );
         }
@@ -146,8 +146,11 @@ impl ClusterObserver {
                     let port =
                         || port_check_address(&cluster.config, &target, spec.kind).map(ProbeClient::TcpPortCheck);
                     let Some(client) = build_client(cluster, &target, spec).or_else(port) else { continue };
-                    let path =
-                        if matches!(client, ProbeClient::Node(_)) { ProbeAccessRoute::TalosApi } else { spec.path };
+                    let path = if matches!(client, ProbeClient::Node(_)) {
+                        ProbeAccessRoute::TalosApi
+                    } else {
+                        spec.access_route
+                    };
                     add(target, spec.kind, path, client);
                 }
             }
@@ -203,7 +206,7 @@ impl ClusterObserver {
 
     /// Runs one probe. The request is always sent after this call: if an earlier one is in flight, waits for it to
     /// finish and sends a new one. An unconfigured probe is *unknown*, with a local cause.
-    pub async fn probe_uncached(&self, target: &ProbeTarget, kind: ProbeKind) -> Observation {
+    pub async fn probe_bypassing_result_cache(&self, target: &ProbeTarget, kind: ProbeKind) -> Observation {
         self.run_probe(target, kind, true).await
     }
 

@@ -1,4 +1,4 @@
-//! The JSON Schema of `defib.yaml`, generated from the table of its keys (`keys`).
+//! The JSON Schema of `defib.yaml`, generated from the table of its keys (`key_definitions`).
 //!
 //! Intended for editors, it covers names, keys and types. `defib config check` finds errors that involve two keys or
 //! another file.

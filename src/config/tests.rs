@@ -205,7 +205,7 @@ clusters:
             "4:25: invalid value \"nonsense\" for network check address; expected an address with a port, such as \
              192.0.2.1:9",
             "6:11: invalid value \"Lab\" for cluster name; expected 1 to 63 characters from a-z, 0-9, '.' and '-'",
-            "7:10: invalid port in vip 192.0.2.100:0; expected a port from 1 to 65535",
+            "7:10: invalid port in `vip` 192.0.2.100:0; expected a port from 1 to 65535",
             "9:22: unknown key `adress`; did you mean `address`?",
             "10:17: duplicate node name cp1 (first used on line 9)",
             "11:31: duplicate node address 192.0.2.1 (first used on line 10)",
@@ -267,7 +267,7 @@ fn reports_individual_errors() {
             config_with("    vip: 192.0.2.300"),
             "4:10: invalid value \"192.0.2.300\" for `vip`; expected an address such as",
         ),
-        (config_with("    vip: 0.0.0.0"), "vip 0.0.0.0 is not a unicast address"),
+        (config_with("    vip: 0.0.0.0"), "`vip` 0.0.0.0 is not a unicast address"),
         (config_with("listen: 9870"), "4:9: invalid value \"9870\" for `listen`; expected an address with a port"),
         (config_with("listen: []"), "4:9: expected a non-empty string for `listen`"),
     ] {

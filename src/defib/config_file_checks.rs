@@ -90,7 +90,7 @@ pub fn check_referenced_files(config: &Config) -> Vec<ConfigFileProblem> {
             | FallbackKubeconfigError::WriteDestination { file, .. } = error
         {
             // The service creates its directory when it starts.
-            problems.push(ConfigFileProblem { is_warning: true, ..to_problem(cluster, "lifeline", file, error) });
+            problems.push(ConfigFileProblem { is_warning: true, ..to_problem(cluster, "API fallback", file, error) });
         }
         if let Some(error) = kubeconfig::source_kubeconfig_error(cluster) {
             let from =
@@ -98,7 +98,7 @@ pub fn check_referenced_files(config: &Config) -> Vec<ConfigFileProblem> {
             let is_warning = matches!(error, FallbackKubeconfigError::PossiblyWrongCluster(_));
             problems.push(ConfigFileProblem {
                 is_warning,
-                ..to_problem(cluster, "lifeline", &from.unwrap_or_default(), &error)
+                ..to_problem(cluster, "API fallback", &from.unwrap_or_default(), &error)
             });
         }
     }

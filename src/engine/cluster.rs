@@ -3,8 +3,8 @@
 //!
 //! Each poll re-evaluates everything from the stored observations. Only the debouncers, incident IDs, the current run,
 //! operator commands and the ledger persist between polls. Events only update state; [`ClusterEngine::poll`] makes the
-//! decisions: `commands` applies commands, `diagnose` evaluates the rules, `decide` evaluates and chooses playbooks,
-//! and `recover` advances the current run.
+//! decisions: `operator_commands` applies commands, `diagnose` evaluates the rules, `playbook_selection` evaluates and
+//! chooses playbooks, and `run_phases` advances the current run.
 
 mod active_run;
 mod api_route_selection;

@@ -31,7 +31,7 @@ pub static ALL_RULES: &[&DiagnosisRule] = &[
     &defib_self::credentials_refused::RULE,
     &defib_self::server_certificate_untrusted::RULE,
     &defib_self::hypervisor_unusable::RULE,
-    &defib_self::cluster_api_unusable::RULE,
+    &defib_self::capi_access_failing::RULE,
     &defib_self::talos_role_too_weak::RULE,
     &defib_self::credential_overprivileged::RULE,
     &defib_self::talosconfig_uses_vip::RULE,

@@ -1,6 +1,6 @@
 //! The types that make up a finding: a named condition, its node or cluster, and its evidence.
 //!
-//! `debounce` decides when a finding opens and closes; `incident` and `check` decide what follows from it.
+//! `debounce` decides when a finding opens and closes; `incident` and `safety_check` decide what follows from it.
 
 pub mod threshold;
 

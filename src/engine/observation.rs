@@ -2,7 +2,7 @@
 //!
 //! A probe queries one target over one path with one deadline and returns one [`Observation`]. A failure of the target
 //! is an observation like any other, never an error. [`ProbeOutcome::Unknown`] is neither healthy nor failed: it opens
-//! no finding and closes none. `observe` implements the probes.
+//! no finding and closes none. `probing` implements the probes.
 
 use std::fmt;
 use std::time::Duration;

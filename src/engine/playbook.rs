@@ -1,6 +1,6 @@
 //! Playbooks as the engine uses them: already validated, and made only of rules, checks and actions that exist.
 //!
-//! The binary's `playbook` module handles the YAML, its errors and its lint.
+//! `defib_config::playbook` handles the YAML, its errors and its lint.
 
 pub(crate) mod finish_interrupted_restart;
 pub mod verification_wording;

@@ -4,7 +4,7 @@
 //! creates a file in the directory of defib's own user, that user becomes its owner, so that the daemon still works
 //! after `sudo defib recover`. A root-owned directory that defib writes through its group, as Kubernetes creates for
 //! `fsGroup`, is left as it is. Does not protect the parent directory: its owner can move the journal away, which
-//! `mark` and `open_files` detect.
+//! `high_water_mark` and `open_file_identity_check` detect.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io;

@@ -9,6 +9,18 @@ use rusqlite::Connection;
 use super::error::JournalError;
 
 /// Entry `n` migrates from version `n` to `n + 1`. Only append entries; never change an existing one.
+///
+/// The SQL names are a stored format and must not change. The less obvious ones are:
+///
+/// - `intent`: one row per playbook step, written before the step runs and later updated with its outcome.
+/// - `intent.class`: the risk level of the step's action.
+/// - `intent.boot`: the boot ID of defib's host when the step was reserved, if known.
+/// - `intent.boot_ms`: that host's uptime at the same moment, in milliseconds. Within one boot, it gives the step's age
+///   even if the wall clock changes.
+/// - `stand`: a single row with the journal's random ID (`journal`) and its write counter (`writes`). Both are compared
+///   with the high-water mark file to detect a replaced or outdated journal.
+/// - `machine.watched`: 1 if the node is in the current configuration, 0 if it was only monitored in the past.
+/// - `machine.uuids`: the node's firmware UUIDs, separated by spaces. Added by [`add_machine_uuids_column`].
 const MIGRATIONS: &[&str] = &[
     "
     CREATE TABLE intent (

@@ -11,7 +11,7 @@
 //!   added at the same time inherits from it.
 //! - A machine reports its UUID only once it responds. If the journal knows that UUID under another name,
 //!   [`detect_renames_by_uuid`] finds the successor then.
-//! - In an older journal without addresses, a name alone is not certain (`matching`).
+//! - In an older journal without addresses, a name alone is not certain (`cluster_matching`).
 //! - If two successors are possible, both inherit.
 //!
 //! Incidents, notifications and logs can have only one owner. They follow a cluster that was only renamed

@@ -12,7 +12,7 @@
 //!
 //! Each of these directories contains the files `kernel.NUMBER.jsonl` and `services.NUMBER.jsonl`, with one [`LogLine`]
 //! per line. Any host on the network can send a line, so only the source address identifies the node. Lines are
-//! interpreted in `probing::poll::received_logs`.
+//! interpreted in `probing::protocol_probes::received_node_logs`.
 
 mod archive;
 mod line;

@@ -1,10 +1,10 @@
-//! The loopback TCP listener: `/metrics`, `/healthz` and `/readyz` (`monitoring`), and the dashboard (`site`). If
-//! configured, a second listener for other hosts serves only the monitoring endpoints (`scrape`).
+//! The loopback TCP listener: `/metrics`, `/healthz` and `/readyz` (`monitoring`), and the dashboard (`dashboard`). If
+//! configured, a second listener for other hosts serves only the monitoring endpoints (`metrics_listener`).
 //!
-//! Limits: [`MAX_CONNECTIONS`] connections, with the oldest evicted for the newest (`connections`), so that slow
+//! Limits: [`MAX_CONNECTIONS`] connections, with the oldest evicted for the newest (`connection_limit`), so that slow
 //! clients never lock out a scrape; [`HEADER_READ_TIMEOUT`] for a request head; [`MAX_CONNECTION_AGE`] for a whole
-//! connection; stalled writes (`write_timeout`); slow work (`workers`); form size (`guard`); and event streams
-//! (`events`).
+//! connection; stalled writes (`write_timeout`); slow work (`blocking_pool`); form size (`request_guard`); and event
+//! streams (`server_sent_events`).
 
 mod ack;
 pub mod api_routes;

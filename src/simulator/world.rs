@@ -105,7 +105,7 @@ enum QueuedEvent {
 /// be allowed is allowed.
 pub fn simulated_fleet_settings(nodes: u64, mode: OperatingMode, playbooks: Vec<Playbook>) -> FleetSettings {
     // Not every model has a hypervisor; see `enable_hypervisor_probes`.
-    let probes = ProbeKind::kinds_without_optional_features().filter(|kind| *kind != ProbeKind::Canary);
+    let probes = ProbeKind::kinds_enabled_by_default().filter(|kind| *kind != ProbeKind::Canary);
     let cluster = ClusterSettings {
         platform: Platform::Talos,
         nodes: (1..=nodes).map(|number| format!("cp{number}")).collect(),
@@ -272,7 +272,7 @@ impl SimulatedWorld {
         if relayed {
             (delay, outcome) = self.relay_through_talos(&target, kind, delay, outcome);
         }
-        let path = if relayed { ProbeAccessRoute::TalosApi } else { kind.spec().path };
+        let path = if relayed { ProbeAccessRoute::TalosApi } else { kind.spec().access_route };
         let finished_at = sent_at + delay;
         let observation = Observation { target, path, kind, sent_at, finished_at, outcome };
         self.enqueue(finished_at, QueuedEvent::ProbeResult(index, observation));
@@ -303,7 +303,8 @@ impl SimulatedWorld {
 
     /// Whether the response has arrived but defib's own side does not receive it.
     fn is_stalled(&self, observation: &Observation) -> bool {
-        let exempt = matches!(observation.kind.spec().path, ProbeAccessRoute::TalosApi | ProbeAccessRoute::Hypervisor);
+        let exempt =
+            matches!(observation.kind.spec().access_route, ProbeAccessRoute::TalosApi | ProbeAccessRoute::Hypervisor);
         !exempt && observation.target.node().is_some_and(|node| self.model.nodes_with_hung_probes.contains(node))
     }
 

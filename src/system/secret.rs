@@ -2,7 +2,7 @@
 //!
 //! Such a line is copied from a web page, a shell or another file, and often includes extra text. defib does not guess
 //! which part was meant: it rejects the line with the cause, before anything is sent. No error includes the line. Does
-//! not handle text encodings (`file`) or check that a URL is reachable (`notify`).
+//! not handle text encodings (`input_file`) or check that a URL is reachable (`notify`).
 
 use std::io;
 use std::path::Path;

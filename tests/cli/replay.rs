@@ -134,7 +134,7 @@ fn disruption_limits_can_be_overridden() {
     let file = recordings(dir.path(), "vm-frozen").remove(0);
     let cases = [
         ("per-node", "disruptive repairs, 0 of 1 runs used on cp1 in the last 12h"),
-        ("per-fleet", "0 of 1 runs used on all clusters in the last 12h"),
+        ("per-fleet", "0 of 1 runs used across all clusters in the last 12h"),
     ];
     for (key, expected) in cases {
         let (code, report) = replay(&file, &["--set", &format!("disruptive.{key}=1 per 12h")]);

@@ -1,6 +1,6 @@
 //! kill −9 on a real journal: at the two boundaries that matter most, between a reservation and its step and between a
-//! step and its outcome, and (`boundaries`) before and after every batch. Whatever defib was doing, the next start
-//! repeats no step and resets no limit.
+//! step and its outcome, and (`batch_boundaries`) before and after every batch. Whatever defib was doing, the next
+//! start repeats no step and resets no limit.
 //!
 //! Each case re-runs this test binary as a child with the real driver, engine and journal, in virtual time, and lets
 //! the child kill itself. Each call is one line in a file, synced to disk before anything else happens.

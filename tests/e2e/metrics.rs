@@ -37,7 +37,7 @@ async fn probe(
         ProbeKind::Credentials => ProbeTarget::WholeCluster(config.clusters[0].name.clone()),
         _ => ProbeTarget::Node(config.clusters[0].name.clone(), node.to_string()),
     };
-    let observation = observer.probe_uncached(&target, kind).await;
+    let observation = observer.probe_bypassing_result_cache(&target, kind).await;
     match observation.outcome {
         ProbeOutcome::Healthy(facts) => facts,
         other => panic!("{} of {node}: {other:?}", kind.name()),

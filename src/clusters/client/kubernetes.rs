@@ -7,7 +7,7 @@
 //!
 //! One deadline covers the whole request, and a response body is limited to [`BODY_BYTES_MAX`]. A request that was sent
 //! is retried only on a new connection, when a caller's cached connection turns out to be closed
-//! ([`ApiServerClient::get_with_connection`]). `probing::poll` interprets the responses.
+//! ([`ApiServerClient::get_with_connection`]). `probing::protocol_probes` interprets the responses.
 
 #[cfg(test)]
 pub(crate) mod tests;

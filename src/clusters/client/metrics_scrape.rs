@@ -1,8 +1,8 @@
 //! Scrapes etcd's metrics: `GET /metrics` over HTTP/1.1, either over TLS with the etcd credential or in plain text.
 //!
-//! The body is streamed through the scanner and never stored. Each scrape uses its own connection (`exchange`). One
-//! deadline covers the whole scrape, and a response is limited to [`BODY_BYTES_MAX`]. `probing::poll` interprets the
-//! samples.
+//! The body is streamed through the scanner and never stored. Each scrape uses its own connection (`http_request`). One
+//! deadline covers the whole scrape, and a response is limited to [`BODY_BYTES_MAX`]. `probing::protocol_probes`
+//! interprets the samples.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

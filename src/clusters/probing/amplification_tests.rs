@@ -107,7 +107,8 @@ async fn child_probes_under_memory_limit() {
                 continue;
             }
             let observer = Arc::clone(&observer);
-            probes.spawn(async move { (path, kind, observer.probe_uncached(&target, kind).await.outcome) });
+            probes
+                .spawn(async move { (path, kind, observer.probe_bypassing_result_cache(&target, kind).await.outcome) });
         }
         for (_, kind, outcome) in probes.join_all().await {
             // Log chunks contain no lists: an empty chunk is an empty log.

@@ -222,7 +222,7 @@ async fn all_probes_fail_within_deadline_without_affecting_others() {
     healthy_cluster.etcd_metrics = Some(EtcdMetricsConfig { uses_tls: false, port: start_healthy_server().await });
     clusters.push(healthy_cluster);
     // With one node and one VIP each kind has one target.
-    let kinds = clusters[0].enabled_probes().filter(|spec| spec.path != ProbeAccessRoute::LocalDisk).count();
+    let kinds = clusters[0].enabled_probes().filter(|spec| spec.access_route != ProbeAccessRoute::LocalDisk).count();
     assert!(kinds >= 14, "{kinds}");
     let observer = Arc::new(ClusterObserver::new(&clusters, &[], Clock::start()));
 
@@ -245,7 +245,7 @@ async fn all_probes_fail_within_deadline_without_affecting_others() {
         }
         assert_eq!(probes.len(), behaviors.len() * kinds, "every kind of every protocol");
         while !probes.is_empty() {
-            let healthy = observer.probe_uncached(&healthy_node, ProbeKind::EtcdMetrics).await;
+            let healthy = observer.probe_bypassing_result_cache(&healthy_node, ProbeKind::EtcdMetrics).await;
             assert!(matches!(healthy.outcome, ProbeOutcome::Healthy(ProbeData::EtcdMetrics(_))), "{healthy:?}");
             let next = tokio::time::timeout(Duration::from_millis(100), probes.join_next()).await;
             if let Ok(Some(result)) = next {
@@ -270,7 +270,7 @@ async fn expect_failure(
     for _ in 0..MAX_ATTEMPTS {
         // A deadline counts only the time in which defib runs. On a busy machine the real time is longer.
         let started = StallExcludingInstant::now();
-        let outcome = observer.probe_uncached(&target, kind).await.outcome;
+        let outcome = observer.probe_bypassing_result_cache(&target, kind).await.outcome;
         let elapsed = started.elapsed();
         message = format!("{behavior:?} {}: {outcome:?} after {elapsed:?}", kind.name());
         match outcome {

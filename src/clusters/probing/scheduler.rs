@@ -9,8 +9,8 @@
 //! backoff. When a watch reports a change, the probe is run early, unless its previous run also sent a request.
 //!
 //! The kubelet log is expensive, so it is scheduled only while the node's API server container is known not to run,
-//! starting as soon as the container is gone. Requested probes always run. Timing is in `schedule`, and the protocols
-//! are in `poll`.
+//! starting as soon as the container is gone. Requested probes always run. Timing is in `probe_schedule`, and the
+//! protocols are in `protocol_probes`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};
@@ -128,7 +128,7 @@ async fn run_probe_task(
     let observation = if is_scheduled {
         observer.probe_scheduled(&target, kind).await
     } else {
-        observer.probe_uncached(&target, kind).await
+        observer.probe_bypassing_result_cache(&target, kind).await
     };
     let finished = FinishedProbe {
         index,

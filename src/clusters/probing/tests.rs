@@ -156,7 +156,7 @@ async fn unconfigured_or_unreadable_probe_is_unknown_with_local_cause() {
     let observer = ClusterObserver::new(&[cluster_config(&fixture, 1)], &[], Clock::start());
     let elsewhere = ProbeTarget::Vip("elsewhere".to_owned());
     for (target, kind) in [(elsewhere, ProbeKind::Vip), (cp1_target(), ProbeKind::NodeServices)] {
-        let observation = observer.probe_uncached(&target, kind).await;
+        let observation = observer.probe_bypassing_result_cache(&target, kind).await;
         assert!(
             matches!(observation.outcome, ProbeOutcome::Unknown(UnknownStateCause::LocalError(_))),
             "{observation:?}"
@@ -172,7 +172,10 @@ async fn serializes_concurrent_probes_of_one_target() {
     let observer = ClusterObserver::new(&[cluster_config(&fixture, address.port())], &[], Clock::start());
     let target = cp1_target();
     let kind = ProbeKind::EtcdStatus;
-    let (first, second) = tokio::join!(observer.probe_uncached(&target, kind), observer.probe_uncached(&target, kind));
+    let (first, second) = tokio::join!(
+        observer.probe_bypassing_result_cache(&target, kind),
+        observer.probe_bypassing_result_cache(&target, kind)
+    );
     assert_eq!(first.outcome, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Handshake)));
     assert!(second.sent_at >= first.finished_at);
     // A busy machine is late; without a deadline the request would last for minutes.

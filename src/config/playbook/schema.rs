@@ -1,7 +1,7 @@
 //! The JSON Schema of a playbook, generated from the tables that the parser uses, so that the two cannot diverge.
 //!
-//! Intended for editors, it covers names, keys and types. The `set` and `read` modules find errors that involve two
-//! keys or two files.
+//! Intended for editors, it covers names, keys and types. The `cross_playbook_lint` and `parse` modules find errors
+//! that involve two keys or two files.
 
 use std::collections::BTreeMap;
 

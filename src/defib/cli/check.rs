@@ -277,7 +277,7 @@ impl ClusterChecker<'_> {
                 observations.extend(probes.join_next().await.and_then(Result::ok));
             }
             let observer = Arc::clone(observer);
-            probes.spawn(async move { observer.probe_uncached(&target, kind).await });
+            probes.spawn(async move { observer.probe_bypassing_result_cache(&target, kind).await });
         }
         let (remaining, mut failed_subsystems) = tokio::join!(probes.join_all(), fetch_failed_subsystems(config));
         observations.extend(remaining);

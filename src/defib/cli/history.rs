@@ -83,7 +83,10 @@ fn list_history(
     let damaged: Vec<String> = damaged.into_iter().flatten().collect();
     if !damaged.is_empty() {
         let journal = config.journal_dir.display();
-        print_error(&format!("defib: skipped unreadable rows in the journal in {journal} ({})", damaged.join(", ")));
+        print_error(&format!(
+            "defib: skipped unreadable rows in the journal in {journal}; found {}",
+            damaged.join(", ")
+        ));
     }
     if args.output == OutputFormat::Json {
         let renames = reader.cluster_renames()?;

@@ -2,7 +2,7 @@
 //!
 //! This order keeps a run safe. Fresh probes come before any reservation. The reservation is durable before anything
 //! starts, and every check is evaluated once more in between. A crash after the reservation can waste part of a limit
-//! but never exceed it. `cluster` chooses the run, and `ledger` counts the limits.
+//! but never exceed it. `cluster` chooses the run, and `action_ledger` counts the limits.
 
 use std::sync::Arc;
 use std::time::Duration;

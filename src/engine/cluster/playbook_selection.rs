@@ -387,8 +387,9 @@ impl ClusterEngine {
                 observation.sent_at >= latest.finished_at && matches!(observation.outcome, ProbeOutcome::Healthy(_))
             })
         };
-        let probes_node =
-            |kind: &&ProbeKind| kind.spec().path != ProbeAccessRoute::Hypervisor && **kind != ProbeKind::ClusterApi;
+        let probes_node = |kind: &&ProbeKind| {
+            kind.spec().access_route != ProbeAccessRoute::Hypervisor && **kind != ProbeKind::ClusterApi
+        };
         let mut node_kinds = ProbeKind::ALL.iter().filter(probes_node);
         // Once per result, so that a probe in flight is not sent again at every poll.
         let due = now.duration_since(latest.sent_at) >= EXPEDITE_INTERVAL

@@ -1,5 +1,5 @@
-//! Advances the current run through its phases: waiting, reserving and dispatching steps. `verify` determines the
-//! result.
+//! Advances the current run through its phases: waiting, reserving and dispatching steps. `run_verification` determines
+//! the result.
 
 use super::active_run::{
     ActiveRun, INFREQUENT_PROBE_INTERVAL, PREFLIGHT_TTL, RunPhase, STEP_REPORT_GRACE_PERIOD, preflight_timeout,

@@ -1,7 +1,7 @@
 //! Diagnosis rules for defib itself: its network, host, certificates, configuration and subsystems.
 
 pub(super) mod alerting_or_fallback_broken;
-pub(super) mod cluster_api_unusable;
+pub(super) mod capi_access_failing;
 pub(crate) mod credential_expiring;
 pub(super) mod credential_overprivileged;
 pub(super) mod credentials_refused;

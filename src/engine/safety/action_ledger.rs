@@ -18,7 +18,7 @@ use crate::action::{Action, ActionRiskLevel, RestartableService};
 use crate::finding::FindingSubject;
 use crate::interface::record::{RunOutcome, StepOutcome};
 use crate::observation::{ClusterId, NodeName};
-use crate::reason::{ReasonMessage, reason};
+use crate::reason::ReasonMessage;
 use crate::safety::rate_limit::{DisruptionLimits, PlaybookLimits, RateLimit};
 use crate::time::{ClockReading, MonotonicTime, UnixMs};
 
@@ -585,14 +585,6 @@ impl SlidingWindow {
         let full_for =
             if limit.max_runs == 0 { Some(MAX_RATE_LIMIT_WINDOW) } else { blocking.map(|age| limit.window - age) };
         SlidingWindow { run_count: ages.len(), limit, time_until_available: full_for }
-    }
-
-    /// Describes the usage of the limit of `scope`.
-    fn describe_usage(&self, scope: &str) -> ReasonMessage {
-        let used = self.run_count;
-        let limit = u64::from(self.limit.max_runs);
-        let window = self.limit.window;
-        reason!("{used} of {limit} runs used on {by} in the last {window}", by = scope, used, limit, window)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Rate limits: a number of runs within a sliding window.
 //!
-//! `ledger` tracks how much of a window is used.
+//! `action_ledger` tracks how much of a window is used.
 
 use std::time::Duration;
 

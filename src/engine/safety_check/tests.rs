@@ -57,7 +57,7 @@ fn talos_service(id: &str, state: &str, healthy: Option<bool>) -> NodeService {
 
 /// Calls `f` with a context for `cp2` of three nodes, one day after the Unix epoch.
 fn with_cp2_context<T>(store: &ObservationStore, f: impl FnOnce(&SafetyCheckContext<'_>) -> T) -> T {
-    let sources: Vec<_> = ProbeKind::kinds_without_optional_features().collect();
+    let sources: Vec<_> = ProbeKind::kinds_enabled_by_default().collect();
     with_context(store, CrossClusterContext::default(), &sources, f)
 }
 
@@ -411,13 +411,13 @@ fn unhealthy_talos_service_counts_as_an_independent_view() {
         ));
         with_cp2_context(&store, |ctx| run_check(&two_sources_confirm_fault::CHECK, ctx))
     };
-    let both = "the etcd.status probe fails with response timed out; Talos reports etcd as unhealthy (the hypervisor \
-                is not monitored)";
+    let both = "the etcd.status probe failed with \"response timed out\"; Talos reports etcd as unhealthy (the \
+                hypervisor is not monitored)";
     assert_eq!(evaluate(Some(false)), Ok(both.to_owned()));
     for healthy in [Some(true), None] {
         let text = evaluate(healthy).unwrap_err().text;
-        let single_view = "only one does (the etcd.status probe fails with response timed out). Other results: Talos \
-            reports no fault;";
+        let single_view = "only one does (the etcd.status probe failed with \"response timed out\"). Other results: \
+            Talos reports no fault;";
         assert!(text.contains(single_view), "{text}");
     }
 }

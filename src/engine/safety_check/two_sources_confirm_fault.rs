@@ -188,7 +188,7 @@ fn probe_view(ctx: &SafetyCheckContext<'_>) -> ViewVerdict {
             && !failure.is_inconclusive()
         {
             return Ok(reason!(
-                "the {probe} probe fails with {failure}",
+                "the {probe} probe failed with \"{failure}\"",
                 probe = kind.name(),
                 failure = failure.to_string()
             ));

@@ -264,7 +264,7 @@ impl<'a> YamlReader<'a> {
 }
 
 /// Formats a label for a message. A single word is a key and gets backticks; a phrase such as `a node` stays as it is.
-pub(super) fn quote_label(label: &str) -> String {
+pub fn quote_label(label: &str) -> String {
     if label.contains(' ') { label.to_owned() } else { format!("`{label}`") }
 }
 

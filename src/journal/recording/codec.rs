@@ -2,7 +2,7 @@
 //!
 //! One list of fields drives both encoding and decoding, and a list that lacks a field does not compile. Floating-point
 //! numbers are stored as text, so that every bit is read back. The types are listed in `struct_keys`,
-//! `enum_keys` and `codecs`.
+//! `enum_keys` and `custom_codecs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

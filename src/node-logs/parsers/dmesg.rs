@@ -3,8 +3,8 @@
 //! Talos sends each record as a message, `FACILITY: PRIORITY: [TIME]: MESSAGE`. Two killers write there:
 //!
 //! - The kernel names the process: `Out of memory: Killed process 2735 (kube-apiserver) total-vm:…, anon-rss:…`, or
-//!   the same for a memory cgroup. Before that it reports who used the memory (`report`). If it then kills the whole
-//!   container (`memory.oom.group`), it logs the same process once more.
+//!   the same for a memory cgroup. Before that it reports who used the memory (`oom_report`). If it then kills the
+//!   whole container (`memory.oom.group`), it logs the same process once more.
 //! - From Talos 1.12 on, Talos's own out-of-memory controller kills whole cgroups before the kernel has to. It logs the
 //!   cgroup's path, which ends in the pod's UID. The next line has the numbers of the processes, never a name. The
 //!   sandboxes of the machine's pods show which pod has the UID. An empty list of processes means that the cgroup had

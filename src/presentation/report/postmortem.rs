@@ -1,7 +1,7 @@
 //! Builds an incident's postmortem from journal records alone, for readers who were not there.
 //!
 //! Every sentence cites the records that prove it. The report reuses existing wording: that of `defib status` for the
-//! cluster's state (`periods`), that of a rehearsal for events (`narrative`), and the dashboard's tree for
+//! cluster's state (`state_periods`), that of a rehearsal for events (`chronology`), and the dashboard's tree for
 //! causes. The CLI reads the journal.
 
 mod action_items;

@@ -9,14 +9,14 @@
 //! | `/clusters/NAME/logs/NODE?grep=oom` | the newest lines that a node has sent |
 //! | `/clusters/NAME/incidents/ID?as=markdown` | the report of an incident, as a page or as text |
 //! | `/api/v1/…` | the API's GETs, see `api`; its events and commands are served only over the socket |
-//! | `/events?cluster=NAME&window=15m` | events that keep an open page up to date, see `event_stream` |
+//! | `/events?cluster=NAME&window=15m` | events that keep an open page up to date, see `server_sent_events` |
 //! | `/assets/…` | the style sheet, the script, the icons, see `assets` |
-//! | `/open?key=KEY` | lets a browser act, see `logins` |
-//! | `/seen/TICKET` | the link "I have seen it" of a message, see `seen` |
-//! | `POST /clusters/NAME/{pause,resume,recover}` | a form of ours, see `act` |
+//! | `/open?key=KEY` | lets a browser act, see `login` |
+//! | `/seen/TICKET` | the link "I have seen it" of a message, see `ack` |
+//! | `POST /clusters/NAME/{pause,resume,recover}` | a dashboard form, see `forms` |
 //! | `/clusters/NAME/recover?waive_for=yes&pass_limits=yes` | what a recovery would do |
 //!
-//! Everything except the first row is served only under the dashboard's own host names, see `guard`.
+//! Everything except the first row is served only under the dashboard's own host names, see `request_guard`.
 
 use std::path::PathBuf;
 use std::sync::Arc;

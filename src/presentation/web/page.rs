@@ -1,10 +1,10 @@
 //! The dashboard's HTML pages. Each page works without JavaScript and shows its own age.
 //!
 //! Sections follow the order of an operator's questions: the state (`headline`), the cause and what to do
-//! (`next_steps`), where (`grid`, `strips`), why (`causes`), and the collapsed details. A usable cluster also shows
-//! `uptime` and `outlook`. The script only replaces whole sections with those of a newer page. The wording is that of
-//! `defib status` and `defib explain`. No state is shown by color alone. Data access and authorization are not handled
-//! here.
+//! (`next_steps`), where (`status_grid`, `layer_history_chart`), why (`causes`), and the collapsed details. A usable
+//! cluster also shows `uptime` and `last_outage_and_risks`. The script only replaces whole sections with those of a
+//! newer page. The wording is that of `defib status` and `defib explain`. No state is shown by color alone. Data access
+//! and authorization are not handled here.
 
 mod action_description;
 mod blocked_playbooks;

@@ -58,7 +58,7 @@ pub(crate) fn poll_until_idle(fleet: &mut FleetEngine, now: ClockReading) -> boo
 fn settings(clusters: usize, playbooks: Vec<Playbook>) -> FleetSettings {
     let cluster = ClusterSettings {
         nodes: NODES.map(str::to_owned).to_vec(),
-        enabled_probes: ProbeKind::kinds_without_optional_features().collect::<BTreeSet<_>>(),
+        enabled_probes: ProbeKind::kinds_enabled_by_default().collect::<BTreeSet<_>>(),
         ..ClusterSettings::default()
     };
     let named = |number: usize| (format!("cluster-{number:03}"), cluster.clone());
@@ -106,7 +106,7 @@ impl BenchEnvironment {
             let at = due + latency;
             let observation = Observation {
                 target: target.clone(),
-                path: kind.spec().path,
+                path: kind.spec().access_route,
                 kind: *kind,
                 sent_at: due,
                 finished_at: at,

@@ -191,7 +191,7 @@ mod tests {
             for (target, _, kind) in observer.configured_probes() {
                 // Twice: over a new connection, and over the cached one.
                 for _ in 0..2 {
-                    let outcome = observer.probe_uncached(&target, kind).await.outcome;
+                    let outcome = observer.probe_bypassing_result_cache(&target, kind).await.outcome;
                     if !matches!(outcome, ProbeOutcome::Healthy(_)) {
                         unhealthy.push((target.clone(), kind, outcome));
                     }

@@ -1,7 +1,7 @@
 //! Measures the memory and CPU time of `defib run` against the full lab, including machined and kubelets, and the size
 //! of the binary.
 //!
-//! `detect` covers faults.
+//! `detection_time` covers faults.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

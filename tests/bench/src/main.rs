@@ -1,9 +1,9 @@
 //! `make bench`: measures defib against real components and reports a table and a JSON file.
 //!
-//! It starts and stops its own labs in turn: one without kubelets for repeated fault injection (`detect`), and a full
-//! one (`whole`). The engine alone (`engine`), many clusters under one daemon (`fleet`) and a large cluster (`size`)
-//! need neither a lab nor root. Only the goals listed next to the measurements are checked; docs/performance.md
-//! explains them. The machine must be otherwise idle.
+//! It starts and stops its own labs in turn: one without kubelets for repeated fault injection (`detection_time`), and
+//! a full one (`full_lab`). The engine alone (`engine`), many clusters under one daemon (`fleet`) and a large cluster
+//! (`fleet::cluster_size`) need neither a lab nor root. Only the goals listed next to the measurements are checked;
+//! docs/performance.md explains them. The machine must be otherwise idle.
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "the command line's own edge")]
 
 mod daemon;

@@ -210,7 +210,7 @@ impl Lab {
         progress(&format!("namespaces and bridge are there; starting the nodes on cgroup {}", lab.cgroups.version()));
         proxmox::start_proxmox(&lab)?;
         if options.has_workers {
-            workers::preload_binaries(&programs);
+            workers::read_binaries_into_page_cache(&programs);
         }
         for node in LabNode::CONTROL_PLANES {
             lab.backdate_boot_time(node)?;

@@ -383,7 +383,7 @@ impl ScenarioRunner {
         let path = match self.world.load_balancer_port.filter(|_| kind == ProbeKind::Vip) {
             _ if relayed => ProbeAccessRoute::TalosApi,
             Some(port) => ProbeAccessRoute::LoadBalancer(port),
-            None => kind.spec().path,
+            None => kind.spec().access_route,
         };
         let observation = Observation { target, path, kind, sent_at: self.now, finished_at: self.now + took, outcome };
         self.schedule_in(took, ScheduledEvent::Deliver(EngineEvent::ProbeCompleted(observation)));

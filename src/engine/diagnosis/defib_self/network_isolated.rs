@@ -77,8 +77,9 @@ fn recent_observations<'a>(view: &ClusterView<'a>) -> impl Iterator<Item = &'a O
         .observations
         .iter()
         .filter(move |observation| now.duration_since(observation.finished_at) <= max_age(observation.kind));
-    let is_relevant =
-        move |kind: ProbeKind| kind.interval() <= check_interval || kind.spec().path == ProbeAccessRoute::Hypervisor;
+    let is_relevant = move |kind: ProbeKind| {
+        kind.interval() <= check_interval || kind.spec().access_route == ProbeAccessRoute::Hypervisor
+    };
     fresh.filter(move |observation| {
         is_relevant(observation.kind) && !matches!(observation.target, ProbeTarget::WholeCluster(_))
     })

@@ -1,6 +1,6 @@
 //! Disk or filesystem errors reported by the kernel.
 //!
-//! Based on the kernel log, whose lines `observe` classifies. A filesystem that was shut down and a disk that the
+//! Based on the kernel log, whose lines defib classifies. A filesystem that was shut down and a disk that the
 //! kernel took offline count until they are repaired. Any other error counts for an hour. Meanwhile, `check/curable`
 //! blocks service restarts and reboots on the machine.
 

@@ -10,6 +10,9 @@ use crate::action::{Action, ActionRiskLevel};
 use crate::reason::{MessageValue, ReasonMessage, reason};
 use crate::time::ClockReading;
 
+/// The scope of the fleet-wide limit, as shown in messages.
+const ALL_CLUSTERS: &str = "all clusters";
+
 /// The limits that block a run.
 #[derive(Default)]
 struct BlockingLimits {
@@ -115,7 +118,7 @@ impl ActionLedger {
             time_until_available: fleet_usage.time_until_available,
         };
         let mut usages = Vec::new();
-        for (window, scope) in [(node_window, node.as_str()), (fleet_window, "all clusters")] {
+        for (window, scope) in [(node_window, node.as_str()), (fleet_window, ALL_CLUSTERS)] {
             let usage = window.describe_usage(scope);
             if let Some(wait) = window.time_until_available {
                 blocking.add(reason!("rate limit for disruptive repairs reached ({said})", said = usage), wait);
@@ -166,5 +169,19 @@ fn describe_backoff(reservation: &StepReservation) -> ReasonMessage {
             run,
             node
         )
+    }
+}
+
+impl SlidingWindow {
+    /// Describes the usage of the limit of `scope`.
+    pub(super) fn describe_usage(&self, scope: &str) -> ReasonMessage {
+        let used = self.run_count;
+        let limit = u64::from(self.limit.max_runs);
+        let window = self.limit.window;
+        if scope == ALL_CLUSTERS {
+            reason!("{used} of {limit} runs used across {by} in the last {window}", by = scope, used, limit, window)
+        } else {
+            reason!("{used} of {limit} runs used on {by} in the last {window}", by = scope, used, limit, window)
+        }
     }
 }

@@ -346,7 +346,7 @@ fn disruption_limits_apply_across_playbooks_per_node_and_fleet() {
     assert_eq!(status.retry_after, Some(Duration::from_secs(3_000)));
     let message = status.reason.to_string();
     assert!(
-        message == "rate limit for disruptive repairs reached (2 of 6 runs used on all clusters in the last 1h)",
+        message == "rate limit for disruptive repairs reached (2 of 6 runs used across all clusters in the last 1h)",
         "{message}"
     );
     assert_eq!(budget_in_fleet(&empty, "n", &restart_playbook(), full, at).retry_after, None);

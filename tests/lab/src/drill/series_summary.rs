@@ -1,7 +1,7 @@
 //! `summary.json`: the results of repeated runs of one drill, saved so that later runs can be appended.
 //!
 //! The file is written atomically after each run, so an aborted series loses no finished run. A file that cannot be
-//! parsed is never overwritten. `keep` saves the other artifacts of a run.
+//! parsed is never overwritten. `artifacts` saves the other artifacts of a run.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};

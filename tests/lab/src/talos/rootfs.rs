@@ -1,7 +1,7 @@
 //! The root file system of a Talos node, laid out like Talos's own container image. All nodes share it and mount it
 //! read-only.
 //!
-//! The init binary is an empty, non-executable placeholder: see [`super::enter`].
+//! The init binary is an empty, non-executable placeholder: see [`super::node_init`].
 
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
