@@ -8,7 +8,7 @@
 //! Guarantees:
 //!
 //! - A batch that was answered with `Ok` is on the disk (WAL, `synchronous=FULL`), under the names that the next
-//!   process opens (`open_file_identity_check`, `mark`).
+//!   process opens (`open_file_identity_check`, `high_water_mark`).
 //! - A caller never waits for the disk.
 //! - Nothing is deleted because it cannot be read, or because a clock says that it is old (`prune`).
 //!

@@ -45,7 +45,7 @@ pub struct NotificationBody {
     pub proposed_run: Option<String>,
     /// A short one-line title.
     pub title: String,
-    /// The first lines of `defib status`.
+    /// The state, the evidence and the next step, one per line.
     pub text: String,
     /// The root cause that ends the title. Receivers do not get this key.
     #[serde(skip_serializing_if = "Option::is_none")]

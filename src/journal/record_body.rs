@@ -13,6 +13,8 @@ mod condition_change;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use command::{OperatorCommandKind, OperatorCommandRecordBody};
+pub use condition_change::ConditionChange;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -21,9 +23,6 @@ use super::cluster_change::ClusterChangeRecordBody;
 use super::headline_parts::{CauseParts, SentenceParts};
 use super::notification::{NotificationBody, NotificationDeliveredBody};
 use super::state_transfer_on_rename::RenamesRecordBody;
-
-pub use command::{OperatorCommandKind, OperatorCommandRecordBody};
-pub use condition_change::ConditionChange;
 
 /// The contents of a row, by its kind.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]

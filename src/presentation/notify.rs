@@ -1,16 +1,17 @@
 //! Sends notifications about events that operators should know of, and a heartbeat otherwise.
 //!
 //! - Every message is a [`NotificationBody`]. Its title has the root cause, and its text one next step (`text`).
-//! - The last message of an outage names its cause and its fix (`recovery`).
-//! - No message that is sent has more than 500 characters (`length`).
-//! - `thread` decides which message is due, as a pure function of the earlier messages, the state, and the time.
-//! - Earlier messages are read from the journal, and events from its replay (`history`).
+//! - The last message of an outage names its cause and its fix (`recovery_summary`).
+//! - No message that is sent has more than 500 characters (`length_limit`).
+//! - `notification_thread` decides which message is due, as a pure function of the earlier messages, the state, and the
+//!   time.
+//! - Earlier messages are read from the journal, and events from its replay (`journal_replay`).
 //! - A restart therefore neither repeats a message nor forgets an outage.
 //! - `outbox` writes a message to the journal, sends it to every receiver, and records each delivery.
 //! - Delivery is at least once: after a crash the rest is resent with the same key, which identifies duplicates.
-//! - Identical messages about several clusters are merged into one (`merge`).
+//! - Identical messages about several clusters are merged into one (`grouping`).
 //! - Each receiver type is one function from a message to a request, in its own file.
-//! - `http` sends all requests, and `response` decides whether the message was accepted.
+//! - `http` sends all requests, and `delivery_confirmation` decides whether the message was accepted.
 //! - `heartbeat` feeds a dead man's switch. It is sent only while the main loop and the journal work.
 //! - All of this runs on its own thread and reads from the hub. The main loop never waits for it.
 //! - Addresses and secrets are stored in files. They are read when needed, and never displayed.

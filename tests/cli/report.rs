@@ -179,7 +179,7 @@ fn missing_incident_error_lists_the_available_ones() {
     drop(journal);
     let (code, _, stderr) = defib(dir.path(), &["report", "--cluster", "lab"]);
     assert!(
-        code == 4 && stderr.contains("corrupt rows may hide an incident (1 in table `record` (seq 3))"),
+        code == 4 && stderr.contains("corrupt rows may hide an incident; found 1 in table `record` (seq 3)"),
         "{stderr}"
     );
     let (code, _, stderr) = defib(dir.path(), &["history", "--row", "3"]);

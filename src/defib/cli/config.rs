@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use defib_config::Config;
 use defib_engine::playbook::Playbook;
+use defib_presentation::plural::pluralize;
 
 use super::{CliExit, print_error, print_json, print_line, run_with_config};
-use crate::text_helpers::pluralize;
 use crate::{config_file_checks, engine_settings_from_config};
 
 #[derive(Debug, Args)]

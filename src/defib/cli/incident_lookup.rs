@@ -81,7 +81,7 @@ impl IncidentSelector {
     ) -> Result<&'a IncidentListEntry, CliExit> {
         let journal = config.journal_dir.display();
         let damage_note = match unreadable_rows.describe("record", "seq") {
-            Some(rows) => format!("; corrupt rows may hide an incident ({rows})"),
+            Some(rows) => format!("; corrupt rows may hide an incident; found {rows}"),
             None => String::new(),
         };
         let Some(newest) =

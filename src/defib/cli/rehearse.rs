@@ -18,6 +18,7 @@ use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
 use defib_engine::time::UnixMs;
 use defib_formats::yaml::did_you_mean;
 use defib_journal::RecordBody;
+use defib_presentation::plural::pluralize;
 use defib_presentation::report::timeline::{TimelineBuilder, TimelineEntry};
 use defib_presentation::report::{TERMINAL_COLUMNS, journal_record_line, substitute_cli_invocation, wrap_words};
 use defib_simulator::model_events::ModelEvent;
@@ -32,7 +33,6 @@ use super::{
     print_styled_line, shell_quote,
 };
 use crate::daemon::rehearsal::{self, RehearsalConfig, RehearsalEvent, RehearsalResult};
-use crate::text_helpers::pluralize;
 use crate::{config_file_checks, engine_settings_from_config};
 
 /// Default wall-clock duration of a rehearsal.

@@ -14,13 +14,13 @@ use defib_engine::time::{ClockReading, HumanDuration};
 use defib_formats::yaml::did_you_mean;
 use defib_journal::recording::{RecordedAction, Recording, RecordingHeader};
 use defib_presentation::api::SIMULATION_NOTICE;
+use defib_presentation::plural::pluralize;
 use defib_presentation::report::wrap_words;
 use defib_system::wall_clock;
 use serde_json::{Value, json};
 
 use super::{CliExit, OutputFormat, print_error, print_error_chain, print_json, print_line, print_wrapped_text};
 use crate::daemon::replay::{self, DecisionDiff, ReplayDecision, ReplayResult};
-use crate::text_helpers::pluralize;
 
 /// The configuration key of the limit on rebooted machines.
 const DISRUPTION_LIMIT_KEY: &str = "disruptive";

@@ -5,10 +5,10 @@ use defib_engine::fleet::FleetSettings;
 use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
 use defib_journal::record_body::ProcessStartBody;
 use defib_presentation::api::MonitoredClusterInfo;
+use defib_presentation::plural::pluralize;
 use defib_presentation::status_hub::StatusHubSettings;
 
 use crate::engine_settings_from_config;
-use crate::text_helpers::pluralize;
 
 pub(super) fn status_hub_settings(
     config: &Config,

@@ -14,12 +14,11 @@ use defib_clusters::fleet_clients::FleetClients;
 use defib_engine::observation::{EtcdStatus, SnapshotStatus};
 use defib_engine::time::UnixMs;
 use defib_formats::sanitize::format_error_chain;
+use defib_presentation::plural::pluralize;
 use defib_presentation::status_hub::StatusHub;
 use defib_system::clock::Clock;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
-
-use crate::text_helpers::pluralize;
 
 const DUE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The wait after a failed snapshot. If the schedule is shorter, that is the wait.

@@ -27,7 +27,7 @@ use defib_journal::{RecordBody, RecordRow, record_body, restore};
 pub use logs::node_log_statements;
 pub use markdown::render_markdown;
 use state_periods::{ClusterStatePeriod, OutageSpan};
-use time_format::{format_duration, format_timestamp, pluralize};
+use time_format::{format_duration, format_timestamp};
 
 use super::is_underlying_cause;
 use super::status_screen::{CauseTree, finding_title};
@@ -36,6 +36,7 @@ use crate::api::{
     IncidentKeyFacts, IncidentReport, ReportStatement,
 };
 use crate::journal_replay::{self, ClusterHistory, JournalHistory, RaisedFinding};
+use crate::plural::pluralize;
 
 /// How long before the incident the report looks for changes.
 pub const CHANGE_LOOKBACK_MS: i64 = 60 * 60 * 1_000;

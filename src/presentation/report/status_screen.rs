@@ -41,7 +41,7 @@ impl ClusterStateJson {
         if let Some(ack) = &self.outage_ack {
             page.push_with_hanging_indent(
                 &with_label(
-                    "seen",
+                    "acked",
                     &format!("by {} at {}", ack.operator_name, wall_clock::format_utc_time_of_day(ack.at_ms)),
                     invocation,
                 ),

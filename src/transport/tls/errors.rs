@@ -161,12 +161,8 @@ fn describe_alert(alert: AlertDescription) -> String {
             "the server and defib have no cipher suite or TLS parameters in common".to_owned()
         }
         AlertDescription::ProtocolVersion => "the server does not support TLS 1.2 or TLS 1.3".to_owned(),
-        AlertDescription::UnrecognisedName => {
-            "the server does not recognize the requested SNI server name".to_owned()
-        }
-        AlertDescription::NoApplicationProtocol => {
-            "the server does not support the requested ALPN protocol".to_owned()
-        }
+        AlertDescription::UnrecognisedName => "the server does not recognize the requested SNI server name".to_owned(),
+        AlertDescription::NoApplicationProtocol => "the server does not support the requested ALPN protocol".to_owned(),
         AlertDescription::InternalError => "the server reported an internal error during the TLS handshake".to_owned(),
         alert => format!("the server closed the connection with TLS alert {}", u8::from(alert)),
     }

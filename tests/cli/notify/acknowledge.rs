@@ -100,7 +100,7 @@ fn ntfy_button_acknowledges_the_outage_and_survives_a_restart() {
     wait_until("everybody is told", || notifications().iter().any(|message| message.headers["title"] == title));
     let last = notifications().pop().unwrap();
     assert!(last.headers["title"] == title && !last.headers.contains_key("actions"), "{last:#?}");
-    assert!(test_env.run_defib(&["status"]).1.contains("seen    by Zoë at "));
+    assert!(test_env.run_defib(&["status"]).1.contains("acked   by Zoë at "));
     assert!(test_env.pauses_from_status().is_empty());
 
     assert_eq!(daemon.terminate().1, 0);

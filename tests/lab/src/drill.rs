@@ -30,7 +30,6 @@ mod vip_lost;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-pub use self::defib_process::DefibProcessError;
 pub use artifacts::ArtifactError;
 pub use client_disconnect::{
     ClientDisconnectKind, ClientDisconnectOptions, ClientDisconnectReport, ClientDisconnectRound,
@@ -47,6 +46,7 @@ pub use timeline::TimelineOutput;
 use timeline::{DrillTimeline, TimelineSource};
 pub use verdict::{DrillVerdict, FailedSafetyCheckSummary, FallbackClientVerdict, PerformedAction};
 
+pub use self::defib_process::DefibProcessError;
 use crate::https::LabHttpsError;
 use crate::proxmox::InventoryError;
 use crate::{Lab, LabError};

@@ -8,13 +8,13 @@ use defib_presentation::api::{
     ClusterStateJson, FindingKeyJson, HealthLevel, OnDemandPlanJson, UnblockCategory, count_blockers_by_category,
     distinct_blockers, is_inapplicable,
 };
+use defib_presentation::plural::pluralize;
 use defib_presentation::report::blocked_playbooks::render_lines_by_blocker;
 use defib_presentation::report::journal_record_line;
 use defib_system::wall_clock;
 
 use super::RecoverOutcome;
 use crate::cli::CliExit;
-use crate::text_helpers::pluralize;
 
 /// Returns notices about the daemon: why it does not act, and which proposal awaits approval.
 pub(crate) fn inaction_and_proposal_notices(state: &ClusterStateJson) -> Vec<String> {

@@ -9,6 +9,7 @@ use defib_engine::time::UnixMs;
 use defib_journal::record_body::{ConditionChange, IncidentRecordBody, StepOutcomeBody};
 use defib_journal::{RecordBody, UnsavedRecord};
 use defib_presentation::api::{ClusterHeadline, HealthLevel};
+use defib_presentation::plural::pluralize;
 use defib_presentation::report::{
     TERMINAL_COLUMNS, finding_title, is_underlying_cause, substitute_cli_invocation, wrap_words,
 };
@@ -17,7 +18,6 @@ use serde::Serialize;
 
 use super::CliExit;
 use crate::daemon::rehearsal::{RehearsalEndReason, RehearsalResult, since_first_scenario_event};
-use crate::text_helpers::pluralize;
 
 /// Times are milliseconds since the first fault, unless they say otherwise.
 #[derive(Clone, Debug, PartialEq, Serialize)]

@@ -4,10 +4,10 @@ use defib_engine::observation::{ClusterChange, ClusterChangeKind};
 use defib_engine::time::UnixMs;
 use defib_journal::{RecordBody, RecordRow, StepIntentOutcome};
 
-use super::time_format::pluralize;
 use super::{PostmortemBuilder, node_name, statement_citing_journal_rows};
 use crate::api::ReportStatement;
 use crate::changes_before_fault::FaultOnset;
+use crate::plural::pluralize;
 
 /// Maximum number of changes listed individually for the hour before.
 const MAX_LISTED_CHANGES: usize = 20;

@@ -7,10 +7,10 @@ use defib_engine::time::UnixMs;
 use defib_journal::{RecordBody, RecordRow};
 
 use super::state_periods::{ClusterStatePeriod, OutageSpan};
-use super::time_format::pluralize;
 use super::{CHANGE_LOOKBACK_MS, PostmortemBuilder, node_name, statement_citing_journal_rows};
 use crate::api::{HealthLevel, ReportStatement, group_by_key};
 use crate::journal_replay::{JournalHistory, RaisedFinding};
+use crate::plural::pluralize;
 use crate::report::status_screen::finding_title;
 use crate::report::timeline::{TimelineBuilder, TimelineEntry};
 

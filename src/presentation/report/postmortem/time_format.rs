@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use defib_system::wall_clock;
 
+use crate::plural::pluralize;
+
 /// `00:06:42`, in UTC, with the date if it differs from the date of `day_ms`. Both are Unix milliseconds.
 pub(super) fn format_timestamp(at_ms: i64, day_ms: i64) -> String {
     let at = wall_clock::format_utc_date_time(at_ms);
@@ -24,11 +26,6 @@ pub(super) fn format_duration(ms: i64) -> String {
     let parts = units.iter().skip_while(|(count, _)| *count == 0).take(2).filter(|(count, _)| *count > 0);
     let parts: Vec<String> = parts.map(|(count, unit)| pluralize(*count, unit)).collect();
     if parts.is_empty() { "less than a second".to_owned() } else { parts.join(" ") }
-}
-
-/// `1 minute`, `2 minutes`.
-pub(super) fn pluralize(count: u64, unit: &str) -> String {
-    format!("{count} {unit}{}", if count == 1 { "" } else { "s" })
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use defib_system::wall_clock;
 
 use super::TerminalPage;
 use crate::api::{CheckReport, HealthLevel};
+use crate::plural::pluralize;
 
 /// How many of the risks that a one-shot check cannot evaluate are named.
 const MAX_UNCHECKED_NAMED: usize = 6;
@@ -40,9 +41,9 @@ pub(super) fn probe_summary(report: &CheckReport) -> String {
     let healthy = count(|outcome| outcome == "healthy");
     let unknown = count(|outcome| outcome == "unknown");
     format!(
-        "Checked at {} with {} probes: {healthy} ok, {} failed, {unknown} unknown. No changes were made.",
+        "Checked at {} with {}: {healthy} ok, {} failed, {unknown} unknown. No changes were made.",
         wall_clock::format_utc_date_time(report.at_ms),
-        report.probe_results.len(),
+        pluralize(report.probe_results.len(), "probe"),
         report.probe_results.len() - healthy - unknown,
     )
 }

@@ -46,11 +46,6 @@ pub(super) fn format_whole_seconds(duration: Duration) -> String {
     }
 }
 
-/// `1 day`, `2 days`.
-pub(super) fn pluralize(count: i64, unit: &str) -> String {
-    format!("{count} {unit}{}", if count == 1 { "" } else { "s" })
-}
-
 /// Renders backticked spans as `<code>`.
 pub(super) fn render_inline_code(text: &str) -> Markup {
     html! {

@@ -8,6 +8,7 @@ use maud::{Markup, html};
 use super::super::long_term_history::DAY_MS;
 use super::{ClusterPageContext, components, empty_section_placeholder, urls};
 use crate::api::{ClusterStateJson, IncidentReport, OpenFindingJson};
+use crate::plural::pluralize;
 use crate::report::finding_title;
 
 pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
@@ -50,7 +51,7 @@ fn next_certificate(state: &ClusterStateJson, now_ms: i64) -> Markup {
     let value = match until_ms.saturating_sub(now_ms) {
         ..=0 => "Expired".to_owned(),
         1..DAY_MS => "Expires within 24 hours".to_owned(),
-        left_ms => format!("Expires in {}", components::pluralize(left_ms / DAY_MS, "day")),
+        left_ms => format!("Expires in {}", pluralize(left_ms / DAY_MS, "day")),
     };
     let detail = html! { "The certificate on " (node) " has the earliest expiry date, " (components::format_date(until_ms)) "." };
     fact_card("API server certificate", &html! { (value) }, &detail)

@@ -8,6 +8,7 @@ use maud::{Markup, html};
 use super::super::layer_health_history::HistoryWindow;
 use super::{ClusterSummary, PageTimestamps, PageUpdate, components, layout, uptime, urls};
 use crate::api::HealthLevel;
+use crate::plural::pluralize;
 
 const TITLE: &str = "clusters";
 
@@ -106,5 +107,5 @@ fn level_summary(cluster_summaries: &[ClusterSummary]) -> String {
             parts.push(format!("{} {}", group.len(), level.display_name().to_lowercase()));
         }
     }
-    format!("{} clusters: {}", cluster_summaries.len(), parts.join(", "))
+    format!("{}: {}", pluralize(cluster_summaries.len(), "cluster"), parts.join(", "))
 }

@@ -6,8 +6,9 @@ use std::time::Duration;
 use defib_engine::time::HumanDuration;
 use maud::{Markup, html};
 
-use super::{ClusterPageContext, auto_updated_collapsed_section, components, empty_section_placeholder};
+use super::{ClusterPageContext, auto_updated_collapsed_section, empty_section_placeholder};
 use crate::api::RunLimitJson;
+use crate::plural::pluralize;
 
 pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
     let used: Vec<&RunLimitJson> = ctx
@@ -45,7 +46,7 @@ fn gauge(limit: &RunLimitJson) -> Markup {
     html! {
         li class=(if full { "full" } else { "room" }) {
             code { (limit.playbook) } " (" b { (limit.scope) } ")"
-            ": " (limit.runs_in_window) " of " (components::pluralize(i64::from(limit.max_runs), "run"))
+            ": " (limit.runs_in_window) " of " (pluralize(limit.max_runs, "run"))
             " in " (HumanDuration(Duration::from_secs(limit.window_s)))
             meter min="0" max=(max) value=(value) aria-label={ (limit.playbook) " " (limit.scope) ": runs used" } {}
             @if let Some(note) = note { span.lifts { (note) } }
