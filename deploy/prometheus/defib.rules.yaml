@@ -106,324 +106,324 @@ groups:
       - alert: ControlPlaneObserverIsolated
         expr: defib:incident{root="observer-isolated"}
         annotations:
-          summary: '{{ $labels.cluster }}: defib is cut off from the network'
+          summary: '{{ $labels.cluster }}: defib has lost network connectivity'
           description: |-
-            Check the network of defib's host: `ip route`, then `ping` its gateway. defib judges the cluster again as soon as anything answers.
+            Check the network on defib's host: `ip route`, then `ping` the gateway. Diagnosis resumes as soon as any target responds.
           runbook_url: http://127.0.0.1:9870/findings#observer-isolated
 
       - alert: ControlPlaneHostUnreachable
         expr: defib:incident{root="host-unreachable"}
         annotations:
-          summary: '{{ $labels.cluster }}: the hypervisor host of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} does not answer'
+          summary: '{{ $labels.cluster }}: the Proxmox host of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is unreachable'
           description: |-
-            Check the power and network of the Proxmox host, at its console or its remote management (BMC).
+            Check power and network connectivity on the Proxmox host, using its console or BMC.
           runbook_url: http://127.0.0.1:9870/findings#host-unreachable
 
       - alert: ControlPlaneHostNoQuorum
         expr: defib:incident{root="host-no-quorum"}
         annotations:
-          summary: '{{ $labels.cluster }}: the Proxmox cluster beneath {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} has no quorum'
+          summary: '{{ $labels.cluster }}: the Proxmox cluster that hosts {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} has lost quorum'
           description: |-
-            See which hosts are missing, on any host: `pvecm status`. Start them, or repair their network.
+            On any Proxmox host, check which hosts are missing: `pvecm status`. Start those hosts or restore their network connectivity.
           runbook_url: http://127.0.0.1:9870/findings#host-no-quorum
 
       - alert: ControlPlaneHostOvercommitted
         expr: defib:incident{root="host-overcommitted"}
         annotations:
-          summary: '{{ $labels.cluster }}: the hypervisor host of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is overcommitted'
+          summary: '{{ $labels.cluster }}: the Proxmox host of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is overcommitted'
           description: |-
-            When the Proxmox host is calm, move a VM away. Run this there: `qm migrate VMID HOST --online --with-local-disks`. Or give VMs fewer CPUs or less memory.
+            When the load is low, migrate a VM off the Proxmox host: `qm migrate VMID HOST --online --with-local-disks`. Or reduce the vCPUs or memory of some VMs.
           runbook_url: http://127.0.0.1:9870/findings#host-overcommitted
 
       - alert: ControlPlaneHostBusy
         expr: defib:incident{root="host-busy"}
         annotations:
-          summary: '{{ $labels.cluster }}: the hypervisor host of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is busy'
+          summary: '{{ $labels.cluster }}: the Proxmox host of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is under high load'
           description: |-
-            Limit the busiest other VM on the Proxmox host: `qm set VMID --cpulimit CORES`.
-            When the Proxmox host is calm, move that VM away. Run this there: `qm migrate VMID HOST --online --with-local-disks`.
+            Throttle the busiest neighboring VM on the Proxmox host: `qm set VMID --cpulimit CORES`.
+            Once the load drops, migrate that VM off the Proxmox host: `qm migrate VMID HOST --online --with-local-disks`.
           runbook_url: http://127.0.0.1:9870/findings#host-busy
 
       - alert: ControlPlaneVmHaError
         expr: defib:incident{root="vm-ha-error"}
         annotations:
-          summary: '{{ $labels.cluster }}: Proxmox HA has given up on the virtual machine of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }}'
+          summary: '{{ $labels.cluster }}: the {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} VM is in the Proxmox HA error state'
           description: |-
-            See why, on any host: `ha-manager status`, and the last tasks of the VM.
-            While etcd works on all other nodes, let HA begin again. This stops the VM if it runs: `ha-manager set vm:VMID --state disabled`, then `ha-manager set vm:VMID --state started`.
+            On any Proxmox host, check the HA status: `ha-manager status`. Also check the VM's recent tasks.
+            If etcd is healthy on all other nodes, clear the error state (this stops the VM if it is running): `ha-manager set vm:VMID --state disabled`, then `ha-manager set vm:VMID --state started`.
           runbook_url: http://127.0.0.1:9870/findings#vm-ha-error
 
       - alert: ControlPlaneVmDestroyed
         expr: defib:incident{root="vm-destroyed"}
         annotations:
-          summary: '{{ $labels.cluster }}: the virtual machine of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} was destroyed'
+          summary: '{{ $labels.cluster }}: the {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} VM was destroyed'
           description: |-
-            See who did it, in the hypervisor's task log. If it was a controller, stop that first: it may destroy more.
-            Do not try to start the VM. Remove the member of NODE from etcd, and add a new control-plane node.
+            Check the Proxmox task log to see who destroyed the VM. If it was a controller, stop that controller first, because it may destroy more VMs.
+            Do not try to start the VM. Remove NODE from the etcd cluster and add a new control plane node.
           runbook_url: http://127.0.0.1:9870/findings#vm-destroyed
 
       - alert: ControlPlaneVmStopped
         expr: defib:incident{root="vm-stopped"}
         annotations:
-          summary: '{{ $labels.cluster }}: the virtual machine of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is stopped'
+          summary: '{{ $labels.cluster }}: the {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} VM is stopped'
           description: |-
-            If nobody stopped it on purpose, start it on the Proxmox host: `qm start VMID`.
+            Unless the VM was stopped intentionally, start it on the Proxmox host: `qm start VMID`.
           runbook_url: http://127.0.0.1:9870/findings#vm-stopped
 
       - alert: ControlPlaneVmCrashed
         expr: defib:incident{root="vm-crashed"}
         annotations:
-          summary: '{{ $labels.cluster }}: the virtual machine of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} has crashed'
+          summary: '{{ $labels.cluster }}: the {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} VM crashed'
           description: |-
-            Read the last lines on its console. Then restart it on the Proxmox host: `qm stop VMID`, then `qm start VMID`.
+            Check the last messages on the VM console. Then restart the VM on the Proxmox host: `qm stop VMID`, then `qm start VMID`.
           runbook_url: http://127.0.0.1:9870/findings#vm-crashed
 
       - alert: ControlPlaneVmPaused
         expr: defib:incident{root="vm-paused"}
         annotations:
-          summary: '{{ $labels.cluster }}: the virtual machine of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is paused'
+          summary: '{{ $labels.cluster }}: the {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} VM is paused'
           description: |-
-            A full or broken disk pauses VMs. Check the storage first, on the Proxmox host: `pvesm status`.
+            Proxmox pauses VMs when storage is full or fails. Check the storage on the Proxmox host: `pvesm status`.
             Then resume the VM on the Proxmox host: `qm resume VMID`.
           runbook_url: http://127.0.0.1:9870/findings#vm-paused
 
       - alert: ControlPlaneVmHung
         expr: defib:incident{root="vm-hung"}
         annotations:
-          summary: '{{ $labels.cluster }}: the QEMU process of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} does not answer its host'
+          summary: '{{ $labels.cluster }}: the QEMU process for {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is unresponsive'
           description: |-
-            Check the storage first, on the Proxmox host: `pvesm status` and `dmesg -T | tail`.
-            When the storage works again and the VM does not, restart it on the Proxmox host: `qm stop VMID`, then `qm start VMID`.
+            On the Proxmox host, check the storage first: `pvesm status` and `dmesg -T | tail`.
+            If the storage recovers but the VM does not, restart the VM on the Proxmox host: `qm stop VMID`, then `qm start VMID`.
           runbook_url: http://127.0.0.1:9870/findings#vm-hung
 
       - alert: ControlPlaneVmNetworkDown
         expr: defib:incident{root="vm-network-down"}
         annotations:
-          summary: '{{ $labels.cluster }}: the virtual machine of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} works, but its network does not'
+          summary: '{{ $labels.cluster }}: the {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} VM is running but has no network connectivity'
           description: |-
-            If a network plugin or a network setting is being rolled out, stop that roll-out.
-            Look at the VM's console for its address and its link. Check its bridge, VLAN and firewall on the Proxmox host: `qm config VMID`.
+            If a CNI or network configuration change is rolling out, stop the rollout.
+            Check the IP address and link state on the VM console. On the Proxmox host, check the VM's bridge, VLAN and firewall settings: `qm config VMID`.
           runbook_url: http://127.0.0.1:9870/findings#vm-network-down
 
       - alert: ControlPlaneVmBusy
         expr: defib:incident{root="vm-busy"}
         annotations:
-          summary: '{{ $labels.cluster }}: the virtual machine of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is locked by a backup, a migration or another task'
+          summary: '{{ $labels.cluster }}: the {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} VM is locked by a backup, migration or other task'
           description: |-
-            Wait until the task ends. If none runs any more, remove the lock on the Proxmox host: `qm unlock VMID`.
+            Wait for the task to finish. If no task is running, remove the stale lock on the Proxmox host: `qm unlock VMID`.
           runbook_url: http://127.0.0.1:9870/findings#vm-busy
 
       - alert: ControlPlaneVmMemoryReclaimed
         expr: defib:incident{root="vm-memory-reclaimed"}
         annotations:
-          summary: '{{ $labels.cluster }}: the hypervisor has taken memory back from {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }}'
+          summary: '{{ $labels.cluster }}: ballooning has reclaimed memory from {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }}'
           description: |-
-            Give it back, and keep it, on the Proxmox host: `qm set VMID --delete balloon`. The VM gets all its memory at once.
-            If Terraform or Pulumi manages the VM, turn off ballooning there, too.
+            On the Proxmox host, stop reclaiming memory from the VM: `qm set VMID --delete balloon`. The VM gets its full memory back immediately.
+            If Terraform or Pulumi manages the VM, also disable ballooning there.
           runbook_url: http://127.0.0.1:9870/findings#vm-memory-reclaimed
 
       - alert: ControlPlaneHostStarved
         expr: defib:incident{root="host-starved"}
         annotations:
-          summary: '{{ $labels.cluster }}: the hypervisor gives {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} too little CPU time'
+          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is starved of CPU by the hypervisor'
           description: |-
-            Limit the busiest other VM on the Proxmox host: `qm set VMID --cpulimit CORES`. If needed, limit the next one.
-            If a backup runs, limit it (`bwlimit`), or run it at another hour. Pause a scrub on the host: `zpool scrub -p POOL`.
-            Give NODE more CPU time than the workers get, on the Proxmox host: `qm set VMID --cpuunits 1024`.
+            Throttle the busiest neighboring VM on the Proxmox host: `qm set VMID --cpulimit CORES`. If that is not enough, throttle the next busiest VM.
+            If a backup is running, throttle it (`bwlimit`) or reschedule it. Pause any ZFS scrub on the host: `zpool scrub -p POOL`.
+            On the Proxmox host, give NODE CPU priority over the workers: `qm set VMID --cpuunits 1024`.
           runbook_url: http://127.0.0.1:9870/findings#host-starved
 
       - alert: ControlPlaneMachineLeaving
         expr: defib:incident{root="machine-leaving"}
         annotations:
-          summary: '{{ $labels.cluster }}: Cluster API takes {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} out of the cluster (maintenance)'
+          summary: '{{ $labels.cluster }}: Cluster API is removing {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} from the cluster'
           description: |-
-            Do not repair NODE. If nobody wanted this, pause the Cluster in the management cluster before the next Machine goes.
-            When NODE is gone, replace it by its successor in defib.yaml, and run `defib reload`.
+            Do not repair NODE. If the removal is unintended, pause the Cluster resource in the management cluster before the next Machine is deleted.
+            After NODE is removed, replace it with the new node in defib.yaml and run `defib reload`.
           runbook_url: http://127.0.0.1:9870/findings#machine-leaving
 
       - alert: ControlPlaneMachineFlapping
         expr: defib:incident{root="machine-flapping"}
         annotations:
-          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} rebooted several times within an hour'
+          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} rebooted repeatedly in the last hour'
           description: |-
-            See why: `talosctl -n ADDRESS dmesg`. Check its power supply and its hypervisor, too.
+            Check the kernel log: `talosctl -n ADDRESS dmesg`. Also check the node's power supply and hypervisor.
           runbook_url: http://127.0.0.1:9870/findings#machine-flapping
 
       - alert: ControlPlaneMachineUnreachable
         expr: defib:incident{root="machine-unreachable"}
         annotations:
-          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} does not answer on any port'
+          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is unreachable'
           description: |-
-            Check the power and console of NODE, on the Proxmox host with `qm status VMID`. If it is frozen, power-cycle it.
-            If it runs, check the network and the firewall between defib and ADDRESS: `ping ADDRESS`.
+            Check the power state and console of NODE (for a VM, run `qm status VMID` on the Proxmox host). If the node is frozen, power-cycle it.
+            If the node is running, check the network and firewall between defib and ADDRESS: `ping ADDRESS`.
           runbook_url: http://127.0.0.1:9870/findings#machine-unreachable
 
       - alert: ControlPlaneMachineFrozen
         expr: defib:incident{root="machine-frozen"}
         annotations:
-          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} accepts connections, but no program on it answers'
+          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} accepts TCP connections but is unresponsive'
           description: |-
             On Talos:
-            If the Proxmox host is busy, limit the busiest other VM there, and wait a minute: `qm set VMID --cpulimit CORES`.
-            If it stays frozen, press the reset button of NODE, or on the Proxmox host: `qm reset VMID`. Do not use `talosctl reset`: it erases the node.
-            If it freezes again, check its storage.
+            If the Proxmox host is under high load, throttle its busiest neighboring VM: `qm set VMID --cpulimit CORES`. Then wait a minute.
+            If NODE stays frozen, press its reset button or reset the VM on the Proxmox host: `qm reset VMID`. Do not use `talosctl reset`, which erases the node.
+            If the node freezes again, check its storage.
             Without Talos:
-            Power-cycle NODE in its hypervisor or at its console.
-            If it freezes again, check its storage.
+            Power-cycle NODE from its hypervisor or console.
+            If the node freezes again, check its storage.
           runbook_url: http://127.0.0.1:9870/findings#machine-frozen
 
       - alert: ControlPlaneMachineUnconfigured
         expr: defib:incident{root="machine-unconfigured"}
         annotations:
-          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} runs Talos without its configuration (maintenance mode)'
+          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is in Talos maintenance mode without a machine configuration'
           description: |-
-            Confirm it: `talosctl -n ADDRESS get disks --insecure` answers only in maintenance mode.
-            If the system disk is in that list, reboot the machine once: Talos may have found the disk too late.
-            If it comes up like this again, apply its configuration: `talosctl -n ADDRESS apply-config --insecure -f controlplane.yaml`.
+            Confirm with a command that only works in maintenance mode: `talosctl -n ADDRESS get disks --insecure`.
+            If the system disk is listed, reboot the node once. Talos may have detected the disk too late.
+            If the node boots into maintenance mode again, reapply its configuration: `talosctl -n ADDRESS apply-config --insecure -f controlplane.yaml`.
           runbook_url: http://127.0.0.1:9870/findings#machine-unconfigured
 
       - alert: ControlPlaneMachineStarting
         expr: defib:incident{root="machine-starting"}
         annotations:
-          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} has been starting or rebooting for a long time'
+          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is taking too long to boot or reboot'
           description: |-
-            See what it waits for: `talosctl -n ADDRESS service kubelet`, and `talosctl -n ADDRESS dmesg`.
-            If it waits for the time, check its time server: `talosctl -n ADDRESS time`.
+            Check what Talos is waiting for: `talosctl -n ADDRESS service kubelet` and `talosctl -n ADDRESS dmesg`.
+            If Talos is waiting for time sync, check the NTP server: `talosctl -n ADDRESS time`.
           runbook_url: http://127.0.0.1:9870/findings#machine-starting
 
       - alert: ControlPlaneMachineMemoryShort
         expr: defib:incident{root="machine-memory-short"}
         annotations:
-          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is short of memory'
+          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is low on memory'
           description: |-
-            See who uses the memory: `talosctl -n ADDRESS processes --sort rss`. If one process grows without end, more memory only buys time.
-            Give NODE more memory. On the Proxmox host: `qm set VMID --memory MIB`, then `qm reboot VMID`. Change one node at a time. If an API server is down, begin with its node. Go on when `defib check` shows `✓ ok`.
-            Then raise the API server's memory request. This restarts it: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Stay below its limit. From Talos 1.14 on, see `KubeAPIServerConfig`.
+            List the processes that use the most memory: `talosctl -n ADDRESS processes --sort rss`. If a process keeps growing, adding memory only buys time.
+            Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, starting with any node whose API server is down. Continue when `defib check` shows `✓ ok`.
+            Then raise the API server's memory request on NODE (this restarts the API server): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Keep the request below the memory limit. On Talos 1.14 and later, see the `KubeAPIServerConfig` document.
           runbook_url: http://127.0.0.1:9870/findings#machine-memory-short
 
       - alert: ControlPlaneMachineDiskFull
         expr: defib:incident{root="machine-disk-full"}
         annotations:
-          summary: '{{ $labels.cluster }}: a disk of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is full'
+          summary: '{{ $labels.cluster }}: a disk on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is full'
           description: |-
-            See what fills it: `talosctl -n ADDRESS usage /var --depth 2`.
-            Free space now, or enlarge the disk.
+            Check disk usage: `talosctl -n ADDRESS usage /var --depth 2`.
+            Free up space now, or expand the disk.
           runbook_url: http://127.0.0.1:9870/findings#machine-disk-full
 
       - alert: ControlPlaneDiskFailing
         expr: defib:incident{root="disk-failing"}
         annotations:
-          summary: '{{ $labels.cluster }}: a disk of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} has errors'
+          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} has disk errors'
           description: |-
-            See its errors: `talosctl -n ADDRESS dmesg`.
-            Take a snapshot of etcd now: `defib snapshot`. Then replace the disk.
+            Check the kernel log: `talosctl -n ADDRESS dmesg`.
+            Take an etcd snapshot now: `defib snapshot`. Then replace the disk.
           runbook_url: http://127.0.0.1:9870/findings#disk-failing
 
       - alert: ControlPlaneKernelStalled
         expr: defib:incident{root="kernel-stalled"}
         annotations:
-          summary: '{{ $labels.cluster }}: tasks hang on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }}'
+          summary: '{{ $labels.cluster }}: the kernel on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} reports hung tasks or CPU lockups'
           description: |-
-            See what they wait for: `talosctl -n ADDRESS dmesg`.
-            Check the disk, and the load of the host.
+            Check the kernel log for stack traces: `talosctl -n ADDRESS dmesg`.
+            Check the node's disk and the load on its host.
           runbook_url: http://127.0.0.1:9870/findings#kernel-stalled
 
       - alert: ControlPlaneNetworkCardHangs
         expr: defib:incident{root="network-card-hangs"}
         annotations:
-          summary: '{{ $labels.cluster }}: a network card of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} hangs'
+          summary: '{{ $labels.cluster }}: a NIC on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is hanging'
           description: |-
-            See which card: `talosctl -n ADDRESS dmesg`.
-            Turn off its offloads (TSO, GSO) and its power saving, or use another card.
+            Find the affected NIC in the kernel log: `talosctl -n ADDRESS dmesg`.
+            Disable offloading (TSO, GSO) and power saving on the NIC, or use a different NIC.
           runbook_url: http://127.0.0.1:9870/findings#network-card-hangs
 
       - alert: ControlPlaneConntrackFull
         expr: defib:incident{root="conntrack-full"}
         annotations:
-          summary: '{{ $labels.cluster }}: the connection table of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is full'
+          summary: '{{ $labels.cluster }}: the conntrack table on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is full'
           description: |-
-            See how full it is: `talosctl -n ADDRESS read /proc/sys/net/netfilter/nf_conntrack_count`.
-            Stop what opens so many connections, or raise `net.netfilter.nf_conntrack_max` under `machine.sysctls`.
+            Check the number of conntrack entries: `talosctl -n ADDRESS read /proc/sys/net/netfilter/nf_conntrack_count`.
+            Stop the workload that is opening the connections, or raise `net.netfilter.nf_conntrack_max` under `machine.sysctls`.
           runbook_url: http://127.0.0.1:9870/findings#conntrack-full
 
       - alert: ControlPlaneLargePacketsLost
         expr: defib:incident{root="large-packets-lost"}
         annotations:
-          summary: '{{ $labels.cluster }}: large packets from {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} seem to get lost'
+          summary: '{{ $labels.cluster }}: large packets from {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} appear to be dropped'
           description: |-
-            Try it, from defib's host and from another node: `ping -M do -s 1472 ADDRESS`.
-            Give the node, its bridge, its switch and every tunnel on the way the same MTU.
+            Test the path MTU from defib's host and from another node: `ping -M do -s 1472 ADDRESS`.
+            Set the same MTU on the node, its bridge, its switch and every tunnel on the path.
           runbook_url: http://127.0.0.1:9870/findings#large-packets-lost
 
       - alert: ControlPlaneClockSourceUnstable
         expr: defib:incident{root="clock-source-unstable"}
         annotations:
-          summary: '{{ $labels.cluster }}: the clock source of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is unstable'
+          summary: '{{ $labels.cluster }}: the clock source on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is unstable'
           description: |-
             Check the clock: `talosctl -n ADDRESS time`.
-            See whether the hypervisor paused or moved the VM.
+            Check whether the hypervisor paused or migrated the VM.
           runbook_url: http://127.0.0.1:9870/findings#clock-source-unstable
 
       - alert: ControlPlaneClockSkewed
         expr: defib:incident{root="clock-skewed"}
         annotations:
-          summary: '{{ $labels.cluster }}: the clock of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is wrong'
+          summary: '{{ $labels.cluster }}: the clock on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is out of sync'
           description: |-
-            Compare it with its time server: `talosctl -n ADDRESS time`.
-            If all nodes are off by the same time, check their time server, and defib's host: `date`.
+            Compare the node's clock with its NTP server: `talosctl -n ADDRESS time`.
+            If all nodes have the same offset, check their NTP server and the clock on defib's host: `date`.
           runbook_url: http://127.0.0.1:9870/findings#clock-skewed
 
       - alert: ControlPlaneRuntimeUnhealthy
         expr: defib:incident{root="runtime-unhealthy"}
         annotations:
-          summary: '{{ $labels.cluster }}: the container runtime of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} does not work'
+          summary: '{{ $labels.cluster }}: the container runtime on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is unhealthy'
           description: |-
-            See the log of the service that is named: `talosctl -n ADDRESS logs cri`, or `logs containerd`.
-            If it does not recover, reboot the node: `talosctl -n ADDRESS reboot`.
+            Check the logs of the failing service: `talosctl -n ADDRESS logs cri` or `talosctl -n ADDRESS logs containerd`.
+            If the runtime does not recover, reboot the node: `talosctl -n ADDRESS reboot`.
           runbook_url: http://127.0.0.1:9870/findings#runtime-unhealthy
 
       - alert: ControlPlaneKubeletLeftStopped
         expr: defib:incident{root="kubelet-left-stopped"}
         annotations:
-          summary: '{{ $labels.cluster }}: a restart by defib was cut off and left the kubelet of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} stopped'
+          summary: '{{ $labels.cluster }}: an interrupted restart by defib left the kubelet on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} stopped'
           description: |-
-            Start it: `talosctl -n ADDRESS service kubelet start`.
+            Start the kubelet: `talosctl -n ADDRESS service kubelet start`.
           runbook_url: http://127.0.0.1:9870/findings#kubelet-left-stopped
 
       - alert: ControlPlaneKubeletDown
         expr: defib:incident{root="kubelet-down"}
         annotations:
-          summary: '{{ $labels.cluster }}: the kubelet of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} does not run'
+          summary: '{{ $labels.cluster }}: the kubelet on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is not running'
           description: |-
-            See why: `talosctl -n ADDRESS service kubelet`. If it ran before: `talosctl -n ADDRESS logs kubelet`.
-            If nobody upgrades or restarts the node, start it: `talosctl -n ADDRESS service kubelet start`.
+            Check the service status: `talosctl -n ADDRESS service kubelet`. If the kubelet was running earlier, check its logs: `talosctl -n ADDRESS logs kubelet`.
+            Unless the node is being upgraded or rebooted, start the kubelet: `talosctl -n ADDRESS service kubelet start`.
           runbook_url: http://127.0.0.1:9870/findings#kubelet-down
 
       - alert: ControlPlaneStaticPodsNotWritten
         expr: defib:incident{root="static-pods-not-written"}
         annotations:
-          summary: '{{ $labels.cluster }}: Talos on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} cannot write the static pods'
+          summary: '{{ $labels.cluster }}: Talos on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} cannot write the static pod manifests'
           description: |-
-            See the whole error: `talosctl -n ADDRESS dmesg`. Upgrade and configure no other node until you know the cause.
-            If it began with an upgrade of Talos, go back: `talosctl -n ADDRESS rollback`. Else undo the last change of the machine configuration.
+            Check the full error in the kernel log: `talosctl -n ADDRESS dmesg`. Do not upgrade or reconfigure other nodes until you know the cause.
+            If the problem started with a Talos upgrade, roll back: `talosctl -n ADDRESS rollback`. Otherwise, revert the last machine configuration change.
           runbook_url: http://127.0.0.1:9870/findings#static-pods-not-written
 
       - alert: ControlPlaneKubeletWedged
         expr: defib:incident{root="kubelet-wedged"}
         annotations:
-          summary: '{{ $labels.cluster }}: the kubelet of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} runs, but does not start the API server'
+          summary: '{{ $labels.cluster }}: the kubelet on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is running but not starting the API server'
           description: |-
-            See its log: `talosctl -n ADDRESS logs kubelet`.
-            Restart it: `talosctl -n ADDRESS service kubelet restart`.
+            Check the kubelet logs: `talosctl -n ADDRESS logs kubelet`.
+            Restart the kubelet: `talosctl -n ADDRESS service kubelet restart`.
           runbook_url: http://127.0.0.1:9870/findings#kubelet-wedged
 
       - alert: ControlPlaneKubeletUnhealthy
         expr: defib:incident{root="kubelet-unhealthy"}
         annotations:
-          summary: '{{ $labels.cluster }}: the kubelet of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} fails its health check'
+          summary: '{{ $labels.cluster }}: the kubelet on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is failing its health check'
           description: |-
-            See why: `talosctl -n ADDRESS logs kubelet`.
-            If the log names no cause, restart it: `talosctl -n ADDRESS service kubelet restart`.
+            Check the kubelet logs: `talosctl -n ADDRESS logs kubelet`.
+            If the logs show no cause, restart the kubelet: `talosctl -n ADDRESS service kubelet restart`.
           runbook_url: http://127.0.0.1:9870/findings#kubelet-unhealthy
 
       - alert: ControlPlaneNodeNotReady
@@ -432,12 +432,12 @@ groups:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is NotReady'
           description: |-
             On Talos:
-            See the reason under Conditions: `kubectl describe node NODE`.
-            See the kubelet's log: `talosctl -n ADDRESS logs kubelet`.
+            Check the node conditions: `kubectl describe node NODE`.
+            Check the kubelet logs: `talosctl -n ADDRESS logs kubelet`.
             Without Talos:
-            On NODE, see whether both services run: `systemctl is-active kubelet containerd`.
-            See why: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
-            If both run, see the reason under Conditions: `kubectl describe node NODE`.
+            On NODE, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`.
+            Check their logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
+            If both are running, check the node conditions: `kubectl describe node NODE`.
           runbook_url: http://127.0.0.1:9870/findings#node-not-ready
 
       - alert: ControlPlaneEtcdOomKilled
@@ -445,146 +445,146 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: etcd on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} was OOM-killed'
           description: |-
-            Give NODE more memory. On the Proxmox host: `qm set VMID --memory MIB`, then `qm reboot VMID`. Change one node at a time. If an API server is down, begin with its node. Go on when `defib check` shows `✓ ok`.
-            If etcd grows at every start, take back the last change of its settings, such as its compaction.
+            Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, starting with any node whose API server is down. Continue when `defib check` shows `✓ ok`.
+            If etcd's memory usage spikes on every start, revert the last etcd configuration change (for example, to the compaction settings).
           runbook_url: http://127.0.0.1:9870/findings#etcd-oom-killed
 
       - alert: ControlPlaneEtcdSlowDisk
         expr: defib:incident{root="etcd-slow-disk"}
         annotations:
-          summary: '{{ $labels.cluster }}: the disk of etcd on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is slow'
+          summary: '{{ $labels.cluster }}: etcd on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} has high disk latency'
           description: |-
-            Find what else uses that disk, on a hypervisor with `iostat -x 5`. Or move etcd to a faster disk.
-            etcd needs a p99 WAL fsync below 10 ms.
+            Find other workloads that use NODE's disk (on a hypervisor, run `iostat -x 5`), or move etcd to a faster disk.
+            Aim for a p99 WAL fsync latency below 10 ms, as etcd requires.
           runbook_url: http://127.0.0.1:9870/findings#etcd-slow-disk
 
       - alert: ControlPlaneEtcdStarved
         expr: defib:incident{root="etcd-starved"}
         annotations:
-          summary: '{{ $labels.cluster }}: etcd on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} gets too little CPU or disk time'
+          summary: '{{ $labels.cluster }}: etcd on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is starved of CPU or disk I/O'
           description: |-
             On Talos:
-            Find what uses the CPU or the disk of NODE and of its host, and limit it.
+            Find and limit the workloads with high CPU or disk usage on NODE and its host.
             Without Talos:
-            Find what uses the CPU or the disk of NODE and of its host: `top`, `iostat -x 1 5`.
+            Find the workloads with high CPU or disk usage on NODE and its host: `top`, `iostat -x 1 5`.
           runbook_url: http://127.0.0.1:9870/findings#etcd-starved
 
       - alert: ControlPlaneEtcdMemberRemoved
         expr: defib:incident{root="etcd-member-removed"}
         annotations:
-          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is no longer a member of etcd'
+          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is no longer an etcd member'
           description: |-
             On Talos:
-            If a tool manages this cluster, see why it removed the member. Then erase the old data and join again: `defib recover --playbook replace-removed-member --node NODE`. It needs a talosconfig with the role os:admin.
+            If a tool manages this cluster, find out why it removed the member. Then erase the old etcd data on NODE and add the member again: `defib recover --playbook replace-removed-member --node NODE`. This requires a talosconfig with the os:admin role.
             Without Talos:
-            Its data is out of date, and the other members do not need it. See who removed it.
-            Then replace the member: docs/kubeadm.md says how.
+            Find out why the member was removed. The etcd data on NODE is stale, and the other members do not need it.
+            Then replace the etcd member as described in docs/kubeadm.md.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-removed
 
       - alert: ControlPlaneEtcdMemberDown
         expr: defib:incident{root="etcd-member-down"}
         annotations:
-          summary: '{{ $labels.cluster }}: etcd on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} does not run'
+          summary: '{{ $labels.cluster }}: etcd on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is not running'
           description: |-
             On Talos:
-            If it does not start again within a minute, see why: `talosctl -n ADDRESS logs etcd`.
-            If the log names no cause, and the other members work, reboot the node: `talosctl -n ADDRESS reboot`.
+            If etcd on NODE does not restart within a minute, check its logs: `talosctl -n ADDRESS logs etcd`.
+            If the logs show no cause and the other members are healthy, reboot NODE: `talosctl -n ADDRESS reboot`.
             Without Talos:
-            See its log on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`.
-            If the log names no cause, see whether both services run: `systemctl is-active kubelet containerd`. If one does not, see why: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
-            When the cause is gone, the kubelet may still wait for minutes in CrashLoopBackOff. End the wait: `systemctl restart kubelet`.
+            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`.
+            If the logs show no cause, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`. If either is down, check the service logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
+            After you fix the cause, the pod may stay in CrashLoopBackOff for several minutes. Restart the kubelet to reset the backoff: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-down
 
       - alert: ControlPlaneEtcdMemberHung
         expr: defib:incident{root="etcd-member-hung"}
         annotations:
-          summary: '{{ $labels.cluster }}: etcd on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} runs, but does not answer'
+          summary: '{{ $labels.cluster }}: etcd on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is unresponsive'
           description: |-
             On Talos:
-            Look for disk errors: `talosctl -n ADDRESS dmesg`. If there are none, reboot the node: `talosctl -n ADDRESS reboot`. Its data stays.
-            If etcd hangs again, check its disk.
+            Check NODE for disk errors: `talosctl -n ADDRESS dmesg`. If there are none, reboot the node: `talosctl -n ADDRESS reboot`. A reboot preserves the etcd data.
+            If etcd hangs again, check the disk on NODE.
             Without Talos:
-            Restart it on NODE, as root: `crictl stop --timeout 10 $(crictl ps -q --name '^etcd$')`.
-            If it hangs again, check its disk: `df -h /var/lib/etcd` and `dmesg -T | tail`.
-            See its log on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`.
+            Restart etcd on NODE, as root: `crictl stop --timeout 10 $(crictl ps -q --name '^etcd$')`.
+            If etcd hangs again, check the disk on NODE: `df -h /var/lib/etcd` and `dmesg -T | tail`.
+            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-hung
 
       - alert: ControlPlaneEtcdMemberWaiting
         expr: defib:incident{root="etcd-member-waiting"}
         annotations:
-          summary: '{{ $labels.cluster }}: etcd on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} still starts, or waits for the other members'
+          summary: '{{ $labels.cluster }}: etcd on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is still starting or waiting for its peers'
           description: |-
             On Talos:
-            Wait, and do not restart NODE: etcd would begin anew. A large database can take 15 minutes.
-            See how far it is: `talosctl -n ADDRESS logs etcd --tail 50`.
+            Wait for etcd to start; a large database can take 15 minutes to load. Do not restart NODE, or etcd will have to start over.
+            Check the startup progress on NODE: `talosctl -n ADDRESS logs etcd --tail 50`.
             Without Talos:
-            Wait, and do not restart NODE: etcd would begin anew. A large database can take 15 minutes.
-            See its log on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`.
+            Wait for etcd to start; a large database can take 15 minutes to load. Do not restart NODE, or etcd will have to start over.
+            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-waiting
 
       - alert: ControlPlaneEtcdMemberCutOff
         expr: defib:incident{root="etcd-member-cut-off"}
         annotations:
-          summary: '{{ $labels.cluster }}: etcd on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is cut off from the other members'
+          summary: '{{ $labels.cluster }}: etcd on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is partitioned from the other members'
           description: |-
             On Talos:
-            Check port 2380 between NODE and the other members, and the peer certificates: `talosctl -n ADDRESS logs etcd`.
-            If its log says "apply request took too long", it is too busy instead. The log names the requests.
+            Check connectivity on port 2380 between NODE and the other members, and look for peer certificate errors: `talosctl -n ADDRESS logs etcd`.
+            If the etcd logs show "apply request took too long", the member is overloaded rather than partitioned. The logs identify the slow requests.
             Without Talos:
-            Check port 2380 between NODE and the other members, in both directions: `nc -zvw3 OTHER 2380`.
-            See its log on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`.
-            If its log says "apply request took too long", it is too busy instead. The log names the requests.
+            Check connectivity on port 2380 between NODE and the other members, in both directions: `nc -zvw3 OTHER 2380`.
+            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`.
+            If the etcd logs show "apply request took too long", the member is overloaded rather than partitioned. The logs identify the slow requests.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-cut-off
 
       - alert: ControlPlaneEtcdMembersDisagree
         expr: defib:incident{root="etcd-members-disagree"}
         annotations:
-          summary: '{{ $labels.cluster }}: etcd''s members disagree about their cluster'
+          summary: '{{ $labels.cluster }}: etcd may have a split brain because its members disagree about the cluster state'
           description: |-
             On Talos:
-            Run `talosctl -n ADDRESS,ADDRESS,ADDRESS etcd status`. The side with quorum and the highest raft term and index is current.
-            Change nothing before you know which side that is.
+            Compare the members: `talosctl -n ADDRESS,ADDRESS,ADDRESS etcd status`. The group with quorum and the highest raft term and index has the current data.
+            Do not change anything until you know which group has the current data.
             Without Talos:
-            On a control-plane node, as root: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
-            On each node: `etcdctl endpoint status -w table`. The side with a leader and more than half of the members is current.
-            Change nothing before you know which side that is.
+            On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
+            Compare the status on each node: `etcdctl endpoint status -w table`. The group with a leader and a majority of the members has the current data.
+            Do not change anything until you know which group has the current data.
           runbook_url: http://127.0.0.1:9870/findings#etcd-members-disagree
 
       - alert: ControlPlaneEtcdPeersMoved
         expr: defib:incident{root="etcd-peers-moved"}
         annotations:
-          summary: '{{ $labels.cluster }}: etcd''s members look for each other at addresses that the nodes do not have'
+          summary: '{{ $labels.cluster }}: the etcd peer URLs no longer match the node addresses'
           description: |-
-            Give each machine its old address again, also as a second address. etcd then recovers by itself. Do not restore a snapshot: nothing is lost.
-            Then move one node at a time.
+            Restore each node's previous IP address (a secondary address is enough). etcd then recovers automatically. Do not restore from a snapshot; no data was lost.
+            Then change the addresses one node at a time.
           runbook_url: http://127.0.0.1:9870/findings#etcd-peers-moved
 
       - alert: ControlPlaneEtcdVoterNeverStarted
         expr: defib:incident{root="etcd-voter-never-started"}
         annotations:
-          summary: '{{ $labels.cluster }}: etcd waits for a voter that was added and never started'
+          summary: '{{ $labels.cluster }}: an etcd voting member was added but never started'
           description: |-
             On Talos:
-            If a node is joining, check that it has this address, and that the members reach its port 2380.
-            If not, remove the voter while etcd has quorum: `talosctl -n ADDRESS etcd remove-member ID`.
-            Without quorum, restore etcd from the member that works. Nothing is lost: the new voter has no data.
+            If a node is joining, check that its address matches the new member's peer URL and that the other members can reach it on port 2380.
+            Otherwise, remove the unstarted member while etcd still has quorum: `talosctl -n ADDRESS etcd remove-member ID`.
+            If quorum is lost, restore etcd from the working member. No data is lost because the new member has none.
             Without Talos:
-            On a control-plane node, as root: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
-            Start etcd at that address. Or remove the voter while etcd has quorum: `etcdctl member remove ID`.
-            If etcd had only one member before, start that one once with `--force-new-cluster`. Nothing is lost: the new voter has no data.
+            On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
+            Start etcd at the new member's peer URL, or remove the member while etcd still has quorum: `etcdctl member remove ID`.
+            If etcd previously had a single member, start that member once with `--force-new-cluster`. No data is lost because the new member has none.
           runbook_url: http://127.0.0.1:9870/findings#etcd-voter-never-started
 
       - alert: ControlPlaneEtcdCorrupt
         expr: defib:incident{root="etcd-corrupt"}
         annotations:
-          summary: '{{ $labels.cluster }}: etcd found corrupt data'
+          summary: '{{ $labels.cluster }}: etcd detected data corruption (CORRUPT)'
           description: |-
             On Talos:
             Take a snapshot of a healthy member: `defib snapshot --node HEALTHY`.
-            Then replace the corrupt member: `defib recover --playbook replace-corrupt-member --node NODE`. It needs a talosconfig with the role os:admin.
+            Then replace the corrupt member: `defib recover --playbook replace-corrupt-member --node NODE`. This requires a talosconfig with the os:admin role.
             Without Talos:
-            Save the data of a healthy member: `defib snapshot --node HEALTHY`.
-            Then replace the member: docs/kubeadm.md says how.
+            Take a snapshot of a healthy member: `defib snapshot --node HEALTHY`.
+            Then replace the etcd member as described in docs/kubeadm.md.
           runbook_url: http://127.0.0.1:9870/findings#etcd-corrupt
 
       - alert: ControlPlaneEtcdNoLeader
@@ -593,379 +593,379 @@ groups:
           summary: '{{ $labels.cluster }}: etcd has no leader'
           description: |-
             On Talos:
-            See which members answer: `defib check`.
-            Check that the members reach each other on port 2380: `talosctl -n ADDRESS logs etcd`.
+            Check which etcd members are responding: `defib check`.
+            Check the etcd logs for peer connection errors on port 2380: `talosctl -n ADDRESS logs etcd`.
             Without Talos:
-            See which members answer: `defib check`.
-            Check that the members reach each other on port 2380: `nc -zvw3 OTHER 2380`.
+            Check which etcd members are responding: `defib check`.
+            Check that the members can reach each other on port 2380: `nc -zvw3 OTHER 2380`.
           runbook_url: http://127.0.0.1:9870/findings#etcd-no-leader
 
       - alert: ControlPlaneEtcdQuorumLost
         expr: defib:incident{root="etcd-quorum-lost"}
         annotations:
-          summary: '{{ $labels.cluster }}: etcd has no quorum'
+          summary: '{{ $labels.cluster }}: etcd has lost quorum'
           description: |-
-            See which members are missing: `defib check`. Start their machines, or repair their network.
-            If all members run, look for what slows them down: a busy CPU, or a slow disk.
+            Check which etcd members are down: `defib check`. Start those nodes or restore their network connectivity.
+            If all members are running, check for CPU starvation or slow disks.
           runbook_url: http://127.0.0.1:9870/findings#etcd-quorum-lost
 
       - alert: ControlPlaneEtcdLeaderFlapping
         expr: defib:incident{root="etcd-leader-flapping"}
         annotations:
-          summary: '{{ $labels.cluster }}: etcd changes its leader again and again'
+          summary: '{{ $labels.cluster }}: etcd has frequent leader changes'
           description: |-
-            Look for slow disks and busy hosts: `defib check`.
+            Check for slow disks and overloaded hosts: `defib check`.
           runbook_url: http://127.0.0.1:9870/findings#etcd-leader-flapping
 
       - alert: ControlPlaneEtcdLearnerStuck
         expr: defib:incident{root="etcd-learner-stuck"}
         annotations:
-          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} joined etcd, but never became a voter'
+          summary: '{{ $labels.cluster }}: etcd on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is stuck as a learner'
           description: |-
             On Talos:
-            See why: `talosctl -n ADDRESS logs etcd`.
-            If it does not catch up, remove it. Find the ID: `talosctl -n OTHER etcd members`. Then: `talosctl -n OTHER etcd remove-member ID`.
-            Then let the node join again: `talosctl -n ADDRESS reset --system-labels-to-wipe EPHEMERAL --reboot --graceful=false` erases its data. If etcd has a partition of its own (Talos 1.14 and newer), write `ETCD,EPHEMERAL`.
+            Check the etcd logs on NODE: `talosctl -n ADDRESS logs etcd`.
+            If the learner does not catch up, find its member ID: `talosctl -n OTHER etcd members`. Then remove the member: `talosctl -n OTHER etcd remove-member ID`.
+            Then reset NODE so that it rejoins. This erases the node's data: `talosctl -n ADDRESS reset --system-labels-to-wipe EPHEMERAL --reboot --graceful=false`. If etcd has a dedicated partition (Talos 1.14 and later), use `ETCD,EPHEMERAL`.
             Without Talos:
-            On a control-plane node, as root: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
-            Let it vote. Find the ID: `etcdctl member list`. Then: `etcdctl member promote ID`.
-            See its log on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`.
+            On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
+            Find the learner's member ID: `etcdctl member list`. Then promote it to a voting member: `etcdctl member promote ID`.
+            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`.
           runbook_url: http://127.0.0.1:9870/findings#etcd-learner-stuck
 
       - alert: ControlPlaneEtcdNoSpace
         expr: defib:incident{root="etcd-no-space"}
         annotations:
-          summary: '{{ $labels.cluster }}: etcd is full and refuses every write'
+          summary: '{{ $labels.cluster }}: etcd exceeded its space quota (NOSPACE)'
           description: |-
             On Talos:
-            Make room. This saves a snapshot, drops old revisions and keeps every object. In any mode, it asks first: `defib recover --playbook reclaim-space`.
-            Then count the objects of each type: `kubectl get --raw /metrics | grep -E 'apiserver_(storage|resource)_objects'`. Look for Events, Helm secrets and custom resources.
+            Reclaim space: `defib recover --playbook reclaim-space`. This takes a snapshot and compacts old revisions without deleting any objects. The command always asks for confirmation.
+            Then check the object count per resource: `kubectl get --raw /metrics | grep -E 'apiserver_(storage|resource)_objects'`. Look for large numbers of Events, Helm release Secrets or custom resources.
             Without Talos:
-            On a control-plane node, as root: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
-            Drop old revisions: `etcdctl compact --physical --command-timeout 120s $(etcdctl endpoint status -w json | grep -o '"revision":[0-9]*' | cut -d: -f2)`.
-            On each control-plane node: `etcdctl defrag --command-timeout 120s`. Then once: `etcdctl alarm disarm`.
+            On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
+            Compact old revisions: `etcdctl compact --physical --command-timeout 120s $(etcdctl endpoint status -w json | grep -o '"revision":[0-9]*' | cut -d: -f2)`.
+            Defragment etcd on each control plane node: `etcdctl defrag --command-timeout 120s`. Then clear the alarm from any one node: `etcdctl alarm disarm`.
           runbook_url: http://127.0.0.1:9870/findings#etcd-no-space
 
       - alert: ControlPlaneEtcdNearQuota
         expr: defib:incident{root="etcd-near-quota"}
         annotations:
-          summary: '{{ $labels.cluster }}: the database of etcd on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is nearly full'
+          summary: '{{ $labels.cluster }}: the etcd database on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is close to its space quota'
           description: |-
             On Talos:
-            Compare DB SIZE with IN USE: `talosctl -n ADDRESS etcd status`.
-            If IN USE is much smaller, defragment: `talosctl -n ADDRESS etcd defrag`.
-            If both are close, delete objects, or raise `quota-backend-bytes` (`cluster.etcd.extraArgs` in Talos).
+            Compare DB SIZE with IN USE on NODE: `talosctl -n ADDRESS etcd status`.
+            If IN USE is much smaller, defragment etcd on NODE: `talosctl -n ADDRESS etcd defrag`.
+            If the two are similar, delete unneeded objects or raise `quota-backend-bytes` (under `cluster.etcd.extraArgs` in Talos).
             Without Talos:
-            On a control-plane node, as root: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
-            Defragment it: `etcdctl defrag --command-timeout 120s`.
-            If that does not help, delete objects, or raise `--quota-backend-bytes` in `/etc/kubernetes/manifests/etcd.yaml`.
+            On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
+            Defragment etcd on NODE: `etcdctl defrag --command-timeout 120s`.
+            If that does not free enough space, delete unneeded objects or raise `--quota-backend-bytes` in `/etc/kubernetes/manifests/etcd.yaml`.
           runbook_url: http://127.0.0.1:9870/findings#etcd-near-quota
 
       - alert: ControlPlaneEtcdCertificateExpired
         expr: defib:incident{root="etcd-certificate-expired"}
         annotations:
-          summary: '{{ $labels.cluster }}: the certificates of etcd have expired'
+          summary: '{{ $labels.cluster }}: the etcd certificates have expired'
           description: |-
             On Talos:
-            If etcd's CA has expired, reboot nothing: replace the CA first (`cluster.etcd.ca` in Talos).
-            If only the members' certificates have expired, reboot one node at a time: `talosctl -n ADDRESS reboot`.
-            Do not restore a snapshot: the data is not lost.
+            If the etcd CA has expired, do not reboot any node. Replace the CA first (`cluster.etcd.ca` in the Talos machine configuration).
+            If only the member certificates have expired, reboot one node at a time: `talosctl -n ADDRESS reboot`.
+            Do not restore from a snapshot; no data was lost.
             Without Talos:
-            If etcd's CA has expired, restart nothing: replace the CA first (`/etc/kubernetes/pki/etcd/ca.crt`).
-            If not, run `kubeadm certs renew all` on every control-plane node, then restart etcd on all of them: `crictl stop $(crictl ps -q --name '^etcd$')`.
-            Do not restore a snapshot: the data is not lost.
+            If the etcd CA has expired, do not restart anything. Replace the CA first (`/etc/kubernetes/pki/etcd/ca.crt`).
+            Otherwise, run `kubeadm certs renew all` on every control plane node. Then restart etcd on every node: `crictl stop $(crictl ps -q --name '^etcd$')`.
+            Do not restore from a snapshot; no data was lost.
           runbook_url: http://127.0.0.1:9870/findings#etcd-certificate-expired
 
       - alert: ControlPlaneEtcdCertificateRefused
         expr: defib:incident{root="etcd-certificate-refused"}
         annotations:
-          summary: '{{ $labels.cluster }}: the API server of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} does not accept the certificate of its etcd'
+          summary: '{{ $labels.cluster }}: the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} rejects the local etcd certificate'
           description: |-
             On Talos:
-            Compare `cluster.etcd.ca` in the configuration of NODE with that of the other nodes, and correct it.
-            Talos issues new certificates when the node restarts: `talosctl -n ADDRESS reboot`.
+            Make sure that `cluster.etcd.ca` in NODE's machine configuration matches the other nodes.
+            Reboot NODE so that Talos issues new certificates: `talosctl -n ADDRESS reboot`.
             Without Talos:
-            If its CA is unknown, copy `/etc/kubernetes/pki/etcd/ca.crt` and `ca.key` from a node that works.
-            Renew it on NODE, as root: `kubeadm certs renew all`. If the CA has expired, too, replace the CA first.
-            Then restart the control plane there, one node after the other: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.
+            If the certificate is signed by an unknown CA, copy `/etc/kubernetes/pki/etcd/ca.crt` and `ca.key` from a healthy node to NODE.
+            Renew the certificates on NODE, as root: `kubeadm certs renew all`. If the CA has also expired, replace the CA first.
+            Then restart the control plane static pods where you renewed certificates, one node at a time: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.
           runbook_url: http://127.0.0.1:9870/findings#etcd-certificate-refused
 
       - alert: ControlPlaneApiserversFollowedNode
         expr: defib:incident{root="apiservers-followed-node"}
         annotations:
-          summary: '{{ $labels.cluster }}: the other API servers failed right after one node was lost'
+          summary: '{{ $labels.cluster }}: all remaining API servers failed right after one node became unreachable'
           description: |-
             On Talos:
-            Bring that node back.
-            If you cannot, see why the others fail. Find the ID: `talosctl -n ADDRESS containers -k`. Then: `talosctl -n ADDRESS logs -k ID`.
+            Bring the unreachable node back online.
+            If that is not possible, find the container ID of a failing API server: `talosctl -n ADDRESS containers -k`. Then check its logs: `talosctl -n ADDRESS logs -k ID`.
             Without Talos:
-            Bring that node back.
-            If you cannot, put a working address first in `--etcd-servers`, in `/etc/kubernetes/manifests/kube-apiserver.yaml` on the other nodes.
+            Bring the unreachable node back online.
+            If that is not possible, edit `/etc/kubernetes/manifests/kube-apiserver.yaml` on the remaining nodes and list a healthy etcd member first in `--etcd-servers`.
           runbook_url: http://127.0.0.1:9870/findings#apiservers-followed-node
 
       - alert: ControlPlaneNoApiserverReady
         expr: defib:incident{root="no-apiserver-ready"}
         annotations:
-          summary: '{{ $labels.cluster }}: the API servers cannot use etcd, although etcd works'
+          summary: '{{ $labels.cluster }}: the API servers cannot connect to etcd, although etcd is healthy'
           description: |-
-            Check the API servers' client certificate for etcd, and the firewall on etcd's client port.
-            See which of their checks fail: `kubectl -s https://ADDRESS:6443 get --raw '/readyz?verbose'`.
+            Check the API servers' etcd client certificate and the firewall rules for the etcd client port.
+            List the failing readiness checks: `kubectl -s https://ADDRESS:6443 get --raw '/readyz?verbose'`.
           runbook_url: http://127.0.0.1:9870/findings#no-apiserver-ready
 
       - alert: ControlPlaneApiserverOomKilled
         expr: defib:incident{root="apiserver-oom-killed"}
         annotations:
-          summary: '{{ $labels.cluster }}: the API server of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} was OOM-killed'
+          summary: '{{ $labels.cluster }}: the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} was OOM-killed'
           description: |-
-            Give NODE more memory. On the Proxmox host: `qm set VMID --memory MIB`, then `qm reboot VMID`. Change one node at a time. If an API server is down, begin with its node. Go on when `defib check` shows `✓ ok`.
-            Then raise the API server's memory request. This restarts it: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Stay below its limit. From Talos 1.14 on, see `KubeAPIServerConfig`.
-            If the API server reached its own memory limit, raise that: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {limits: {memory: SIZE}}}}}'`. With a document `KubeAPIServerConfig` (Talos 1.14), set `resources` there.
+            Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, starting with any node whose API server is down. Continue when `defib check` shows `✓ ok`.
+            Then raise the API server's memory request on NODE (this restarts the API server): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Keep the request below the memory limit. On Talos 1.14 and later, see the `KubeAPIServerConfig` document.
+            If the API server on NODE hit its memory limit, raise the limit: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {limits: {memory: SIZE}}}}}'`. If you use a `KubeAPIServerConfig` document (Talos 1.14), set `resources` there instead.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-oom-killed
 
       - alert: ControlPlaneApiserverSlow
         expr: defib:incident{root="apiserver-slow"}
         annotations:
-          summary: '{{ $labels.cluster }}: the API server of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is slow'
+          summary: '{{ $labels.cluster }}: the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is responding slowly'
           description: |-
-            If most API servers are slow and etcd is not, they are overloaded. Restart none: slow down or stop their busiest clients first.
-            Look for a slow disk or a busy host: `defib check`.
+            If most API servers are slow but etcd is not, they are overloaded. Do not restart them; throttle or stop the busiest clients first.
+            Check for a slow disk or an overloaded host: `defib check`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-slow
 
       - alert: ControlPlaneApiserverPortTaken
         expr: defib:incident{root="apiserver-port-taken"}
         annotations:
-          summary: '{{ $labels.cluster }}: another process holds the port of the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }}'
+          summary: '{{ $labels.cluster }}: the API server port on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is in use by another process'
           description: |-
-            See which: `talosctl -n ADDRESS netstat -lp`.
-            If it is an old API server, end its container. Find the ID: `talosctl -n ADDRESS containers -k`. Then: `talosctl -n ADDRESS restart -k ID`.
+            Find the process that is listening on NODE: `talosctl -n ADDRESS netstat -lp`.
+            If the process is an old API server, find its container ID on NODE: `talosctl -n ADDRESS containers -k`. Then terminate the container: `talosctl -n ADDRESS restart -k ID`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-port-taken
 
       - alert: ControlPlaneApiserverCannotUseEtcd
         expr: defib:incident{root="apiserver-cannot-use-etcd"}
         annotations:
-          summary: '{{ $labels.cluster }}: the API server of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} cannot use etcd, although etcd works'
+          summary: '{{ $labels.cluster }}: the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} cannot connect to etcd, although etcd is healthy'
           description: |-
             On Talos:
-            Check its client certificate for etcd, its `--etcd-servers`, and the firewall on etcd's client port.
-            See its log. Find the ID: `talosctl -n ADDRESS containers -k`. Then: `talosctl -n ADDRESS logs -k ID`.
+            On NODE, check the API server's etcd client certificate, its `--etcd-servers` flag and the firewall rules for the etcd client port.
+            Find the API server's container ID on NODE: `talosctl -n ADDRESS containers -k`. Then check its logs: `talosctl -n ADDRESS logs -k ID`.
             Without Talos:
-            Check its client certificate for etcd (`kubeadm certs check-expiration`), its `--etcd-servers`, and the firewall on etcd's client port.
-            See its log on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`.
+            On NODE, check the API server's etcd client certificate (`kubeadm certs check-expiration`), its `--etcd-servers` flag and the firewall rules for the etcd client port.
+            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-cannot-use-etcd
 
       - alert: ControlPlaneApiserverCrashLooping
         expr: defib:incident{root="apiserver-crash-looping"}
         annotations:
-          summary: '{{ $labels.cluster }}: the API server of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} crashed, and the kubelet waits before it starts it again'
+          summary: '{{ $labels.cluster }}: the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is in CrashLoopBackOff'
           description: |-
             On Talos:
-            See why it crashed. Find the ID: `talosctl -n ADDRESS containers -k`. Then: `talosctl -n ADDRESS logs -k ID`.
-            If `poststarthook/rbac/bootstrap-roles` fails at every start, look for an admission webhook on roles that has no pod.
-            Fix the cause. Then skip the back-off: `talosctl -n ADDRESS service kubelet restart`.
+            Find the API server's container ID on NODE: `talosctl -n ADDRESS containers -k`. Then check its logs: `talosctl -n ADDRESS logs -k ID`.
+            If `poststarthook/rbac/bootstrap-roles` fails on every start, look for an admission webhook that matches RBAC roles and has no running pod.
+            Fix the cause, then restart the kubelet on NODE to reset the backoff: `talosctl -n ADDRESS service kubelet restart`.
             Without Talos:
-            See its log on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`.
-            Fix the cause. Then skip the back-off: `systemctl restart kubelet`.
+            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`.
+            Fix the cause, then restart the kubelet on NODE to reset the backoff: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-crash-looping
 
       - alert: ControlPlaneApiserverDown
         expr: defib:incident{root="apiserver-down"}
         annotations:
-          summary: '{{ $labels.cluster }}: the API server of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} does not run'
+          summary: '{{ $labels.cluster }}: the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is not running'
           description: |-
             On Talos:
-            See why it stopped. Find the ID: `talosctl -n ADDRESS containers -k`. Then: `talosctl -n ADDRESS logs -k ID`.
+            Find the API server's container ID on NODE: `talosctl -n ADDRESS containers -k`. Then check its logs: `talosctl -n ADDRESS logs -k ID`.
             Without Talos:
-            See its log on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`.
-            If the log names no cause, check the services and the disk: `systemctl is-active kubelet containerd`, `df -h`. Then read `journalctl -u kubelet -u containerd -u k3s -n 100 --no-pager`.
-            When the cause is gone, the kubelet may still wait for minutes in CrashLoopBackOff. End the wait: `systemctl restart kubelet`.
+            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`.
+            If the logs show no cause, check the services and disk space: `systemctl is-active kubelet containerd`, `df -h`. Then check the service logs: `journalctl -u kubelet -u containerd -u k3s -n 100 --no-pager`.
+            After you fix the cause, the pod may stay in CrashLoopBackOff for several minutes. Restart the kubelet to reset the backoff: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-down
 
       - alert: ControlPlaneApiserverHung
         expr: defib:incident{root="apiserver-hung"}
         annotations:
-          summary: '{{ $labels.cluster }}: the API server of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} does not answer'
+          summary: '{{ $labels.cluster }}: the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is unresponsive'
           description: |-
             On Talos:
-            See its log: `talosctl -n ADDRESS logs -k kube-system/kube-apiserver-NODE:kube-apiserver`.
-            Restart its container. Find the ID: `talosctl -n ADDRESS containers -k`. Then: `talosctl -n ADDRESS restart -k ID`.
+            Check the API server logs on NODE: `talosctl -n ADDRESS logs -k kube-system/kube-apiserver-NODE:kube-apiserver`.
+            Find the API server's container ID on NODE: `talosctl -n ADDRESS containers -k`. Then restart the container: `talosctl -n ADDRESS restart -k ID`.
             Without Talos:
-            See its log on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`.
-            Restart its container: `crictl stop --timeout 10 $(crictl ps -q --name '^kube-apiserver$')`.
+            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`.
+            Restart the API server container on NODE: `crictl stop --timeout 10 $(crictl ps -q --name '^kube-apiserver$')`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-hung
 
       - alert: ControlPlaneApiserverNotReady
         expr: defib:incident{root="apiserver-not-ready"}
         annotations:
-          summary: '{{ $labels.cluster }}: the API server of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is not ready'
+          summary: '{{ $labels.cluster }}: the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is not ready'
           description: |-
-            See which of its checks fail: `kubectl -s https://ADDRESS:6443 get --raw '/readyz?verbose'`.
+            List the failing readiness checks on NODE: `kubectl -s https://ADDRESS:6443 get --raw '/readyz?verbose'`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-not-ready
 
       - alert: ControlPlaneApiserverRefuses
         expr: defib:incident{root="apiserver-refuses"}
         annotations:
-          summary: '{{ $labels.cluster }}: the API server of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} refuses requests'
+          summary: '{{ $labels.cluster }}: the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is rejecting requests'
           description: |-
-            See whether it is overloaded: `kubectl -s https://ADDRESS:6443 get --raw /metrics | grep flowcontrol`.
-            It is, if `apiserver_flowcontrol_rejected_requests_total` or `apiserver_flowcontrol_current_inqueue_requests` rises.
-            If a proxy answers instead, check the proxy.
+            Check whether the API server on NODE is overloaded: `kubectl -s https://ADDRESS:6443 get --raw /metrics | grep flowcontrol`.
+            Look for an increase in `apiserver_flowcontrol_rejected_requests_total` or `apiserver_flowcontrol_current_inqueue_requests`, which indicates overload.
+            If the error comes from a proxy in front of the API server, check the proxy.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-refuses
 
       - alert: ControlPlaneNodeLeasesStopped
         expr: defib:incident{root="node-leases-stopped"}
         annotations:
-          summary: '{{ $labels.cluster }}: most nodes can no longer report to the API servers'
+          summary: '{{ $labels.cluster }}: most nodes stopped sending heartbeats to the API server'
           description: |-
             On Talos:
-            See why on one of these nodes: `talosctl -n ADDRESS logs kubelet`.
-            Look for expired kubelet certificates, a wrong API address, or a webhook that refuses writes.
+            Check the kubelet logs on an affected node: `talosctl -n ADDRESS logs kubelet`.
+            Look for expired kubelet certificates, a wrong API server address or an admission webhook that rejects writes.
             Without Talos:
-            See why on one of these nodes: `journalctl -u kubelet -n 100 --no-pager`.
-            See whether its certificate has expired: `openssl x509 -noout -enddate -in /var/lib/kubelet/pki/kubelet-client-current.pem`.
-            Look for a wrong API address, or a webhook that refuses writes, too.
+            Check the kubelet logs on an affected node: `journalctl -u kubelet -n 100 --no-pager`.
+            Check whether the kubelet client certificate has expired: `openssl x509 -noout -enddate -in /var/lib/kubelet/pki/kubelet-client-current.pem`.
+            Also look for a wrong API server address or an admission webhook that rejects writes.
           runbook_url: http://127.0.0.1:9870/findings#node-leases-stopped
 
       - alert: ControlPlaneCertificateExpired
         expr: defib:incident{root="certificate-expired"}
         annotations:
-          summary: '{{ $labels.cluster }}: the certificates of the API servers have expired'
+          summary: '{{ $labels.cluster }}: the API server certificates have expired'
           description: |-
             On Talos:
-            If only the servers' certificates have expired, reboot one node at a time: `talosctl -n ADDRESS reboot`. Talos issues new ones.
-            If the Kubernetes CA has expired, replace it by hand in the machine configuration (`cluster.ca`, or from Talos 1.14 on the document `KubeAPIServerCAConfig`). `talosctl rotate-ca` works only before it expires.
+            If only the API server certificates have expired, reboot one node at a time so that Talos issues new certificates: `talosctl -n ADDRESS reboot`.
+            If the Kubernetes CA has expired, replace it manually in the machine configuration (`cluster.ca`, or the `KubeAPIServerCAConfig` document in Talos 1.14 and later). `talosctl rotate-ca` does not work with an expired CA.
             Without Talos:
-            See which have expired, on a control-plane node: `kubeadm certs check-expiration`.
-            If the CAs at the end of that list are valid, run `kubeadm certs renew all` on every control-plane node.
-            Then restart the control plane there, one node after the other: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.
+            On a control plane node, check which certificates have expired: `kubeadm certs check-expiration`.
+            If the CAs at the end of that output are still valid, run `kubeadm certs renew all` on every control plane node.
+            Then restart the control plane static pods where you renewed certificates, one node at a time: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.
           runbook_url: http://127.0.0.1:9870/findings#certificate-expired
 
       - alert: ControlPlaneApiserverCertificateExpired
         expr: defib:incident{root="apiserver-certificate-expired"}
         annotations:
-          summary: '{{ $labels.cluster }}: the certificate of the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} has expired'
+          summary: '{{ $labels.cluster }}: the API server certificate on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} has expired'
           description: |-
             On Talos:
-            Talos issues a new one when the node restarts: `talosctl -n ADDRESS reboot`.
+            Reboot NODE so that Talos issues a new certificate: `talosctl -n ADDRESS reboot`.
             Without Talos:
-            Renew it on NODE, as root: `kubeadm certs renew all`. If the CA has expired, too, replace the CA first.
-            Then restart the control plane there, one node after the other: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.
+            Renew the certificates on NODE, as root: `kubeadm certs renew all`. If the CA has also expired, replace the CA first.
+            Then restart the control plane static pods where you renewed certificates, one node at a time: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-certificate-expired
 
       - alert: ControlPlaneApiserverCertificateNotYetValid
         expr: defib:incident{root="apiserver-certificate-not-yet-valid"}
         annotations:
-          summary: '{{ $labels.cluster }}: the certificate of the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is not valid yet'
+          summary: '{{ $labels.cluster }}: the API server certificate on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is not yet valid'
           description: |-
             On Talos:
-            Check the node's clock: `talosctl -n ADDRESS time`.
-            If it is right, let Talos issue a new certificate: `talosctl -n ADDRESS reboot`.
+            Check the clock on NODE: `talosctl -n ADDRESS time`.
+            If the clock is correct, reboot NODE so that Talos issues a new certificate: `talosctl -n ADDRESS reboot`.
             Without Talos:
-            Correct the clock of NODE, and its hardware clock.
-            Renew it on NODE, as root: `kubeadm certs renew all`. If the CA has expired, too, replace the CA first.
-            Then restart the control plane there, one node after the other: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.
+            Correct the system clock and the hardware clock on NODE.
+            Renew the certificates on NODE, as root: `kubeadm certs renew all`. If the CA has also expired, replace the CA first.
+            Then restart the control plane static pods where you renewed certificates, one node at a time: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-certificate-not-yet-valid
 
       - alert: ControlPlaneControllerManagerCrashLooping
         expr: defib:incident{root="controller-manager-crash-looping"}
         annotations:
-          summary: '{{ $labels.cluster }}: the controller manager of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} crashes again and again'
+          summary: '{{ $labels.cluster }}: kube-controller-manager on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is crash-looping'
           description: |-
-            See why: `talosctl -n ADDRESS logs -k kube-system/kube-controller-manager-NODE:kube-controller-manager`.
+            Check the kube-controller-manager logs on NODE: `talosctl -n ADDRESS logs -k kube-system/kube-controller-manager-NODE:kube-controller-manager`.
           runbook_url: http://127.0.0.1:9870/findings#controller-manager-crash-looping
 
       - alert: ControlPlaneControllerManagerDown
         expr: defib:incident{root="controller-manager-down"}
         annotations:
-          summary: '{{ $labels.cluster }}: no controller manager runs'
+          summary: '{{ $labels.cluster }}: kube-controller-manager is down on all nodes'
           description: |-
             On Talos:
-            See why. Find the ID: `talosctl -n ADDRESS containers -k`. Then: `talosctl -n ADDRESS logs -k ID`.
+            Find the kube-controller-manager container ID: `talosctl -n ADDRESS containers -k`. Then check its logs: `talosctl -n ADDRESS logs -k ID`.
             Without Talos:
-            See where it ended, on each control-plane node, as root: `crictl ps -a --name '^kube-controller-manager$'`. See why: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-controller-manager$')`.
-            If the log names no cause, see whether both services run: `systemctl is-active kubelet containerd`. If one does not, see why: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
-            When the cause is gone, the kubelet may still wait for minutes in CrashLoopBackOff. End the wait: `systemctl restart kubelet`.
+            On each control plane node, as root, look for exited containers: `crictl ps -a --name '^kube-controller-manager$'`. Then check the logs: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-controller-manager$')`.
+            If the logs show no cause, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`. If either is down, check the service logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
+            After you fix the cause, the pod may stay in CrashLoopBackOff for several minutes. Restart the kubelet to reset the backoff: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#controller-manager-down
 
       - alert: ControlPlaneSchedulerCrashLooping
         expr: defib:incident{root="scheduler-crash-looping"}
         annotations:
-          summary: '{{ $labels.cluster }}: the scheduler of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} crashes again and again'
+          summary: '{{ $labels.cluster }}: kube-scheduler on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is crash-looping'
           description: |-
-            See why: `talosctl -n ADDRESS logs -k kube-system/kube-scheduler-NODE:kube-scheduler`.
+            Check the kube-scheduler logs on NODE: `talosctl -n ADDRESS logs -k kube-system/kube-scheduler-NODE:kube-scheduler`.
           runbook_url: http://127.0.0.1:9870/findings#scheduler-crash-looping
 
       - alert: ControlPlaneSchedulerDown
         expr: defib:incident{root="scheduler-down"}
         annotations:
-          summary: '{{ $labels.cluster }}: no scheduler runs'
+          summary: '{{ $labels.cluster }}: kube-scheduler is down on all nodes'
           description: |-
             On Talos:
-            See why. Find the ID: `talosctl -n ADDRESS containers -k`. Then: `talosctl -n ADDRESS logs -k ID`.
+            Find the kube-scheduler container ID: `talosctl -n ADDRESS containers -k`. Then check its logs: `talosctl -n ADDRESS logs -k ID`.
             Without Talos:
-            See where it ended, on each control-plane node, as root: `crictl ps -a --name '^kube-scheduler$'`. See why: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-scheduler$')`.
-            If the log names no cause, see whether both services run: `systemctl is-active kubelet containerd`. If one does not, see why: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
-            When the cause is gone, the kubelet may still wait for minutes in CrashLoopBackOff. End the wait: `systemctl restart kubelet`.
+            On each control plane node, as root, look for exited containers: `crictl ps -a --name '^kube-scheduler$'`. Then check the logs: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-scheduler$')`.
+            If the logs show no cause, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`. If either is down, check the service logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
+            After you fix the cause, the pod may stay in CrashLoopBackOff for several minutes. Restart the kubelet to reset the backoff: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#scheduler-down
 
       - alert: ControlPlaneVipSplit
         expr: defib:incident{root="vip-split"}
         annotations:
-          summary: '{{ $labels.cluster }}: several nodes answer at the virtual address (VIP)'
+          summary: '{{ $labels.cluster }}: more than one node holds the VIP'
           description: |-
             On Talos:
-            Find the nodes that hold it: `talosctl -n ADDRESS,ADDRESS,ADDRESS get addresses | grep -F ' VIP/'`.
-            Check that they reach etcd and each other's API servers.
+            Check which nodes hold the VIP: `talosctl -n ADDRESS,ADDRESS,ADDRESS get addresses | grep -F ' VIP/'`.
+            Check that those nodes can reach etcd and each other's API servers.
             Without Talos:
-            See which node holds the address. On each: `ip address | grep -F ' VIP/'`.
-            keepalived: check that VRRP passes between them: `tcpdump -ni any proto 112`.
-            kube-vip: `kubectl -n kube-system get lease plndr-cp-lock` names the right node. Remove the address from the other.
+            Check each control plane node to find which one holds the VIP: `ip address | grep -F ' VIP/'`.
+            If you use keepalived, check that VRRP traffic passes between the nodes: `tcpdump -ni any proto 112`.
+            If you use kube-vip, find the lease holder: `kubectl -n kube-system get lease plndr-cp-lock`. Remove the VIP from the other node.
           runbook_url: http://127.0.0.1:9870/findings#vip-split
 
       - alert: ControlPlaneLoadBalancerDown
         expr: defib:incident{root="load-balancer-down"}
         annotations:
-          summary: '{{ $labels.cluster }}: the load balancer in front of the API servers does not work'
+          summary: '{{ $labels.cluster }}: the control plane load balancer is failing'
           description: |-
-            Use a node's own address for now: `kubectl -s https://ADDRESS:6443 get nodes`.
-            Check the load balancer and its backends. With HAProxy and keepalived, on each of their hosts: `systemctl status haproxy keepalived`.
-            Check that the endpoint, VIP, still points to it.
+            As a workaround, connect directly to a control plane node: `kubectl -s https://ADDRESS:6443 get nodes`.
+            Check the load balancer and its backends. For HAProxy and keepalived, run this on each load balancer host: `systemctl status haproxy keepalived`.
+            Check that the control plane endpoint (VIP) still points to the load balancer.
           runbook_url: http://127.0.0.1:9870/findings#load-balancer-down
 
       - alert: ControlPlaneVipLost
         expr: defib:incident{root="vip-lost"}
         annotations:
-          summary: '{{ $labels.cluster }}: the API cannot be reached at the virtual address (VIP)'
+          summary: '{{ $labels.cluster }}: the Kubernetes API is unreachable at the VIP'
           description: |-
             On Talos:
-            Use a node's own address for now: `kubectl -s https://ADDRESS:6443 get nodes`.
-            See which node holds the address: `talosctl -n ADDRESS,ADDRESS,ADDRESS get addresses | grep -F ' VIP/'`.
-            If one does, check its network. If none does, see why: `talosctl -n ADDRESS,ADDRESS,ADDRESS logs controller-runtime`, or the log of kube-vip.
+            As a workaround, connect directly to a control plane node: `kubectl -s https://ADDRESS:6443 get nodes`.
+            Check which node holds the VIP: `talosctl -n ADDRESS,ADDRESS,ADDRESS get addresses | grep -F ' VIP/'`.
+            If a node holds the VIP, check that node's network. Otherwise, check the Talos logs: `talosctl -n ADDRESS,ADDRESS,ADDRESS logs controller-runtime`. If you use kube-vip, check its logs instead.
             Without Talos:
-            Use a node's own address for now: `kubectl -s https://ADDRESS:6443 get nodes`.
-            See which node holds the address. On each: `ip address | grep -F ' VIP/'`.
-            If none does, see the log of what moves it: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-vip$')` or `journalctl -u keepalived -n 50`.
+            As a workaround, connect directly to a control plane node: `kubectl -s https://ADDRESS:6443 get nodes`.
+            Check each control plane node to find which one holds the VIP: `ip address | grep -F ' VIP/'`.
+            If no node holds the VIP, check the kube-vip or keepalived logs: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-vip$')` or `journalctl -u keepalived -n 50`.
           runbook_url: http://127.0.0.1:9870/findings#vip-lost
 
       - alert: ControlPlaneVipRefuses
         expr: defib:incident{root="vip-refuses"}
         annotations:
-          summary: '{{ $labels.cluster }}: the virtual address (VIP) answers, but refuses requests'
+          summary: '{{ $labels.cluster }}: the server behind the VIP is rejecting requests'
           description: |-
-            Use a node's own address for now: `kubectl -s https://ADDRESS:6443 get nodes`.
-            See whether the API servers are overloaded, or check the proxy at that address.
+            As a workaround, connect directly to a control plane node: `kubectl -s https://ADDRESS:6443 get nodes`.
+            Check whether the API servers are overloaded. If a proxy listens on the VIP, check the proxy.
           runbook_url: http://127.0.0.1:9870/findings#vip-refuses
 
       - alert: ControlPlaneVipOnSickNode
         expr: defib:incident{root="vip-on-sick-node"}
         annotations:
-          summary: '{{ $labels.cluster }}: the virtual address (VIP) leads to a node whose API server is not ready'
+          summary: '{{ $labels.cluster }}: the VIP is on a node whose API server is not ready'
           description: |-
             On Talos:
-            Use a node's own address for now: `kubectl -s https://ADDRESS:6443 get nodes`.
-            Talos VIP: restart the kubelet on the node that holds it: `talosctl -n HOLDER service kubelet restart`.
-            kube-vip: restart its container there. Find the ID: `talosctl -n HOLDER containers -k`. Then: `talosctl -n HOLDER restart -k ID`.
+            As a workaround, connect directly to a control plane node: `kubectl -s https://ADDRESS:6443 get nodes`.
+            If you use the Talos VIP, restart the kubelet on the node that holds the VIP: `talosctl -n HOLDER service kubelet restart`.
+            If you use kube-vip, find its container ID on that node: `talosctl -n HOLDER containers -k`. Then restart the container: `talosctl -n HOLDER restart -k ID`.
             Without Talos:
-            Use a node's own address for now: `kubectl -s https://ADDRESS:6443 get nodes`.
-            See which node holds the address. On each: `ip address | grep -F ' VIP/'`.
-            Let another node take it. There: `crictl stop --timeout 10 $(crictl ps -q --name '^kube-vip$')` or `systemctl stop keepalived`. Start keepalived again when the API server there is ready.
+            As a workaround, connect directly to a control plane node: `kubectl -s https://ADDRESS:6443 get nodes`.
+            Check each control plane node to find which one holds the VIP: `ip address | grep -F ' VIP/'`.
+            On that node, force a VIP failover: `crictl stop --timeout 10 $(crictl ps -q --name '^kube-vip$')` or `systemctl stop keepalived`. Start keepalived again once the node's API server is ready.
           runbook_url: http://127.0.0.1:9870/findings#vip-on-sick-node
