@@ -96,7 +96,7 @@ pub enum UnknownReasonJson {
     },
     /// A reason from a different version of defib.
     #[default]
-    #[serde(other)]
+    #[serde(rename = "other", other)]
     Unrecognized,
 }
 

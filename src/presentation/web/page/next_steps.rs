@@ -37,7 +37,9 @@ pub(super) fn render_cause_section(ctx: &ClusterPageContext<'_>) -> Markup {
         section #cause data-live="" aria-label="Root cause" {
             @if let Some(cause) = cause {
                 h2 { (cause_heading(ctx.state, confidence.as_deref())) }
-                @let (title, detail) = cause_parts.as_ref().map_or_else(|| (cause.clone(), String::new()), cause_heading_and_detail);
+                @let (title, detail) = cause_parts
+                    .as_ref()
+                    .map_or_else(|| (cause.clone(), String::new()), cause_heading_and_detail);
                 (components::render_title_and_evidence(&title, &detail))
                 (consequences(ctx.state))
             }
