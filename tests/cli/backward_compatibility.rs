@@ -103,7 +103,9 @@ impl DefibBinary {
             if trimmed.starts_with('-') && trimmed.contains("--") && !trimmed.starts_with("- ") {
                 flag = trimmed.split("  ").next().unwrap_or_default().to_owned();
                 facts.insert(format!("flag {name} {flag}"));
-            } else if let Some(default) = listed("[default: ") {
+            }
+            // The default follows a short description on the same line.
+            if let Some((default, _)) = trimmed.split_once("[default: ").and_then(|(_, rest)| rest.split_once(']')) {
                 facts.insert(format!("default {name} {flag} {default}"));
             } else if let Some(values) = listed("[possible values: ") {
                 facts.extend(values.split(", ").map(|value| format!("value {name} {flag} {value}")));
@@ -141,7 +143,10 @@ impl DefibBinary {
         let config = journal_dir.join("defib.yaml").display().to_string();
         let mut facts = SurfaceFacts::new();
         let started = Instant::now();
-        while child.0.try_wait().unwrap().is_none() {
+        // The last round runs after the end, so that it sees the closed incident however slow the machine is.
+        let mut has_ended = false;
+        while !has_ended {
+            has_ended = child.0.try_wait().unwrap().is_some();
             assert!(started.elapsed() < REHEARSAL_TIMEOUT, "{story:?} does not end");
             for line in POLLED_COMMANDS.into_iter().chain(["resume"]) {
                 let args: Vec<&str> = line.split(' ').collect();

@@ -166,7 +166,7 @@ fn outage_notice_matches_status_and_notify_test_reports_each_response() {
         assert!(ntfy_request.body.contains(expected.as_str().unwrap()), "{expected}: {}", ntfy_request.body);
     }
     let start = &inbox.requests_to("/uuid/start")[0];
-    assert!(start.body.starts_with("prod: "), "{start:?}");
+    assert!(start.body.starts_with("prod ("), "{start:?}");
     assert!(env.run_defib(&["history"]).1.contains("notice    prod: Outage"));
 
     let (code, stdout, _) = env.run_defib(&["notify", "test"]);
@@ -412,8 +412,8 @@ fn systemd_gets_watchdog_and_status_notifications() {
     command.env("NOTIFY_SOCKET", &socket_path).stdout(Stdio::null()).stderr(Stdio::null());
     let daemon = ChildGuard(command.spawn().unwrap());
     let first = std::iter::repeat_with(receive).find(|message| message.starts_with("READY=1")).unwrap();
-    assert!(first.starts_with("READY=1\nWATCHDOG=1\nSTATUS=prod: ") && !first.contains("Unknown"), "{first}");
-    assert!(receive().starts_with("WATCHDOG=1\nSTATUS=prod: "));
+    assert!(first.starts_with("READY=1\nWATCHDOG=1\nSTATUS=prod (") && !first.contains("Unknown"), "{first}");
+    assert!(receive().starts_with("WATCHDOG=1\nSTATUS=prod ("));
     daemon.signal(Signal::SIGTERM);
     while receive() != "STOPPING=1" {}
 }

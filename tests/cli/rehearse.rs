@@ -196,7 +196,7 @@ fn kept_rehearsal_serves_like_a_daemon_and_is_marked_as_a_model() {
     }
     let _daemon = ChildGuard(child);
     assert!(
-        output.split_whitespace().collect::<Vec<_>>().join(" ").contains("showed which API server still worked")
+        output.split_whitespace().collect::<Vec<_>>().join(" ").contains("found a working API server at")
             && output.contains(&listen),
         "{output}"
     );

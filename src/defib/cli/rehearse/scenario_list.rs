@@ -74,18 +74,22 @@ pub(super) fn main(output: OutputFormat) -> CliExit {
         return print_json(&json!({"version": defib_presentation::api::API_VERSION, "model": true, "stories": rows}));
     }
     print_line(defib_presentation::api::SIMULATION_NOTICE);
+    if !std::io::stdout().is_terminal() {
+        // One line per scenario, starting with its name, for `grep` and `cut`.
+        for (impact, story) in &scenarios {
+            print_line(&format!("{:<23} {}: {}", story.name, impact.description(), describe_scenario(story)));
+        }
+        return CliExit::Success;
+    }
     print_line("Scenarios are grouped by their impact without defib. By default, the fault is on");
     print_line("cp1, the VIP holder and etcd leader. To run a scenario, use: defib rehearse NAME");
-    // In a pipe, each story stays on one line, so that `grep` finds its name along with its description.
-    let is_terminal = std::io::stdout().is_terminal();
     for group in scenarios.chunk_by(|(previous, _), (next, _)| previous == next) {
         if let Some((impact, _)) = group.first() {
             print_line(&format!("\n{}:", impact.description()));
         }
         for (_, story) in group {
             let row = format!("  {:<23} {}", story.name, describe_scenario(story));
-            let lines = if is_terminal { wrap_words(&row, 26, TERMINAL_COLUMNS) } else { vec![row] };
-            lines.iter().for_each(|line| print_line(line));
+            wrap_words(&row, 26, TERMINAL_COLUMNS).iter().for_each(|line| print_line(line));
         }
     }
     CliExit::Success
