@@ -220,7 +220,7 @@ fn rehearsal_is_notified_to_its_end_and_labelled() {
     let recovery = requests.last().unwrap();
     let duration = recovery.headers["title"].strip_prefix("REHEARSAL model: Healthy, recovered after an outage of ");
     assert!(duration.is_some_and(|duration| duration.starts_with("1m")), "{recovery:#?}");
-    let cause = format!("\nRoot cause: unknown. Symptom: {symptom}.\n");
+    let cause = format!("\nRoot cause: unknown. Symptom (resolved): {symptom}.\n");
     let fix = "\nResolution: defib fixed the problem by running revive-vip on cp";
     assert!(recovery.body.contains(&cause) && recovery.body.contains(fix), "{recovery:#?}");
 
@@ -385,7 +385,7 @@ fn a_message_arrives_through_every_kill_and_always_with_the_same_key() {
         } else if number <= kills / 2 {
             wait_until("it is sent", || inbox.requests().len() > before);
         } else {
-            wait_until("it runs", || env.run_defib(&["status"]).1.contains("defib is in "));
+            wait_until("it runs", || env.run_defib(&["status"]).1.contains("\nAutomatic repairs "));
         }
         std::thread::sleep(Duration::from_micros(number * 7_919 % 20_000));
         daemon.signal(Signal::SIGKILL);

@@ -100,7 +100,7 @@ fn check_vip_loss(context: &E2eContext, browser: &mut HeadlessBrowser) {
         &format!(
             "{} && {}",
             page_contains("Connect directly to cp"),
-            page_contains("defib is bypassing the VIP (since ")
+            page_contains("defib has been bypassing the VIP since ")
         ),
     );
     browser.screenshot("vip-lost");
@@ -126,7 +126,7 @@ fn check_next_steps_on_phone(browser: &mut HeadlessBrowser) {
 /// The report of an incident is still at its address after the cluster is healthy again.
 fn check_report_and_recovery_pages(browser: &mut HeadlessBrowser, report: &str) {
     let recovery = format!("{CLUSTER_PAGE_URL}/recover");
-    for (address, needle) in [(report, "Timeline (UTC)"), (recovery.as_str(), "No recommended action")] {
+    for (address, needle) in [(report, "Timeline (UTC)"), (recovery.as_str(), "No automatic repair available")] {
         // These pages do not update themselves, and defib may see late that healing has restarted the kubelets.
         wait_until(needle, TIMEOUT, || {
             browser.navigate(address);

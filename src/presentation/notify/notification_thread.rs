@@ -314,13 +314,14 @@ impl ClusterNotificationState {
             _ => event_suffix(event, ack.as_ref(), proposal.as_deref()),
         };
         let updates = self.unreported_action_updates.as_ref().map_or(&[][..], |(_, lines)| lines);
+        let level = state.headline.health_level;
         let (title_cause, lines) = if event == NotificationEvent::Recovered {
-            (None, text::recovery_lines(state, &self.recovery.lines(), updates))
+            (None, text::recovery_lines(state, &self.recovery.lines(level == HealthLevel::Healthy), updates))
         } else {
             (text::title_cause(state), text::notice_lines(state, ack.as_ref(), updates))
         };
         let cause = title_cause.as_ref().map(|cause| format!("{CAUSE_SEPARATOR}{cause}")).unwrap_or_default();
-        let summary = format!("{}{suffix}{cause}", state.headline.health_level.display_name());
+        let summary = format!("{}{suffix}{cause}", text::title_status(level));
         // Replaying a rehearsal gives the same times and incidents, so the key must include the process name.
         let (rehearsal, run) =
             if state.simulated { ("REHEARSAL ", state.daemon_instance_id.as_str()) } else { ("", "") };
@@ -335,7 +336,7 @@ impl ClusterNotificationState {
             outage_started_at_ms: since_ms,
             api_failed_at_ms: outage_since_ms,
             at_ms: wall.0,
-            health_level: state.headline.health_level.name().to_owned(),
+            health_level: level.name().to_owned(),
             root_cause: self.root_cause.0.clone(),
             proposed_run: proposal,
             title: format!("{rehearsal}{}: {summary}", state.cluster),

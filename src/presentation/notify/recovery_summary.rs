@@ -80,10 +80,11 @@ impl RecoverySummary {
     }
 
     /// Returns one line for the root cause and one for the fix.
-    pub(super) fn lines(&self) -> [String; 2] {
+    pub(super) fn lines(&self, is_healthy: bool) -> [String; 2] {
+        let note = if is_healthy { " (resolved)" } else { "" };
         let cause = match &self.cause {
-            Some(RootCause { title, is_more_than_symptom: true, .. }) => format!("Root cause: {title}."),
-            Some(RootCause { title, .. }) => format!("Root cause: unknown. Symptom: {title}."),
+            Some(RootCause { title, is_more_than_symptom: true, .. }) => format!("Root cause{note}: {title}."),
+            Some(RootCause { title, .. }) => format!("Root cause: unknown. Symptom{note}: {title}."),
             None => "Root cause: unknown.".to_owned(),
         };
         let verified = |run: &PlaybookRunSummary| {
@@ -92,7 +93,7 @@ impl RecoverySummary {
         let fix = if let Some(runs) = self.describe_runs(verified) {
             format!("Resolution: defib fixed the problem by running {runs}.")
         } else if let Some(runs) = self.describe_runs(|run| run.outcome.is_none()) {
-            format!("Resolution: the cluster recovered after defib ran {runs}. The fix is not verified yet.")
+            format!("Resolution: defib ran {runs} and is still checking that the fix holds.")
         } else if let Some(runs) = self.describe_runs(|_| true) {
             format!("Resolution: unknown. defib ran {runs}, but could not verify a fix.")
         } else {

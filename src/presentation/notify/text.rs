@@ -44,14 +44,18 @@ pub(super) fn root_cause_title(state: &ClusterStateJson) -> Option<String> {
     Some(finding_title(&root.finding, &nodes))
 }
 
+/// Returns the start of the title, after the cluster's name.
+pub(super) fn title_status(level: HealthLevel) -> &'static str {
+    if level == HealthLevel::Unknown { "Status unknown" } else { level.display_name() }
+}
+
 /// Returns the end of the title: the root cause, with defib's confidence unless it is certain.
 pub(super) fn title_cause(state: &ClusterStateJson) -> Option<String> {
     let has_confidence =
         |confidence: CauseConfidence| state.headline.cause_confidence.as_deref() == Some(confidence.name());
     let only_symptom = state.root_cause.as_ref().is_some_and(|root| only_restates_cluster_state(&root.finding));
     Some(match (state.headline.health_level, root_cause_title(state)) {
-        (HealthLevel::Healthy, _) | (HealthLevel::Risk, None) => return None,
-        (HealthLevel::Unknown, None) => "defib cannot determine cluster health".to_owned(),
+        (HealthLevel::Healthy, _) | (HealthLevel::Risk | HealthLevel::Unknown, None) => return None,
         (_, None) => "root cause unknown".to_owned(),
         (_, Some(title)) if only_symptom => with_note(&title, "cause unknown"),
         (_, Some(title)) if has_confidence(CauseConfidence::Unsure) => with_note(&title, "possible cause"),
@@ -89,7 +93,10 @@ pub(super) fn notice_lines(
         lines.push(trusted_line(NotificationLineKind::Acknowledgement, &text));
     }
     if headline.health_level != HealthLevel::Healthy {
-        let impact = headline.impact.iter().map(|affected| format!("Impact: {affected}"));
+        let impact = headline.impact.iter().map(|affected| match headline.health_level {
+            HealthLevel::Unknown => "Impact: unknown.".to_owned(),
+            _ => format!("Impact: {affected}"),
+        });
         lines.extend(impact.map(|text| trusted_line(NotificationLineKind::Impact, &text)));
         lines.extend(evidence_line(state));
         let step = headline.next_steps.first().map_or_else(|| FALLBACK_NEXT_STEP.to_owned(), |step| step_line(step));
@@ -170,7 +177,7 @@ pub(super) fn action_update_line(body: &RecordBody) -> Option<NotificationLine> 
         RecordBody::StepOutcome(outcome) => {
             let action = format!("{} (run {}).", describe_action(&outcome.action), outcome.run);
             return Some(if outcome.outcome() == Some(StepIntentOutcome::Done) {
-                defanged_line(NotificationLineKind::CompletedAction, &[format!("Done: defib {action}")])
+                defanged_line(NotificationLineKind::CompletedAction, &[format!("Action: defib {action}")])
             } else {
                 let sentences = [format!("Unconfirmed: defib may have {action}"), to_sentence(&outcome.text)];
                 defanged_line(NotificationLineKind::Failure, &sentences)

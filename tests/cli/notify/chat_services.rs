@@ -201,7 +201,7 @@ fn rehearsed_outage_reaches_every_service_as_readable_text() {
     }
     assert_eq!(services.pagerduty_alerts(), ["critical resolved"]);
     let log = read_file(&test_env.path_in_temp_dir("log"));
-    assert!(log.contains("\nDone: defib restarted kube-vip on cp") && !log.contains(": stopped"), "{log}");
+    assert!(log.contains("\nAction: defib restarted kube-vip on cp") && !log.contains(": stopped"), "{log}");
     assert!(!log.contains("ops.example"), "the proxy leads to the real defib: {log}");
 }
 

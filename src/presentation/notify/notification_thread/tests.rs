@@ -121,7 +121,7 @@ fn recovery_names_the_root_cause_and_the_fix() {
     let cause = finding_title("kubelet-down", &["cp1"]);
     for (result, resolution) in [
         (Some("recovered"), "defib fixed the problem by running restart-kubelet on cp1."),
-        (None, "the cluster recovered after defib ran restart-kubelet on cp1. The fix is not verified yet."),
+        (None, "defib ran restart-kubelet on cp1 and is still checking that the fix holds."),
         (Some("failed"), "unknown. defib ran restart-kubelet on cp1, but could not verify a fix."),
     ] {
         let mut fixture = ThreadFixture::new();
@@ -137,7 +137,7 @@ fn recovery_names_the_root_cause_and_the_fix() {
         fixture.state.root_cause = None;
         fixture.run_at_health_level(30, HealthLevel::Healthy);
         let text = fixture.poll().unwrap().text;
-        assert!(text.ends_with(&format!("\nRoot cause: {cause}.\nResolution: {resolution}")), "{text}");
+        assert!(text.ends_with(&format!("\nRoot cause (resolved): {cause}.\nResolution: {resolution}")), "{text}");
 
         // The next outage inherits neither.
         fixture.run_at_health_level(60, HealthLevel::Outage);
@@ -262,8 +262,8 @@ fn defib_actions_are_notified_once() {
         (notice.event, notice.title.as_str()),
         (NotificationEvent::ActionTaken, "prod: Outage, defib took action - root cause unknown")
     );
-    let both =
-        "\nDone: defib restarted the kubelet on cp1 (run R-1).\nDone: defib restarted the kubelet on cp2 (run R-1).";
+    let both = "\nAction: defib restarted the kubelet on cp1 (run R-1).\nAction: defib restarted the kubelet on cp2 \
+                (run R-1).";
     assert!(notice.text.ends_with(both), "{}", notice.text);
     assert_eq!(fixture.run_at_health_level(100, HealthLevel::Outage), []);
     fixture.append_record("run", json!({"run": "R-1", "state": "failed", "text": "still open"}));

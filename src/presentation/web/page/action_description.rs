@@ -15,7 +15,7 @@ const ACTION_TEXTS: [(&str, &str, &str); 13] = [
     ("restart-container", "Restart the API server on {node}", NOTHING_TO_UNDO),
     (
         "reclaim-space",
-        "Reclaim space in etcd",
+        "Reclaim space in etcd on {node}",
         "No. Compaction deletes old key revisions. defib saves a snapshot first.",
     ),
     ("move-leader", "Transfer etcd leadership away from {node}", NOTHING_TO_UNDO),
@@ -28,12 +28,23 @@ const ACTION_TEXTS: [(&str, &str, &str); 13] = [
         "Reset {node}'s VM",
         "No. The VM stops immediately and loses any data that is not yet written to disk.",
     ),
-    ("prioritise-vm", "Raise {node}'s CPU priority", "Yes. One command restores the previous value."),
+    ("prioritise-vm", "Raise the CPU priority of {node}'s VM", "Yes. One command restores the previous value."),
+];
+
+/// The purpose of each built-in playbook that shares its action, and so its title, with another.
+const PLAYBOOK_PURPOSES: [(&str, &str); 7] = [
+    ("unwedge-kubelet", " so that it starts static pods again"),
+    ("restart-kubelet", " to bring the API server back"),
+    ("release-vip", " to release the VIP"),
+    ("reboot-runtime", " to recover the container runtime"),
+    ("reboot-wedged", " to recover the kubelet"),
+    ("reboot-hung-etcd", " to recover etcd"),
+    ("reboot-unrevived", " to bring the API server back"),
 ];
 
 /// What a plan does.
 pub(super) struct PlanDescription {
-    /// Such as `Give cp1 more CPU time`.
+    /// Such as `Reboot cp1`.
     pub(super) title: String,
     /// What each step that matters does.
     pub(super) step_effects: Vec<&'static str>,
@@ -55,8 +66,9 @@ impl PlanDescription {
         if undo.is_empty() {
             undo.push(NOTHING_TO_UNDO);
         }
+        let purpose = PLAYBOOK_PURPOSES.iter().find(|(playbook, _)| plan.playbook == *playbook);
         PlanDescription {
-            title: titles.join(". "),
+            title: titles.join(". ") + purpose.map_or("", |(_, purpose)| purpose),
             step_effects: specs.map(|spec| spec.description).collect(),
             reversibility_notes: undo,
         }

@@ -4,7 +4,9 @@ use defib_engine::finding::Severity;
 use maud::{Markup, html};
 
 use super::{ClusterPageContext, auto_updated_collapsed_section, components, empty_section_placeholder};
-use crate::api::{ClusterStateJson, FindingKeyJson, HealthLevel, IncidentJson, OpenFindingJson};
+use crate::api::{
+    ClusterStateJson, FindingKeyJson, HealthLevel, IncidentJson, OpenFindingJson, only_restates_cluster_state,
+};
 use crate::report::status_screen::CauseTree;
 
 pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
@@ -22,7 +24,8 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
             @if incidents.len() > 1 || incident.recurrence_text.is_some() {
                 h3 { "Incident " (incident.incident) @if let Some(again) = &incident.recurrence_text { ", " (again) } }
             }
-            (render_trees(state, &incident.findings, Some(&incident.root_cause)))
+            @let root = Some(&incident.root_cause).filter(|root| !only_restates_cluster_state(&root.finding));
+            (render_trees(state, &incident.findings, root))
         }
         @if !risks.is_empty() {
             @if !incidents.is_empty() { h3 { "Other open findings" } }

@@ -98,7 +98,7 @@ fn header(report: &IncidentReport, timestamps: PageTimestamps) -> Markup {
             h1 {
                 span.state { span.word { "Incident " (incident) } }
                 " " span.sentence {
-                    (components::level_symbol(*worst)) " " (worst.display_name()) " in " (cluster) " on " (components::format_date(*began_ms)) " "
+                    (components::level_symbol(*worst)) " " (worst.display_name()) " (cluster " (cluster) ", " (components::format_date(*began_ms)) ") "
                     span.tag { @if ended_ms.is_some() { "resolved" } @else { "ongoing" } }
                 }
             }
@@ -108,7 +108,7 @@ fn header(report: &IncidentReport, timestamps: PageTimestamps) -> Markup {
             ul.about {
                 li.scripted { button.link type="button" data-copy-address="" { "Copy link" } }
                 li { a href={ (urls::incident_url(cluster, incident)) "?as=markdown" } { "View as Markdown" } }
-                li { a href=(urls::cluster_url(cluster)) { "Current status of " (cluster) } }
+                li { a href=(urls::cluster_url(cluster)) { "Current cluster status" } }
             }
         }
     }
@@ -117,7 +117,7 @@ fn header(report: &IncidentReport, timestamps: PageTimestamps) -> Markup {
 fn summary_card(report: &IncidentReport) -> Markup {
     let IncidentKeyFacts { what_happened, impact: affected, cause, suspect_change: suspect, resolution } =
         &report.key_facts;
-    let end = if report.ended_at_ms.is_some() { "Resolution" } else { "Current status" };
+    let end = if report.ended_at_ms.is_some() { "Resolution" } else { "Response so far" };
     let facts = [("Summary", std::slice::from_ref(what_happened)), ("Impact", affected.as_slice()), (end, resolution)];
     let title = cause.as_ref().map_or("", |statement| statement.text.trim_end_matches('.'));
     html! {

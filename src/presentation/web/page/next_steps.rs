@@ -127,12 +127,11 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
 fn route(route: &ApiRouteJson) -> Markup {
     html! {
         p.route {
-            b.label { "API route: " }
-            "defib is bypassing the VIP"
-            @if let Some(since) = route.vip_bypassed_since_ms { " (since " (components::render_time(since)) ")" }
-            " until the VIP has been healthy for " (HumanDuration(VIP_FAILBACK_DELAY)) ". "
+            "defib has been bypassing the VIP"
+            @if let Some(since) = route.vip_bypassed_since_ms { " since " (components::render_time(since)) }
+            ". It switches back once the VIP has been healthy for " (HumanDuration(VIP_FAILBACK_DELAY)) ". "
             @match route.ready_apiservers.first() {
-                Some(first) => { "Connect directly to " b { (first) } "." }
+                Some(first) => { "Meanwhile, connect directly to " b { (first) } "." }
                 None => "No API server is ready.",
             }
             @let access = route.describe_apiserver_access();

@@ -58,7 +58,7 @@ pub(in super::super) fn render_recovery_page(
     let main = html! {
         div.narrow {
             div.intro {
-                h1.title { "Recover " (watched.name) }
+                h1.title { "Recover cluster " (watched.name) }
                 p { (components::level_symbol(headline.health_level)) " " (headline.state_description) }
                 @if let Some(label) = options_label(options) { p.warning { "This preview shows what would run " (label) "." } }
             }
@@ -67,8 +67,8 @@ pub(in super::super) fn render_recovery_page(
                     (Err(reason), _) => p.warning { (reason) },
                     (_, Some(first)) => (recovery_page.top_card(first, plans)),
                     _ => {
-                        h2.deed { "No recommended action" }
-                        p { "No playbook applies to the cluster's current state." }
+                        h2.deed { "No automatic repair available" }
+                        p { "None of the playbooks applies right now." }
                     }
                 }
             }
@@ -136,7 +136,7 @@ impl RecoveryPage<'_> {
                 details.review {
                     summary {
                         (PlanDescription::new(plan).title) " "
-                        span.quiet { (plan.playbook) @if !plan.has_no_blockers() { ", blocked" } }
+                        span.quiet { "(playbook " (plan.playbook) @if !plan.has_no_blockers() { ", blocked" } ")" }
                     }
                     (self.plan_facts(plan)) (self.action_area((index, plan), false)) (passed_checks(plan))
                 }
@@ -162,13 +162,14 @@ impl RecoveryPage<'_> {
                                   and API server." }
                 }
                 @if !plan.has_no_blockers() {
-                    dt { "Blocked by" }
+                    dt { "Why blocked" }
                     dd {
                         @for blocker in &plan.check_results.blockers {
                             @let reason = components::to_sentence(&blocker.reason.to_string());
                             p {
-                                code { (blocker.check_name) } ": " (components::render_inline_code(&reason))
+                                (components::render_inline_code(&reason))
                                 (components::render_inline_code(&self.unblock_sentence(&blocker.unblock_condition)))
+                                " " span.quiet { "(safety check " code { (blocker.check_name) } ")" }
                             }
                         }
                     }

@@ -365,7 +365,7 @@ fn run_is_shown_while_in_progress() {
     };
     let during = page(Some(run));
     let after = page(None);
-    assert!(strip_tags(&during).contains("defib has started restart-kubelet on cp1 (R-3) and acts."));
+    assert!(strip_tags(&during).contains("defib acts (restart-kubelet on cp1, run R-3)."));
     assert!(during.contains(flash) && !after.contains(flash));
     assert!(during.contains(r#"data-said-of="R-3""#) && during.contains(r#"data-run="R-3""#), "for the script");
 }
@@ -685,14 +685,14 @@ fn direct_route_shows_node_and_start() {
             Duration::ZERO,
         ))
     };
-    let expected = "API route: defib is bypassing the VIP (since 03:13:07Z) until the VIP has been healthy for 30s. \
-        Connect directly to cp2.";
+    let expected = "defib has been bypassing the VIP since 03:13:07Z. It switches back once the VIP has been \
+        healthy for 30s. Meanwhile, connect directly to cp2.";
     assert!(text(direct.clone()).contains(expected));
     assert!(
         text(ApiRoute { ready_apiserver_nodes: Vec::new(), ..direct })
             .contains("healthy for 30s. No API server is ready.")
     );
-    assert!(!text(ApiRoute::default()).contains("API route"));
+    assert!(!text(ApiRoute::default()).contains("bypassing the VIP"));
 }
 
 #[test]

@@ -253,14 +253,16 @@ fn top_card_is_a_repair_and_states_reversibility() {
         plan("prioritise", "cp3", "prioritise-vm", ActionRiskLevel::AffectsOneService),
     ];
     let text = top(&plans);
-    for expected in
-        ["Recommended actionRaise cp2&#39;s CPU priority", "Can it be undone?Yes.", "The playbook can also run on cp3"]
-    {
+    for expected in [
+        "Recommended actionRaise the CPU priority of cp2&#39;s VM",
+        "Can it be undone?Yes.",
+        "The playbook can also run on cp3",
+    ] {
         assert!(text.contains(expected), "{expected:?} is not in {text}");
     }
     assert_eq!(text.matches("to confirm").count(), 1, "{text}");
     assert!(text.find("to confirm").unwrap() < text.find("Manual steps").unwrap(), "{text}");
-    assert!(top(&plans[..2]).contains("No recommended action"));
+    assert!(top(&plans[..2]).contains("No automatic repair available"));
     assert!(
         top(&[plan("reboot", "cp1", "reboot-node default", ActionRiskLevel::InterruptsMachine)]).contains("undone?No.")
     );
