@@ -35,10 +35,8 @@ pub(crate) const RECOGNIZED_PROGRAMS: [&str; 25] = [
 ];
 
 /// Texts that only name a command, are the beginning of one, or are a message.
-const IGNORED_NON_COMMANDS: [&str; 7] = [
+const IGNORED_NON_COMMANDS: [&str; 5] = [
     "defib is only observing ({reason})",
-    "kubectl fails and no pods are scheduled or replaced",
-    "kubectl cannot make changes and no pods are scheduled or replaced",
     "talosctl config new",
     "pveum acl",
     "kubectl --kubeconfig prod.kubeconfig",

@@ -43,11 +43,11 @@ pub(super) fn describe_defib_activity(
 
 fn describe_unpaused_activity(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> Activity {
     if let Some(run) = &status.active_run {
-        let label = format!("{} on {} ({})", run.playbook, run.node, run.id);
         let phase = describe_run_phase(run);
         if run.starts_at.is_none() {
-            return (format!("has started {label} and {phase}."), None);
+            return (format!("{phase} ({} on {}, run {}).", run.playbook, run.node, run.id), None);
         }
+        let label = format!("{} on {} ({})", run.playbook, run.node, run.id);
         return (format!("has scheduled {label}, which {phase}."), run.effect_description.map(str::to_owned));
     }
     if let Some(harm) = &status.unacknowledged_repair_regression {
@@ -185,7 +185,7 @@ fn describe_nearest_plan(plans: &[PlaybookDecisionJson]) -> Activity {
                 .then(|| "To skip the wait, run `defib recover --waive-for`.".to_owned());
             let wait = match blocker.unblock_condition {
                 UnblockConditionJson::TimePasses { remaining_ms } => format!(
-                    "is going to run {label} in {} if the problem persists.",
+                    "will run {label} in {} if the problem persists.",
                     HumanDuration(Duration::from_millis(remaining_ms))
                 ),
                 _ => format!("is waiting {} before it runs {label}.", blocker.unblock_text),

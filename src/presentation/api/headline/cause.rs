@@ -272,7 +272,8 @@ fn describe_root(status: &ClusterStatus, root: &FindingKey) -> CauseParts {
     let title = match status.api_route.ready_apiserver_nodes.len() {
         // The rule's title is already the first sentence. Saying what still works narrows down the cause.
         ready @ 1.. if impact_of(root.rule_name) == Some(OutageImpact::VipUnreachable) => {
-            format!("the VIP is unreachable with {ready} of {} API servers ready", status.node_metrics.len())
+            let verb = if ready == 1 { "is" } else { "are" };
+            format!("{ready} of {} API servers {verb} ready, but the VIP is unreachable", status.node_metrics.len())
         }
         _ => finding_title(&keys),
     };

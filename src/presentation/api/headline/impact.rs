@@ -1,4 +1,4 @@
-//! Describes the impact in one sentence. It decides whether someone is paged, so it starts with the applications.
+//! Names what is affected, to follow the label `affects` or `Impact:`. Affected applications come first.
 
 use std::collections::BTreeSet;
 
@@ -10,14 +10,14 @@ use defib_system::wall_clock;
 
 use crate::api::health_level::{self, HealthLevel};
 
-/// The sentence used if defib cannot evaluate the cluster.
-pub(crate) const UNKNOWN_IMPACT_TEXT: &str = "The impact on workloads is unknown.";
+/// The text used if defib cannot evaluate the cluster.
+pub(crate) const UNKNOWN_IMPACT_TEXT: &str = "unknown.";
 
 /// The findings about workers, the worst first, and what happens to the pods there.
 const WORKER_IMPACTS: [(&str, &str); 3] = [
-    ("nodes-lost", "Pods on the unreachable workers receive no traffic"),
-    ("workers-memory-short", "Pods on the workers that are out of memory are being killed"),
-    ("nodes-flapping", "Pods on the flapping nodes intermittently lose traffic"),
+    ("nodes-lost", "pods on the unreachable workers, which receive no traffic"),
+    ("workers-memory-short", "pods on the workers that are out of memory (pods are being killed)"),
+    ("nodes-flapping", "pods on the flapping nodes, which intermittently lose traffic"),
 ];
 
 /// Returns `None` if the cluster is healthy.
@@ -30,8 +30,10 @@ pub(super) fn describe_impact(state: HealthLevel, status: &ClusterStatus) -> Opt
     let open: Vec<&DiagnosisRule> =
         status.present_findings().filter_map(|finding| diagnosis::find_rule(finding.key.rule_name)).collect();
     Some(match (pod_impact(status, &open), control_plane_impact(status, &open)) {
-        (None, None) => format!("Workloads and kubectl are working normally.{}", last_outage(status)),
-        (None, Some(failure)) => format!("Existing pods keep running, but {failure}."),
+        (None, None) => {
+            format!("nothing right now. Workloads and kubectl are working normally.{}", last_outage(status))
+        }
+        (None, Some(failure)) => format!("{failure}. Existing pods keep running."),
         (Some(pods), None) => format!("{pods}. Other pods and kubectl are working normally."),
         (Some(pods), Some(failure)) => format!("{pods}; {failure}."),
     })
@@ -56,7 +58,7 @@ fn has_impact(open: &[&DiagnosisRule], wanted: OutageImpact) -> bool {
 /// Describes the affected applications, or returns `None` if running pods are unaffected.
 fn pod_impact(status: &ClusterStatus, open: &[&DiagnosisRule]) -> Option<String> {
     if has_impact(open, OutageImpact::NodesNotReady) {
-        return Some("Pods on the NotReady nodes receive no traffic".to_owned());
+        return Some("pods on the NotReady nodes, which receive no traffic".to_owned());
     }
     // A flapping worker finding still means that pods are affected.
     let workers =
@@ -71,10 +73,10 @@ fn pod_impact(status: &ClusterStatus, open: &[&DiagnosisRule]) -> Option<String>
     if nodes.is_empty() || control_plane_impact(status, open).is_some() {
         return None;
     }
-    Some(format!("Pods on {} may be affected", Vec::from_iter(nodes).join(" or ")))
+    Some(format!("possibly pods on {}", Vec::from_iter(nodes).join(" or ")))
 }
 
-/// Describes what the control plane fails to do, or returns `None` if it fully works.
+/// Names what the control plane's faults affect, or returns `None` if it fully works.
 fn control_plane_impact(status: &ClusterStatus, open: &[&DiagnosisRule]) -> Option<&'static str> {
     let has = |impact| has_impact(open, impact);
     // Without quorum etcd serves no reads either.
@@ -93,23 +95,23 @@ fn control_plane_impact(status: &ClusterStatus, open: &[&DiagnosisRule]) -> Opti
         .iter()
         .any(|rule| rule.component == Component::Apiserver && rule.failure_mode == diagnosis::FailureMode::Slow);
     Some(if no_api || no_quorum || no_vip && writes_or_controllers_down {
-        "kubectl fails and no pods are scheduled or replaced"
+        "all API clients, scheduling and pod replacement"
     } else if has(OutageImpact::NoEtcdWrites) {
-        "kubectl cannot make changes and no pods are scheduled or replaced"
+        "all API writes, scheduling and pod replacement"
     } else if no_vip {
-        "clients that use the VIP (kubectl, possibly kubelets) cannot reach the API"
+        "clients that use the VIP (kubectl, possibly kubelets)"
     } else if has(OutageImpact::NoControllers) {
-        "failed pods are not replaced and rollouts and scaling are stalled. kubectl still works"
+        "rollouts, scaling and pod replacement, but not kubectl"
     } else if has(OutageImpact::NoScheduling) {
-        "new and replacement pods stay Pending. kubectl still works"
+        "new pods (stuck in Pending), but not kubectl"
     } else if has(OutageImpact::NodesNotReady) {
         "the API is up"
     } else if status.recent_outage_count > 1 || flapping.any(|rule| fails_requests(rule.severity)) {
-        "deployments and kubectl may fail intermittently"
+        "deployments and kubectl, which may fail intermittently"
     } else if open.iter().any(|rule| rule.has_tag(RuleTag::RoutesAroundVip)) {
-        "the VIP is unreachable from defib's host and possibly from other clients"
+        "access to the VIP from defib's host and possibly from other clients"
     } else if has_slow_apiserver {
-        "deployments and kubectl may be slow"
+        "deployments and kubectl, which may be slow"
     } else {
         return None;
     })

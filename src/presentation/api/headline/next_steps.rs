@@ -77,7 +77,7 @@ pub(super) fn build_next_steps(
 fn wait_step(status: &ClusterStatus, node: &str) -> String {
     let is_announced = status.active_run.as_ref().is_some_and(|run| run.starts_at.is_some());
     if is_announced {
-        "Wait for the repair, or cancel it: `defib pause --reason WHY`.".to_owned()
+        "Wait for the repair, or cancel it: `defib pause --reason \"manual repair\"`.".to_owned()
     } else {
         format!("Wait while defib repairs {node}.")
     }

@@ -163,40 +163,39 @@ fn headline_of(status: &ClusterStatus) -> ClusterHeadline {
 
 #[test]
 fn impact_text_matches_open_findings() {
-    let nothing_works = "Existing pods keep running, but kubectl fails and no pods are scheduled or replaced.";
+    let nothing_works = "all API clients, scheduling and pod replacement. Existing pods keep running.";
     let all_apiservers_down = ["apiserver-down cp1", "apiserver-hung cp2", "machine-unreachable cp3"];
     for (open, expected) in [
         (&all_apiservers_down[..], nothing_works),
         (&["certificate-expired"], nothing_works),
         (&["etcd-quorum-lost"], nothing_works),
         (&["etcd-no-space", "vip-lost"], nothing_works),
-        (&["etcd-no-space"], "kubectl cannot make changes and no pods are scheduled or replaced."),
-        (
-            &["vip-lost"],
-            "Existing pods keep running, but clients that use the VIP (kubectl, possibly kubelets) cannot reach the \
-             API",
-        ),
-        (&["node-leases-stopped"], "Pods on the NotReady nodes receive no traffic; the API is up."),
+        (&["etcd-no-space"], "all API writes, scheduling and pod replacement."),
+        (&["vip-lost"], "clients that use the VIP (kubectl, possibly kubelets). Existing pods keep running."),
+        (&["node-leases-stopped"], "pods on the NotReady nodes, which receive no traffic; the API is up."),
         (&["vip-lost", "node-leases-stopped"], "receive no traffic; clients that use the VIP"),
-        (&["controller-manager-down"], "Existing pods keep running, but failed pods are not replaced"),
-        (&["scheduler-down"], "Existing pods keep running, but new and replacement pods stay Pending"),
+        (
+            &["controller-manager-down"],
+            "rollouts, scaling and pod replacement, but not kubectl. Existing pods keep running.",
+        ),
+        (&["scheduler-down"], "new pods (stuck in Pending), but not kubectl. Existing pods keep running."),
         (
             &["nodes-lost"],
-            "Pods on the unreachable workers receive no traffic. Other pods and kubectl are working normally.",
+            "pods on the unreachable workers, which receive no traffic. Other pods and kubectl are working normally.",
         ),
         (
             &["scheduler-down", "nodes-lost"],
-            "Pods on the unreachable workers receive no traffic; new and replacement pods stay Pending",
+            "pods on the unreachable workers, which receive no traffic; new pods (stuck in Pending)",
         ),
-        (&["machine-unreachable cp2"], "Pods on cp2 may be affected. Other pods and kubectl are working normally."),
-        (&["apiserver-down cp1"], "Workloads and kubectl are working normally."),
-        (&["etcd-near-quota cp1"], "Workloads and kubectl are working normally."),
+        (&["machine-unreachable cp2"], "possibly pods on cp2. Other pods and kubectl are working normally."),
+        (&["apiserver-down cp1"], "nothing right now. Workloads and kubectl are working normally."),
+        (&["etcd-near-quota cp1"], "nothing right now. Workloads and kubectl are working normally."),
         (&["apiserver-slow cp1"], "may be slow"),
-        (&["vip-hidden"], "the VIP is unreachable from defib's host"),
+        (&["vip-hidden"], "access to the VIP from defib's host"),
     ] {
         let affected = headline_of(&incident_status(open)).impact.unwrap();
-        let reassurances =
-            [". Other pods and kubectl are", ". kubectl still works"].map(|text| affected.matches(text).count());
+        let reassurances = [". Other pods and kubectl are", ". Existing pods keep", ". Workloads and kubectl are"]
+            .map(|text| affected.matches(text).count());
         let sentences = 1 + reassurances.iter().sum::<usize>();
         assert!(affected.contains(expected) && affected.matches('.').count() == sentences, "{open:?}: {affected}");
     }

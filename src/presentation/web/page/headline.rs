@@ -12,7 +12,8 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
         Some(parts) => (format!("{}.", parts.first), parts.notes.join(" ")),
         None => (sentence.to_owned(), String::new()),
     };
-    let impact = format!("{details} {}", affected.as_deref().unwrap_or_default());
+    let affected = affected.as_ref().map(|affected| format!("Impact: {affected}"));
+    let impact = format!("{details} {}", affected.unwrap_or_default());
     let unhealthy_since_ms = if *state == HealthLevel::Healthy { None } else { *since_ms };
     html! {
         section #headline class={ "headline " (state) } data-live="" aria-label="State" {

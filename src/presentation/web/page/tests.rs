@@ -296,7 +296,7 @@ fn an_outage_names_its_root_since_when_and_why_nothing_is_done() {
         "cp2 2 of 2 per 1h used; for another 24m",
         "▼ crash-looping",
         "? unknown",
-        "Cannot check cp3 for apiserver-down: response timed out while checking the containers",
+        "The apiserver-down check could not run (cp3): response timed out while checking the containers",
     ] {
         assert!(text.contains(expected), "{expected:?} is not in {text}");
     }
