@@ -183,8 +183,8 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} VM is paused'
           description: |-
-            Proxmox pauses VMs when storage is full or fails. Check the storage on the Proxmox host: `pvesm status`.
-            Then resume the VM on the Proxmox host: `qm resume VMID`.
+            Check for full or failed storage on the Proxmox host: `pvesm status`.
+            If the storage is healthy, resume the VM on the Proxmox host: `qm resume VMID`.
           runbook_url: http://127.0.0.1:9870/findings#vm-paused
 
       - alert: ControlPlaneVmHung
@@ -298,7 +298,7 @@ groups:
           description: |-
             List the processes that use the most memory: `talosctl -n ADDRESS processes --sort rss`. If a process keeps growing, adding memory only buys time.
             Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, starting with any node whose API server is down. Continue when `defib check` shows `✓ ok`.
-            Then raise the API server's memory request on NODE (this restarts the API server): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Keep the request below the memory limit. On Talos 1.14 and later, see the `KubeAPIServerConfig` document.
+            After the resize, raise the API server's memory request on NODE (this restarts the API server): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Keep the request below the memory limit. On Talos 1.14 and later, see the `KubeAPIServerConfig` document.
           runbook_url: http://127.0.0.1:9870/findings#machine-memory-short
 
       - alert: ControlPlaneMachineDiskFull
@@ -436,7 +436,7 @@ groups:
             Check the kubelet logs: `talosctl -n ADDRESS logs kubelet`.
             Without Talos:
             On NODE, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`.
-            Check their logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
+            Check the kubelet and containerd logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
             If both are running, check the node conditions: `kubectl describe node NODE`.
           runbook_url: http://127.0.0.1:9870/findings#node-not-ready
 
@@ -478,7 +478,7 @@ groups:
             If a tool manages this cluster, find out why it removed the member. Then erase the old etcd data on NODE and add the member again: `defib recover --playbook replace-removed-member --node NODE`. This requires a talosconfig with the os:admin role.
             Without Talos:
             Find out why the member was removed. The etcd data on NODE is stale, and the other members do not need it.
-            Then replace the etcd member as described in docs/kubeadm.md.
+            Replace the etcd member as described in docs/kubeadm.md.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-removed
 
       - alert: ControlPlaneEtcdMemberDown
@@ -492,7 +492,7 @@ groups:
             Without Talos:
             Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`.
             If the logs show no cause, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`. If either is down, check the service logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
-            After you fix the cause, the pod may stay in CrashLoopBackOff for several minutes. Restart the kubelet to reset the backoff: `systemctl restart kubelet`.
+            If the pod stays in CrashLoopBackOff after you fix the cause, restart the kubelet to reset the backoff: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-down
 
       - alert: ControlPlaneEtcdMemberHung
@@ -556,7 +556,7 @@ groups:
           summary: '{{ $labels.cluster }}: the etcd peer URLs no longer match the node addresses'
           description: |-
             Restore each node's previous IP address (a secondary address is enough). etcd then recovers automatically. Do not restore from a snapshot; no data was lost.
-            Then change the addresses one node at a time.
+            After etcd recovers, change the addresses one node at a time.
           runbook_url: http://127.0.0.1:9870/findings#etcd-peers-moved
 
       - alert: ControlPlaneEtcdVoterNeverStarted
@@ -566,7 +566,7 @@ groups:
           description: |-
             On Talos:
             If a node is joining, check that its address matches the new member's peer URL and that the other members can reach it on port 2380.
-            Otherwise, remove the unstarted member while etcd still has quorum: `talosctl -n ADDRESS etcd remove-member ID`.
+            If no node is joining, remove the unstarted member while etcd still has quorum: `talosctl -n ADDRESS etcd remove-member ID`.
             If quorum is lost, restore etcd from the working member. No data is lost because the new member has none.
             Without Talos:
             On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
@@ -581,10 +581,10 @@ groups:
           description: |-
             On Talos:
             Take a snapshot of a healthy member: `defib snapshot --node HEALTHY`.
-            Then replace the corrupt member: `defib recover --playbook replace-corrupt-member --node NODE`. This requires a talosconfig with the os:admin role.
+            Once you have a snapshot, replace the corrupt member: `defib recover --playbook replace-corrupt-member --node NODE`. This requires a talosconfig with the os:admin role.
             Without Talos:
             Take a snapshot of a healthy member: `defib snapshot --node HEALTHY`.
-            Then replace the etcd member as described in docs/kubeadm.md.
+            Replace the etcd member as described in docs/kubeadm.md.
           runbook_url: http://127.0.0.1:9870/findings#etcd-corrupt
 
       - alert: ControlPlaneEtcdNoLeader
@@ -625,7 +625,7 @@ groups:
             On Talos:
             Check the etcd logs on NODE: `talosctl -n ADDRESS logs etcd`.
             If the learner does not catch up, find its member ID: `talosctl -n OTHER etcd members`. Then remove the member: `talosctl -n OTHER etcd remove-member ID`.
-            Then reset NODE so that it rejoins. This erases the node's data: `talosctl -n ADDRESS reset --system-labels-to-wipe EPHEMERAL --reboot --graceful=false`. If etcd has a dedicated partition (Talos 1.14 and later), use `ETCD,EPHEMERAL`.
+            After removing the member, reset NODE so that it rejoins. This erases the node's data: `talosctl -n ADDRESS reset --system-labels-to-wipe EPHEMERAL --reboot --graceful=false`. If etcd has a dedicated partition (Talos 1.14 and later), use `ETCD,EPHEMERAL`.
             Without Talos:
             On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
             Find the learner's member ID: `etcdctl member list`. Then promote it to a voting member: `etcdctl member promote ID`.
@@ -639,7 +639,7 @@ groups:
           description: |-
             On Talos:
             Reclaim space: `defib recover --playbook reclaim-space`. This takes a snapshot and compacts old revisions without deleting any objects. The command always asks for confirmation.
-            Then check the object count per resource: `kubectl get --raw /metrics | grep -E 'apiserver_(storage|resource)_objects'`. Look for large numbers of Events, Helm release Secrets or custom resources.
+            Check the object count per resource: `kubectl get --raw /metrics | grep -E 'apiserver_(storage|resource)_objects'`. Look for large numbers of Events, Helm release Secrets or custom resources.
             Without Talos:
             On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
             Compact old revisions: `etcdctl compact --physical --command-timeout 120s $(etcdctl endpoint status -w json | grep -o '"revision":[0-9]*' | cut -d: -f2)`.
@@ -672,7 +672,7 @@ groups:
             Do not restore from a snapshot; no data was lost.
             Without Talos:
             If the etcd CA has expired, do not restart anything. Replace the CA first (`/etc/kubernetes/pki/etcd/ca.crt`).
-            Otherwise, run `kubeadm certs renew all` on every control plane node. Then restart etcd on every node: `crictl stop $(crictl ps -q --name '^etcd$')`.
+            If the CA is still valid, run `kubeadm certs renew all` on every control plane node. Then restart etcd on every node: `crictl stop $(crictl ps -q --name '^etcd$')`.
             Do not restore from a snapshot; no data was lost.
           runbook_url: http://127.0.0.1:9870/findings#etcd-certificate-expired
 
@@ -687,7 +687,7 @@ groups:
             Without Talos:
             If the certificate is signed by an unknown CA, copy `/etc/kubernetes/pki/etcd/ca.crt` and `ca.key` from a healthy node to NODE.
             Renew the certificates on NODE, as root: `kubeadm certs renew all`. If the CA has also expired, replace the CA first.
-            Then restart the control plane static pods where you renewed certificates, one node at a time: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.
+            After renewing certificates, restart the control plane static pods on the same nodes, one node at a time: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.
           runbook_url: http://127.0.0.1:9870/findings#etcd-certificate-refused
 
       - alert: ControlPlaneApiserversFollowedNode
@@ -718,7 +718,7 @@ groups:
           summary: '{{ $labels.cluster }}: the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} was OOM-killed'
           description: |-
             Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, starting with any node whose API server is down. Continue when `defib check` shows `✓ ok`.
-            Then raise the API server's memory request on NODE (this restarts the API server): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Keep the request below the memory limit. On Talos 1.14 and later, see the `KubeAPIServerConfig` document.
+            After the resize, raise the API server's memory request on NODE (this restarts the API server): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Keep the request below the memory limit. On Talos 1.14 and later, see the `KubeAPIServerConfig` document.
             If the API server on NODE hit its memory limit, raise the limit: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {limits: {memory: SIZE}}}}}'`. If you use a `KubeAPIServerConfig` document (Talos 1.14), set `resources` there instead.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-oom-killed
 
@@ -777,7 +777,7 @@ groups:
             Without Talos:
             Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`.
             If the logs show no cause, check the services and disk space: `systemctl is-active kubelet containerd`, `df -h`. Then check the service logs: `journalctl -u kubelet -u containerd -u k3s -n 100 --no-pager`.
-            After you fix the cause, the pod may stay in CrashLoopBackOff for several minutes. Restart the kubelet to reset the backoff: `systemctl restart kubelet`.
+            If the pod stays in CrashLoopBackOff after you fix the cause, restart the kubelet to reset the backoff: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-down
 
       - alert: ControlPlaneApiserverHung
@@ -822,7 +822,7 @@ groups:
             Without Talos:
             Check the kubelet logs on an affected node: `journalctl -u kubelet -n 100 --no-pager`.
             Check whether the kubelet client certificate has expired: `openssl x509 -noout -enddate -in /var/lib/kubelet/pki/kubelet-client-current.pem`.
-            Also look for a wrong API server address or an admission webhook that rejects writes.
+            Look for a wrong API server address or an admission webhook that rejects writes.
           runbook_url: http://127.0.0.1:9870/findings#node-leases-stopped
 
       - alert: ControlPlaneCertificateExpired
@@ -836,7 +836,7 @@ groups:
             Without Talos:
             On a control plane node, check which certificates have expired: `kubeadm certs check-expiration`.
             If the CAs at the end of that output are still valid, run `kubeadm certs renew all` on every control plane node.
-            Then restart the control plane static pods where you renewed certificates, one node at a time: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.
+            After renewing certificates, restart the control plane static pods on the same nodes, one node at a time: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.
           runbook_url: http://127.0.0.1:9870/findings#certificate-expired
 
       - alert: ControlPlaneApiserverCertificateExpired
@@ -848,7 +848,7 @@ groups:
             Reboot NODE so that Talos issues a new certificate: `talosctl -n ADDRESS reboot`.
             Without Talos:
             Renew the certificates on NODE, as root: `kubeadm certs renew all`. If the CA has also expired, replace the CA first.
-            Then restart the control plane static pods where you renewed certificates, one node at a time: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.
+            After renewing certificates, restart the control plane static pods on the same nodes, one node at a time: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-certificate-expired
 
       - alert: ControlPlaneApiserverCertificateNotYetValid
@@ -862,7 +862,7 @@ groups:
             Without Talos:
             Correct the system clock and the hardware clock on NODE.
             Renew the certificates on NODE, as root: `kubeadm certs renew all`. If the CA has also expired, replace the CA first.
-            Then restart the control plane static pods where you renewed certificates, one node at a time: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.
+            After renewing certificates, restart the control plane static pods on the same nodes, one node at a time: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-certificate-not-yet-valid
 
       - alert: ControlPlaneControllerManagerCrashLooping
@@ -883,7 +883,7 @@ groups:
             Without Talos:
             On each control plane node, as root, look for exited containers: `crictl ps -a --name '^kube-controller-manager$'`. Then check the logs: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-controller-manager$')`.
             If the logs show no cause, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`. If either is down, check the service logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
-            After you fix the cause, the pod may stay in CrashLoopBackOff for several minutes. Restart the kubelet to reset the backoff: `systemctl restart kubelet`.
+            If the pod stays in CrashLoopBackOff after you fix the cause, restart the kubelet to reset the backoff: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#controller-manager-down
 
       - alert: ControlPlaneSchedulerCrashLooping
@@ -904,7 +904,7 @@ groups:
             Without Talos:
             On each control plane node, as root, look for exited containers: `crictl ps -a --name '^kube-scheduler$'`. Then check the logs: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-scheduler$')`.
             If the logs show no cause, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`. If either is down, check the service logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
-            After you fix the cause, the pod may stay in CrashLoopBackOff for several minutes. Restart the kubelet to reset the backoff: `systemctl restart kubelet`.
+            If the pod stays in CrashLoopBackOff after you fix the cause, restart the kubelet to reset the backoff: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#scheduler-down
 
       - alert: ControlPlaneVipSplit

@@ -53,7 +53,7 @@ fn replay_reproduces_the_recording_and_reports_differences() {
     );
     let blocker = &report["differs"]["now"]["held"][0];
     assert_eq!(blocker["check"], "when", "{report:#}");
-    assert!(blocker["text"].as_str().unwrap().contains("must last 10m before this playbook runs"), "{blocker}");
+    assert!(blocker["text"].as_str().unwrap().contains("of the required 10m"), "{blocker}");
 
     let (code, report) = replay(file, &["--mode", "observe"]);
     assert_eq!((code, &report["differs"]["now"]["held"][0]["check"]), (1, &Value::from("authority")), "{report:#}");
@@ -97,7 +97,7 @@ fn earlier_action_is_reported_with_its_recorded_blocker() {
         .and_then(|blocker| blocker[0].as_object());
     let [text, unblock] = ["text", "lifts"].map(|key| blocker.unwrap()[key].as_str().unwrap());
     assert!(
-        text.starts_with("apiserver-hung must last 30s before this playbook runs (") && text.ends_with("s so far)"),
+        text.starts_with("the problem (apiserver-hung) has lasted only ") && text.ends_with("s of the required 30s"),
         "{text}"
     );
     assert_eq!(blocker.unwrap()["check"], "when");

@@ -259,7 +259,7 @@ impl ClusterEngine {
             return None;
         }
         let reason = reason!(
-            "{finding} must last {asked} before this playbook runs ({open} so far)",
+            "the problem ({finding}) has lasted only {open} of the required {asked}",
             finding = name,
             open = open_for,
             asked = required
@@ -433,7 +433,8 @@ impl ClusterEngine {
             let veto = HumanDuration(chosen.playbook.announcement_lead_time);
             let warning = chosen.playbook.test_evidence.untested_playbook_warning();
             let text = format!(
-                "starts in {veto}{warning}. To cancel it and pause all repairs, run `defib pause --reason WHY`"
+                "starts in {veto}{warning}. To cancel it and pause all repairs, run `defib pause --reason \"manual \
+                 repair\"`"
             );
             let playbook = chosen.playbook.name.clone();
             let node = chosen.node.clone();

@@ -3,24 +3,25 @@
 //! defib repairs nothing on such machines. Steps that take more than three lines are in `docs/kubeadm.md`.
 
 /// `etcdctl` runs in etcd's own container, with the files where kubeadm keeps them.
-pub(super) const DEFINE_ETCDCTL_FUNCTION: &str = "On a control plane node, as root, define an etcdctl shell function: `etcdctl() { \
-    crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert \
-    /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key \"$@\"; }`.";
+pub(super) const DEFINE_ETCDCTL_FUNCTION: &str = "On a control plane node, as root, define an etcdctl shell \
+    function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert \
+    /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key \
+    /etc/kubernetes/pki/etcd/server.key \"$@\"; }`.";
 pub(super) const READ_ETCD_LOG_STEP: &str =
     "Check the etcd logs on {node}, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`.";
 pub(super) const READ_APISERVER_LOG_STEP: &str = "Check the API server logs on {node}, as root: `crictl logs --tail 50 \
     $(crictl ps -l -q --name '^kube-apiserver$')`.";
-pub(super) const READ_KUBELET_LOG: &str = "If the logs show no cause, check that the kubelet and containerd are running: \
-    `systemctl is-active kubelet containerd`. If either is down, check the service logs: `journalctl -u kubelet -u \
-    containerd -n 100 --no-pager`.";
-pub(super) const END_CRASH_LOOP_BACK_OFF: &str = "After you fix the cause, the pod may stay in CrashLoopBackOff for several \
-    minutes. Restart the kubelet to reset the backoff: `systemctl restart kubelet`.";
+pub(super) const READ_KUBELET_LOG: &str = "If the logs show no cause, check that the kubelet and containerd are \
+    running: `systemctl is-active kubelet containerd`. If either is down, check the service logs: `journalctl -u \
+    kubelet -u containerd -n 100 --no-pager`.";
+pub(super) const END_CRASH_LOOP_BACK_OFF: &str = "If the pod stays in CrashLoopBackOff after you fix the cause, \
+    restart the kubelet to reset the backoff: `systemctl restart kubelet`.";
 pub(super) const RENEW_CERTS_ON_ALL_NODES: &str =
     "If the CAs at the end of that output are still valid, run `kubeadm certs renew all` on every control plane node.";
 pub(super) const RENEW_NODE_CERTS: &str = "Renew the certificates on {node}, as root: `kubeadm certs renew all`. If \
     the CA has also expired, replace the CA first.";
-pub(super) const RESTART_STATIC_PODS_STEP: &str = "Then restart the control plane static pods where you renewed \
-    certificates, one node at a time: `crictl stop --timeout 30 $(crictl ps -q --name \
+pub(super) const RESTART_STATIC_PODS_STEP: &str = "After renewing certificates, restart the control plane static \
+    pods on the same nodes, one node at a time: `crictl stop --timeout 30 $(crictl ps -q --name \
     '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.";
 /// Applies with or without Talos.
 pub(super) const USE_NODE_ADDRESS_STEP: &str =
@@ -32,7 +33,7 @@ pub(super) const ISSUE_CREDENTIALS: &str = "On a control plane node, as root, is
     ~/pki --force`.";
 pub(super) const INSTALL_CREDENTIALS: &str = "Replace the old credential files on defib's host with the new files. \
     If defib runs as a service, restart it: `sudo systemctl restart defib`.";
-pub(super) const REPLACE_ETCD_MEMBER: &str = "Then replace the etcd member as described in docs/kubeadm.md.";
+pub(super) const REPLACE_ETCD_MEMBER: &str = "Replace the etcd member as described in docs/kubeadm.md.";
 
 #[cfg(test)]
 mod tests {

@@ -83,7 +83,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
             as u64;
     let verdict = match (view.is_apiserver_running(node), view.apiserver_back_off(node)) {
         (Some(false), Some(back_off)) if !back_off.remaining.is_zero() => RuleVerdict::raised(format!(
-            "the API server's restart backoff is {} ({} remaining){}",
+            "the restart backoff is {} ({} remaining){}",
             HumanDuration(back_off.total_duration),
             HumanDuration(back_off.remaining),
             describe_exit_cause(view, node)

@@ -45,8 +45,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     let details = describe_exit_cause(view, node);
     let verdict = match lookup.failure() {
         Some(failure) if failure.proves_process_down() => RuleVerdict::raised(match is_running {
-            Some(false) => format!("the API server container is not running and its port is closed{details}"),
-            _ => format!("the API server port is closed{}", last_failed_checks(view, node)),
+            Some(false) => format!("no container is running and the port is closed{details}"),
+            _ => format!("the port is closed{}", last_failed_checks(view, node)),
         }),
         // A server presented a certificate, so one is running.
         Some(ProbeFailure::Tls { .. }) if finding_was_open && is_running.is_none() => RuleVerdict::ConditionAbsent,
@@ -54,7 +54,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
             if failure.proves_machine_up()
                 && (is_running == Some(false) || finding_was_open && is_running != Some(true)) =>
         {
-            RuleVerdict::raised(format!("the API server container is not running ({failure}){details}"))
+            RuleVerdict::raised(format!("no container is running ({failure}){details}"))
         }
         _ => RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::Apiserver)),
     };

@@ -30,7 +30,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check the kubelet logs on an affected node: `journalctl -u kubelet -n 100 --no-pager`.",
         "Check whether the kubelet client certificate has expired: `openssl x509 -noout -enddate -in \
          /var/lib/kubelet/pki/kubelet-client-current.pem`.",
-        "Also look for a wrong API server address or an admission webhook that rejects writes.",
+        "Look for a wrong API server address or an admission webhook that rejects writes.",
     ],
     component: Component::NodeLeases,
     failure_mode: FailureMode::Unavailable,

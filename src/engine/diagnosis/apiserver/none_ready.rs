@@ -54,10 +54,9 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
     let is_majority = |count: usize| count * 2 > nodes.len();
     match unknown.pop() {
         Some(reason) if is_majority(without_etcd.len() + unknown.len() + 1) => RuleVerdict::Unknown(reason),
-        None if is_majority(without_etcd.len()) => RuleVerdict::raised(format!(
-            "etcd responds to defib, but the API server's etcd check fails on {}",
-            and_list(&without_etcd)
-        )),
+        None if is_majority(without_etcd.len()) => {
+            RuleVerdict::raised(format!("the /readyz etcd check fails on {}", and_list(&without_etcd)))
+        }
         _ => RuleVerdict::ConditionAbsent,
     }
 }

@@ -33,14 +33,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     match view.node_probe_data::<ApiserverStatus>(node) {
         Ok(facts) if facts.is_ready => RuleVerdict::ConditionAbsent,
-        Ok(facts) if facts.failing_checks.is_empty() => {
-            RuleVerdict::raised("the API server's /readyz check is failing".to_owned())
-        }
-        Ok(facts) => RuleVerdict::raised(format!(
-            "the API server's /readyz check is failing ({})",
-            facts.failing_checks.join(", ")
-        ))
-        .mark_cause_known_if(reports_cause_besides_cpu_memory(view, node)),
+        Ok(facts) if facts.failing_checks.is_empty() => RuleVerdict::raised("/readyz is failing".to_owned()),
+        Ok(facts) => RuleVerdict::raised(format!("/readyz is failing ({})", facts.failing_checks.join(", ")))
+            .mark_cause_known_if(reports_cause_besides_cpu_memory(view, node)),
         Err(UnknownVerdictReason::TargetFailed { failure, .. }) if failure.proves_process_down() => {
             RuleVerdict::ConditionAbsent
         }

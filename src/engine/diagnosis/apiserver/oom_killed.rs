@@ -21,9 +21,9 @@ pub(crate) const ADD_MEMORY_ADVICE: &str = "Give {node} more memory{memory-figur
     --memory {mib}`, then `qm reboot {vm}`. Resize one node at a time, starting with any node whose API server is \
     down. Continue when `defib check` shows `✓ ok`.";
 /// Talos requests 512 MiB for it. That gave it an `oom_score_adj` of 827 in incident B.
-pub(crate) const RAISE_MEMORY_REQUEST_ADVICE: &str = "Then raise the API server's memory request on {node} (this \
-    restarts the API server): `talosctl -n {address} patch mc -p '{cluster: {apiServer: {resources: {requests: \
-    {memory: {request}}}}}}'`. Keep the request below the memory limit. On Talos 1.14 and later, see the \
+pub(crate) const RAISE_MEMORY_REQUEST_ADVICE: &str = "After the resize, raise the API server's memory request on \
+    {node} (this restarts the API server): `talosctl -n {address} patch mc -p '{cluster: {apiServer: {resources: \
+    {requests: {memory: {request}}}}}}'`. Keep the request below the memory limit. On Talos 1.14 and later, see the \
     `KubeAPIServerConfig` document.";
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
@@ -87,9 +87,8 @@ pub(crate) fn assess_oom_kills(
         count => (format!("{count} times"), "most recently "),
     };
     let details = memory::describe_memory_growth(view, node, *ago) + &memory::describe_oom_victim_choice(last);
-    let victim = if process == APISERVER_POD_NAME { "the API server" } else { process };
     let text = format!(
-        "{victim} was OOM-killed {times} in the last {} ({latest}{} ago{size}){details}",
+        "the process was killed {times} in the last {} ({latest}{} ago{size}){details}",
         HumanDuration(within),
         HumanDuration(*ago)
     );

@@ -43,7 +43,7 @@ pub(crate) fn assess_readyz(lookup: ProbeLookup<'_>, kind: ProbeKind) -> RuleVer
             let status = status_text(*code);
             let repeats_status = !status.is_empty() && detail.to_lowercase().starts_with(&status.trim().to_lowercase());
             let detail = if detail.is_empty() || repeats_status { String::new() } else { format!(" ({detail})") };
-            RuleVerdict::raised(format!("the API server's /readyz endpoint returns {code}{status}{detail}"))
+            RuleVerdict::raised(format!("/readyz returns {code}{status}{detail}"))
         }
         Some(_) => RuleVerdict::ConditionAbsent,
         None if lookup.has_target_process_responded() => RuleVerdict::ConditionAbsent,

@@ -30,9 +30,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
     let lookup = view.lookup_node_probe(node, ProbeKind::Apiserver);
     if tls_endpoints::APISERVER.has_expired_certificate(view, node) {
         let date = tls_endpoints::APISERVER.expiry_date_suffix(view, node);
-        return RuleVerdict::raised(format!(
-            "the API server certificate expired{date}, so clients reject the TLS handshake"
-        ));
+        return RuleVerdict::raised(format!("clients reject the TLS handshake (certificate expired{date})"));
     }
     if lookup.has_machine_responded() {
         RuleVerdict::ConditionAbsent

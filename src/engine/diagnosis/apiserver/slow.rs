@@ -86,7 +86,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_finding_open: bo
     let suffix =
         if is_majority { format!("; {slow} of {total} API servers are slow or unresponsive") } else { String::new() };
     RuleVerdict::raised(format!(
-        "the API server's /readyz latency is {} (threshold {}){suffix}",
+        "/readyz latency is {} (threshold {}){suffix}",
         HumanDuration(apiserver_status.readyz_latency),
         HumanDuration(limit)
     ))

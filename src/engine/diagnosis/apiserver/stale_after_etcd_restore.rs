@@ -18,12 +18,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[
         "Restart the API servers one at a time. Find the container ID on {node}: `talosctl -n {address} containers \
          -k`. Then restart the container: `talosctl -n {address} restart -k ID`.",
-        "Then restart kube-controller-manager, kube-scheduler and any custom controllers.",
+        "After the API servers, restart kube-controller-manager, kube-scheduler and any custom controllers.",
     ],
     kubeadm_next_steps: &[
         "Restart the API servers one at a time. On {node}, run `crictl stop --timeout 30 $(crictl ps -q --name \
          '^kube-apiserver$')`.",
-        "Then restart kube-controller-manager, kube-scheduler and any custom controllers.",
+        "After the API servers, restart kube-controller-manager, kube-scheduler and any custom controllers.",
     ],
     component: Component::Apiserver,
     failure_mode: FailureMode::UnrelatedToOtherFindings,

@@ -18,7 +18,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     title: "there is no recent etcd snapshot",
     troubleshooting_steps: &[
         "Take a snapshot now: `defib snapshot`.",
-        "Then check why the scheduled snapshots failed: `defib history`.",
+        "Check why the scheduled snapshots failed: `defib history`.",
     ],
     kubeadm_next_steps: &[],
     component: Component::DefibHost,

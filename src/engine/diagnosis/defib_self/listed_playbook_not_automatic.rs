@@ -16,7 +16,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     title: "defib.yaml lists a playbook that will not run automatically",
     troubleshooting_steps: &[
         "Check what to change in defib.yaml: `defib config check`.",
-        "Then reload the configuration: `defib reload`.",
+        "After editing defib.yaml, reload it: `defib reload`.",
     ],
     kubeadm_next_steps: &[],
     component: Component::DefibHost,

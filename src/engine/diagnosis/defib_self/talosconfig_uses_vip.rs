@@ -33,7 +33,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     if credentials.iter().any(|credential| credential.has_vip_as_server_address) {
-        return RuleVerdict::raised("the talosconfig lists the VIP as an endpoint".to_owned());
+        return RuleVerdict::raised("`talosctl` stops working if the VIP goes down".to_owned());
     }
     if credentials.iter().any(|credential| credential.target_service == "talos" && credential.not_after.is_none()) {
         let reason = reason!("the talosconfig has not been loaded");

@@ -23,8 +23,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_next_steps: &[
         "If the etcd CA has expired, do not restart anything. Replace the CA first \
          (`/etc/kubernetes/pki/etcd/ca.crt`).",
-        "Otherwise, run `kubeadm certs renew all` on every control plane node. Then restart etcd on every node: \
-         `crictl stop $(crictl ps -q --name '^etcd$')`.",
+        "If the CA is still valid, run `kubeadm certs renew all` on every control plane node. Then restart etcd on \
+         every node: `crictl stop $(crictl ps -q --name '^etcd$')`.",
         "Do not restore from a snapshot; no data was lost.",
     ],
     component: Component::EtcdCerts,
@@ -45,7 +45,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
     let expired = tls_endpoints::ETCD.nodes_with_expired_cert(view);
     if expired.len() > view.nodes().len() / 2 {
         return RuleVerdict::raised(format!(
-            "the etcd certificate has expired on {}",
+            "the expiry date has passed on {}",
             tls_endpoints::ETCD.format_nodes_with_expired_cert(view)
         ));
     }

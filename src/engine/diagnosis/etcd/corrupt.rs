@@ -18,8 +18,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     title: "etcd detected data corruption (CORRUPT)",
     troubleshooting_steps: &[
         "Take a snapshot of a healthy member: `defib snapshot --node HEALTHY`.",
-        "Then replace the corrupt member: `defib recover --playbook replace-corrupt-member --node NODE`. This \
-         requires a talosconfig with the os:admin role.",
+        "Once you have a snapshot, replace the corrupt member: `defib recover --playbook replace-corrupt-member \
+         --node NODE`. This requires a talosconfig with the os:admin role.",
     ],
     kubeadm_next_steps: &["Take a snapshot of a healthy member: `defib snapshot --node HEALTHY`.", REPLACE_ETCD_MEMBER],
     component: Component::EtcdData,
@@ -35,7 +35,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     match view.describe_etcd_alarm("CORRUPT") {
-        Some(members) => RuleVerdict::raised(format!("the etcd CORRUPT alarm is active for {members}")),
+        Some(members) => RuleVerdict::raised(format!("the alarm is active for {members}")),
         None if view.nodes().iter().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok()) => {
             RuleVerdict::ConditionAbsent
         }

@@ -19,13 +19,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[
         "List the etcd members: `talosctl -n {any} etcd members`.",
         "If a member's node no longer exists, remove that member: `talosctl -n {any} etcd remove-member ID`.",
-        "Otherwise, add a control plane node.",
+        "If every member's node exists, add a control plane node.",
     ],
     kubeadm_next_steps: &[
         DEFINE_ETCDCTL_FUNCTION,
         "List the etcd members: `etcdctl member list`. If a member's node no longer exists and all other members \
          respond, remove that member: `etcdctl member remove ID`.",
-        "Otherwise, add a control plane node.",
+        "If every member's node exists, add a control plane node.",
     ],
     component: Component::EtcdPeers,
     failure_mode: FailureMode::UnrelatedToOtherFindings,

@@ -93,9 +93,5 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_finding_open: bo
     {
         return RuleVerdict::ConditionAbsent;
     }
-    RuleVerdict::raised(format!(
-        "only {} MiB of the {} MiB etcd database file is in use ({percent}%)",
-        used / MIB,
-        size / MIB
-    ))
+    RuleVerdict::raised(format!("only {} MiB of the {} MiB file is in use ({percent}%)", used / MIB, size / MIB))
 }

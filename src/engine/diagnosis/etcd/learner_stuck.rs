@@ -20,9 +20,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check the etcd logs on {node}: `talosctl -n {address} logs etcd`.",
         "If the learner does not catch up, find its member ID: `talosctl -n {other} etcd members`. Then remove the \
          member: `talosctl -n {other} etcd remove-member ID`.",
-        "Then reset {node} so that it rejoins. This erases the node's data: `talosctl -n {address} reset \
-         --system-labels-to-wipe EPHEMERAL --reboot --graceful=false`. If etcd has a dedicated partition (Talos 1.14 \
-         and later), use `ETCD,EPHEMERAL`.",
+        "After removing the member, reset {node} so that it rejoins. This erases the node's data: `talosctl -n \
+         {address} reset --system-labels-to-wipe EPHEMERAL --reboot --graceful=false`. If etcd has a dedicated \
+         partition (Talos 1.14 and later), use `ETCD,EPHEMERAL`.",
     ],
     kubeadm_next_steps: &[
         DEFINE_ETCDCTL_FUNCTION,
@@ -57,9 +57,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
         ),
         Ok(status) if status.is_learner => {
             let behind = leader_index(view).saturating_sub(status.raft_applied_index);
-            RuleVerdict::raised(format!(
-                "the etcd learner has not been promoted to a voting member; its raft index lag is {behind}"
-            ))
+            RuleVerdict::raised(format!("the learner's raft index lag is {behind}"))
         }
         Ok(_) => RuleVerdict::ConditionAbsent,
     }

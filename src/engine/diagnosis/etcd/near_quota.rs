@@ -90,7 +90,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     let quota = quota / MIB;
     let fsync = view.etcd_metrics_window(node).ok().and_then(|window| window.wal_fsync_quantile(0.99));
     RuleVerdict::raised(format!(
-        "the etcd database uses {size:.0} MiB of its {quota:.0} MiB quota ({percent:.0}%, threshold {limit:.0}%)"
+        "the database uses {size:.0} MiB of its {quota:.0} MiB quota ({percent:.0}%, threshold {limit:.0}%)"
     ))
     // The size does not slow the WAL down. If its fsyncs are slow, the disk itself is.
     .mark_not_a_cause_if(fsync.is_none_or(|took| took >= view.threshold_duration(&FSYNC_LATENCY_THRESHOLD)))

@@ -55,5 +55,5 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
         return RuleVerdict::Unknown(reason);
     }
     let term = voters().map(|status| status.raft_term).max().unwrap_or(0);
-    RuleVerdict::raised(format!("none of the responding etcd members has a leader (raft term {term})"))
+    RuleVerdict::raised(format!("every responding member reports leader ID 0 (raft term {term})"))
 }

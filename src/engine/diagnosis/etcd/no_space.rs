@@ -20,7 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[
         "Reclaim space: `defib recover --playbook reclaim-space`. This takes a snapshot and compacts old revisions \
          without deleting any objects. The command always asks for confirmation.",
-        "Then check the object count per resource: `kubectl get --raw /metrics | grep -E \
+        "Check the object count per resource: `kubectl get --raw /metrics | grep -E \
          'apiserver_(storage|resource)_objects'`. Look for large numbers of Events, Helm release Secrets or custom \
          resources.",
     ],
@@ -44,7 +44,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     match view.describe_etcd_alarm("NOSPACE") {
-        Some(members) => RuleVerdict::raised(format!("the etcd NOSPACE alarm is active for {members}")),
+        Some(members) => RuleVerdict::raised(format!("the alarm is active for {members}")),
         None if view.nodes().iter().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok()) => {
             RuleVerdict::ConditionAbsent
         }

@@ -20,7 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[
         "Restore each node's previous IP address (a secondary address is enough). etcd then recovers automatically. \
          Do not restore from a snapshot; no data was lost.",
-        "Then change the addresses one node at a time.",
+        "After etcd recovers, change the addresses one node at a time.",
     ],
     kubeadm_next_steps: &[],
     component: Component::EtcdPeers,

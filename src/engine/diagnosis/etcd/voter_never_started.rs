@@ -19,8 +19,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[
         "If a node is joining, check that its address matches the new member's peer URL and that the other members \
          can reach it on port 2380.",
-        "Otherwise, remove the unstarted member while etcd still has quorum: `talosctl -n {any} etcd remove-member \
-         ID`.",
+        "If no node is joining, remove the unstarted member while etcd still has quorum: `talosctl -n {any} etcd \
+         remove-member ID`.",
         "If quorum is lost, restore etcd from the working member. No data is lost because the new member has none.",
     ],
     kubeadm_next_steps: &[
@@ -48,7 +48,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
     };
     match list.members.iter().find(|member| member.name.is_empty() && !member.is_learner) {
         Some(member) => RuleVerdict::raised(format!(
-            "etcd member {:x} has never started (peer URL {})",
+            "member {:x} (peer URL {}) is listed as unstarted",
             member.id,
             member.peer_urls.join(", ")
         )),

@@ -32,7 +32,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     assess_hypervisor_report(view, subject, |host: &HypervisorHost| {
         if host.host_cluster_lacks_quorum {
-            RuleVerdict::raised(format!("{} has no Proxmox quorum, so it cannot start VMs", host.name))
+            RuleVerdict::raised(format!("{} cannot start VMs without quorum", host.name))
         } else {
             RuleVerdict::ConditionAbsent
         }

@@ -21,7 +21,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     title: "the Proxmox host of {node} has little memory headroom",
     troubleshooting_steps: &[
         "Migrate a VM off {own-host}: `qm migrate {guest} {host} --online --with-local-disks`.",
-        "Or shrink an oversized VM on {own-host}: `qm set VMID --memory MIB`. Then restart that VM.",
+        "If you cannot migrate a VM, shrink an oversized VM on {own-host}: `qm set VMID --memory MIB`. Then restart \
+         that VM.",
     ],
     kubeadm_next_steps: &[],
     component: Component::HostLoad,

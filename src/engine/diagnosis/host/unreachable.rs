@@ -35,7 +35,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
     }
     match lookup.failure() {
         Some(failure) if !failure.proves_machine_up() => {
-            RuleVerdict::raised(format!("the Proxmox host is not responding ({failure})"))
+            RuleVerdict::raised(format!("the last probe failed ({failure})"))
         }
         Some(_) => RuleVerdict::ConditionAbsent,
         None => RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::HypervisorHost)),

@@ -16,8 +16,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   waiting to be resumed after a reset (`prelaunch`)",
     title: "the {node} VM is paused",
     troubleshooting_steps: &[
-        "Proxmox pauses VMs when storage is full or fails. Check the storage on {own-host}: `pvesm status`.",
-        "Then resume the VM on {own-host}: `qm resume {vm}`.",
+        "Check for full or failed storage on {own-host}: `pvesm status`.",
+        "If the storage is healthy, resume the VM on {own-host}: `qm resume {vm}`.",
     ],
     kubeadm_next_steps: &[],
     component: Component::Vm,

@@ -68,9 +68,5 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
             reason!("the API server is not running; a one-time check cannot tell for how long").into(),
         );
     }
-    RuleVerdict::raised(
-        "the API server container is not running, although the kubelet is healthy and reports no \
-        CrashLoopBackOff or error"
-            .to_owned(),
-    )
+    RuleVerdict::raised("the kubelet passes its health check and reports no CrashLoopBackOff or error".to_owned())
 }

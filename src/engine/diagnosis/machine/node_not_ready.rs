@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_next_steps: &[
         "On {node}, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`.",
-        "Check their logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.",
+        "Check the kubelet and containerd logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.",
         "If both are running, check the node conditions: `kubectl describe node {node}`.",
     ],
     component: Component::Kubelet,
@@ -53,9 +53,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         }
         // `kubelet-down` is more specific.
         Some(false) if kubelet.is_some_and(|kubelet| !kubelet.is_running()) => RuleVerdict::ConditionAbsent,
-        Some(false) if finding_was_open || kubelet_had_time_to_report(view, node) => RuleVerdict::raised(
-            "the kubelet is not reporting the node as Ready, although the Kubernetes API is up".to_owned(),
-        ),
+        Some(false) if finding_was_open || kubelet_had_time_to_report(view, node) => {
+            RuleVerdict::raised("the Kubernetes API is up, but the kubelet is not reporting Ready".to_owned())
+        }
         _ => RuleVerdict::ConditionAbsent,
     }
 }

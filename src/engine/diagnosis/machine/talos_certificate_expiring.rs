@@ -18,7 +18,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[
         "Check the Talos controller logs for renewal errors: `talosctl -n {address} logs controller-runtime`.",
         "Check the clock on {node}: `talosctl -n {address} time`.",
-        "Once the certificate expires, the Talos API on {node} is inaccessible. etcd and the API server keep running.",
+        "Fix the renewal before the certificate expires, or the Talos API on {node} becomes inaccessible. etcd and \
+         the API server keep running.",
     ],
     kubeadm_next_steps: &[],
     component: Component::TalosApi,

@@ -59,11 +59,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
             let is_planned = !stage_note.is_empty();
             failures.sort_unstable();
             failures.dedup();
-            RuleVerdict::raised(format!(
-                "the node is not responding on any probed port ({}){stage_note}",
-                failures.join(", ")
-            ))
-            .mark_cause_known_if(is_planned)
+            RuleVerdict::raised(format!("no probed port responds ({}){stage_note}", failures.join(", ")))
+                .mark_cause_known_if(is_planned)
         }
         None => RuleVerdict::Unknown(reason!("defib has no credentials to probe the node").into()),
         Some(reason) => RuleVerdict::Unknown(reason),

@@ -49,7 +49,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
         let is_ready = |node: &&NodeName| view.is_apiserver_ready(node);
         return match (view.vip_holder_without_apiserver(), view.nodes().iter().find(is_ready)) {
             (Some(holder), Some(ready_node)) if !is_ready(&holder) => RuleVerdict::raised(format!(
-                "{holder} holds the VIP, but its API server is not running; the API server on {ready_node} is ready"
+                "the API server is down on {holder} (the VIP holder) but ready on {ready_node}"
             )),
             _ => RuleVerdict::ConditionAbsent,
         };
@@ -64,12 +64,10 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
     let ready: Vec<_> = view.nodes().iter().filter(|node| view.is_apiserver_ready(node)).collect();
     match (ready.as_slice(), view.observations.sample_windows.last_vip_holder_by_certificate()) {
         ([], _) => RuleVerdict::ConditionAbsent,
-        ([ready_node, ..], Some(holder)) if !ready.contains(&holder) => RuleVerdict::raised(format!(
-            "{holder} holds the VIP, but its API server is not ready; the API server on {ready_node} is ready"
-        )),
-        ([ready_node, ..], None) => RuleVerdict::raised(format!(
-            "the API server behind the VIP is not ready; the API server on {ready_node} is ready"
-        )),
+        ([ready_node, ..], Some(holder)) if !ready.contains(&holder) => {
+            RuleVerdict::raised(format!("{holder} holds the VIP, while the API server on {ready_node} is ready"))
+        }
+        ([ready_node, ..], None) => RuleVerdict::raised(format!("/readyz fails at the VIP but passes on {ready_node}")),
         // The node's API server became ready between the two probes.
         (_, Some(_)) => RuleVerdict::ConditionAbsent,
     }

@@ -39,7 +39,9 @@ const MAX_READ_WITHOUT_ELECTION: Duration = Duration::from_millis(500);
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let Some((holder, peer)) = unreachable_holder_and_connected_peer(view) else { return RuleVerdict::ConditionAbsent };
-    RuleVerdict::raised(format!("{holder} holds the VIP, and etcd on {peer} still receives traffic from {holder}"))
+    RuleVerdict::raised(format!(
+        "defib gets no response from {holder}, but etcd on {peer} still receives traffic from that node"
+    ))
 }
 
 /// Returns the last VIP holder and since when it has been unresponsive, if nothing responds at the VIP either.

@@ -60,7 +60,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
             );
             RuleVerdict::Unknown(reason.into())
         }
-        Some(failure) => RuleVerdict::raised(format!("the request to the VIP failed ({failure})")),
+        Some(failure) => RuleVerdict::raised(format!("the last probe failed ({failure})")),
         None => RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::Vip)),
     }
 }
