@@ -26,11 +26,7 @@ use crate::api::{self, HealthLevel};
 
 /// Words the root finding's `title` as a cause. A symptom is not a cause.
 fn cause_text(finding: &str, title: String) -> String {
-    if api::only_restates_cluster_state(finding) {
-        format!("not identified. The symptom was that {title}")
-    } else {
-        title
-    }
+    if api::only_restates_cluster_state(finding) { format!("not identified (symptom: {title})") } else { title }
 }
 
 /// Joins names as in `cp1, cp2 and cp3`.

@@ -59,7 +59,7 @@ fn a_socket_that_could_not_be_made_is_made_later() {
     let daemon = ChildGuard(child);
     wait_until("the daemon holds the journal", || defib_journal::writer_pid(&env.journal_dir()).is_some());
     std::fs::remove_dir(&socket).unwrap();
-    wait_until("commands reach it", || env.run_defib(&["status"]).1.contains("defib is in "));
+    wait_until("commands reach it", || env.run_defib(&["status"]).1.contains("\nAutomatic repairs "));
     assert_eq!(daemon.terminate().1, 0);
 }
 

@@ -78,7 +78,7 @@ fn fatal_signals_shut_down_cleanly() {
     command.arg(DEFIB_BIN).arg("--config").arg(env.path_in_temp_dir("defib.yaml")).arg("run");
     let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     let daemon = ChildGuard(child);
-    wait_until("it runs", || env.run_defib(&["status"]).1.contains("defib is in "));
+    wait_until("it runs", || env.run_defib(&["status"]).1.contains("\nAutomatic repairs "));
     daemon.signal(Signal::SIGHUP);
     assert_eq!(env.run_defib(&["pause", "--reason", "racks", "--for", "1h"]).0, 0, "it still runs");
     assert_eq!(daemon.terminate().1, 0);
@@ -115,7 +115,7 @@ fn socket_of_another_user_is_rejected_and_the_user_is_named() {
     command.arg("--config").arg(other_env.path_in_temp_dir("defib.yaml")).arg("run").uid(nobody).gid(nobody);
     let _daemon = ChildGuard(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
     wait_until("root believes the owner of the journal's folder", || {
-        other_env.run_defib(&["status"]).1.contains("defib is in ")
+        other_env.run_defib(&["status"]).1.contains("\nAutomatic repairs ")
     });
 
     std::fs::create_dir(env.journal_dir()).unwrap();
@@ -123,7 +123,7 @@ fn socket_of_another_user_is_rejected_and_the_user_is_named() {
         .unwrap();
     for args in [&["pause", "--reason", "secret", "--for", "1h"][..], &["status"], &["explain"]] {
         let (code, stdout, stderr) = env.run_defib(args);
-        assert_eq!((code, stdout.contains("defib is in ")), (4, false), "{args:?}: {stdout}{stderr}");
+        assert_eq!((code, stdout.contains("\nAutomatic repairs ")), (4, false), "{args:?}: {stdout}{stderr}");
         let named = stderr.contains("nobody@") || stderr.contains("uid 65534@");
         assert!(
             named && stderr.contains("who is not root, the current user or the verified owner"),

@@ -112,7 +112,8 @@ impl CliTestEnv {
         let mut daemon = ChildGuard(command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
         wait_until("the socket is there", || {
             assert!(daemon.0.try_wait().unwrap().is_none(), "{}", daemon.read_stderr());
-            self.journal_dir().join("defib.sock").exists() && self.run_defib(&["status"]).1.contains("defib is in ")
+            self.journal_dir().join("defib.sock").exists()
+                && self.run_defib(&["status"]).1.contains("\nAutomatic repairs ")
         });
         daemon
     }
@@ -407,7 +408,7 @@ fn unparsable_rows_are_reported_by_sequence_number() {
     for output in ["text", "json"] {
         let (code, _, stderr) = env.run_defib(&["history", "--output", output]);
         let expected = format!(
-            "skipped unreadable rows in the journal in {}; found 1 in table `record` (seq {newest})",
+            "skipped unreadable entries in the journal in {}; found 1 in table `record` (seq {newest})",
             env.journal_dir().display()
         );
         assert!(code == 0 && stderr.contains(&expected), "{output}: {stderr}");
@@ -445,8 +446,8 @@ fn all_flag_lists_every_playbook() {
             assert!(plan.is_some_and(|plan| plan["holds"][0]["check"] == "when"), "{command:?} {name}: {document:#}");
         }
         let (_, stdout, _) = env.run_defib(&with_args(&[]));
-        let hidden_note = format!("{} more playbook/node pairs are hidden; use --all", builtin_playbooks.len());
-        assert!(stdout.contains(&hidden_note) && !stdout.contains("restart-kubelet on cp1"), "{command:?}: {stdout}");
+        let hidden_note = "Use --all to list the other playbooks.";
+        assert!(stdout.contains(hidden_note) && !stdout.contains("restart-kubelet on cp1"), "{command:?}: {stdout}");
         let (_, stdout, _) = env.run_defib(&with_args(&["--playbook", "restart-kubelet"]));
         assert!(
             stdout.contains("BLOCKED  restart-kubelet on cp1") && !stdout.contains("--all"),

@@ -255,7 +255,15 @@ fn status_looks_the_same_with_and_without_a_daemon() {
 fn cluster_lines(screen: &str) -> Vec<String> {
     // A wrapped line continues after at least four spaces, as further steps do.
     let screen = screen.replace("\n    ", " ");
-    let daemon_prefixes = ["? The rehearsal", "  defib ", "defib is in ", "MORE", "LAST  ", "  … not shown"];
+    let daemon_prefixes = [
+        "? The rehearsal",
+        "  defib ",
+        "Automatic repairs ",
+        "For details, run",
+        "For past events, run",
+        "LAST  ",
+        "  … not shown",
+    ];
     let lines = screen
         .lines()
         .filter(|line| !line.is_empty() && !daemon_prefixes.iter().any(|prefix| line.starts_with(prefix)));

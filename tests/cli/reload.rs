@@ -180,7 +180,7 @@ fn daemon_exits_with_its_terminal() {
         .stdin(Stdio::piped())
         .stdout(Stdio::null());
     let terminal = ChildGuard(terminal.spawn().unwrap());
-    wait_until("it runs", || env.run_defib(&["status"]).1.contains("defib is in "));
+    wait_until("it runs", || env.run_defib(&["status"]).1.contains("\nAutomatic repairs "));
     terminal.signal(Signal::SIGKILL);
     wait_until("it has ended", || defib_journal::writer_pid(&env.journal_dir()).is_none());
     assert_eq!(count_in_history(&env, "shut down (SIGHUP)"), 1);

@@ -117,7 +117,7 @@ fn every_statement_cites_existing_rows() {
         "rows without a line do not count: {stdout}"
     );
     let (code, _, stderr) = defib(&journal, &["history", "--row", "4000"]);
-    assert!(code == 2 && stderr.contains("row 4000 not found"), "{stderr}");
+    assert!(code == 2 && stderr.contains("entry 4000 not found"), "{stderr}");
 }
 
 /// Writes a journal with an incident `I-1` in each of these clusters.
@@ -179,11 +179,11 @@ fn missing_incident_error_lists_the_available_ones() {
     drop(journal);
     let (code, _, stderr) = defib(dir.path(), &["report", "--cluster", "lab"]);
     assert!(
-        code == 4 && stderr.contains("corrupt rows may hide an incident; found 1 in table `record` (seq 3)"),
+        code == 4 && stderr.contains("corrupt entries may hide an incident; found 1 in table `record` (seq 3)"),
         "{stderr}"
     );
     let (code, _, stderr) = defib(dir.path(), &["history", "--row", "3"]);
-    assert!(code == 2 && stderr.contains("row 3 of the journal") && stderr.contains("is corrupt"), "{stderr}");
+    assert!(code == 2 && stderr.contains("entry 3 of the journal") && stderr.contains("is corrupt"), "{stderr}");
 }
 
 #[test]
@@ -202,7 +202,7 @@ fn history_shows_undo_commands_hides_blockers_and_notes_truncation() {
     let (all_labels, _, notes) = history(&["--blocks", "--limit", "1000"]);
     assert!(all_labels.contains(&"blocked".to_owned()) && notes.is_empty(), "{all_labels:?} {notes}");
     let (labels, _, notes) = history(&["--blocks", "--limit", "5"]);
-    assert!(labels.len() == 5 && notes.contains(&format!("the last 5 of {} rows", all_labels.len())), "{notes}");
+    assert!(labels.len() == 5 && notes.contains(&format!("the last 5 of {} entries", all_labels.len())), "{notes}");
     assert_eq!(history(&["--blocks", "--limit", &all_labels.len().to_string()]).2, "");
 
     let (labels, undo, _) = history(&["--actions"]);

@@ -205,7 +205,7 @@ fn render_explanation(explanation: &ClusterExplanation, args: &ExplainArgs, comm
     let state = &explanation.state;
     let mut notices = plan_display::inaction_and_proposal_notices(state);
     if state.mode != "observe" && state.pauses.is_empty() && state.headline.health_level != HealthLevel::Healthy {
-        notices.push("  note    Run `defib pause --reason WHY` before you restart a node manually.".to_owned());
+        notices.push("  note    Run `defib pause --reason \"manual restart\"` before you restart a node.".to_owned());
     }
     let mut lines = status_screen::render_explain_screen(state, &notices, command_prefix);
     lines.push(String::new());
@@ -252,7 +252,13 @@ fn render_decisions(state: &ClusterStateJson, args: &ExplainArgs) -> Vec<String>
     };
     let plans: Vec<&PlaybookDecisionJson> = state.playbook_evaluations.iter().filter(is_shown).collect();
     if plans.is_empty() && run.is_none() {
-        lines.push("  No allowed playbook matches an open finding.".to_owned());
+        let text = match state.headline.health_level {
+            HealthLevel::Healthy => "Nothing to repair.",
+            _ if args.playbook.is_some() || args.node.is_some() => "No allowed playbook matches your selection.",
+            HealthLevel::Unknown => "No allowed playbook applies.",
+            _ => "No allowed playbook fixes this problem.",
+        };
+        lines.push(format!("  {text}"));
     }
     for plan in plans.iter().filter(|plan| plan.lacks_only_operator_permission) {
         let pending: Vec<&str> = plan.blockers.iter().map(|blocker| blocker.text.as_str()).collect();

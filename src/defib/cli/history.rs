@@ -22,11 +22,11 @@ const BLOCKER_KIND: &str = "hold";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-                  # Show the last 50 rows\n  \
+                  # Show the last 50 entries\n  \
                   defib history --limit 50\n\n  \
                   # Show the changes that defib made, with undo commands\n  \
                   defib history --actions\n\n  \
-                  # Show the row that a report cites as [#1234]\n  \
+                  # Show the entry that a report cites as [#1234]\n  \
                   defib history --row 1234\n\n  \
                   # Print the actions as JSON\n  \
                   defib history --cluster prod --output json | jq '.intents'")]
@@ -34,7 +34,7 @@ pub(super) struct HistoryArgs {
     /// Limit the output to this cluster
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
-    /// Number of most recent rows to show
+    /// Number of most recent entries to show
     #[arg(short = 'n', long, default_value_t = 100, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
     /// Show only defib's actions, with undo commands
@@ -43,7 +43,7 @@ pub(super) struct HistoryArgs {
     /// Include playbooks blocked by a safety check (always included in JSON, except with --actions)
     #[arg(long)]
     blocks: bool,
-    /// Show one journal row in full
+    /// Show one journal entry in full
     #[arg(long, value_name = "NUMBER", conflicts_with_all = ["cluster", "limit", "actions", "blocks"])]
     row: Option<i64>,
     /// Output format
@@ -84,7 +84,7 @@ fn list_history(
     if !damaged.is_empty() {
         let journal = config.journal_dir.display();
         print_error(&format!(
-            "defib: skipped unreadable rows in the journal in {journal}; found {}",
+            "defib: skipped unreadable entries in the journal in {journal}; found {}",
             damaged.join(", ")
         ));
     }
@@ -104,7 +104,7 @@ fn list_history(
     if total > shown + records.unreadable_rows.count {
         let actions = if args.actions { "" } else { ", or `--actions` for defib's actions only" };
         print_error(&format!(
-            "defib: showing the last {shown} of {total} rows; use `--limit {total}` for all{actions}"
+            "defib: showing the last {shown} of {total} entries; use `--limit {total}` for all{actions}"
         ));
     }
     let blocker_rows =
@@ -173,10 +173,11 @@ fn print_row(seq: i64, output: OutputFormat, config: &Config) -> CliExit {
         let journal = config.journal_dir.display();
         print_error(&match page.unreadable_rows.count {
             0 => format!(
-                "defib: row {seq} not found in the journal in {journal}; run `defib history` to list recent rows"
+                "defib: entry {seq} not found in the journal in {journal}; run `defib history` to list recent entries"
             ),
             _ => format!(
-                "defib: row {seq} of the journal in {journal} is corrupt; run `defib history` to list the other rows"
+                "defib: entry {seq} of the journal in {journal} is corrupt; run `defib history` to list the other \
+                 entries"
             ),
         });
         return CliExit::UsageError;

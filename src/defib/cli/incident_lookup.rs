@@ -50,7 +50,7 @@ impl IncidentSelector {
             incidents::read_incident_records(&reader, incident).map_err(|error| report_journal_error(&error))?;
         if truncated {
             print_error(&format!(
-                "defib: {} has more than {MAX_ROWS_READ_PER_REPORT} journal rows; the oldest are omitted",
+                "defib: {} has more than {MAX_ROWS_READ_PER_REPORT} journal entries; the oldest are omitted",
                 incident.id
             ));
         }
@@ -81,7 +81,7 @@ impl IncidentSelector {
     ) -> Result<&'a IncidentListEntry, CliExit> {
         let journal = config.journal_dir.display();
         let damage_note = match unreadable_rows.describe("record", "seq") {
-            Some(rows) => format!("; corrupt rows may hide an incident; found {rows}"),
+            Some(rows) => format!("; corrupt entries may hide an incident; found {rows}"),
             None => String::new(),
         };
         let Some(newest) =

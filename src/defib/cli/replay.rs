@@ -304,7 +304,7 @@ fn print_replay(recording: &Recording, changes: &[String], replay_result: &Repla
     match &replay_result.first_record_diff {
         Some(row) => print_wrapped_text(&format!("findings or blockers differ from {} onward", time(row.diverged_at))),
         None => print_wrapped_text(&format!(
-            "the journal matches row by row ({} compared)",
+            "the journal matches entry by entry ({} compared)",
             replay_result.matching_record_count
         )),
     }

@@ -22,9 +22,9 @@ use crate::engine_settings_from_config;
                   # Save a report to share\n  \
                   defib report I-7 > I-7.md\n\n  \
                   # Print the timeline as JSON\n  \
-                  defib report I-7 --output json | jq '.timeline'\n\nNumbers in brackets are journal rows. To show a \
-                  row, run `defib history --row 1234`.\n\nExit codes: 0 success, 2 usage error or incident not \
-                  found, 4 no journal or no incidents")]
+                  defib report I-7 --output json | jq '.timeline'\n\nNumbers in brackets are journal entries. To \
+                  show an entry, run `defib history --row 1234`.\n\nExit codes: 0 success, 2 usage error or incident \
+                  not found, 4 no journal or no incidents")]
 pub(super) struct ReportArgs {
     #[command(flatten)]
     selector: IncidentSelector,

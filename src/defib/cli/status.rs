@@ -168,7 +168,7 @@ fn print_status(args: &StatusArgs, config: &Config, response: LiveStatus, before
         .collect();
     let states =
         states_from_journal(&history, watched, !config.network_check_addresses.is_empty(), last_ms.unwrap_or(now_ms));
-    let surrounding = (vec![warning], vec![format!("MORE  {command_prefix} history")]);
+    let surrounding = (vec![warning], vec![format!("For past events, run `{command_prefix} history`.")]);
     render_clusters(states, surrounding, &history, &command_prefix).iter().for_each(|line| print_styled_line(line));
     exit
 }
@@ -185,10 +185,28 @@ pub fn render_status(
     let pause_hint = if mode == "observe" || states.iter().all(|state| !state.pauses.is_empty()) {
         String::new()
     } else {
-        format!(" Before you restart a node manually, run `{command_prefix} pause --reason WHY`.")
+        format!(" Before you restart a node, run `{command_prefix} pause --reason \"manual restart\"`.")
     };
-    let footer = [format!("defib is in {mode} mode.{pause_hint}"), format!("MORE  {command_prefix} explain")];
+    let footer = [
+        format!("{}{pause_hint}", describe_mode(mode, &states)),
+        format!("For details, run `{command_prefix} explain`."),
+    ];
     render_clusters(states, (Vec::new(), notes.into_iter().chain(footer).collect()), history, command_prefix)
+}
+
+/// Says whether defib repairs these clusters in `mode`.
+fn describe_mode(mode: &str, states: &[ClusterStateJson]) -> String {
+    let is_suspended = |state: &ClusterStateJson| {
+        !state.pauses.is_empty() || state.no_journal_reason.is_some() || state.observe_only_reason.is_some()
+    };
+    let status = match mode {
+        "observe" => "are disabled",
+        _ if states.iter().all(|state| state.allowed_playbooks.is_empty()) => "need an allowed playbook",
+        _ if states.iter().all(is_suspended) => "are suspended",
+        "ask" => "need approval",
+        _ => "are enabled",
+    };
+    format!("Automatic repairs {status} ({mode} mode).")
 }
 
 /// Returns the last journaled state of the configured clusters, and of other clusters with anything open. `at_ms` is

@@ -95,7 +95,7 @@ impl DaemonStartupState {
         let damaged = loaded.describe_damage();
         if let Some(rows) = &damaged {
             let journal = journal.database_path().display();
-            tracing::error!(%journal, "the journal has damaged rows ({rows}); any actions among them still count \
+            tracing::error!(%journal, "the journal has damaged entries ({rows}); any actions among them still count \
                 toward the rate limits");
         }
         DaemonStartupState {

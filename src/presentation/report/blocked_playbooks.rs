@@ -18,11 +18,12 @@ pub fn render_lines_by_blocker<'a>(entries: impl Iterator<Item = BlockedEntry<'a
         }
     }
     let render = |(text, plans): (&str, Vec<(&str, &str)>)| {
-        let plans: Vec<String> = group_by_key(plans.into_iter())
+        let by_playbook = group_by_key(plans.into_iter());
+        let plans: Vec<String> = group_by_key(by_playbook.into_iter().map(|(playbook, nodes)| (nodes, playbook)))
             .iter()
-            .map(|(playbook, nodes)| format!("{playbook} on {}", join_with_and(nodes)))
+            .map(|(nodes, playbooks)| format!("{} on {}", join_with_and(playbooks), join_with_and(nodes)))
             .collect();
-        format!("{}: {text}", plans.join("; "))
+        format!("{}: {text}", plans.join(", "))
     };
     group_by_key(by_blocker.into_iter()).into_iter().map(render).collect()
 }

@@ -1,6 +1,7 @@
 //! One record as one line: `finding   vip-lost detected: the request to the VIP failed`.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use defib_engine::interface::record::RunOutcome;
 use defib_journal::record_body::{
@@ -133,22 +134,18 @@ pub(super) fn describe_run_outcome(run: &RunEndBody) -> &str {
 
 /// The clusters, the mode, the allowed playbooks, the journal and the listener. Older records have fewer fields.
 fn describe_start(start: &ProcessStartBody) -> String {
-    let watched = match start.cluster_descriptions.join(", ") {
-        clusters if clusters.is_empty() => String::new(),
-        clusters => format!(" {clusters}"),
+    let watched = match start.cluster_descriptions.as_slice() {
+        [] => String::new(),
+        [cluster] => format!(" cluster {cluster}"),
+        clusters => format!(" clusters {}", clusters.join(", ")),
     };
     let simulated = if start.simulated { " (SIMULATION)" } else { "" };
     let mut text = format!("defib {} is monitoring{watched} in {} mode{simulated}", start.version, start.mode);
     if let Some(allowed) = &start.allowed_playbooks {
-        let label = |playbook: &String| {
-            if start.simulation_tested_playbooks.contains(playbook) {
-                format!("{playbook} (tested only in simulation)")
-            } else {
-                playbook.clone()
-            }
-        };
-        let allowed = allowed.iter().map(label).collect::<Vec<_>>().join(", ");
-        text.push_str(&format!(". Allowed playbooks: {}", if allowed.is_empty() { "none" } else { &allowed }));
+        text.push_str(&format!(
+            ". Allowed playbooks: {}",
+            describe_allowed(allowed, &start.simulation_tested_playbooks)
+        ));
     }
     for (value, label) in [(&start.journal_dir, "Journal in"), (&start.dashboard_address, "Listening on")] {
         if let Some(value) = value {
@@ -165,9 +162,27 @@ fn describe_start(start: &ProcessStartBody) -> String {
         }
     }
     if let Some(rows) = &start.damage_description {
-        text.push_str(&format!(". Corrupt journal rows: {rows}"));
+        text.push_str(&format!(". Corrupt journal entries: {rows}"));
     }
     text
+}
+
+/// Names the allowed playbooks, or counts them if there are many.
+fn describe_allowed(allowed: &BTreeSet<String>, simulation_tested: &BTreeSet<String>) -> String {
+    const MAX_LISTED: usize = 5;
+    let label = |playbook: &String| {
+        if simulation_tested.contains(playbook) {
+            format!("{playbook} (tested only in simulation)")
+        } else {
+            playbook.clone()
+        }
+    };
+    match (allowed.len(), allowed.intersection(simulation_tested).count()) {
+        (0, _) => "none".to_owned(),
+        (1..=MAX_LISTED, _) => allowed.iter().map(label).collect::<Vec<_>>().join(", "),
+        (count, 0) => count.to_string(),
+        (count, unproven) => format!("{count} ({unproven} tested only in simulation)"),
+    }
 }
 
 /// Shows only the number of checks: the record has each check with its values.
@@ -242,7 +257,7 @@ mod tests {
             "version": "0.1.0", "mode": "act", "clusters": ["prod (3 nodes, no vip)"], "armed": ["restart-kubelet"],
             "journal": "journal", "listen": "127.0.0.1:9870",
         });
-        let expected = "defib 0.1.0 is monitoring prod (3 nodes, no vip) in act mode. Allowed playbooks: \
+        let expected = "defib 0.1.0 is monitoring cluster prod (3 nodes, no vip) in act mode. Allowed playbooks: \
             restart-kubelet. Journal in journal. Listening on 127.0.0.1:9870";
         let start = |body: &Value| render("start", body);
         assert_eq!(start(&body), expected);
@@ -250,6 +265,8 @@ mod tests {
         assert!(start(&json!({"mode": "act", "armed": []})).ends_with("Allowed playbooks: none"));
         let unproven = json!({"mode": "act", "armed": ["a", "b"], "unproven": ["b", "c"]});
         assert!(start(&unproven).ends_with("Allowed playbooks: a, b (tested only in simulation)"));
+        let many = json!({"mode": "act", "armed": ["a", "b", "c", "d", "e", "f"], "unproven": ["b", "g"]});
+        assert!(start(&many).ends_with("Allowed playbooks: 6 (1 tested only in simulation)"));
         let after = start(&json!({"interrupted": ["prod/R-3/1"], "unended": ["prod/R-2", "prod/R-3"]}));
         assert!(after.contains("(counted against the limits): prod/R-3/1. Runs unfinished"), "{after}");
         assert!(after.ends_with("(result unknown): prod/R-2, prod/R-3"), "{after}");

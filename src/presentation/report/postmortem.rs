@@ -284,7 +284,7 @@ impl<'a> PostmortemBuilder<'a> {
             }
             _ => match longest_period(periods, HealthLevel::Degraded) {
                 Some(period) => statement_citing_journal_rows(
-                    format!("No outage, but the cluster was degraded: {}", quoted(&period.state_description)),
+                    format!("Cluster degraded, with no outage: {}", quoted(&period.state_description)),
                     period.cited_journal_row_numbers.clone(),
                 ),
                 None if was_observed(periods) => {
@@ -384,7 +384,7 @@ impl<'a> PostmortemBuilder<'a> {
         let degraded_ms: i64 = degraded.map(|period| period.until_ms - period.from_ms).sum();
         if let Some(period) = longest_period(periods, HealthLevel::Degraded) {
             let text = format!(
-                "Degraded for {}. Main status: {}",
+                "Degraded for {}. Status for most of that time: {}",
                 format_duration(degraded_ms),
                 quoted(&period.state_description)
             );
@@ -463,8 +463,8 @@ impl<'a> PostmortemBuilder<'a> {
             lines.push(statement_citing_journal_rows(text, period.cited_journal_row_numbers.clone()));
         }
         if !self.input.unreadable_journal_row_ids.is_empty() {
-            let text =
-                "These journal rows are corrupt and were skipped. Run `defib history` to see the surrounding rows";
+            let text = "These journal entries are corrupt and were skipped. Run `defib history` to see the \
+                        surrounding entries";
             lines.push(statement_citing_journal_rows(
                 text.to_owned(),
                 self.input.unreadable_journal_row_ids.iter().copied(),

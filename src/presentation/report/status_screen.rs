@@ -279,15 +279,11 @@ impl ClusterStateJson {
         let text = |(reason, group): (&str, Vec<&UnevaluatedFindingJson>)| {
             let scopes: BTreeSet<&str> = group.iter().map(|unknown| unknown.key.scope.as_str()).collect();
             let findings: BTreeSet<&str> = group.iter().map(|unknown| unknown.key.finding.as_str()).collect();
-            let nodes = Vec::from_iter(scopes.iter().filter(|scope| **scope != "cluster"));
-            let scopes = match (nodes.is_empty(), scopes.contains("cluster")) {
-                (true, _) => "the cluster".to_owned(),
-                (false, true) => join_with_and(&[nodes.as_slice(), &[&"the cluster"]].concat()),
-                (false, false) => join_with_and(&nodes),
-            };
+            let nodes = scopes.iter().copied().filter(|scope| *scope != "cluster");
+            let scopes = Vec::from_iter(nodes.chain(scopes.contains("cluster").then_some("cluster-wide"))).join(", ");
             match (findings.len(), findings.first()) {
-                (1, Some(finding)) => format!("cannot check {scopes} for {finding}: {}", group[0].message),
-                (count, _) => format!("cannot run {count} checks on {scopes}: {reason}"),
+                (1, Some(finding)) => format!("the {finding} check could not run ({scopes}): {}", group[0].message),
+                (count, _) => format!("{count} checks could not run ({scopes}): {reason}"),
             }
         };
         group_by_key(unknowns.map(|unknown| (common_reason(unknown), unknown))).into_iter().map(text).collect()

@@ -408,6 +408,12 @@ impl TimelineBuilder {
     }
 }
 
+/// Returns whether the finding is about defib itself, so that "defib detected that" would double the subject.
+fn is_about_defib(finding: &str) -> bool {
+    ["vip-hidden", "etcd-metrics-closed", "host-runs-defib"].contains(&finding)
+        || diagnosis::find_rule(finding).is_some_and(|rule| rule.layer() == StackLayer::Defib)
+}
+
 /// Renders a pending entry.
 fn render_entry(PendingEntry { at, event, cited_row_seqs: rows }: PendingEntry) -> TimelineEntry {
     let title = |finding: &str, nodes: &[String]| {
@@ -418,13 +424,16 @@ fn render_entry(PendingEntry { at, event, cited_row_seqs: rows }: PendingEntry) 
         TimelineEvent::Text(actor, text) => (actor, text),
         TimelineEvent::ApiLost => ("cluster", "✗ the API is down at the VIP".to_owned()),
         TimelineEvent::QuorumLost => ("cluster", "✗ etcd lost quorum; writes are failing".to_owned()),
+        TimelineEvent::Finding(finding, nodes) if is_about_defib(&finding) => {
+            ("defib", format!("reported a problem: {}", title(&finding, &nodes)))
+        }
         TimelineEvent::Finding(finding, nodes) => ("defib", format!("detected that {}", title(&finding, &nodes))),
         TimelineEvent::IntermittentFinding(finding, nodes) => {
             ("defib", format!("detected an intermittent problem: {}", title(&finding, &nodes)))
         }
         TimelineEvent::RootCause(phrase, finding, nodes) => ("defib", format!("{phrase}: {}", title(&finding, &nodes))),
         TimelineEvent::WouldRun(playbook, node, reason) => {
-            ("defib", format!("would run {playbook} on {node} now, but {reason}"))
+            ("defib", format!("was ready to run {playbook} on {node}, but {reason}"))
         }
         TimelineEvent::KubeletBackoff(nodes, wait) => {
             let subject = match nodes.as_slice() {
@@ -499,7 +508,7 @@ mod tests {
         };
         assert!(blocker(0, "authority", "raised").is_empty() && blocker(0, "service", "raised").is_empty());
         assert!(blocker(60_000, "service", "lifted").is_empty());
-        let would = "defib would run restart-kubelet on cp1 now, but why";
+        let would = "defib was ready to run restart-kubelet on cp1, but why";
         assert_eq!(blocker(70_000, "service", "raised"), [would]);
         assert!(blocker(80_000, "service", "lifted").is_empty() && blocker(90_000, "service", "raised").is_empty());
     }

@@ -181,13 +181,9 @@ pub(crate) fn would_help_if_unblocked(plan: &OnDemandPlanJson) -> bool {
     !is_inapplicable(&plan.blockers) && plan.action_class != ActionRiskLevel::ReadOnly.name()
 }
 
-/// The line that says how many plans are hidden, and that `--all` shows them.
+/// The line that points to `--all`, if any plans are hidden.
 pub(crate) fn hidden_plans_note(count: usize) -> Option<String> {
-    match count {
-        0 => None,
-        1 => Some("1 other playbook is hidden; use --all to show it".to_owned()),
-        _ => Some(format!("{count} more playbook/node pairs are hidden; use --all to show them")),
-    }
+    (count > 0).then(|| "Use --all to list the other playbooks.".to_owned())
 }
 
 fn finding_label(key: &FindingKeyJson) -> String {

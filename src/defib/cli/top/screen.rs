@@ -55,7 +55,7 @@ const HELP: [(&str, &str); 16] = [
     ("", ""),
     ("actions", "This screen is read-only. Use another terminal:"),
     ("", "`defib recover` shows a plan and asks for confirmation"),
-    ("", "`defib pause --reason WHY` pauses repairs while you work on a node"),
+    ("", "`defib pause --reason \"manual repair\"` pauses automatic repairs"),
     ("", "`defib explain` shows what blocks each playbook"),
 ];
 

@@ -38,9 +38,9 @@ impl<'a> PostmortemBuilder<'a> {
             && !unresolved.iter().any(|(open_key, _)| open_key.rule_name == key.rule_name)
         {
             let is_risk = diagnosis::find_rule(key.rule_name).is_some_and(|rule| rule.severity == Severity::Risk);
-            let purpose = if is_risk { "To prevent a recurrence" } else { "If this happens again" };
+            let purpose = if is_risk { "To prevent a recurrence" } else { "If the problem returns" };
             push_item(
-                format!("Original problem: {}. {purpose}, follow these steps", self.root_cause_title(root)),
+                format!("{purpose} ({}), follow these steps", self.root_cause_title(root)),
                 &key,
                 self.row_seqs_that_raised_finding(key.rule_name),
             );

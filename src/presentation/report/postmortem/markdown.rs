@@ -44,7 +44,7 @@ pub fn render_markdown(report: &IncidentReport, invocation: &str) -> Vec<String>
         lines.extend(list(statements, heading == LOG_HEADING));
     }
     let footer =
-        format!("Numbers in brackets are rows in defib's journal. To show row 7, run `{invocation} history --row 7`.");
+        format!("Numbers in brackets are journal entries. To show entry 7, run `{invocation} history --row 7`.");
     lines.extend([String::new(), "---".to_owned(), String::new()]);
     lines.extend(wrap_words(&footer, 0, TERMINAL_COLUMNS));
     lines

@@ -151,7 +151,7 @@ fn residual_finding_is_not_the_root_cause() {
     let postmortem = report(&rows, &[]).unwrap();
     assert!(texts(&postmortem.summary).contains("Root cause: cp3 is unreachable."), "{postmortem:#?}");
     assert!(
-        texts(&postmortem.follow_ups).starts_with("Original problem: cp3 is unreachable. If this happens again"),
+        texts(&postmortem.follow_ups).starts_with("If the problem returns (cp3 is unreachable), follow"),
         "{postmortem:#?}"
     );
 }

@@ -47,7 +47,12 @@ impl ClusterStateJson {
             let widths: Vec<usize> = self.nodes.iter().map(|node| longest(node).unwrap_or(0)).collect();
             let pad = |(text, width): (String, &usize)| format!("{text:<0$} ", (MIN_COLUMN_WIDTH - 1).max(*width));
             let names: String = self.nodes.iter().cloned().zip(&widths).map(pad).collect();
-            header = Some(format!("COMPONENT  {}", names.trim_end()));
+            // Without a legend, ▼ reads as "down".
+            let legend = format!("COMPONENT  {names}(▼ = degraded)");
+            let is_degraded =
+                |node: &String| layers().any(|layer| self.status_cell(layer, node).level == HealthLevel::Degraded);
+            let shows_legend = self.nodes.iter().any(is_degraded) && legend.chars().count() <= TERMINAL_COLUMNS;
+            header = Some(if shows_legend { legend } else { format!("COMPONENT  {}", names.trim_end()) });
             for layer in layers() {
                 let cells = self.nodes.iter().map(|node| self.status_cell(layer, node).to_string());
                 let cells: String = cells.zip(&widths).map(pad).collect();

@@ -24,6 +24,8 @@ impl ClusterStateJson {
         let Some(parts) = self.headline.displayed_parts() else { return (line(sentences.trim_end_matches('.')), None) };
         let is_long = line(&parts.first).chars().count() > TERMINAL_COLUMNS;
         match (&parts.problem, &parts.reason) {
+            // A risk is the news, not that the API is up.
+            (Some(problem), _) if is_long && state == HealthLevel::Risk => (line(problem), None),
             (Some(problem), _) if is_long => (line(&parts.statement), Some(("problem", problem))),
             (_, Some(reason)) if is_long => (line(&parts.statement), Some(("reason", reason))),
             _ => (line(&parts.first), None),

@@ -164,7 +164,7 @@ fn three_nodes_down_fit_on_one_screen_with_every_reason() {
         format!("why cp1, cp2 and cp3 are unreachable {UNRESPONSIVE}").as_str(),
         "✗ cp1, cp2 and cp3 are unreachable [machine-unreachable]",
         "[vip-lost]: no answer at 192.0.2.100:6443 within 2s. Caused by machine-unreachable",
-        "? cannot run 2 checks on cp1, cp2 and cp3: apiserver: no answer within 2s",
+        "? 2 checks could not run (cp1, cp2, cp3): apiserver: no answer within 2s",
         "blocked restart-kubelet on cp1, cp2 and cp3: talos.services: no answer within 2s",
         "No changes were made.",
         "NEXT defib --config lab.yaml recover --dry-run",
