@@ -126,7 +126,7 @@ impl ReceiverFixture {
         subsystem_health::failed_subsystems_for_cluster("prod")
             .problems
             .into_iter()
-            .find(|message| message.contains(&format!("{} ", self.listen)))
+            .find(|message| message.contains(&format!("({})", self.listen)))
     }
 }
 

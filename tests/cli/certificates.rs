@@ -76,16 +76,14 @@ fn client_certificates_are_issued_from_a_machine_configuration() {
     // The lines that it prints for defib.yaml must be valid.
     let lines: String =
         stdout.lines().filter(|line| line.starts_with("    ")).map(|line| format!("{line}\n")).collect();
-    std::fs::write(env.path_in_temp_dir("defib.yaml"), read_file(&env.path_in_temp_dir("defib.yaml")) + &lines)
-        .unwrap();
+    let config = env.path_in_temp_dir("defib.yaml");
+    std::fs::write(&config, read_file(&config) + &lines).unwrap();
     let (code, stdout, stderr) = env.run_defib(&["check"]);
     // Every port closes its connections immediately, which is inconclusive and not a credential's fault.
     assert_eq!((code, stderr.as_str()), (4, ""), "{stdout}");
     let screen = stdout.split_whitespace().collect::<Vec<_>>().join(" ");
-    assert!(
-        screen.contains("defib cannot tell whether the cluster is available") && screen.contains("- not configured"),
-        "{stdout}"
-    );
+    assert!(screen.contains("defib cannot tell whether the cluster is available"), "{stdout}");
+    assert!(screen.contains("- not configured"), "{stdout}");
 
     std::fs::write(&from, text.replace("key: ", "was: ")).unwrap();
     let (code, _, stderr) = issue(&["--force"]);

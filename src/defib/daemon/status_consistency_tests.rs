@@ -15,7 +15,7 @@ use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
 use defib_engine::platform::Platform;
 use defib_engine::playbook::Playbook;
 use defib_engine::time::{ClockReading, MonotonicTime};
-use defib_journal::{RecordBody, RecordRow, UnsavedRecord, engine_output_to_rows};
+use defib_journal::{RecordBody, RecordRow, SentenceParts, UnsavedRecord, engine_output_to_rows};
 use defib_presentation::api;
 use defib_presentation::api::{
     ClusterStateContext, ClusterStateJson, FindingKeyJson, HealthLevel, MonitoredClusterInfo,
@@ -202,10 +202,15 @@ fn assert_screens_agree(live: &ClusterStateJson, from_journal: &ClusterStateJson
     let level = live.headline.health_level;
     let (shown_level, title, sentence) = live.headline.level_title_and_sentence();
     let first = collapse_whitespace(&format!("{} {title} {sentence}", shown_level.symbol()));
-    assert!(
-        page.contains(&first) && with_daemon.contains(&collapse_whitespace(sentence)),
-        "{context}: {first}\n{page}\n{with_daemon}"
-    );
+    assert!(page.contains(&first), "{context}: {first}\n{page}");
+    // The terminal shows the parts of the sentence on separate lines. A risk's problem replaces the statement.
+    let whole = SentenceParts::of_statement(sentence.trim_end_matches('.'));
+    let parts = live.headline.displayed_parts().unwrap_or(&whole);
+    let statement = Some(&parts.statement).filter(|_| shown_level != HealthLevel::Risk || parts.problem.is_none());
+    for part in statement.into_iter().chain(&parts.problem).chain(&parts.reason).chain(&parts.notes) {
+        let part = collapse_whitespace(part).to_lowercase();
+        assert!(with_daemon.to_lowercase().contains(&part), "{context}: {part}\n{with_daemon}");
+    }
     // Two lines of the screen are about the daemon.
     let screen = status_screen::render_status_screen(live, &[], "defib", 22);
     assert!(defib_presentation::report::count_terminal_rows(&screen) <= 22, "{context}:\n{}", screen.join("\n"));

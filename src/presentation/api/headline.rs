@@ -119,7 +119,7 @@ impl ClusterHeadline {
     }
 
     /// Returns the parts of the [displayed sentence](Self::level_title_and_sentence), if they are known.
-    pub(crate) fn displayed_parts(&self) -> Option<&SentenceParts> {
+    pub fn displayed_parts(&self) -> Option<&SentenceParts> {
         let is_confirming = self.health_level == HealthLevel::Healthy && self.unconfirmed_fault.is_some();
         self.sentence_parts.as_ref().filter(|_| !is_confirming)
     }

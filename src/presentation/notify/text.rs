@@ -93,10 +93,7 @@ pub(super) fn notice_lines(
         lines.push(trusted_line(NotificationLineKind::Acknowledgement, &text));
     }
     if headline.health_level != HealthLevel::Healthy {
-        let impact = headline.impact.iter().map(|affected| match headline.health_level {
-            HealthLevel::Unknown => "Impact: unknown.".to_owned(),
-            _ => format!("Impact: {affected}"),
-        });
+        let impact = headline.impact.iter().map(|affected| format!("Impact: {affected}"));
         lines.extend(impact.map(|text| trusted_line(NotificationLineKind::Impact, &text)));
         lines.extend(evidence_line(state));
         let step = headline.next_steps.first().map_or_else(|| FALLBACK_NEXT_STEP.to_owned(), |step| step_line(step));

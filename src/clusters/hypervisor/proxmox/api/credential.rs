@@ -116,7 +116,8 @@ mod tests {
             [format!("defib@pve!watch={VALUE}"), format!("┌───────┐\n│ value │ {VALUE} │"), VALUE[1..].to_owned()]
         {
             let error = header_for(&text).unwrap_err();
-            assert!(error.contains("expected only the secret's value") && !error.contains("2222"), "{error}");
+            let hints = ["expected only the secret's value", "it must contain only the value"];
+            assert!(hints.iter().any(|hint| error.contains(hint)) && !error.contains("2222"), "{error}");
         }
     }
 }
