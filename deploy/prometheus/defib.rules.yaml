@@ -939,7 +939,7 @@ groups:
             On Talos:
             As a workaround, connect directly to a control plane node: `kubectl -s https://ADDRESS:6443 get nodes`.
             Check which node holds the VIP: `talosctl -n ADDRESS,ADDRESS,ADDRESS get addresses | grep -F ' VIP/'`.
-            If a node holds the VIP, check that node's network. Otherwise, check the Talos logs: `talosctl -n ADDRESS,ADDRESS,ADDRESS logs controller-runtime`. If you use kube-vip, check its logs instead.
+            If a node holds the VIP, check that node's network. If none does, check the logs of kube-vip or Talos: `talosctl -n ADDRESS,ADDRESS,ADDRESS logs controller-runtime`.
             Without Talos:
             As a workaround, connect directly to a control plane node: `kubectl -s https://ADDRESS:6443 get nodes`.
             Check each control plane node to find which one holds the VIP: `ip address | grep -F ' VIP/'`.

@@ -247,7 +247,13 @@ fn status_looks_the_same_with_and_without_a_daemon() {
         let (code, without, _) = defib(&["status"]);
         assert!(code == 4 && without.starts_with("? The rehearsal has ended"), "{without}");
         assert!(with.contains(first) && with.contains("PAUSED"), "{with}");
-        assert_eq!(cluster_lines(&with), cluster_lines(&without), "\n{with}\n{without}");
+        // The daemon's own lines leave less room for the list of checks that could not run, which comes last.
+        let mut from_journal = cluster_lines(&without);
+        let from_daemon = cluster_lines(&with);
+        let omitted = from_journal.split_off(from_daemon.len().min(from_journal.len()));
+        assert_eq!(from_daemon, from_journal, "\n{with}\n{without}");
+        let says_so = with.contains("not shown: checks that could not run");
+        assert!(omitted.iter().all(|line| says_so && line.starts_with("? ")), "\n{with}\n{without}");
     }
 }
 

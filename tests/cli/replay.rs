@@ -96,10 +96,7 @@ fn earlier_action_is_reported_with_its_recorded_blocker() {
         .filter(|blocker| blocker.len() == 1)
         .and_then(|blocker| blocker[0].as_object());
     let [text, unblock] = ["text", "lifts"].map(|key| blocker.unwrap()[key].as_str().unwrap());
-    assert!(
-        text.starts_with("the problem (apiserver-hung) has lasted only ") && text.ends_with("s of the required 30s"),
-        "{text}"
-    );
+    assert!(text.starts_with("apiserver-hung has lasted ") && text.ends_with("s of the required 30s"), "{text}");
     assert_eq!(blocker.unwrap()["check"], "when");
     let blocker = format!("recorded blocked when: {text}; {unblock} replayed ");
     let (_, text, _) = run(&[&["replay", &file.display().to_string()], &short_wait_args[..]].concat());

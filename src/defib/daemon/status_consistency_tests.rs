@@ -201,11 +201,13 @@ fn assert_screens_agree(live: &ClusterStateJson, from_journal: &ClusterStateJson
     let page = collapse_whitespace(&html_text(&defib_presentation::web::render_state_only_page(&test_cluster(), live)));
     let level = live.headline.health_level;
     let (shown_level, title, sentence) = live.headline.level_title_and_sentence();
-    let first = collapse_whitespace(&format!("{} {title} {sentence}", shown_level.symbol()));
-    assert!(page.contains(&first), "{context}: {first}\n{page}");
-    // The terminal shows the parts of the sentence on separate lines. A risk's problem replaces the statement.
     let whole = SentenceParts::of_statement(sentence.trim_end_matches('.'));
     let parts = live.headline.displayed_parts().unwrap_or(&whole);
+    let first = format!("{} {title} {}.", shown_level.symbol(), parts.first);
+    for text in [&first].into_iter().chain(&parts.notes) {
+        assert!(page.contains(&collapse_whitespace(text)), "{context}: {text}\n{page}");
+    }
+    // The terminal shows the parts of the sentence on separate lines. A risk's problem replaces the statement.
     let statement = Some(&parts.statement).filter(|_| shown_level != HealthLevel::Risk || parts.problem.is_none());
     for part in statement.into_iter().chain(&parts.problem).chain(&parts.reason).chain(&parts.notes) {
         let part = collapse_whitespace(part).to_lowercase();

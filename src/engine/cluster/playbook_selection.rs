@@ -259,7 +259,7 @@ impl ClusterEngine {
             return None;
         }
         let reason = reason!(
-            "the problem ({finding}) has lasted only {open} of the required {asked}",
+            "{finding} has lasted {open} of the required {asked}",
             finding = name,
             open = open_for,
             asked = required

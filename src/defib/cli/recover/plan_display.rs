@@ -242,7 +242,7 @@ fn blocked_message(plans: &[OnDemandPlanJson]) -> String {
         })
     };
     let hint = match (blocked_only_by(TRIGGER_FINDING_CHECK_NAME), blocked_only_by(RATE_LIMIT_CHECK_NAME)) {
-        (true, _) => ". To run it without waiting, add --waive-for",
+        (true, _) => ". To skip the wait, add --waive-for",
         (_, true) => ". To override the rate limit, add --pass-limits",
         _ => "",
     };

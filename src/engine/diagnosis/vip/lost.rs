@@ -15,8 +15,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[
         USE_NODE_ADDRESS_STEP,
         "Check which node holds the VIP: `talosctl -n {addresses} get addresses | grep -F ' {vip-address}/'`.",
-        "If a node holds the VIP, check that node's network. Otherwise, check the Talos logs: `talosctl -n \
-         {addresses} logs controller-runtime`. If you use kube-vip, check its logs instead.",
+        "If a node holds the VIP, check that node's network. If none does, check the logs of kube-vip or Talos: \
+         `talosctl -n {addresses} logs controller-runtime`.",
     ],
     kubeadm_next_steps: &[
         USE_NODE_ADDRESS_STEP,

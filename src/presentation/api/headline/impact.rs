@@ -105,7 +105,7 @@ fn control_plane_impact(status: &ClusterStatus, open: &[&DiagnosisRule]) -> Opti
     } else if has(OutageImpact::NoScheduling) {
         "new pods (stuck in Pending), but not kubectl"
     } else if has(OutageImpact::NodesNotReady) {
-        "pod scheduling, but not kubectl"
+        "the API is up"
     } else if status.recent_outage_count > 1 || flapping.any(|rule| fails_requests(rule.severity)) {
         "deployments and kubectl, which may fail intermittently"
     } else if open.iter().any(|rule| rule.has_tag(RuleTag::RoutesAroundVip)) {
