@@ -52,9 +52,7 @@ impl<'a> MemoryAdvice<'a> {
 
     /// The text that follows `Give cp1 more memory` in a next step, for control plane nodes and workers alike.
     pub(crate) fn step_details(&self) -> String {
-        let kill_note =
-            if self.last_oom_kill.is_some() { ". Without more memory, the OOM kills will continue" } else { "" };
-        format!(" {}{kill_note}", self.summary())
+        format!(" {}", self.summary())
     }
 
     /// `(3 GiB → 5 GiB). Memory usage at the last OOM kill: API server 1.5 GiB, other processes 0.9 GiB`.

@@ -23,8 +23,7 @@ pub(crate) const ADD_MEMORY_ADVICE: &str = "Give {node} more memory{memory-figur
 /// Talos requests 512 MiB for it. That gave it an `oom_score_adj` of 827 in incident B.
 pub(crate) const RAISE_MEMORY_REQUEST_ADVICE: &str = "After the resize, raise the API server's memory request on \
     {node} (this restarts the API server): `talosctl -n {address} patch mc -p '{cluster: {apiServer: {resources: \
-    {requests: {memory: {request}}}}}}'`. Keep the request below the memory limit. On Talos 1.14 and later, see the \
-    `KubeAPIServerConfig` document.";
+    {requests: {memory: {request}}}}}}'`. Keep it below the limit. For Talos 1.14+, see `KubeAPIServerConfig`.";
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-oom-killed",

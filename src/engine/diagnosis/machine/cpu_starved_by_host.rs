@@ -27,8 +27,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   VM reached 50% (resolves below 25%). etcd and the API server slow down",
     title: "{node} is starved of CPU by the hypervisor",
     troubleshooting_steps: &[
-        "Throttle the busiest neighboring VM on {own-host}: `qm set {neighbour} --cpulimit {cores}`. If that is not \
-         enough, throttle the next busiest VM.",
+        "Throttle the busiest neighboring VM on {own-host}: `qm set {neighbour} --cpulimit {cores}`. Repeat for \
+         other busy VMs.",
         "If a backup is running, throttle it (`bwlimit`) or reschedule it{pause-scrub}.",
         "On {own-host}, give {node} CPU priority over the workers: `{prioritise}`.",
     ],

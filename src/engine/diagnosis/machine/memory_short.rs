@@ -84,7 +84,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     let total_mib = total / MIB;
     let growth = memory::describe_memory_growth(view, node, Duration::ZERO);
     RuleVerdict::raised(format!(
-        "only {available_mib} MiB of {total_mib} MiB of memory is available ({percent}%, threshold {limit}%){growth}"
+        "{available_mib} of {total_mib} MiB of memory available ({percent}%, threshold {limit}%){growth}"
     ))
     .with_time_since_onset(view.lookup_node_probe(node, ProbeKind::MachineMetrics).request_age(view.now))
     .mark_explains_new_faults_if(percent * 2 <= limit)

@@ -60,7 +60,7 @@ pub(super) fn build_next_steps(
     } else if let Some(step) = approval_step(status) {
         steps.push(step);
     } else if !names_playbook && let Some(playbook) = playbook_awaiting_recover_command(context.mode, status) {
-        steps.push(repair_step(&playbook, "Review and confirm the plan (works in any mode): `defib recover`"));
+        steps.push(repair_step(&playbook, "Review and confirm: `defib recover`"));
     }
     if status.fault_on_node_majority.is_some() && target_node.is_none() {
         steps.push(SHARED_CAUSE_STEP.to_owned());
