@@ -154,7 +154,7 @@ enum CliCommand {
     /// The report is in Markdown, and each statement cites the journal rows that support it. This command is read-only
     /// and does not require the daemon.
     Report(report::ReportArgs),
-    /// List the logs and recordings saved for an incident
+    /// List the logs and probe recordings saved for an incident
     Evidence(evidence::EvidenceArgs),
     /// Show the logs that nodes have sent to defib
     ///

@@ -77,17 +77,17 @@ impl FaultOnset<'_> {
         changes.iter().max_by_key(rank)
     }
 
-    /// Formats how long before the fault a change happened, such as `12m earlier`.
+    /// Formats how long before the fault a change happened, such as `12m before the problem`.
     pub(crate) fn format_time_before_fault(&self, change: &ClusterChange) -> String {
         match self.began_at.duration_since(change.latest_at).as_secs() {
             0 => "at about the same time".to_owned(),
-            seconds @ ..60 => format!("{seconds}s earlier"),
-            seconds => format!("{} earlier", HumanDuration(Duration::from_secs(seconds / 60 * 60))),
+            seconds @ ..60 => format!("{seconds}s before the problem"),
+            seconds => format!("{} before the problem", HumanDuration(Duration::from_secs(seconds / 60 * 60))),
         }
     }
 }
 
-/// Summarizes the hour before `since_ms`: `12m earlier (possible trigger): new Helm release a/b; 2 other changes`.
+/// Summarizes the hour before `since_ms`: `12m before the problem (suspect): new Helm release a/b; 2 other changes`.
 /// Returns `None` if nothing is wrong or no change is known.
 pub(crate) fn summarize_changes(
     status: &ClusterStatus,
@@ -103,7 +103,7 @@ pub(crate) fn summarize_changes(
     let before: Vec<&ClusterChange> =
         status.recent_changes.iter().filter(|change| change.may_be_in_hour_before(began)).collect();
     let first = fault.most_relevant_change(&before, |change| *change)?;
-    let suspect = if fault.may_be_caused_by(first) { " (possible trigger)" } else { "" };
+    let suspect = if fault.may_be_caused_by(first) { " (suspect)" } else { "" };
     let others = match before.len() - 1 {
         0 => String::new(),
         1 => "; 1 other change".to_owned(),
@@ -145,10 +145,10 @@ mod tests {
         ];
         assert_eq!(
             summary_for("apiserver-oom-killed", &changes).unwrap(),
-            "12m earlier (possible trigger): workloads; 1 other change"
+            "12m before the problem (suspect): workloads; 1 other change"
         );
-        assert_eq!(summary_for("vm-stopped", &changes).unwrap(), "30s earlier: version; 1 other change");
-        assert_eq!(summary_for("observer-isolated", &changes[..1]).unwrap(), "12m earlier: workloads");
+        assert_eq!(summary_for("vm-stopped", &changes).unwrap(), "30s before the problem: version; 1 other change");
+        assert_eq!(summary_for("observer-isolated", &changes[..1]).unwrap(), "12m before the problem: workloads");
     }
 
     #[test]
@@ -157,10 +157,7 @@ mod tests {
         let later = change(ClusterChangeKind::DefibAction, None, 1, 1);
         assert_eq!(summary_for("apiserver-down", &[old, later]), None);
         let upgrade = change(ClusterChangeKind::SoftwareVersion, Some("cp1"), -2, 200);
-        assert_eq!(
-            summary_for("apiserver-down", &[upgrade]).unwrap(),
-            "at about the same time (possible trigger): version"
-        );
+        assert_eq!(summary_for("apiserver-down", &[upgrade]).unwrap(), "at about the same time (suspect): version");
         let status = ClusterStatus {
             recent_changes: [change(ClusterChangeKind::DefibAction, None, -1, -1)].into(),
             ..ClusterStatus::default()

@@ -270,7 +270,7 @@ impl FaultKind {
             FaultKind::VmLockedByBackup => "a backup locks the VM",
             FaultKind::HostDown => "the host goes down with all of its VMs",
             FaultKind::HostCpuSaturated => "other VMs saturate the host's CPU, and the node's VM has no CPU priority",
-            FaultKind::SwapNodeAddresses => "the addresses of two nodes are swapped in the configuration",
+            FaultKind::SwapNodeAddresses => "the addresses of two nodes are swapped in defib.yaml",
             FaultKind::RefuseKubeletWrites => "the API servers report ready but reject writes from kubelets",
             FaultKind::CloseEtcdPeerPort => {
                 "etcd peer port 2380 is blocked, but the member still reports the correct leader"

@@ -446,7 +446,7 @@ fn all_flag_lists_every_playbook() {
             assert!(plan.is_some_and(|plan| plan["holds"][0]["check"] == "when"), "{command:?} {name}: {document:#}");
         }
         let (_, stdout, _) = env.run_defib(&with_args(&[]));
-        let hidden_note = "Use --all to list the other playbooks.";
+        let hidden_note = "Use --all to list all playbooks.";
         assert!(stdout.contains(hidden_note) && !stdout.contains("restart-kubelet on cp1"), "{command:?}: {stdout}");
         let (_, stdout, _) = env.run_defib(&with_args(&["--playbook", "restart-kubelet"]));
         assert!(

@@ -82,7 +82,7 @@ fn list_history(
         [records.unreadable_rows.describe("record", "seq"), intents.unreadable_rows.describe("intent", "rowid")];
     let damaged: Vec<String> = damaged.into_iter().flatten().collect();
     if !damaged.is_empty() {
-        let journal = config.journal_dir.display();
+        let journal = config.journal_dir.components().as_path().display();
         print_error(&format!(
             "defib: skipped unreadable entries in the journal in {journal}; found {}",
             damaged.join(", ")
@@ -170,7 +170,7 @@ fn print_row(seq: i64, output: OutputFormat, config: &Config) -> CliExit {
         Err(error) => return report_journal_error(&error),
     };
     let Some(row) = page.rows.first() else {
-        let journal = config.journal_dir.display();
+        let journal = config.journal_dir.components().as_path().display();
         print_error(&match page.unreadable_rows.count {
             0 => format!(
                 "defib: entry {seq} not found in the journal in {journal}; run `defib history` to list recent entries"

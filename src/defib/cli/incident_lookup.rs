@@ -79,7 +79,7 @@ impl IncidentSelector {
         unreadable_rows: &UnreadableRows,
         config: &Config,
     ) -> Result<&'a IncidentListEntry, CliExit> {
-        let journal = config.journal_dir.display();
+        let journal = config.journal_dir.components().as_path().display();
         let damage_note = match unreadable_rows.describe("record", "seq") {
             Some(rows) => format!("; corrupt entries may hide an incident; found {rows}"),
             None => String::new(),

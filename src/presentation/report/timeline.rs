@@ -433,7 +433,7 @@ fn render_entry(PendingEntry { at, event, cited_row_seqs: rows }: PendingEntry) 
         }
         TimelineEvent::RootCause(phrase, finding, nodes) => ("defib", format!("{phrase}: {}", title(&finding, &nodes))),
         TimelineEvent::WouldRun(playbook, node, reason) => {
-            ("defib", format!("was ready to run {playbook} on {node}, but {reason}"))
+            ("defib", format!("would have run {playbook} on {node}, but {reason}"))
         }
         TimelineEvent::KubeletBackoff(nodes, wait) => {
             let subject = match nodes.as_slice() {
@@ -508,7 +508,7 @@ mod tests {
         };
         assert!(blocker(0, "authority", "raised").is_empty() && blocker(0, "service", "raised").is_empty());
         assert!(blocker(60_000, "service", "lifted").is_empty());
-        let would = "defib was ready to run restart-kubelet on cp1, but why";
+        let would = "defib would have run restart-kubelet on cp1, but why";
         assert_eq!(blocker(70_000, "service", "raised"), [would]);
         assert!(blocker(80_000, "service", "lifted").is_empty() && blocker(90_000, "service", "raised").is_empty());
     }

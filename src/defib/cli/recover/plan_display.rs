@@ -183,7 +183,7 @@ pub(crate) fn would_help_if_unblocked(plan: &OnDemandPlanJson) -> bool {
 
 /// The line that points to `--all`, if any plans are hidden.
 pub(crate) fn hidden_plans_note(count: usize) -> Option<String> {
-    (count > 0).then(|| "Use --all to list the other playbooks.".to_owned())
+    (count > 0).then(|| "Use --all to list all playbooks.".to_owned())
 }
 
 fn finding_label(key: &FindingKeyJson) -> String {
@@ -197,7 +197,7 @@ pub(super) fn no_runnable_plan_outcome(state: &ClusterStateJson, plans: &[OnDema
             let text = match &state.active_run {
                 Some(run) => format!("defib is already running {} on {}; nothing else to do", run.playbook, run.node),
                 None if state.headline.health_level == HealthLevel::Risk => {
-                    "the cluster is at risk, but there is nothing for a playbook to repair".to_owned()
+                    "the cluster is at risk, but no playbook applies".to_owned()
                 }
                 None => "no problems found".to_owned(),
             };

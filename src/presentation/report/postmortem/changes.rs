@@ -78,7 +78,9 @@ impl PostmortemBuilder<'_> {
         let (seq, first) = fault.most_relevant_change(&changes, |(_, change)| change)?;
         let others = match changes.len() - 1 {
             0 => String::new(),
-            count => format!(". \"Preceding hour\" lists {}", pluralize(count as u64, "more possible trigger")),
+            count => {
+                format!(". \"Events before the incident\" lists {}", pluralize(count as u64, "more possible trigger"))
+            }
         };
         let text = format!(
             "Possible trigger (unconfirmed): {}, {}{others}",

@@ -30,7 +30,7 @@ pub fn render_markdown(report: &IncidentReport, invocation: &str) -> Vec<String>
         ("Impact", &report.impact),
         ("Root cause", &report.cause_statements),
         ("Causal chain", &report.causal_chain),
-        ("Preceding hour", &report.preceding_changes),
+        ("Events before the incident", &report.preceding_changes),
         ("Timeline (UTC)", &report.timeline),
         (LOG_HEADING, &report.node_logs),
         ("Actions taken", &report.actions_taken),

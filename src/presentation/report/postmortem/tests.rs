@@ -289,8 +289,8 @@ fn lists_changes_and_marks_suspects() {
         "Possible trigger: new namespace late (sometime after 02:46:00).",
     ];
     assert_eq!(texts(&postmortem.preceding_changes), before.join("\n"));
-    let suspect = "Possible trigger (unconfirmed): new Helm release a/b, 12m earlier. \"Preceding hour\" lists 2 \
-        more possible triggers.";
+    let suspect = "Possible trigger (unconfirmed): new Helm release a/b, 12m before the problem. \"Events before the \
+        incident\" lists 2 more possible triggers.";
     assert!(
         postmortem
             .summary
