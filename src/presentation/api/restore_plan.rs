@@ -91,7 +91,7 @@ fn describe_first_step(plan: &etcd_restore_plan::EtcdRestorePlan) -> String {
         (1, _) => format!("{} (one is enough)", plan.unresponsive_nodes.join(" or ")),
         (missing, _) => format!("any {missing} of {}", plan.unresponsive_nodes.join(", ")),
     };
-    format!("Repair {nodes}. etcd then recovers automatically without data loss.")
+    format!("Bring back {nodes}. Quorum then returns without data loss.")
 }
 
 fn talos_commands(
@@ -244,7 +244,7 @@ mod tests {
         ];
         assert_eq!(step, expected);
         assert!(
-            from_member.step_before_restore.starts_with("Repair cp2 or cp3 (one is enough)."),
+            from_member.step_before_restore.starts_with("Bring back cp2 or cp3 (one is enough)."),
             "{}",
             from_member.step_before_restore
         );

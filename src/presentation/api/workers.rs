@@ -45,19 +45,18 @@ impl WorkersJson {
         })
     }
 
-    /// Formats a summary such as `4 of 6 report. Lost: w1, w2. Back again: w3`.
+    /// Formats a summary such as `6 of 6 reporting` or `no heartbeat from w1, w2. Recovered: w3`.
     pub fn summary_line(&self) -> String {
-        let names = |label: &str, names: &[String]| match names.get(..MAX_LISTED_NAMES) {
-            _ if names.is_empty() => String::new(),
-            Some(first) if names.len() > MAX_LISTED_NAMES => format!(". {label}: {} and more", first.join(", ")),
-            _ => format!(". {label}: {}", names.join(", ")),
+        let list = |names: &[String]| match names.get(..MAX_LISTED_NAMES) {
+            Some(first) if names.len() > MAX_LISTED_NAMES => format!("{} and more", first.join(", ")),
+            _ => names.join(", "),
         };
-        format!(
-            "{} of {} reporting{}{}",
-            self.reporting_count,
-            self.total,
-            names("Lost", &self.lost_workers),
-            names("Recovered", &self.recovered_workers)
-        )
+        let (lost, recovered) = (&self.lost_workers, &self.recovered_workers);
+        let summary = match self.total.saturating_sub(self.reporting_count) {
+            _ if lost.is_empty() => format!("{} of {} reporting", self.reporting_count, self.total),
+            _ if lost.len() <= MAX_LISTED_NAMES => format!("no heartbeat from {}", list(lost)),
+            count => format!("no heartbeat from {count} of {}: {}", self.total, list(lost)),
+        };
+        if recovered.is_empty() { summary } else { format!("{summary}. Recovered: {}", list(recovered)) }
     }
 }

@@ -389,7 +389,7 @@ fn recovery_suffix(outage_period: Option<(i64, i64)>, since_ms: i64, recovered_a
 /// Returns what a title says after the state, for the events without a duration.
 fn event_suffix(event: NotificationEvent, ack: Option<&NotificationAck>, proposal: Option<&str>) -> String {
     match event {
-        NotificationEvent::ActionTaken => ", defib took action".to_owned(),
+        NotificationEvent::ActionTaken => " (action taken)".to_owned(),
         NotificationEvent::Acknowledged => {
             format!(", acknowledged by {}", ack.map_or("an operator", |ack| &ack.operator_name))
         }

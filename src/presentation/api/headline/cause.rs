@@ -210,7 +210,7 @@ fn how_to_check(unknown: &UnevaluableRule, rule: &DiagnosisRule) -> Option<Strin
         UnknownVerdictReason::NotConfigured(probe)
             if probe.spec().config_requirement == ProbeConfigPrerequisite::TalosCredential =>
         {
-            format!("log in to the node. defib needs `talos` in defib.yaml to check {component}")
+            format!("log in to the node. defib can check {component} only through Talos")
         }
         UnknownVerdictReason::NotConfigured(probe) => {
             format!("add {} to defib.yaml so that defib can check {component}", probe.enabling_config_keys()?)
@@ -272,8 +272,12 @@ fn describe_root(status: &ClusterStatus, root: &FindingKey) -> CauseParts {
     let title = match status.api_route.ready_apiserver_nodes.len() {
         // The rule's title is already the first sentence. Saying what still works narrows down the cause.
         ready @ 1.. if impact_of(root.rule_name) == Some(OutageImpact::VipUnreachable) => {
-            let verb = if ready == 1 { "is" } else { "are" };
-            format!("{ready} of {} API servers {verb} ready, but the VIP is unreachable", status.node_metrics.len())
+            let ready_servers = match (ready, status.node_metrics.len()) {
+                (1, 1) => "the API server is".to_owned(),
+                (1, total) => format!("1 of {total} API servers is"),
+                (_, total) => format!("{ready} of {total} API servers are"),
+            };
+            format!("{ready_servers} ready, but the VIP is unreachable")
         }
         _ => finding_title(&keys),
     };
@@ -290,6 +294,9 @@ fn describe_oom_kills(status: &ClusterStatus, root: &FindingKey) -> Option<Strin
         status.findings.iter().map(|finding| &finding.key).filter(|key| has_component(key, Component::ApiserverMemory));
     let nodes: Vec<&str> = killed.filter_map(|key| key.subject.node()).map(String::as_str).collect();
     let killed_on_root_node = root.subject.node().is_some_and(|root_node| nodes.contains(&root_node.as_str()));
-    (has_component(root, Component::Memory) && killed_on_root_node)
-        .then(|| format!("the API server on {} was OOM-killed", nodes.join(", ")))
+    let (last, others) = nodes.split_last()?;
+    (has_component(root, Component::Memory) && killed_on_root_node).then(|| match others {
+        [] => format!("the API server on {last} was OOM-killed"),
+        _ => format!("the API servers on {} and {last} were OOM-killed", others.join(", ")),
+    })
 }

@@ -16,7 +16,7 @@ pub(crate) const UNKNOWN_IMPACT_TEXT: &str = "unknown.";
 /// The findings about workers, the worst first, and what happens to the pods there.
 const WORKER_IMPACTS: [(&str, &str); 3] = [
     ("nodes-lost", "pods on the unreachable workers, which receive no traffic"),
-    ("workers-memory-short", "pods on the workers that are out of memory (pods are being killed)"),
+    ("workers-memory-short", "pods on workers that are out of memory"),
     ("nodes-flapping", "pods on the flapping nodes, which intermittently lose traffic"),
 ];
 
@@ -73,7 +73,7 @@ fn pod_impact(status: &ClusterStatus, open: &[&DiagnosisRule]) -> Option<String>
     if nodes.is_empty() || control_plane_impact(status, open).is_some() {
         return None;
     }
-    Some(format!("possibly pods on {}", Vec::from_iter(nodes).join(" or ")))
+    Some(format!("any pods on {}", Vec::from_iter(nodes).join(" or ")))
 }
 
 /// Names what the control plane's faults affect, or returns `None` if it fully works.
@@ -95,7 +95,7 @@ fn control_plane_impact(status: &ClusterStatus, open: &[&DiagnosisRule]) -> Opti
         .iter()
         .any(|rule| rule.component == Component::Apiserver && rule.failure_mode == diagnosis::FailureMode::Slow);
     Some(if no_api || no_quorum || no_vip && writes_or_controllers_down {
-        "all API clients, scheduling and pod replacement"
+        "API clients and pod scheduling"
     } else if has(OutageImpact::NoEtcdWrites) {
         "all API writes, scheduling and pod replacement"
     } else if no_vip {

@@ -106,7 +106,7 @@ fn describe_redundancy(status: &ClusterStatus) -> Option<String> {
             let lost = health_level::failed_apiserver_nodes(status);
             let working: Vec<&str> =
                 status.node_metrics.keys().filter(|node| !lost.contains(node)).map(String::as_str).collect();
-            format!("{remaining} of {total} API servers are healthy, so do not restart {}.", working.join(" or "))
+            format!("Do not restart {} (the only healthy API servers).", working.join(" or "))
         }
         _ => "Control plane redundancy is reduced.".to_owned(),
     })

@@ -163,7 +163,7 @@ fn headline_of(status: &ClusterStatus) -> ClusterHeadline {
 
 #[test]
 fn impact_text_matches_open_findings() {
-    let nothing_works = "all API clients, scheduling and pod replacement. Existing pods keep running.";
+    let nothing_works = "API clients and pod scheduling. Existing pods keep running.";
     let all_apiservers_down = ["apiserver-down cp1", "apiserver-hung cp2", "machine-unreachable cp3"];
     for (open, expected) in [
         (&all_apiservers_down[..], nothing_works),
@@ -187,7 +187,7 @@ fn impact_text_matches_open_findings() {
             &["scheduler-down", "nodes-lost"],
             "pods on the unreachable workers, which receive no traffic; new pods (stuck in Pending)",
         ),
-        (&["machine-unreachable cp2"], "possibly pods on cp2. Other pods and kubectl are working normally."),
+        (&["machine-unreachable cp2"], "any pods on cp2. Other pods and kubectl are working normally."),
         (&["apiserver-down cp1"], "nothing right now. Workloads and kubectl are working normally."),
         (&["etcd-near-quota cp1"], "nothing right now. Workloads and kubectl are working normally."),
         (&["apiserver-slow cp1"], "may be slow"),
@@ -400,7 +400,7 @@ fn restart_warning_names_healthy_nodes() {
     assert!(
         headline_of(&status)
             .state_description
-            .contains("cp2 is unhealthy. 2 of 3 API servers are healthy, so do not restart cp1 or cp3.")
+            .contains("cp2 is unhealthy. Do not restart cp1 or cp3 (the only healthy API servers).")
     );
 }
 
@@ -409,7 +409,7 @@ fn memory_shortage_names_oom_kills_and_affected_workers() {
     let kills = ["apiserver-oom-killed cp1", "apiserver-oom-killed cp2"];
     let ClusterHeadline { cause_description: cause, other_problems, .. } =
         headline_of(&incident_status(&["machine-memory-short cp2", kills[0], kills[1], "workers-memory-short"]));
-    assert_eq!(cause.unwrap(), "cp2 is low on memory: the API server on cp1, cp2 was OOM-killed; evidence");
+    assert_eq!(cause.unwrap(), "cp2 is low on memory: the API servers on cp1 and cp2 were OOM-killed; evidence");
     assert_eq!(other_problems, ["workers are low on memory"]);
     let ClusterHeadline { cause_description: cause, other_problems, .. } =
         headline_of(&incident_status(&["machine-memory-short cp2", kills[0], "nodes-lost"]));

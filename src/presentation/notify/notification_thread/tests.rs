@@ -260,7 +260,7 @@ fn defib_actions_are_notified_once() {
     let notice = fixture.poll().unwrap();
     assert_eq!(
         (notice.event, notice.title.as_str()),
-        (NotificationEvent::ActionTaken, "prod: Outage, defib took action - root cause unknown")
+        (NotificationEvent::ActionTaken, "prod: Outage (action taken) - root cause unknown")
     );
     let both = "\nAction: defib restarted the kubelet on cp1 (run R-1).\nAction: defib restarted the kubelet on cp2 \
                 (run R-1).";

@@ -77,7 +77,7 @@ pub(in super::super) fn render_recovery_page(
             }
             div.folds {
                 (recovery_page.collapsed_plans("called", "Other actions for the current problem", &triggered))
-                (recovery_page.collapsed_plans("others", "Actions for other problems", &untriggered))
+                (recovery_page.collapsed_plans("others", "Actions that do not apply now", &untriggered))
             }
             p { a href=(urls::cluster_url(&watched.name)) { "Cancel" } }
         }
@@ -115,8 +115,9 @@ impl RecoveryPage<'_> {
         });
         let siblings: Vec<&str> = siblings.map(|sibling| sibling.node.as_str()).collect();
         html! {
-            p.label { @if plan.has_no_blockers() { "Recommended action" } @else { "No repair can run now. The best \
-                candidate is blocked:" } }
+            p.label {
+                @if plan.has_no_blockers() { "Recommended action" } @else { "The recommended repair is blocked" }
+            }
             h2.deed { (PlanDescription::new(plan).title) }
             (self.plan_facts(plan))
             (self.action_area((index, plan), true))

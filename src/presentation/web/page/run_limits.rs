@@ -21,7 +21,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
         return empty_section_placeholder("limits");
     }
     let full = used.iter().filter(|limit| is_full(limit)).count();
-    let summary = html! { "Rate limits " span.quiet { (full) " of " (used.len()) " reached" } };
+    let summary = html! { "Repair rate limits " span.quiet { @if full == 0 { "none" } @else { (full) } " reached" } };
     auto_updated_collapsed_section("limits", &summary, &html! { ul.gauges { @for limit in &used { (gauge(limit)) } } })
 }
 
