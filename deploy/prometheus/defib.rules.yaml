@@ -760,7 +760,7 @@ groups:
           description: |-
             On Talos:
             Find the API server's container ID on NODE: `talosctl -n ADDRESS containers -k`. Then check its logs: `talosctl -n ADDRESS logs -k ID`.
-            If `poststarthook/rbac/bootstrap-roles` fails on every start, look for an admission webhook that matches RBAC roles and has no running pod.
+            If `poststarthook/rbac/bootstrap-roles` fails on every start, look for an admission webhook that intercepts Roles or ClusterRoles and whose Service has no endpoints.
             Fix the cause, then restart the kubelet on NODE to reset the backoff: `talosctl -n ADDRESS service kubelet restart`.
             Without Talos:
             Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`.

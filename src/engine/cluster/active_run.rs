@@ -76,7 +76,7 @@ impl RunPhase {
     pub(crate) fn description(&self) -> &'static str {
         match self {
             RunPhase::InVetoWindow { .. } => "starts soon unless repairs are paused",
-            RunPhase::Preflight { .. } => "is repeating its safety checks before the action",
+            RunPhase::Preflight { .. } => "is rerunning its safety checks",
             RunPhase::AwaitingReservationWrite { .. } | RunPhase::ReservationDurable => "is about to start the action",
             RunPhase::StepRunning { .. } | RunPhase::StepEnded { .. } => "is running the action",
             RunPhase::Verifying { .. } => "is verifying the repair",

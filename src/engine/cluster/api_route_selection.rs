@@ -160,13 +160,13 @@ impl RouteSelector {
         match (was_direct, self.route.bypasses_vip, first) {
             (false, true, Some(first)) => {
                 self.last_announced_node = Some(first.clone());
-                Some(format!("switched to {first} because the VIP is unavailable"))
+                Some(format!("defib now connects directly to {first} because the VIP is unavailable"))
             }
             (true, true, Some(first)) if self.last_announced_node.as_ref() != Some(first) => {
                 self.last_announced_node = Some(first.clone());
-                Some(format!("direct to {first}"))
+                Some(format!("defib now connects directly to {first}"))
             }
-            (true, false, _) => Some("switched back to the configured endpoint because the VIP is healthy".to_owned()),
+            (true, false, _) => Some("defib uses the configured endpoint again because the VIP is healthy".to_owned()),
             _ => None,
         }
     }

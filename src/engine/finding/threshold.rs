@@ -10,6 +10,21 @@ use std::time::Duration;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
 
+/// Names the limit that evidence cites. A finding stays open between its two limits, where the opening threshold would
+/// contradict the value next to it.
+pub(crate) fn describe_limit(
+    is_threshold_reached: bool,
+    threshold: impl fmt::Display,
+    clear: impl fmt::Display,
+) -> String {
+    if is_threshold_reached { format!("threshold {threshold}") } else { format!("clears below {clear}") }
+}
+
+/// Like [`describe_limit`], for percentages.
+pub(crate) fn describe_percent_limit(percent: f64, threshold: f64, clear: f64) -> String {
+    describe_limit(percent.round() >= threshold.round(), format!("{threshold:.0}%"), format!("{clear:.0}%"))
+}
+
 /// One threshold of one finding.
 #[derive(Debug)]
 pub struct Threshold {

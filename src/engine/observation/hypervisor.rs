@@ -333,7 +333,7 @@ impl fmt::Display for VmState {
             VmState::Stopped => f.write_str("stopped"),
             VmState::Paused => f.write_str("paused"),
             VmState::Prelaunch => f.write_str("waiting to be resumed after a reset"),
-            VmState::IoError => f.write_str("paused by an I/O error"),
+            VmState::IoError => f.write_str("paused after an I/O error"),
             VmState::Suspended => f.write_str("suspended"),
             VmState::GuestShutDown => f.write_str("shut down"),
             VmState::NoLongerListed => f.write_str("no longer listed"),

@@ -51,7 +51,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     if !view.settings.enabled_probes.contains(&PROBE) && !acts_via_hypervisor(ctx) {
         let reason = reason!(
-            "the identity of {patient} cannot be verified without Talos access. Set `talos` in defib.yaml",
+            "this repair requires Talos API access to {patient} (`talos` in defib.yaml)",
             patient = target_node
         );
         return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention);
@@ -80,7 +80,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         }
         Err(cause) => {
             return CHECK.fail_with_blocker(
-                reason!("the identity of {patient} could not be verified ({why})", patient = target_node, why = cause),
+                reason!("{patient} could not be verified ({why})", patient = target_node, why = cause),
                 UnblockCondition::ProbeReturnsResult(PROBE),
             );
         }

@@ -26,9 +26,9 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "undisturbed",
     description: "no maintenance is in progress on the node. No service is starting or stopping, the Talos stage is \
                   `running`, Cluster API has not paused the Machine and is not about to replace it, and the VM is \
-                  not locked, intentionally stopped or paused by an I/O error. Before a disruptive repair, this must \
-                  be true of all nodes, no node may have booted in the last 5 minutes, and the etcd member list must \
-                  be unchanged for 10 minutes",
+                  not locked, intentionally stopped or paused after an I/O error. Before a disruptive repair, this \
+                  must be true of all nodes, no node may have booted in the last 5 minutes, and the etcd member list \
+                  must be unchanged for 10 minutes",
     takes_duration_argument: false,
     required_probes,
     evaluate,

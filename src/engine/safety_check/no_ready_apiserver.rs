@@ -26,7 +26,7 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let view = &ctx.view;
     if is_vip_ready(view) {
-        let reason = reason!("another API server is still ready (allowed only during a full outage)");
+        let reason = reason!("another API server is ready and this repair is only for full outages");
         return CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange);
     }
     for node in view.nodes() {
@@ -50,7 +50,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
                 None => (reason!(""), UnblockCondition::TargetNodeStateChange),
             };
             let reason = reason!(
-                "the API server on {node} is still ready (allowed only during a full outage){back}",
+                "the API server on {node} is ready and this repair is only for full outages{back}",
                 node,
                 back = suffix
             );

@@ -159,7 +159,7 @@ fn only_ready_server_rejoins_immediately() {
     fixture.observe_apiserver(CP1, true, 3);
     let (direct, ready, message) = fixture.update(true);
     assert_eq!((direct, ready.as_str()), (true, "cp1"));
-    assert_eq!(message.as_deref(), Some("switched to cp1 because the VIP is unavailable"));
+    assert_eq!(message.as_deref(), Some("defib now connects directly to cp1 because the VIP is unavailable"));
 }
 
 #[test]
@@ -182,10 +182,13 @@ fn direct_route_fails_over_and_ends_once_the_vip_is_healthy() {
     fixture.make_healthy();
     fixture.observe_vip(false);
     assert!(!fixture.update(false).0, "one look is no finding");
-    assert_eq!(fixture.update(true).2.as_deref(), Some("switched to cp2 because the VIP is unavailable"));
+    assert_eq!(
+        fixture.update(true).2.as_deref(),
+        Some("defib now connects directly to cp2 because the VIP is unavailable")
+    );
     assert_eq!(fixture.update(true).2, None, "said once");
     fixture.observe_apiserver(CP2, false, 3);
-    assert_eq!(fixture.update(true).2.as_deref(), Some("direct to cp3"));
+    assert_eq!(fixture.update(true).2.as_deref(), Some("defib now connects directly to cp3"));
     fixture.advance(5);
     fixture.observe_vip(true);
     assert!(fixture.update(true).0);
@@ -206,7 +209,7 @@ fn direct_route_fails_over_and_ends_once_the_vip_is_healthy() {
     let (direct, _, message) = fixture.update(false);
     assert_eq!(
         (direct, message.as_deref()),
-        (false, Some("switched back to the configured endpoint because the VIP is healthy"))
+        (false, Some("defib uses the configured endpoint again because the VIP is healthy"))
     );
 }
 

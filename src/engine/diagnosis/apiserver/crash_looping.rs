@@ -26,8 +26,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[
         "Find the API server's container ID on {node}: `talosctl -n {address} containers -k`. Then check its logs: \
          `talosctl -n {address} logs -k ID`.",
-        "If `poststarthook/rbac/bootstrap-roles` fails on every start, look for an admission webhook that matches \
-         RBAC roles and has no running pod.",
+        "If `poststarthook/rbac/bootstrap-roles` fails on every start, look for an admission webhook that intercepts \
+         Roles or ClusterRoles and whose Service has no endpoints.",
         "Fix the cause, then restart the kubelet on {node} to reset the backoff: `talosctl -n {address} service \
          kubelet restart`.",
     ],

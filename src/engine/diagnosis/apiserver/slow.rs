@@ -5,7 +5,7 @@
 //! `/readyz` within milliseconds.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_limit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, NodeName, ProbeFailure, ProbeKind};
 use crate::state::view::ClusterView;
@@ -86,9 +86,13 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_finding_open: bo
     let suffix =
         if is_majority { format!("; {slow} of {total} API servers are slow or unresponsive") } else { String::new() };
     RuleVerdict::raised(format!(
-        "/readyz latency is {} (threshold {}){suffix}",
+        "/readyz latency is {} ({}){suffix}",
         HumanDuration(apiserver_status.readyz_latency),
-        HumanDuration(limit)
+        describe_limit(
+            apiserver_status.readyz_latency >= limit,
+            HumanDuration(limit),
+            HumanDuration(view.threshold_duration(&READYZ_LATENCY_CLEAR_THRESHOLD))
+        )
     ))
     .mark_not_a_cause_if(!is_majority)
     .mark_explains_new_faults_if(is_majority)

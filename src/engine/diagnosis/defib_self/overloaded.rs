@@ -4,7 +4,7 @@
 //! third of the shortest deadline, 1.5 s. This finding explains no other.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_limit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
@@ -57,9 +57,14 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: b
     if lag < view.threshold_duration(if finding_was_open { &CLEAR_BELOW_TIMER_LAG } else { &RAISE_AT_TIMER_LAG }) {
         return RuleVerdict::ConditionAbsent;
     }
+    let limit = view.threshold_duration(&RAISE_AT_TIMER_LAG);
     RuleVerdict::raised(format!(
-        "defib's timers are firing {} late (threshold {})",
+        "defib's timers are firing {} late ({})",
         HumanDuration(lag),
-        HumanDuration(view.threshold_duration(&RAISE_AT_TIMER_LAG))
+        describe_limit(
+            lag >= limit,
+            HumanDuration(limit),
+            HumanDuration(view.threshold_duration(&CLEAR_BELOW_TIMER_LAG))
+        )
     ))
 }

@@ -63,8 +63,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         return RuleVerdict::ConditionAbsent;
     }
     let plural = if late == 1.0 { "" } else { "s" };
+    let threshold = if late >= limit { format!(" (threshold {limit})") } else { String::new() };
     RuleVerdict::raised(format!(
-        "etcd sent {late} heartbeat{plural} late in the last {} (threshold {limit}) and reported no network errors \
+        "etcd sent {late} heartbeat{plural} late in the last {}{threshold} and reported no network errors \
          to its peers",
         HumanDuration(window.duration)
     ))

@@ -5,7 +5,7 @@
 //! that is only cut off does not raise it.)
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_limit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind};
 use crate::reason::reason;
@@ -61,8 +61,9 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: b
     if elections >= current_limit {
         let plural = if elections == 1 { "" } else { "s" };
         return RuleVerdict::raised(format!(
-            "etcd had {elections} leader election{plural} in the last {} (threshold {limit})",
-            HumanDuration(ETCD_ELECTION_WINDOW)
+            "etcd had {elections} leader election{plural} in the last {} ({})",
+            HumanDuration(ETCD_ELECTION_WINDOW),
+            describe_limit(elections >= limit, limit, current_limit)
         ));
     }
     if view.nodes().iter().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok()) {

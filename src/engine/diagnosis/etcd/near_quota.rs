@@ -6,7 +6,7 @@
 use super::slow_disk::FSYNC_LATENCY_THRESHOLD;
 use crate::diagnosis::kubeadm_steps::DEFINE_ETCDCTL_FUNCTION;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_percent_limit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMetrics, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
@@ -90,7 +90,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     let quota = quota / MIB;
     let fsync = view.etcd_metrics_window(node).ok().and_then(|window| window.wal_fsync_quantile(0.99));
     RuleVerdict::raised(format!(
-        "the database uses {size:.0} MiB of its {quota:.0} MiB quota ({percent:.0}%, threshold {limit:.0}%)"
+        "the database uses {size:.0} MiB of its {quota:.0} MiB quota ({percent:.0}%, {})",
+        describe_percent_limit(percent, limit, current_limit)
     ))
     // The size does not slow the WAL down. If its fsyncs are slow, the disk itself is.
     .mark_not_a_cause_if(fsync.is_none_or(|took| took >= view.threshold_duration(&FSYNC_LATENCY_THRESHOLD)))

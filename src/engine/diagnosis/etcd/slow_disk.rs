@@ -6,7 +6,7 @@
 //! is the limit here.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::threshold::{Threshold, ThresholdUnit};
+use crate::finding::threshold::{Threshold, ThresholdUnit, describe_limit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
@@ -82,9 +82,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
             && p99 >= current_limit
         {
             slow.push(format!(
-                "p99 {operation} latency is {} (threshold {})",
+                "p99 {operation} latency is {} ({})",
                 HumanDuration(p99),
-                HumanDuration(limit)
+                describe_limit(p99 >= limit, HumanDuration(limit), HumanDuration(current_limit))
             ));
         }
     }

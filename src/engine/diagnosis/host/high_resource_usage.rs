@@ -8,7 +8,7 @@
 use super::assess_hypervisor_report;
 use super::resource_consumers::{describe_cpu_consumers, describe_swap_and_ksm};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_percent_limit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{HypervisorHost, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
@@ -102,8 +102,12 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         {
             let consumers = describe_cpu_consumers(view, host);
             high.push(format!(
-                "{name} is at {percent:.0}% CPU (threshold {:.0}%){consumers}",
-                view.threshold_value(&CPU_RAISED_ABOVE_PERCENT)
+                "{name} is at {percent:.0}% CPU ({}){consumers}",
+                describe_percent_limit(
+                    percent,
+                    view.threshold_value(&CPU_RAISED_ABOVE_PERCENT),
+                    view.threshold_value(&CPU_CLEAR_BELOW_PERCENT)
+                )
             ));
         }
         let mut short_of_memory = false;
@@ -113,8 +117,12 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
             short_of_memory = true;
             let details = describe_swap_and_ksm(host);
             high.push(format!(
-                "{name} is at {percent:.0}% memory (threshold {:.0}%){details}",
-                view.threshold_value(&MEMORY_RAISED_ABOVE_PERCENT)
+                "{name} is at {percent:.0}% memory ({}){details}",
+                describe_percent_limit(
+                    percent,
+                    view.threshold_value(&MEMORY_RAISED_ABOVE_PERCENT),
+                    view.threshold_value(&MEMORY_CLEAR_BELOW_PERCENT)
+                )
             ));
         }
         if !high.is_empty() {

@@ -7,7 +7,7 @@
 use super::assess_hypervisor_report;
 use super::resource_consumers::describe_swap_and_ksm;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_percent_limit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{HypervisorHost, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
@@ -72,7 +72,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         let name = &host.name;
         let details = describe_swap_and_ksm(host);
         RuleVerdict::raised(format!(
-            "{allocated:.0}% of the memory on {name} is allocated to VMs (threshold {raised:.0}%){details}"
+            "{allocated:.0}% of the memory on {name} is allocated to VMs ({}){details}",
+            describe_percent_limit(allocated, raised, clear)
         ))
     })
 }

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_limit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{MachineMetrics, NodeName, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
@@ -92,8 +92,12 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_finding_open: bo
     let direction = if offset < 0 { "behind" } else { "ahead of" };
     let skew = HumanDuration(Duration::from_millis(offset.unsigned_abs()));
     RuleVerdict::raised(format!(
-        "the node's clock is {skew} {direction} defib's clock (threshold {}){explanation}",
-        HumanDuration(view.threshold_duration(&SKEW_OPEN_THRESHOLD))
+        "the node's clock is {skew} {direction} defib's clock ({}){explanation}",
+        describe_limit(
+            offset.unsigned_abs() >= limit_ms,
+            HumanDuration(view.threshold_duration(&SKEW_OPEN_THRESHOLD)),
+            HumanDuration(view.threshold_duration(&SKEW_CLEAR_THRESHOLD))
+        )
     ))
     .mark_not_a_cause_if(is_defib_clock_wrong || skew.0 < CERTIFICATE_SKEW_LIMIT)
 }

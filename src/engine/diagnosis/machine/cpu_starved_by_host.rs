@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use crate::diagnosis::host::resource_consumers::describe_cpu_consumers;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_percent_limit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{HypervisorHost, NodeName, ProbeKind, VirtualMachine};
 use crate::reason::UnknownVerdictReason;
@@ -194,8 +194,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         CpuStarvation::Pressure(_) => PRESSURE_WINDOW,
     };
     RuleVerdict::raised(format!(
-        "{} is {percent:.0}% (threshold {limit:.0}%){host}{limit_hint}",
-        starvation.metric_name()
+        "{} is {percent:.0}% ({}){host}{limit_hint}",
+        starvation.metric_name(),
+        describe_percent_limit(percent, limit, clear_limit)
     ))
     .with_time_since_onset(onset_age)
     .mark_explains_new_faults_if(starvation.is_severe(view))

@@ -71,9 +71,13 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     };
     match filesystems.iter().filter(lacks_space).min_by_key(|fs| fs.available_bytes) {
         Some(full) => RuleVerdict::raised(format!(
-            "{} (threshold {} MB)",
+            "{} ({} MB)",
             disk_space_low::describe_free_space(full),
-            view.threshold_as_integer(&RAISE_BELOW_FREE_MB)
+            if is_filesystem_full(view, full) {
+                format!("threshold {}", view.threshold_as_integer(&RAISE_BELOW_FREE_MB))
+            } else {
+                format!("clears at {}", view.threshold_as_integer(&CLEAR_FROM_FREE_MB))
+            }
         ))
         .with_time_since_onset(view.lookup_node_probe(node, ProbeKind::MachineMetrics).request_age(view.now))
         .mark_explains_new_faults_if(true),

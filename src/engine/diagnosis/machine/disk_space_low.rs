@@ -62,10 +62,14 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     };
     match filesystems.iter().min_by_key(|fs| free_percent(fs)) {
         Some(low) if is_free_space_low(view, low, finding_was_open) => RuleVerdict::raised(format!(
-            "{} ({}%, threshold {}%)",
+            "{} ({}%, {}%)",
             describe_free_space(low),
             free_percent(low),
-            view.threshold_as_integer(&OPEN_BELOW_FREE_PERCENT)
+            if is_free_space_low(view, low, false) {
+                format!("threshold {}", view.threshold_as_integer(&OPEN_BELOW_FREE_PERCENT))
+            } else {
+                format!("clears at {}", view.threshold_as_integer(&CLOSE_AT_FREE_PERCENT))
+            }
         )),
         _ => RuleVerdict::ConditionAbsent,
     }

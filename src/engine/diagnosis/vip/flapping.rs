@@ -5,7 +5,7 @@
 //! adds a move, so `vip-settled` blocks it.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_limit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
 use crate::state::view::ClusterView;
@@ -79,7 +79,8 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: b
         let plural = if moves == 1 { "" } else { "s" };
         let window = HumanDuration(view.threshold_duration(&VIP_MOVE_WINDOW));
         return RuleVerdict::raised(format!(
-            "defib saw {moves} VIP failover{plural} in the last {window} (threshold {limit})"
+            "defib saw {moves} VIP failover{plural} in the last {window} ({})",
+            describe_limit(moves as u64 >= limit, limit, active_limit)
         ));
     }
     super::clear_if_holder_known(view)

@@ -61,6 +61,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         (_, Some(failure)) if is_lost => failure.to_string(),
         _ => return probe.unknown_reason(ProbeKind::Vip).map_or(RuleVerdict::ConditionAbsent, RuleVerdict::Unknown),
     };
+    if view.nodes().len() == 1 {
+        return RuleVerdict::raised(format!("{fault}, although the API server is ready"));
+    }
     let verb = if ready().count() == 1 { "is" } else { "are" };
     RuleVerdict::raised(format!(
         "{fault}, although {} of {} API servers {verb} ready",

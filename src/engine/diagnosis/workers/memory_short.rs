@@ -76,7 +76,7 @@ fn describe_worker(worker: &WorkerNode) -> String {
     let total = machine.memory_total_bytes / MIB;
     match last_oom_kill(machine) {
         Some(kill) => format!(
-            "{name} used up its {total} MiB of memory {} ago, and the {} process was OOM-killed",
+            "{name} ({total} MiB) ran out of memory {} ago, and the {} process was OOM-killed",
             HumanDuration(kill.age),
             memory::process_display_name(&kill.process_name)
         ),
