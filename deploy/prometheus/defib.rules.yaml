@@ -227,7 +227,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is starved of CPU by the hypervisor'
           description: |-
-            Throttle the busiest neighboring VM on the Proxmox host: `qm set VMID --cpulimit CORES`. If that is not enough, throttle the next busiest VM.
+            Throttle the busiest neighboring VM on the Proxmox host: `qm set VMID --cpulimit CORES`. Repeat for other busy VMs.
             If a backup is running, throttle it (`bwlimit`) or reschedule it. Pause any ZFS scrub on the host: `zpool scrub -p POOL`.
             On the Proxmox host, give NODE CPU priority over the workers: `qm set VMID --cpuunits 1024`.
           runbook_url: http://127.0.0.1:9870/findings#host-starved
@@ -298,7 +298,7 @@ groups:
           description: |-
             List the processes that use the most memory: `talosctl -n ADDRESS processes --sort rss`. If a process keeps growing, adding memory only buys time.
             Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, starting with any node whose API server is down. Continue when `defib check` shows `✓ ok`.
-            After the resize, raise the API server's memory request on NODE (this restarts the API server): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Keep the request below the memory limit. On Talos 1.14 and later, see the `KubeAPIServerConfig` document.
+            After the resize, raise the API server's memory request on NODE (this restarts the API server): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Keep it below the limit. For Talos 1.14+, see `KubeAPIServerConfig`.
           runbook_url: http://127.0.0.1:9870/findings#machine-memory-short
 
       - alert: ControlPlaneMachineDiskFull
@@ -718,7 +718,7 @@ groups:
           summary: '{{ $labels.cluster }}: the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} was OOM-killed'
           description: |-
             Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, starting with any node whose API server is down. Continue when `defib check` shows `✓ ok`.
-            After the resize, raise the API server's memory request on NODE (this restarts the API server): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Keep the request below the memory limit. On Talos 1.14 and later, see the `KubeAPIServerConfig` document.
+            After the resize, raise the API server's memory request on NODE (this restarts the API server): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Keep it below the limit. For Talos 1.14+, see `KubeAPIServerConfig`.
             If the API server on NODE hit its memory limit, raise the limit: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {limits: {memory: SIZE}}}}}'`. If you use a `KubeAPIServerConfig` document (Talos 1.14), set `resources` there instead.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-oom-killed
 

@@ -94,7 +94,7 @@ pub struct RecordFilter<'a> {
 
 impl RecordFilter<'_> {
     /// Builds the SQL condition and its parameters.
-    fn to_sql(&self, renames: &ClusterRenames) -> (String, Vec<Value>) {
+    fn sql_condition(&self, renames: &ClusterRenames) -> (String, Vec<Value>) {
         let (mut filter, mut values) = self.kinds_to_sql(self.kinds, renames);
         if let Some((since_ms, states)) = self.since_ms_and_lookback_kinds {
             let (state_filter, state_values) = self.kinds_to_sql(states, renames);
@@ -197,7 +197,7 @@ impl JournalReader {
         selection: &RecordFilter<'_>,
     ) -> Result<RowPage<RecordRow>, JournalError> {
         let renames = if selection.cluster.is_some() { self.cluster_renames()? } else { ClusterRenames::default() };
-        let (filter, values) = selection.to_sql(&renames);
+        let (filter, values) = selection.sql_condition(&renames);
         let limit = limit.min(MAX_PAGE_ROWS);
         let columns = self.columns(RECORD_READ_COLUMNS);
         let query = format!("SELECT {columns} FROM record WHERE {filter} ORDER BY seq DESC LIMIT {limit}");
@@ -213,7 +213,7 @@ impl JournalReader {
     /// # Errors
     /// Fails if SQLite does.
     pub fn count_records(&self, selection: &RecordFilter<'_>) -> Result<u64, JournalError> {
-        let (filter, values) = selection.to_sql(&self.cluster_renames()?);
+        let (filter, values) = selection.sql_condition(&self.cluster_renames()?);
         let query = format!("SELECT count(*) FROM record WHERE {filter}");
         let count = self.connection.query_row(&query, params_from_iter(values), |row| row.get(0));
         count.map(i64::unsigned_abs).map_err(JournalError::sqlite("read", &self.file))

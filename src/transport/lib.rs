@@ -7,7 +7,7 @@ pub mod http_request;
 pub mod io_errors;
 pub mod metrics_auth;
 #[cfg(any(test, feature = "testing"))]
-#[cfg_attr(not(test), expect(clippy::unwrap_used, reason = "a test helper fails by panicking"))]
+#[expect(clippy::unwrap_used, reason = "a test helper fails by panicking")]
 pub mod testing;
 pub mod tls;
 

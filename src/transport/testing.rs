@@ -23,6 +23,12 @@ pub struct TestCa {
     pub certificate_pem: String,
 }
 
+impl Default for TestCa {
+    fn default() -> TestCa {
+        TestCa::new()
+    }
+}
+
 impl TestCa {
     pub fn new() -> TestCa {
         let mut params = CertificateParams::new(Vec::new()).unwrap();

@@ -74,7 +74,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         [] => RuleVerdict::ConditionAbsent,
         serving => RuleVerdict::raised(format!(
             "{symptom}, while etcd is healthy on {} ({} of {} voting members; quorum requires {})",
-            and_list(&serving),
+            and_list(serving),
             serving.len(),
             view.voter_count(),
             view.quorum_size()

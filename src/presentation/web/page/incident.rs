@@ -57,7 +57,7 @@ pub(in super::super) fn render_incident_page(
                     (collapsed("would-have-run", "Playbooks that would have run if allowed", "plain", &report.playbooks_lacking_permission))
                     (collapsed("not-done", "Playbooks blocked by a safety check or a pause", "plain", &report.blocked_playbooks))
                     (collapsed("chain", "Causal chain", "plain", &report.causal_chain))
-                    (collapsed("before", "Changes in the hour before the incident", "plain", &report.preceding_changes))
+                    (collapsed("before", "Events before the incident", "plain", &report.preceding_changes))
                     @if !other_incidents.is_empty() {
                         section { (collapsed_details("others", &html! { "Other incidents in " (watched.name) }, &incident_links(&other_incidents))) }
                     }
