@@ -297,8 +297,8 @@ groups:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is low on memory'
           description: |-
             List the processes that use the most memory: `talosctl -n ADDRESS processes --sort rss`. If a process keeps growing, adding memory only buys time.
-            Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, starting with any node whose API server is down. Continue when `defib check` shows `✓ ok`.
-            After the resize, raise the API server's memory request on NODE (this restarts the API server): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Keep it below the limit. For Talos 1.14+, see `KubeAPIServerConfig`.
+            Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, failed nodes first. Continue when `defib check` shows `✓ ok`.
+            Next, raise the API server's memory request on NODE, which restarts it: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Keep it below the limit. For Talos 1.14+, see `KubeAPIServerConfig`.
           runbook_url: http://127.0.0.1:9870/findings#machine-memory-short
 
       - alert: ControlPlaneMachineDiskFull
@@ -445,7 +445,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: etcd on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} was OOM-killed'
           description: |-
-            Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, starting with any node whose API server is down. Continue when `defib check` shows `✓ ok`.
+            Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, failed nodes first. Continue when `defib check` shows `✓ ok`.
             If etcd's memory usage spikes on every start, revert the last etcd configuration change (for example, to the compaction settings).
           runbook_url: http://127.0.0.1:9870/findings#etcd-oom-killed
 
@@ -717,8 +717,8 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} was OOM-killed'
           description: |-
-            Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, starting with any node whose API server is down. Continue when `defib check` shows `✓ ok`.
-            After the resize, raise the API server's memory request on NODE (this restarts the API server): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Keep it below the limit. For Talos 1.14+, see `KubeAPIServerConfig`.
+            Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, failed nodes first. Continue when `defib check` shows `✓ ok`.
+            Next, raise the API server's memory request on NODE, which restarts it: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Keep it below the limit. For Talos 1.14+, see `KubeAPIServerConfig`.
             If the API server on NODE hit its memory limit, raise the limit: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {limits: {memory: SIZE}}}}}'`. If you use a `KubeAPIServerConfig` document (Talos 1.14), set `resources` there instead.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-oom-killed
 

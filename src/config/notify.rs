@@ -27,7 +27,7 @@ use super::maintenance_windows;
 
 pub(super) const MAX_RECEIVERS: usize = 16;
 /// The directory in which systemd stores a service's credentials. Only the service knows its path.
-pub const SYSTEMD_CREDENTIALS_DIR_VAR: &str = "$CREDENTIALS_DIRECTORY";
+pub const SYSTEMD_CREDENTIALS_PATH_PREFIX: &str = "$CREDENTIALS_DIRECTORY";
 pub(super) const RECEIVER_KINDS: [(&str, NotificationReceiverKind); 10] = [
     ("webhook", NotificationReceiverKind::Webhook),
     ("ntfy", NotificationReceiverKind::Ntfy),
@@ -314,8 +314,8 @@ pub(super) fn parse_credential_path(
         ));
         return None;
     }
-    let credential = text.strip_prefix(SYSTEMD_CREDENTIALS_DIR_VAR).and_then(|text| text.strip_prefix('/'));
-    let credentials_dir = std::env::var_os(SYSTEMD_CREDENTIALS_DIR_VAR.trim_start_matches('$'));
+    let credential = text.strip_prefix(SYSTEMD_CREDENTIALS_PATH_PREFIX).and_then(|text| text.strip_prefix('/'));
+    let credentials_dir = std::env::var_os(SYSTEMD_CREDENTIALS_PATH_PREFIX.trim_start_matches('$'));
     Some(match (credential, credentials_dir) {
         (None, _) => base_dir.join(text),
         (Some(name), Some(credentials_dir)) => Path::new(&credentials_dir).join(name),

@@ -12,7 +12,7 @@ use defib_clusters::client::config_file_credential::{ConfigFileCredential, Crede
 use defib_clusters::hypervisor::proxmox::api as proxmox;
 use defib_config::{
     ClusterConfig, Config, HypervisorConfig, KubernetesCredential, NotificationReceiverConfig, ProxmoxCertificateTrust,
-    ProxmoxTokenConfig, SYSTEMD_CREDENTIALS_DIR_VAR,
+    ProxmoxTokenConfig, SYSTEMD_CREDENTIALS_PATH_PREFIX,
 };
 use defib_formats::sanitize::format_error_chain;
 use defib_presentation::notify;
@@ -195,7 +195,7 @@ fn check_receiver_file(
     check: &FileCheck<'_>,
 ) -> Option<ConfigFileProblem> {
     // Only the service itself can read systemd's credentials.
-    if path.starts_with(SYSTEMD_CREDENTIALS_DIR_VAR) {
+    if path.starts_with(SYSTEMD_CREDENTIALS_PATH_PREFIX) {
         return None;
     }
     let message = check(path).err()?;
@@ -240,7 +240,7 @@ fn check_hypervisor(config: &Config, HypervisorConfig { name, proxmox }: &Hyperv
     };
     // Only the service itself can read systemd's credentials.
     let tokens = std::iter::once(&proxmox.read_token).chain(&proxmox.write_token);
-    let tokens = tokens.filter(|token| !token.secret_file.starts_with(SYSTEMD_CREDENTIALS_DIR_VAR));
+    let tokens = tokens.filter(|token| !token.secret_file.starts_with(SYSTEMD_CREDENTIALS_PATH_PREFIX));
     problems.extend(tokens.filter_map(check_token));
     problems
 }

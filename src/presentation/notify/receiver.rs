@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use defib_config::{NotificationReceiverConfig, NotificationReceiverKind, SYSTEMD_CREDENTIALS_DIR_VAR};
+use defib_config::{NotificationReceiverConfig, NotificationReceiverKind, SYSTEMD_CREDENTIALS_PATH_PREFIX};
 use defib_engine::time::UnixMs;
 use defib_formats::sanitize::sanitize_server_text;
 use defib_journal::NotificationBody;
@@ -391,7 +391,7 @@ fn read_first_line(file: &Path, key: &'static str, usage: SecretKind) -> Result<
 }
 
 fn check_systemd_credential_available(file: &Path, key: &'static str) -> Result<(), NotificationSendError> {
-    if file.starts_with(SYSTEMD_CREDENTIALS_DIR_VAR) {
+    if file.starts_with(SYSTEMD_CREDENTIALS_PATH_PREFIX) {
         let reason = "systemd provides this credential only to the service; see `defib notify test --help`".to_owned();
         return Err(NotificationSendError::UnreadableFile { key, reason });
     }

@@ -18,12 +18,12 @@ use crate::time::debounce::DebounceTiming;
 
 /// The first next step for every memory shortage.
 pub(crate) const ADD_MEMORY_ADVICE: &str = "Give {node} more memory{memory-figures}. On {own-host}, run `qm set {vm} \
-    --memory {mib}`, then `qm reboot {vm}`. Resize one node at a time, starting with any node whose API server is \
-    down. Continue when `defib check` shows `✓ ok`.";
+    --memory {mib}`, then `qm reboot {vm}`. Resize one node at a time, failed nodes first. Continue when `defib \
+    check` shows `✓ ok`.";
 /// Talos requests 512 MiB for it. That gave it an `oom_score_adj` of 827 in incident B.
-pub(crate) const RAISE_MEMORY_REQUEST_ADVICE: &str = "After the resize, raise the API server's memory request on \
-    {node} (this restarts the API server): `talosctl -n {address} patch mc -p '{cluster: {apiServer: {resources: \
-    {requests: {memory: {request}}}}}}'`. Keep it below the limit. For Talos 1.14+, see `KubeAPIServerConfig`.";
+pub(crate) const RAISE_MEMORY_REQUEST_ADVICE: &str = "Next, raise the API server's memory request on {node}, which \
+    restarts it: `talosctl -n {address} patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: \
+    {request}}}}}}'`. Keep it below the limit. For Talos 1.14+, see `KubeAPIServerConfig`.";
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-oom-killed",

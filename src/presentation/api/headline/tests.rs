@@ -208,7 +208,10 @@ fn impact_text_matches_open_findings() {
         currently_clear_flapping_findings: [finding_key("apiserver-not-ready cp1")].into(),
         ..incident_status(&["apiserver-not-ready cp1"])
     };
-    assert!(headline_of(&flapping).impact.unwrap().ends_with("may fail intermittently."));
+    assert_eq!(
+        headline_of(&flapping).impact.unwrap(),
+        "deployments and kubectl, which may fail intermittently. Existing pods keep running."
+    );
 }
 
 #[test]
