@@ -19,7 +19,7 @@ pub struct MachineIdentity {
 
 impl MachineIdentity {
     /// Whether its host name is that of this node.
-    pub fn matches_node(&self, node: &str) -> bool {
+    pub fn has_hostname_of_node(&self, node: &str) -> bool {
         same_host(&self.host_name, node)
     }
 
@@ -44,10 +44,10 @@ mod tests {
         let identity =
             |host_name: &str| MachineIdentity { host_name: host_name.to_owned(), ..MachineIdentity::default() };
         for (host_name, node) in [("cp1", "cp1"), ("cp1", "cp1.example.com"), ("CP1.example.com", "cp1")] {
-            assert!(identity(host_name).matches_node(node), "{host_name} {node}");
+            assert!(identity(host_name).has_hostname_of_node(node), "{host_name} {node}");
         }
         for (host_name, node) in [("cp1", "cp2"), ("cp1", "cp10"), ("", "cp1"), ("example.com", "cp1.example.com")] {
-            assert!(!identity(host_name).matches_node(node), "{host_name} {node}");
+            assert!(!identity(host_name).has_hostname_of_node(node), "{host_name} {node}");
         }
         let matches_certificate = |name: &str| {
             MachineIdentity { certificate_common_name: name.to_owned(), ..identity("cp1") }

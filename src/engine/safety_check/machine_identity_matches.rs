@@ -102,8 +102,10 @@ fn check_addresses_not_swapped(ctx: &SafetyCheckContext<'_>) -> Result<(), Block
         matches!(ctx.playbook.action_class(), ActionRiskLevel::ModifiesEtcdData | ActionRiskLevel::ErasesMachine);
     for node in view.nodes() {
         let Ok(identity) = view.node_probe_data::<MachineIdentity>(node) else { continue };
-        if !identity.matches_node(node) && (node == target_node || identity.matches_node(target_node) || all_nodes) {
-            let hint = if view.nodes().iter().any(|node| identity.matches_node(node)) {
+        if !identity.has_hostname_of_node(node)
+            && (node == target_node || identity.has_hostname_of_node(target_node) || all_nodes)
+        {
+            let hint = if view.nodes().iter().any(|node| identity.has_hostname_of_node(node)) {
                 "correct the node addresses in defib.yaml (two may be swapped)"
             } else {
                 "correct the node's name or address in defib.yaml"
@@ -126,7 +128,9 @@ fn check_addresses_not_swapped(ctx: &SafetyCheckContext<'_>) -> Result<(), Block
 fn check_identity_matches(ctx: &SafetyCheckContext<'_>, identity: &MachineIdentity) -> Result<(), Blocker> {
     let view = &ctx.view;
     let target_node = ctx.target_node;
-    if let Some(duplicate) = view.nodes().iter().find(|node| *node != target_node && identity.matches_node(node)) {
+    if let Some(duplicate) =
+        view.nodes().iter().find(|node| *node != target_node && identity.has_hostname_of_node(node))
+    {
         let reason = reason!(
             "{patient} and {twin} have the same hostname. Give each node a unique hostname",
             patient = target_node,

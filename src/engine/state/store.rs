@@ -231,7 +231,7 @@ impl ObservationStore {
                 self.cluster_api
                     .insert(node.clone(), (ClusterApiState { replacement_reason: replacement, ..state.clone() }, at));
             }
-            ProbeData::MachineIdentity(identity) if !identity.matches_node(node) => {
+            ProbeData::MachineIdentity(identity) if !identity.has_hostname_of_node(node) => {
                 self.last_wrong_host_by_node.insert(node.clone(), (identity.host_name.clone(), at));
             }
             _ => {}

@@ -86,7 +86,9 @@ impl TalosClient {
         let identity =
             MachineIdentity { host_name: sanitize_server_text(&host.hostname), ..MachineIdentity::default() };
         let recorded = self.previously_reported_hostname.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        if identity.matches_node(expected) || recorded.is_some_and(|recorded| identity.matches_node(&recorded)) {
+        if identity.has_hostname_of_node(expected)
+            || recorded.is_some_and(|recorded| identity.has_hostname_of_node(&recorded))
+        {
             return Ok(());
         }
         Err(TalosActionError::WrongMachine { expected_hostname: expected.clone(), actual_hostname: identity.host_name })

@@ -20,7 +20,8 @@ impl PauseAndLimitStore {
         self.has_unsaved_machine_identities = true;
         if let Some(EverMonitoredNode { cluster, node_name: node, host_name: Some(host_name), .. }) =
             self.known_machines.get(index)
-            && !(MachineIdentity { host_name: host_name.clone(), ..MachineIdentity::default() }).matches_node(node)
+            && !(MachineIdentity { host_name: host_name.clone(), ..MachineIdentity::default() })
+                .has_hostname_of_node(node)
         {
             tracing::warn!(
                 "{cluster}: {node} has the hostname {host_name:?}; defib will not act on any other machine at that \
@@ -75,9 +76,9 @@ fn match_identity(mut nodes: Vec<&mut EverMonitoredNode>, node: &str, identity: 
         return false;
     }
     let has_reported =
-        |entry: &EverMonitoredNode| entry.host_name.as_ref().is_some_and(|name| identity.matches_node(name));
+        |entry: &EverMonitoredNode| entry.host_name.as_ref().is_some_and(|name| identity.has_hostname_of_node(name));
     // The configuration comes first: an operator accepts another machine by giving the node its host name.
-    let by_config = nodes.iter().position(|entry| identity.matches_node(&entry.node_name));
+    let by_config = nodes.iter().position(|entry| identity.has_hostname_of_node(&entry.node_name));
     let known = by_config.or_else(|| nodes.iter().position(|entry| has_reported(entry)));
     let unnamed = || nodes.iter().position(|entry| entry.node_name == node && entry.host_name.is_none());
     let Some(machine) = known.or_else(unnamed).and_then(|index| nodes.get_mut(index)) else { return false };

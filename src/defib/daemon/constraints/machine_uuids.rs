@@ -67,7 +67,7 @@ impl<O: ClusterBackend> EngineDriver<DaemonEngineIo<O>> {
 fn machine_uuid(outcome: &ProbeOutcome, node: &str) -> Option<String> {
     match outcome {
         ProbeOutcome::Healthy(ProbeData::MachineIdentity(identity))
-            if identity.matches_node(node) && identity.certificate_matches_host_name() =>
+            if identity.has_hostname_of_node(node) && identity.certificate_matches_host_name() =>
         {
             identity.firmware_uuid.clone()
         }
