@@ -36,13 +36,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const INITIAL_BACKOFF: Duration = Duration::from_secs(10);
 const MAX_BACKOFF: Duration = Duration::from_secs(5 * 60);
 
-/// Returns a new ticket, or an empty string if the system RNG fails. Notifications that `merge` groups get the same
-/// ticket.
-pub(super) fn new_ack_token(at_ms: i64, summary: &str) -> String {
+/// Returns a new ticket, or an empty string if the system RNG fails. Grouped notifications must share one, so `status`
+/// is the title without the cluster and the root cause.
+pub(super) fn new_ack_token(at_ms: i64, status: &str) -> String {
     static SECRET: OnceLock<Option<Key>> = OnceLock::new();
     let secret = SECRET.get_or_init(|| Key::generate(HMAC_SHA256, &SystemRandom::new()).ok());
     let Some(key) = secret else { return String::new() };
-    let signature = sign(key, format!("{at_ms} {summary}").as_bytes());
+    let signature = sign(key, format!("{at_ms} {status}").as_bytes());
     super::to_hex(&signature.as_ref()[..ACK_TOKEN_BYTES])
 }
 

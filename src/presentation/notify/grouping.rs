@@ -2,10 +2,11 @@
 //! notification that names them all.
 //!
 //! Each cluster keeps its own thread and journal records. Only outgoing notifications are grouped: those with the same
-//! timestamp whose titles differ only in the cluster name and the root cause. The same records therefore produce the
-//! same notification after a crash. Alertmanager and PagerDuty group alerts themselves, and get each one separately.
+//! timestamp and event whose titles differ only in the cluster name and the root cause. The same records therefore
+//! produce the same notification after a crash. Alertmanager and PagerDuty group alerts themselves, and get each one
+//! separately.
 
-use defib_journal::{NotificationBody, NotificationLine, NotificationLineKind};
+use defib_journal::{NotificationBody, NotificationEvent, NotificationLine, NotificationLineKind};
 
 use super::acknowledge::join_ack_tokens;
 use super::text::{MAX_TEXT_BYTES, title_without_cause, truncate_lines};
@@ -18,15 +19,20 @@ const GROUP_NEXT_STEP_LINE: &str =
 
 /// Sorts notifications so that those to be grouped are adjacent.
 pub(super) fn sort_notices_for_grouping(notices: &mut [NotificationBody]) {
-    notices.sort_by(|a, b| title_state(a).cmp(title_state(b)));
+    notices.sort_by(|a, b| group_key(a).cmp(&group_key(b)));
 }
 
 /// Merges adjacent notifications that belong to one group.
 pub(super) fn group_notices(notices: &[NotificationBody]) -> Vec<NotificationBody> {
     notices
-        .chunk_by(|notice, next| notice.at_ms == next.at_ms && title_state(notice) == title_state(next))
+        .chunk_by(|notice, next| notice.at_ms == next.at_ms && group_key(notice) == group_key(next))
         .filter_map(merge_group)
         .collect()
+}
+
+/// Different events can have the same title. The event decides the urgency, so they must not be merged.
+fn group_key(notice: &NotificationBody) -> (&str, NotificationEvent) {
+    (title_state(notice), notice.event)
 }
 
 /// The title without the cluster.
@@ -149,6 +155,16 @@ mod tests {
         assert_eq!(both.text, lines.join("\n"));
         // After a crash, the remaining rows make the same message.
         assert_eq!(group_notices(&due[1..3]), std::slice::from_ref(both));
+    }
+
+    #[test]
+    fn new_outage_is_not_merged_into_another_clusters_update() {
+        let mut due = [("edge", NotificationEvent::CauseChanged), ("prod", NotificationEvent::Outage)]
+            .map(|(cluster, event)| NotificationBody { event, ..notice(cluster, "Outage", 1) });
+        sort_notices_for_grouping(&mut due);
+        let sent = group_notices(&due);
+        assert_eq!(sent.len(), 2);
+        assert!(sent.iter().any(|notice| notice.cluster == "prod" && notice.event == NotificationEvent::Outage));
     }
 
     #[test]

@@ -321,12 +321,12 @@ impl ClusterNotificationState {
             (text::title_cause(state), text::notice_lines(state, ack.as_ref(), updates))
         };
         let cause = title_cause.as_ref().map(|cause| format!("{CAUSE_SEPARATOR}{cause}")).unwrap_or_default();
-        let summary = format!("{}{suffix}{cause}", text::title_status(level));
+        let status = format!("{}{suffix}", text::title_status(level));
         // Replaying a rehearsal gives the same times and incidents, so the key must include the process name.
         let (rehearsal, run) =
             if state.simulated { ("REHEARSAL ", state.daemon_instance_id.as_str()) } else { ("", "") };
         let renamed_from = self.unresolved_notice().and_then(|open| open.renamed_from.clone());
-        let new_ack_token = || acknowledge::new_ack_token(wall.0, &summary);
+        let new_ack_token = || acknowledge::new_ack_token(wall.0, &status);
         NotificationBody {
             idempotency_key: format!("{run}{}/{thread}/{}", renamed_from.as_ref().unwrap_or(&state.cluster), wall.0),
             event,
@@ -339,7 +339,7 @@ impl ClusterNotificationState {
             health_level: level.name().to_owned(),
             root_cause: self.root_cause.0.clone(),
             proposed_run: proposal,
-            title: format!("{rehearsal}{}: {summary}", state.cluster),
+            title: format!("{rehearsal}{}: {status}{cause}", state.cluster),
             title_cause,
             is_critical: critical,
             ack_token: notice_sharing_ack_token.map_or_else(new_ack_token, |open| open.ack_token.clone()),

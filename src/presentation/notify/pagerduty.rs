@@ -13,8 +13,10 @@ use super::text::{TextSpan, spans_by_line, to_ascii_href, truncate};
 
 const MAX_SUMMARY_LEN: usize = 1_024;
 
+/// The links come from `unshortened`, because the length limit may have dropped the runbook from `notice`.
 pub(super) fn build_requests(
     notice: &NotificationBody,
+    unshortened: &NotificationBody,
     link: Option<&str>,
     routing_key: &str,
 ) -> Vec<NotificationHttpRequest> {
@@ -24,7 +26,7 @@ pub(super) fn build_requests(
         let key = digest(&SHA256, format!("{thread}/{}/{critical}", notice.outage_started_at_ms).as_bytes());
         json!({ "routing_key": routing_key, "event_action": action, "dedup_key": super::to_hex(key.as_ref()) })
     };
-    let trigger = || add_trigger_payload(event("trigger", notice.is_critical), notice, link);
+    let trigger = || add_trigger_payload(event("trigger", notice.is_critical), notice, unshortened, link);
     let mut events = match notice.event {
         NotificationEvent::Recovered => vec![event("resolve", true), event("resolve", false)],
         NotificationEvent::Acknowledged => Vec::new(),
@@ -37,13 +39,18 @@ pub(super) fn build_requests(
     events.iter().map(NotificationHttpRequest::json).collect()
 }
 
-fn add_trigger_payload(mut event: Value, notice: &NotificationBody, link: Option<&str>) -> Value {
+fn add_trigger_payload(
+    mut event: Value,
+    notice: &NotificationBody,
+    unshortened: &NotificationBody,
+    link: Option<&str>,
+) -> Value {
     let severity = match notice.event {
         NotificationEvent::Test => "info",
         _ if notice.is_critical => "critical",
         _ => "warning",
     };
-    let runbook = spans_by_line(notice).flatten().filter_map(|piece| match piece {
+    let runbook = spans_by_line(unshortened).flatten().filter_map(|piece| match piece {
         TextSpan::Link(url) => Some((url, "Runbook")),
         TextSpan::Plain(_) | TextSpan::Code(_) => None,
     });

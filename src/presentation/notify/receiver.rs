@@ -164,6 +164,7 @@ pub async fn send_notification(
         NotificationReceiverKind::Command => external_command::ack_line(link).chars().count(),
         _ => acknowledge::ACK_BUTTON_LABEL.len(),
     });
+    let unshortened = notice;
     let notice = &length_limit::fit_to_message_limit(notice, link_chars);
     let secrets = ReceiverSecrets::load(receiver).await?;
     let requests = match receiver.kind {
@@ -191,7 +192,7 @@ pub async fn send_notification(
             vec![telegram::build_request(notice, quiet, link, &receiver.telegram_chat)]
         }
         NotificationReceiverKind::PagerDuty => {
-            pagerduty::build_requests(notice, link, secrets.token.as_deref().unwrap_or_default())
+            pagerduty::build_requests(notice, unshortened, link, secrets.token.as_deref().unwrap_or_default())
         }
     };
     secrets.send(receiver, requests).await

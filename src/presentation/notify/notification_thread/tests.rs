@@ -378,3 +378,16 @@ fn restart_neither_repeats_notification_nor_loses_recovery() {
     assert_ne!(recovery.idempotency_key, notice.idempotency_key);
     assert!(recovery.text.contains(&finding_title("kubelet-down", &["cp1"])), "{}", recovery.text);
 }
+
+#[test]
+fn simultaneous_outages_share_an_ack_token_whatever_their_causes() {
+    let [first, second] = ["cp1", "cp2"].map(|node| {
+        let mut fixture = ThreadFixture::new();
+        fixture.state.root_cause =
+            Some(api::FindingKeyJson { finding: "kubelet-down".to_owned(), scope: node.to_owned() });
+        fixture.run_at_health_level(30, HealthLevel::Outage);
+        fixture.thread.unresolved_notice().unwrap().clone()
+    });
+    assert_ne!(first.title, second.title);
+    assert!(!first.ack_token.is_empty() && first.ack_token == second.ack_token, "{first:?}\n{second:?}");
+}
