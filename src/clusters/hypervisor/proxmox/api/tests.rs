@@ -504,7 +504,7 @@ async fn sends_token_only_to_trusted_certificate() {
 
     // The reported fingerprint is the one for the configuration.
     let unpinned = version(ProxmoxCertificateTrust::Fingerprints(vec![[7; 32]])).await.unwrap_err().to_string();
-    let (_, fingerprint) = unpinned.rsplit_once(' ').unwrap();
+    let (_, fingerprint) = unpinned.trim_end_matches('"').rsplit_once(' ').unwrap();
     let bytes: Vec<u8> = fingerprint.split(':').map(|pair| u8::from_str_radix(pair, 16).unwrap()).collect();
     assert_eq!(pve.received_requests(), [""; 0], "neither was asked");
     let pinned = ProxmoxCertificateTrust::Fingerprints(vec![[7; 32], bytes.try_into().unwrap()]);
