@@ -99,13 +99,14 @@ fn check_vip_loss(context: &E2eContext, browser: &mut HeadlessBrowser) {
         TIMEOUT,
         &format!(
             "{} && {}",
-            page_contains("Connect directly to cp"),
+            page_contains("Meanwhile, connect directly to cp"),
             page_contains("defib has been bypassing the VIP since ")
         ),
     );
     browser.screenshot("vip-lost");
     context.lab.clear_faults_and_recover().unwrap();
-    let vip_route_restored_js = format!("{} && !{}", page_is_healthy(), page_contains("Connect directly to"));
+    let vip_route_restored_js =
+        format!("{} && !{}", page_is_healthy(), page_contains("Meanwhile, connect directly to"));
     browser.wait_until("the page goes back to the address", 2 * TIMEOUT, &vip_route_restored_js);
 }
 
@@ -157,11 +158,8 @@ fn check_stale_page(
     let stale = format!("{} && {}", page_contains("Stale data. The daemon has not responded since"), tab(true));
     browser.wait_until("the page and its tab say that it is stale", Duration::from_secs(20), &stale);
     browser.screenshot("stale");
-    let forbidden: Vec<_> = browser
-        .console_errors
-        .iter()
-        .filter(|page_contains| page_contains.contains("Content Security Policy"))
-        .collect();
+    let forbidden: Vec<_> =
+        browser.console_errors.iter().filter(|error| error.contains("Content Security Policy")).collect();
     assert!(forbidden.is_empty(), "{forbidden:?}");
     let daemon = context.spawn_daemon(config);
     let live = format!(
