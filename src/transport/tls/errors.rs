@@ -97,7 +97,7 @@ fn classify_certificate_error(error: &CertificateError) -> ProbeFailure {
             (TlsFault::UnknownAuthority(name), text)
         }
         CertificateError::Other(OtherError(error)) if error.is::<UnpinnedCertificateError>() => {
-            (TlsFault::Other, format!("`fingerprints` does not contain the server certificate's fingerprint {error}"))
+            (TlsFault::Other, format!("the server's fingerprint is not in `fingerprints`; it is {error}"))
         }
         error => (TlsFault::Other, describe_other_certificate_error(error).to_owned()),
     };
