@@ -26,6 +26,9 @@ use crate::fleet_clients::FleetClients;
 use crate::hypervisor::VmOperationRequest;
 use crate::node_driver::{NodeOperation, NodeOperationRequest};
 
+/// An etcd member's client, with the name of its node.
+type NamedMember = (String, std::sync::Arc<crate::client::etcd::EtcdMemberClient>);
+
 /// Executes steps, each in its own task.
 #[derive(Clone)]
 pub struct StepExecutor {

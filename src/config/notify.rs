@@ -18,6 +18,7 @@
 
 use std::path::{Path, PathBuf};
 
+use defib_engine::reason::join_with_and;
 use defib_engine::safety::maintenance_window::MaintenanceWindow;
 use defib_formats::yaml::{YamlMap, YamlNode, YamlReader};
 
@@ -222,10 +223,8 @@ fn reject_unused_keys(reader: &YamlReader<'_>, map: &YamlMap<'_>, receiver: &Not
         if let Some(node) = map.get(key)
             && !kinds.contains(&receiver.kind)
         {
-            let mut names: Vec<&str> = kinds.iter().map(|kind| kind.name()).collect();
-            let last = names.pop().unwrap_or_default();
-            let others = if names.is_empty() { String::new() } else { names.join(", ") + " and " };
-            reader.report_error(node.position, format!("`{key}` is only supported for {others}{last} receivers"));
+            let names = join_with_and(&Vec::from_iter(kinds.iter().map(|kind| kind.name())));
+            reader.report_error(node.position, format!("`{key}` is only supported for {names} receivers"));
         }
     }
     for key in ["url-file", "ca"] {

@@ -13,9 +13,10 @@ pub(crate) mod machine;
 pub mod memory;
 pub(crate) mod placeholders;
 mod rule;
+#[cfg(test)]
+mod title_tests;
 pub(crate) mod tls_endpoints;
 pub(crate) mod vip;
-mod wording;
 mod workers;
 
 pub use causal_map::{Component, FailureMode};

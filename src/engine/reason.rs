@@ -10,6 +10,13 @@ use std::time::Duration;
 use crate::observation::{BootStage, NodeName, ProbeFailure, ProbeKind, UnknownStateCause};
 use crate::time::HumanDuration;
 
+/// Formats `cp1`, `cp1 and cp2` or `cp1, cp2 and cp3`.
+pub fn join_with_and<T: fmt::Display>(items: &[T]) -> String {
+    let mut items: Vec<String> = items.iter().map(ToString::to_string).collect();
+    let last = items.pop().unwrap_or_default();
+    if items.is_empty() { last } else { format!("{} and {last}", items.join(", ")) }
+}
+
 /// Why something is unknown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum UnknownVerdictReason {

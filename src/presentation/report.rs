@@ -29,15 +29,6 @@ fn cause_text(finding: &str, title: String) -> String {
     if api::only_restates_cluster_state(finding) { format!("not identified (symptom: {title})") } else { title }
 }
 
-/// Joins names as in `cp1, cp2 and cp3`.
-fn join_with_and<S: AsRef<str>>(names: &[S]) -> String {
-    let names: Vec<&str> = names.iter().map(AsRef::as_ref).collect();
-    match names.split_last() {
-        Some((last, others)) if !others.is_empty() => format!("{} and {last}", others.join(", ")),
-        _ => names.concat(),
-    }
-}
-
 /// Returns who was affected longest while the cluster was at its worst, and the first record that says so. `rows`
 /// belong to one cluster, and `time` is in Unix milliseconds.
 fn longest_lasting_impact(rows: &[RecordRow], time: RangeInclusive<i64>) -> Option<(&str, i64)> {

@@ -3,6 +3,7 @@
 use std::net::TcpListener;
 
 use super::{CliTestEnv, read_file, reserve_port, send_raw_http_to_port, wait_until};
+use crate::collapse_whitespace;
 
 /// Returns the evidence of a finding, if the daemon has it open.
 fn finding_text(env: &CliTestEnv, name: &str) -> Option<String> {
@@ -47,7 +48,7 @@ fn broken_subsystems_reported_until_fixed() {
     assert!(send_raw_http_to_port(env.daemon_port, "GET /metrics HTTP/1.0\r\n\r\n").contains(series));
     for command in ["status", "explain", "check"] {
         let (_, stdout, stderr) = env.run_defib(&[command]);
-        let output = (stdout + &stderr).split_whitespace().collect::<Vec<_>>().join(" ");
+        let output = collapse_whitespace(&(stdout + &stderr));
         assert!(subsystems.iter().all(|subsystem| output.contains(subsystem)), "{command}: {output}");
     }
     assert!(env.run_defib(&["check", "--output", "json"]).1.contains("safety-net-broken"));

@@ -4,6 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use super::{CliTestEnv, read_file, wait_until};
+use crate::collapse_whitespace;
 
 /// Runs openssl in the test directory and returns its output.
 fn openssl(env: &CliTestEnv, line: &str) -> String {
@@ -81,7 +82,7 @@ fn client_certificates_are_issued_from_a_machine_configuration() {
     let (code, stdout, stderr) = env.run_defib(&["check"]);
     // Every port closes its connections immediately, which is inconclusive and not a credential's fault.
     assert_eq!((code, stderr.as_str()), (4, ""), "{stdout}");
-    let screen = stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+    let screen = collapse_whitespace(&stdout);
     assert!(screen.contains("defib cannot tell whether the cluster is available"), "{stdout}");
     assert!(screen.contains("- not configured"), "{stdout}");
 

@@ -6,7 +6,7 @@ use std::process::Stdio;
 use defib_engine::time::UnixMs;
 use defib_journal::Journal;
 
-use crate::{ChildGuard, CliTestEnv, exit_code_stdout_stderr, wait_until};
+use crate::{ChildGuard, CliTestEnv, collapse_whitespace, exit_code_stdout_stderr, wait_until};
 
 #[test]
 fn unresponsive_journal_holder_is_named() {
@@ -37,7 +37,7 @@ fn unwatched_cluster_is_not_reported_healthy() {
     std::fs::write(&file, std::fs::read_to_string(&file).unwrap() + extra_cluster).unwrap();
     for args in [&["status"][..], &["explain"], &["explain", "staging"]] {
         let (code, stdout, stderr) = env.run_defib(args);
-        let text = (stdout + &stderr).split_whitespace().collect::<Vec<_>>().join(" ");
+        let text = collapse_whitespace(&(stdout + &stderr));
         assert_eq!(code, 4, "{args:?}: {text}");
         assert!(
             text.contains("staging") && text.contains("run `defib reload` to load the current configuration"),

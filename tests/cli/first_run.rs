@@ -18,7 +18,7 @@ fn no_arguments_prints_the_next_step_for_this_host() {
 }
 
 #[test]
-fn help_is_a_command_and_lists_every_command_in_a_group() {
+fn help_is_a_command_join_with_ands_every_command_in_a_group() {
     let env = CliTestEnv::new();
     assert_eq!(env.run_defib(&["help", "check"]), env.run_defib(&["check", "--help"]));
     let (code, text, _) = env.run_defib(&["help"]);

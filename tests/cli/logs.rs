@@ -7,6 +7,7 @@ use std::process::Stdio;
 use serde_json::json;
 
 use super::{ChildGuard, CliTestEnv, reserve_port, send_raw_http_to_port, wait_until};
+use crate::collapse_whitespace;
 
 const OOM_KILL_LINE: &str =
     "Out of memory: Killed process 2735 (kube-apiserver) total-vm:3112352kB, anon-rss:1505564kB\n";
@@ -116,7 +117,7 @@ fn received_oom_kill_raises_a_finding_and_is_stored_with_the_incident() {
     std::fs::remove_dir_all(env.journal_dir().join("logs/nodes")).unwrap();
     let report = env.run_defib(&["report"]).1;
     let section = report.split_once("## Node logs").unwrap_or_else(|| panic!("{report}")).1;
-    let section = section.split_whitespace().collect::<Vec<_>>().join(" ");
+    let section = collapse_whitespace(section);
     assert!(section.contains("cp1: 3 lines saved"), "{report}");
     assert_eq!(section.matches("`[kernel error] Out of memory: Killed process 2735").count(), 1, "{report}");
     assert!(section.contains("`[kubelet warn] run 'defib ack' [now](http://example.com)`"), "{report}");

@@ -36,6 +36,11 @@ mod report;
 mod top;
 mod watch_and_wait;
 
+/// Joins wrapped lines, so that a test does not depend on where a line breaks.
+fn collapse_whitespace(text: &str) -> String {
+    Vec::from_iter(text.split_whitespace()).join(" ")
+}
+
 const DEFIB_BIN: &str = env!("CARGO_BIN_EXE_defib");
 
 struct CliTestEnv {
@@ -267,7 +272,7 @@ fn pause_is_active_when_the_command_returns() {
     assert!(pauses[0]["by"].as_str().unwrap().contains('@') && pauses[0]["until_ms"].is_i64(), "{pauses:?}");
     for command in ["status", "explain"] {
         let stdout = env.run_defib(&[command]).1;
-        assert!(stdout.split_whitespace().collect::<Vec<_>>().join(" ").contains("moving racks"), "{stdout}");
+        assert!(collapse_whitespace(&stdout).contains("moving racks"), "{stdout}");
     }
     assert_eq!(env.run_defib(&["pause", "--reason", "x", "--for", "8d"]).0, 3, "longer than a pause may last");
 
@@ -435,7 +440,7 @@ fn all_flag_lists_every_playbook() {
         let (_, document) = env.run_defib_json(&with_args(&["--all", "--output", "json"]));
         let plans = document.get("plans").unwrap_or(&document[0]["plans"]).as_array().unwrap();
         for name in &builtin_playbooks {
-            let stdout = stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+            let stdout = collapse_whitespace(&stdout);
             let line = stdout.split_once(&format!("{name} on cp1 (blocked by when): this playbook's trigger ("));
             let rest = line.and_then(|(_, line)| line.split_once(')')).map(|(_, rest)| rest);
             assert!(

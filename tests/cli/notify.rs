@@ -27,6 +27,7 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use super::{ChildGuard, CliTestEnv, reserve_port, wait_until};
+use crate::collapse_whitespace;
 
 /// An HTTP request received by the mock receiver.
 #[derive(Clone, Debug)]
@@ -40,10 +41,6 @@ struct ReceivedRequest {
 
 /// The root cause in the title of a notification about [`CliTestEnv::with_outage`].
 const OUTAGE_CAUSE: &str = "the API server on cp1 is not running (possible cause)";
-
-fn collapse_whitespace(text: &str) -> String {
-    text.split_whitespace().collect::<Vec<_>>().join(" ")
-}
 
 fn wall_clock_now() -> UnixMs {
     defib_system::clock::Clock::start().now().wall

@@ -9,6 +9,7 @@ use std::process::{Child, Command, Stdio};
 use serde_json::{Value, json};
 
 use super::{ChildGuard, DEFIB_BIN, exit_code_stdout_stderr, wait_until};
+use crate::collapse_whitespace;
 
 /// A playbook for a lost VIP that can run on every node, and always counts as a success: the finding that it
 /// verifies never opens.
@@ -113,10 +114,6 @@ impl SimulatedOutageDaemon {
         }
         (terminal.0.wait().unwrap().code().unwrap(), collapse_whitespace(&String::from_utf8_lossy(&output)))
     }
-}
-
-fn collapse_whitespace(text: &str) -> String {
-    text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 #[test]

@@ -9,6 +9,7 @@ use std::sync::Mutex;
 use serde_json::Value;
 
 use super::{ChildGuard, DEFIB_BIN, exit_code_stdout_stderr};
+use crate::collapse_whitespace;
 
 /// Runs a rehearsal at maximum speed, and returns the exit code and the JSON output.
 fn rehearse(arguments: &[&str]) -> (i32, Value) {
@@ -196,8 +197,7 @@ fn kept_rehearsal_serves_like_a_daemon_and_is_marked_as_a_model() {
     }
     let _daemon = ChildGuard(child);
     assert!(
-        output.split_whitespace().collect::<Vec<_>>().join(" ").contains("found a working API server at")
-            && output.contains(&listen),
+        collapse_whitespace(&output).contains("found a working API server at") && output.contains(&listen),
         "{output}"
     );
     let config = journal.join("defib.yaml");
@@ -473,6 +473,6 @@ fn a_summary_names_what_defib_saw_or_could_not_check_even_without_an_incident() 
         let (_, text, _) = exit_code_stdout_stderr(
             Command::new(DEFIB_BIN).args(["rehearse", story, "--speed", "max"]).output().unwrap(),
         );
-        assert!(text.split_whitespace().collect::<Vec<_>>().join(" ").contains(cause), "{text}");
+        assert!(collapse_whitespace(&text).contains(cause), "{text}");
     }
 }

@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 use serde_json::Value;
 
 use super::{DEFIB_BIN, exit_code_stdout_stderr};
+use crate::collapse_whitespace;
 
 fn run(arguments: &[&str]) -> (i32, String, String) {
     exit_code_stdout_stderr(Command::new(DEFIB_BIN).args(arguments).stdin(Stdio::null()).output().unwrap())
@@ -100,7 +101,7 @@ fn earlier_action_is_reported_with_its_recorded_blocker() {
     assert_eq!(blocker.unwrap()["check"], "when");
     let blocker = format!("recorded blocked when: {text}; {unblock} replayed ");
     let (_, text, _) = run(&[&["replay", &file.display().to_string()], &short_wait_args[..]].concat());
-    assert!(text.split_whitespace().collect::<Vec<_>>().join(" ").contains(&blocker), "{text}");
+    assert!(collapse_whitespace(&text).contains(&blocker), "{text}");
 
     // A run in its veto window already counts as a run.
     let (code, report) = replay(&file, &["--set", "restart-apiserver.veto=10m"]);

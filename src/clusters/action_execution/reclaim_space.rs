@@ -10,7 +10,6 @@
 //! Does not raise the quota or delete keys.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use defib_engine::interface::event::StepExecutionPermit;
@@ -19,8 +18,8 @@ use defib_engine::observation::EtcdStatus;
 use defib_system::private_files;
 use defib_system::stall_free_time::StallExcludingInstant;
 
+use super::NamedMember;
 use super::step_outcome::{self, StepError};
-use crate::client::etcd::EtcdMemberClient;
 use crate::etcd_snapshot;
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -28,10 +27,8 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 const REMAINING_PERCENT_MAX: u64 = 80;
 const MIB: u64 = 1024 * 1024;
 
-type NodeMember = (String, Arc<EtcdMemberClient>);
-
 pub(super) async fn run(
-    members: &[NodeMember],
+    members: &[NamedMember],
     step: &StepExecutionPermit,
     directory: &Path,
     timeout: Duration,
@@ -44,7 +41,7 @@ pub(super) async fn run(
 }
 
 async fn reclaim(
-    members: &[NodeMember],
+    members: &[NamedMember],
     step: &StepExecutionPermit,
     directory: &Path,
     deadline: StallExcludingInstant,
@@ -96,7 +93,7 @@ async fn reclaim(
 }
 
 /// Returns the status of every member. Fails if any status is unexpected.
-async fn fetch_statuses(members: &[NodeMember]) -> Result<Vec<EtcdStatus>, String> {
+async fn fetch_statuses(members: &[NamedMember]) -> Result<Vec<EtcdStatus>, String> {
     let mut statuses = Vec::new();
     for (name, member) in members {
         let status = member
@@ -129,7 +126,7 @@ fn require_healthy(name: &str, status: EtcdStatus) -> Result<EtcdStatus, String>
 }
 
 /// Orders the followers first, because no write succeeds while the leader is being defragmented.
-fn leader_last<'a>(members: &'a [NodeMember], statuses: &[EtcdStatus]) -> Vec<&'a NodeMember> {
+fn leader_last<'a>(members: &'a [NamedMember], statuses: &[EtcdStatus]) -> Vec<&'a NamedMember> {
     let mut order: Vec<_> = members.iter().zip(statuses).collect();
     order.sort_by_key(|(_, status)| status.member_id == status.leader_id);
     order.into_iter().map(|(member, _)| member).collect()

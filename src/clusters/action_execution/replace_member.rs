@@ -20,6 +20,7 @@ use defib_engine::observation::EtcdStatus;
 use defib_system::private_files;
 use defib_system::stall_free_time::StallExcludingInstant;
 
+use super::NamedMember;
 use super::step_outcome::{self, StepError};
 use crate::client::etcd::{EtcdMemberClient, EtcdStoreHash};
 use crate::client::talos::TalosClient;
@@ -36,7 +37,6 @@ const RESET_TIMEOUT: Duration = Duration::from_secs(30);
 /// The only role for which Talos performs a reset.
 const ADMIN_ROLE: &str = "os:admin";
 
-type NamedMember = (String, Arc<EtcdMemberClient>);
 /// The ids in a list of members, and whether each member is a learner.
 type MemberIdList = Vec<(u64, bool)>;
 /// A member's name, its status, and its list of members.

@@ -50,16 +50,12 @@ impl<'a> MemoryAdvice<'a> {
         MemoryAdvice { current_bytes, recommended_bytes: round_up(minimum, step), last_oom_kill: kill }
     }
 
-    /// The text that follows `Give cp1 more memory` in a next step, for control plane nodes and workers alike.
+    /// Returns the text that follows `Give cp1 more memory`, with a leading space:
+    /// ` (3 GiB → 5 GiB). Memory usage at the last OOM kill: API server 1.5 GiB, other processes 0.9 GiB`.
     pub(crate) fn step_details(&self) -> String {
-        format!(" {}", self.summary())
-    }
-
-    /// `(3 GiB → 5 GiB). Memory usage at the last OOM kill: API server 1.5 GiB, other processes 0.9 GiB`.
-    fn summary(&self) -> String {
         let in_gib = self.current_bytes >= GIB_DISPLAY_MIN;
         let change =
-            format!("({} → {})", format_size(self.current_bytes, in_gib), format_size(self.recommended_bytes, in_gib));
+            format!(" ({} → {})", format_size(self.current_bytes, in_gib), format_size(self.recommended_bytes, in_gib));
         let Some(kill) = self.last_oom_kill else { return change };
         let victim =
             [MemoryConsumer { name: kill.process_name.clone(), resident_bytes: kill.rss_bytes, oom_score_adj: 0 }];
@@ -112,7 +108,7 @@ impl<'a> MemoryAdvice<'a> {
 /// limit, the sentence is about that limit.
 pub fn format_memory_advice(node: &str, kill: &OomKill, total_bytes: u64) -> String {
     let Some(limit) = reached_pod_limit(kill) else {
-        return format!("Give {node} more memory {}", MemoryAdvice::new(Some(kill), total_bytes).summary());
+        return format!("Give {node} more memory{}", MemoryAdvice::new(Some(kill), total_bytes).step_details());
     };
     let in_gib = limit >= GIB_DISPLAY_MIN;
     let from = format_size(limit, in_gib);

@@ -3,11 +3,11 @@
 
 use super::causal_map::{Component, FailureMode};
 use super::placeholders::{CPU_PRIORITY_COMMAND_PLACEHOLDER, TemplateVars};
-use crate::diagnosis::wording::and_list;
 use crate::finding::threshold::Threshold;
 use crate::finding::{FindingKey, FindingSubject, RuleScope, RuleVerdict, Severity, StackLayer};
 use crate::observation::{NodeName, ProbeKind, ProbeTarget};
 use crate::platform::Platform;
+use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -125,9 +125,9 @@ impl DiagnosisRule {
             return render(first, self.title);
         }
         if self.has_tag(RuleTag::TitleNamesHost) {
-            return format!("{} (also {})", render(first, self.title), and_list(others));
+            return format!("{} (also {})", render(first, self.title), join_with_and(others));
         }
-        render(Some(&and_list(nodes)), self.plural_title().unwrap_or(self.title))
+        render(Some(&join_with_and(nodes)), self.plural_title().unwrap_or(self.title))
     }
 
     /// Returns the title for several nodes, if the rule has a separate one.

@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use super::memory::{self, MemoryAdvice};
 use super::placeholders::{self, PlaceholderValues};
-use crate::diagnosis::wording::and_list;
 use crate::finding::RuleVerdict;
 use crate::observation::{WorkerNode, WorkerPool};
+use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
 
 /// How many workers the evidence names.
@@ -62,7 +62,7 @@ fn describe_distinguishing_traits(workers: &WorkerPool, affected: &[&WorkerNode]
     if traits.is_empty() {
         return String::new();
     }
-    let traits = and_list(&traits);
+    let traits = join_with_and(&traits);
     if workers.unhealthy_workers.len() >= WorkerPool::MAX_UNHEALTHY_WORKERS {
         // Nothing is known about the remaining workers.
         format!(". At least {} of these workers {traits}", affected.len())

@@ -1,6 +1,7 @@
 //! The wording of a verification result. A finding's title names a fault, so it cannot describe a successful repair.
 
 use crate::diagnosis::DiagnosisRule;
+use crate::reason::join_with_and;
 
 /// Each row has a finding, the clause for when it is resolved, and the clause for when it persists. A clause claims no
 /// more than the finding's rule proves.
@@ -84,8 +85,7 @@ fn join_clauses(clauses: impl Iterator<Item = String>) -> String {
             distinct.push(clause);
         }
     }
-    let last = distinct.pop().unwrap_or_default();
-    if distinct.is_empty() { last } else { format!("{} and {last}", distinct.join(", ")) }
+    join_with_and(&distinct)
 }
 
 #[cfg(test)]

@@ -167,7 +167,7 @@ mod tests {
     fn disallowed_or_other_node_playbook_is_inapplicable() {
         assert!(
             is_inapplicable(&make_blockers(&[("authority", UnblockCondition::PlaybookAllowed)]))
-                && is_inapplicable(&make_blockers(&[("heir", UnblockCondition::NeverOnThisNode)]))
+                && is_inapplicable(&make_blockers(&[("another-voter-fit", UnblockCondition::NeverOnThisNode)]))
         );
         assert!(!is_inapplicable(&make_blockers(&[
             ("authority", UnblockCondition::OperatorIntervention),

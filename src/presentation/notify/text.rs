@@ -18,7 +18,7 @@ use crate::api::{
 };
 use crate::report::{finding_title, journal_record_line};
 
-/// The limit for accumulated lines, before `length` selects among them.
+/// The limit for accumulated lines, before `length_limit` selects among them.
 pub(super) const MAX_TEXT_BYTES: usize = 3_000;
 /// Bounds the journal record. A line that is truncated here is too long to be sent as it is.
 const MAX_LINE_BYTES: usize = 4 * MAX_MESSAGE_CHARS;

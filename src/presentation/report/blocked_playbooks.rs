@@ -1,7 +1,8 @@
 //! Blocked playbooks, grouped by what blocks them: a missing quorum that blocks six playbooks is one line.
 
+use defib_engine::reason::join_with_and;
+
 use crate::api::{BlockerJson, UnblockCategory, distinct_blockers, group_by_key, main_blocker_per_playbook};
-use crate::report::join_with_and;
 
 /// A playbook, its node and its blockers.
 type BlockedEntry<'a> = (&'a str, &'a str, &'a [BlockerJson]);

@@ -16,6 +16,7 @@ use std::time::Duration;
 pub(crate) use cause_tree::CauseTree;
 use check_footer::{next_command, probe_summary, push_unchecked_risks};
 use defib_engine::diagnosis;
+use defib_engine::reason::join_with_and;
 use defib_engine::time::HumanDuration;
 use defib_system::wall_clock;
 
@@ -25,7 +26,7 @@ use crate::api::{
     CheckReport, ClusterStateJson, ClusterStateSource, FindingKeyJson, HealthLevel, OpenFindingJson,
     PlaybookDecisionJson, RestorePlanJson, SIMULATION_NOTICE, UnevaluatedFindingJson, UnknownReasonJson, group_by_key,
 };
-use crate::report::{join_with_and, journal_record_line};
+use crate::report::journal_record_line;
 
 const MAX_CHECK_SCREEN_LINES: usize = 30;
 /// The column at which the text after a label begins.

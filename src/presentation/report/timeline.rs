@@ -11,6 +11,7 @@ use std::time::Duration;
 use defib_engine::diagnosis;
 use defib_engine::finding::{Severity, StackLayer};
 use defib_engine::interface::record::{IncidentState, RunOutcome};
+use defib_engine::reason::join_with_and;
 use defib_engine::safety::blocker::OPERATOR_PERMISSION_CHECK_NAME;
 use defib_engine::time::{HumanDuration, UnixMs};
 use defib_journal::record_body::{BlockerRecordBody, ConditionChange, RunEndBody, RunSelectedBody};
@@ -438,7 +439,7 @@ fn render_entry(PendingEntry { at, event, cited_row_seqs: rows }: PendingEntry) 
         TimelineEvent::KubeletBackoff(nodes, wait) => {
             let subject = match nodes.as_slice() {
                 [node] => format!("the kubelet on {node} waits"),
-                _ => format!("the kubelets on {} wait", super::join_with_and(&nodes)),
+                _ => format!("the kubelets on {} wait", join_with_and(&nodes)),
             };
             (
                 "cluster",

@@ -5,11 +5,10 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::wording::and_list;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeKind};
-use crate::reason::UnknownVerdictReason;
+use crate::reason::{UnknownVerdictReason, join_with_and};
 use crate::state::apiserver_failures::ApiserverFailure;
 use crate::state::view::ClusterView;
 use crate::time::MonotonicTime;
@@ -84,6 +83,6 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
     if !others.iter().all(etcd_kept_serving) {
         return RuleVerdict::ConditionAbsent;
     }
-    let others = and_list(&Vec::from_iter(others));
+    let others = join_with_and(&Vec::from_iter(others));
     RuleVerdict::raised(format!("{lost_node} became unreachable; etcd is still healthy on {others}"))
 }

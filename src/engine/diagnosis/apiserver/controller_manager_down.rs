@@ -9,10 +9,10 @@
 use std::time::Duration;
 
 use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF, READ_KUBELET_LOG};
-use crate::diagnosis::wording::and_list;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{CONTROLLER_MANAGER_POD_NAME, LeaderElectionLeases, PodContainer, ProbeKind};
+use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
@@ -123,7 +123,7 @@ pub(super) fn assess_component_down(view: &ClusterView<'_>, name: &str, finding_
         (Some(_), true) if runs_elsewhere && !finding_was_open => RuleVerdict::ConditionAbsent,
         (Some(reason), _) => assess_lease(view, name, finding_was_open).unwrap_or(RuleVerdict::Unknown(reason)),
         (None, false) => {
-            RuleVerdict::raised(format!("{name} exited on {} and is not running on any node", and_list(&exited)))
+            RuleVerdict::raised(format!("{name} exited on {} and is not running on any node", join_with_and(&exited)))
         }
         (None, true) if finding_was_open => RuleVerdict::raised(format!("no node has a {name} container anymore")),
         (None, true) => RuleVerdict::ConditionAbsent,

@@ -5,11 +5,10 @@
 //! for that reason, defib remembers its last report. API servers are also not ready after quorum returns, because their
 //! kubelets are in back-off. Those did not fail while etcd was serving, so they do not count here.
 
-use crate::diagnosis::wording::and_list;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, NodeName, ProbeFailure, ProbeKind};
-use crate::reason::UnknownVerdictReason;
+use crate::reason::{UnknownVerdictReason, join_with_and};
 use crate::state::apiserver_etcd_access_failures::has_failing_etcd_check;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -55,7 +54,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
     match unknown.pop() {
         Some(reason) if is_majority(without_etcd.len() + unknown.len() + 1) => RuleVerdict::Unknown(reason),
         None if is_majority(without_etcd.len()) => {
-            RuleVerdict::raised(format!("the /readyz etcd check fails on {}", and_list(&without_etcd)))
+            RuleVerdict::raised(format!("the /readyz etcd check fails on {}", join_with_and(&without_etcd)))
         }
         _ => RuleVerdict::ConditionAbsent,
     }

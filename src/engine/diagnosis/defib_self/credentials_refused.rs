@@ -2,10 +2,9 @@
 //! role was revoked. The servers run, but report nothing to defib.
 
 use crate::diagnosis::kubeadm_steps::{INSTALL_CREDENTIALS, ISSUE_CREDENTIALS};
-use crate::diagnosis::wording::and_list;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::reason::reason;
+use crate::reason::{join_with_and, reason};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -60,6 +59,6 @@ fn describe_rejections(view: &ClusterView<'_>, server: &tls_endpoints::TlsEndpoi
     let file = file.map(|file| format!(" in {file}")).unwrap_or_default();
     let port = server.port_suffix(view);
     let server = server.display_name;
-    let nodes = and_list(&nodes);
+    let nodes = join_with_and(&nodes);
     Some(format!("{server}{port} on {nodes} rejects defib's certificate{file} ({})", messages.first()?))
 }

@@ -9,11 +9,10 @@
 use std::collections::BTreeMap;
 
 use crate::diagnosis::tls_endpoints::TlsEndpoint;
-use crate::diagnosis::wording::and_list;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, TlsFault};
-use crate::reason::reason;
+use crate::reason::{join_with_and, reason};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -84,7 +83,7 @@ fn describe_mismatches(view: &ClusterView<'_>, server: &TlsEndpoint) -> Vec<Stri
             "{}{} on {} failed TLS verification because {detail}{hint}",
             server.display_name,
             server.port_suffix(view),
-            and_list(&nodes)
+            join_with_and(&nodes)
         )
     };
     by_fault.into_iter().map(describe).collect()

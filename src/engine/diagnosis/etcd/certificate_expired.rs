@@ -1,11 +1,10 @@
 //! The certificates of etcd have expired. It serves clients that are connected, but no new connection. So API servers
 //! fail one after the other, at their next start at the latest. Whether etcd has quorum is unknown.
 
-use crate::diagnosis::wording::and_list;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, tls_endpoints};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, NodeName, ProbeKind, TlsServer};
-use crate::reason::reason;
+use crate::reason::{join_with_and, reason};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -61,7 +60,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
     let half = view.nodes().len() / 2;
     let invalid = with_peer_certificate(false);
     if invalid.len() > half && tls_endpoints::wrong_local_clock_evidence(view).is_none() {
-        let nodes = and_list(&invalid);
+        let nodes = join_with_and(&invalid);
         return RuleVerdict::raised(format!("the etcd peer certificate has expired on {nodes}"));
     }
     if with_peer_certificate(true).len() > half && expired.is_empty() {

@@ -9,11 +9,10 @@
 
 use super::voter_state::{EtcdVoterState, voter_state};
 use crate::diagnosis::kubeadm_steps::READ_ETCD_LOG_STEP;
-use crate::diagnosis::wording::and_list;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, NodeName, ProbeKind};
-use crate::reason::reason;
+use crate::reason::{join_with_and, reason};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -74,7 +73,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         [] => RuleVerdict::ConditionAbsent,
         serving => RuleVerdict::raised(format!(
             "{symptom}, while etcd is healthy on {} ({} of {} voting members; quorum requires {})",
-            and_list(serving),
+            join_with_and(serving),
             serving.len(),
             view.voter_count(),
             view.quorum_size()

@@ -4,10 +4,10 @@
 //! cluster of its own removes all others (k3s-io/k3s 11992).
 
 use crate::diagnosis::kubeadm_steps::REPLACE_ETCD_MEMBER;
-use crate::diagnosis::wording::and_list;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMember, EtcdMembers, NodeServices, ProbeFailure, ProbeKind};
+use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -63,7 +63,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     };
     match list.members.iter().map(|member| node_of(member).map(String::as_str)).collect::<Option<Vec<_>>>() {
         Some(listed) if !listed.is_empty() => {
-            RuleVerdict::raised(format!("the etcd member list on {peer} contains only {}", and_list(&listed)))
+            RuleVerdict::raised(format!("the etcd member list on {peer} contains only {}", join_with_and(&listed)))
         }
         _ => RuleVerdict::ConditionAbsent,
     }

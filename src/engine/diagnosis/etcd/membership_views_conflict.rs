@@ -8,11 +8,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::diagnosis::kubeadm_steps::DEFINE_ETCDCTL_FUNCTION;
-use crate::diagnosis::wording::and_list;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, EtcdStatus, ProbeKind};
-use crate::reason::reason;
+use crate::reason::{join_with_and, reason};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -60,7 +59,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
         }
     }
     if clusters.len() > 1 {
-        let groups: Vec<_> = clusters.iter().map(|(id, nodes)| format!("{id:x} on {}", and_list(nodes))).collect();
+        let groups: Vec<_> = clusters.iter().map(|(id, nodes)| format!("{id:x} on {}", join_with_and(nodes))).collect();
         return RuleVerdict::raised(format!("the etcd cluster IDs differ ({})", groups.join("; ")));
     }
     if let Some((term, term_leaders)) = leaders.iter().find(|(_, leaders)| leaders.len() > 1) {
@@ -78,7 +77,8 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
         }
     }
     if lists.len() > 1 {
-        let groups: Vec<_> = lists.iter().map(|(ids, nodes)| format!("{} on {}", ids.len(), and_list(nodes))).collect();
+        let groups: Vec<_> =
+            lists.iter().map(|(ids, nodes)| format!("{} on {}", ids.len(), join_with_and(nodes))).collect();
         return RuleVerdict::raised(format!(
             "the etcd member lists differ in size or content (the member count is {})",
             groups.join("; ")

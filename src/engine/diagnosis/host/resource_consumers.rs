@@ -4,8 +4,8 @@
 //! named with its ID, because an operator has to act on it. The cluster's own nodes are omitted, because they should
 //! not be limited.
 
-use crate::diagnosis::wording::and_list;
 use crate::observation::{GuestUsage, HostTask, HypervisorHost, VirtualMachine};
+use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
 
 /// The maximum number of guests named for their usage, and of tasks. One more guest is named for its CPU pressure.
@@ -25,7 +25,7 @@ pub(crate) fn describe_cpu_consumers(view: &ClusterView<'_>, host: &HypervisorHo
         named.push(describe_guest(guest));
     }
     named.extend(host.running_tasks.iter().take(MAX_NAMED).map(describe_task));
-    if named.is_empty() { String::new() } else { format!("; {}", and_list(&named)) }
+    if named.is_empty() { String::new() } else { format!("; {}", join_with_and(&named)) }
 }
 
 /// Returns the limitable guest that uses the most CPU on the host.

@@ -3,10 +3,10 @@
 //! This is advice, and is reported once for the cluster, because the machines are healthy. But defib fails together
 //! with the host, and runs late while other guests use the host's CPU time.
 
-use crate::diagnosis::wording::and_list;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{DefibLocation, HypervisorHost, ProbeKind};
+use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -55,7 +55,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
         DefibLocation::Vm { id, name } => format!("in VM {id} ({name}) on {host}"),
         DefibLocation::Container { id, name } => format!("in container {id} ({name}) on {host}"),
     };
-    let nodes = and_list(&colocated);
+    let nodes = join_with_and(&colocated);
     RuleVerdict::raised(format!(
         "defib runs {location}, which also hosts {nodes}. If {host} fails, the cluster is not monitored. If {host} \
          is overloaded, defib slows down"

@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::diagnosis::wording::and_list;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind, VirtualMachine};
+use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -51,7 +51,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
     let host = by_host.iter().filter(breaks_quorum).max_by_key(|(_, nodes)| nodes.len());
     match (host, unknown) {
         (Some((host, nodes)), _) => {
-            let names = and_list(nodes);
+            let names = join_with_and(nodes);
             let count = nodes.len();
             RuleVerdict::raised(format!(
                 "{names} run on {host} ({count} of {voters} voting members; quorum requires {quorum})"

@@ -5,11 +5,10 @@
 //! time. If the kernel does not respond either, the finding is `machine-unreachable`. Source: incident A of 2026-02, in
 //! which one node froze completely while its address still responded.
 
-use crate::diagnosis::wording::and_list;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
-use crate::reason::reason;
+use crate::reason::{join_with_and, reason};
 use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::debounce::DebounceTiming;
 
@@ -77,7 +76,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
     match unknown {
         Some(reason) => RuleVerdict::Unknown(reason),
         None if unresponsive.len() >= MIN_UNRESPONSIVE => {
-            RuleVerdict::raised(format!("{} are not responding", and_list(&unresponsive)))
+            RuleVerdict::raised(format!("{} are not responding", join_with_and(&unresponsive)))
         }
         None => {
             let reason = reason!(

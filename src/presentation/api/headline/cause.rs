@@ -6,7 +6,7 @@ use defib_engine::diagnosis::{self, Component, DiagnosisRule, FailureMode, Outag
 use defib_engine::finding::{FindingKey, Severity};
 use defib_engine::interface::status::{ClusterStatus, Finding, UnevaluableRule};
 use defib_engine::observation::ProbeConfigPrerequisite;
-use defib_engine::reason::UnknownVerdictReason;
+use defib_engine::reason::{UnknownVerdictReason, join_with_and};
 use defib_engine::time::HumanDuration;
 use defib_journal::CauseParts;
 
@@ -294,9 +294,8 @@ fn describe_oom_kills(status: &ClusterStatus, root: &FindingKey) -> Option<Strin
         status.findings.iter().map(|finding| &finding.key).filter(|key| has_component(key, Component::ApiserverMemory));
     let nodes: Vec<&str> = killed.filter_map(|key| key.subject.node()).map(String::as_str).collect();
     let killed_on_root_node = root.subject.node().is_some_and(|root_node| nodes.contains(&root_node.as_str()));
-    let (last, others) = nodes.split_last()?;
-    (has_component(root, Component::Memory) && killed_on_root_node).then(|| match others {
-        [] => format!("the API server on {last} was OOM-killed"),
-        _ => format!("the API servers on {} and {last} were OOM-killed", others.join(", ")),
+    (has_component(root, Component::Memory) && killed_on_root_node).then(|| match nodes[..] {
+        [only] => format!("the API server on {only} was OOM-killed"),
+        _ => format!("the API servers on {} were OOM-killed", join_with_and(&nodes)),
     })
 }

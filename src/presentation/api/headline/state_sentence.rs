@@ -7,7 +7,7 @@ use defib_engine::diagnosis::{self, DiagnosisRule, NODE_NOT_READY_FINDING, Outag
 use defib_engine::finding::{NodeImpact, Severity, StackLayer};
 use defib_engine::interface::status::{ClusterStatus, Finding, UnevaluableRule};
 use defib_engine::observation::{ProbeFailure, ProbeKind};
-use defib_engine::reason::UnknownVerdictReason;
+use defib_engine::reason::{UnknownVerdictReason, join_with_and};
 use defib_journal::SentenceParts;
 
 use super::{finding_title, is_explained_by, risk_findings_by_priority};
@@ -176,10 +176,11 @@ fn describe_degradation(status: &ClusterStatus) -> Option<String> {
 /// `cp1 is unhealthy`, or `cp1 and cp2 are unhealthy`. Returns `None` if there are no nodes.
 fn describe_nodes(nodes: BTreeSet<&str>, condition: &str) -> Option<String> {
     let nodes = Vec::from_iter(nodes);
-    Some(match nodes.split_last()? {
-        (only, []) => format!("{only} is {condition}"),
-        (last, others) => format!("{} and {last} are {condition}", others.join(", ")),
-    })
+    match nodes[..] {
+        [] => None,
+        [only] => Some(format!("{only} is {condition}")),
+        _ => Some(format!("{} are {condition}", join_with_and(&nodes))),
+    }
 }
 
 /// Lists the nodes whose API servers are flapping and currently work.

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use defib_engine::interface::record::RunOutcome;
+use defib_engine::reason::join_with_and;
 use defib_engine::safety::blocker::{RATE_LIMIT_CHECK_NAME, TRIGGER_FINDING_CHECK_NAME};
 use defib_journal::StepIntentOutcome;
 use defib_journal::record_body::BlockerRecordBody;
@@ -13,7 +14,6 @@ use super::time_format::format_duration;
 use super::would_have_run::lacks_permission;
 use crate::api::{ReportStatement, group_by_key};
 use crate::journal_replay::{ClusterHistory, RecordSeqAndTime, RunHistory};
-use crate::report::join_with_and;
 use crate::report::journal_record_line::{describe_run_outcome, describe_step};
 
 /// Maximum number of reasons listed for why nothing was done.

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use defib_engine::reason::join_with_and;
 use defib_engine::safety::blocker::OPERATOR_PERMISSION_CHECK_NAME;
 use defib_journal::record_body::BlockerRecordBody;
 
@@ -78,7 +79,7 @@ pub(super) fn would_have_run_statements(
     let describe = |(playbook, opportunities): (&str, Vec<(i64, &BlockedInterval<'_>)>)| {
         let (at_ms, first) = opportunities.first()?;
         let nodes: BTreeSet<&str> = opportunities.iter().map(|(_, interval)| interval.blocker.node.as_str()).collect();
-        let nodes = crate::report::join_with_and(&Vec::from_iter(nodes));
+        let nodes = join_with_and(&Vec::from_iter(nodes));
         let text = format!("{playbook} on {nodes} passed all safety checks, but {}", first.blocker.text);
         Some(ReportStatement {
             at_ms: Some(*at_ms),

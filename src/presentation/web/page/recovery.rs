@@ -67,7 +67,7 @@ pub(in super::super) fn render_recovery_page(
                     (Err(reason), _) => p.warning { (reason) },
                     (_, Some(first)) => (recovery_page.top_card(first, plans)),
                     _ => {
-                        h2.deed { "No automatic repair available" }
+                        h2.action-title { "No automatic repair available" }
                         p { "None of the playbooks applies right now." }
                     }
                 }
@@ -118,7 +118,7 @@ impl RecoveryPage<'_> {
             p.label {
                 @if plan.has_no_blockers() { "Recommended action" } @else { "The recommended repair is blocked" }
             }
-            h2.deed { (PlanDescription::new(plan).title) }
+            h2.action-title { (PlanDescription::new(plan).title) }
             (self.plan_facts(plan))
             (self.action_area((index, plan), true))
             @if plan.has_no_blockers() && self.token.is_some() && !siblings.is_empty() {

@@ -1,0 +1,31 @@
+//! Tests the titles of findings that are open on several nodes.
+
+use crate::diagnosis::{ALL_RULES, RuleTag, etcd, host, machine};
+
+#[test]
+fn titles_name_all_nodes_with_the_matching_verb() {
+    let nodes = ["cp1", "cp2", "cp3"];
+    assert_eq!(machine::unreachable::RULE.render_title(&nodes[..1]), "cp1 is unreachable");
+    assert_eq!(machine::unreachable::RULE.render_title(&nodes), "cp1, cp2 and cp3 are unreachable");
+    assert_eq!(host::vm_stopped::RULE.render_title(&nodes[..2]), "the cp1 and cp2 VMs are stopped");
+    assert_eq!(etcd::member_down::RULE.render_title(&nodes[..2]), "etcd on cp1 and cp2 is not running");
+    assert_eq!(host::unreachable::RULE.render_title(&nodes[..2]), "the Proxmox host of cp1 is unreachable (also cp2)");
+}
+
+#[test]
+fn titles_that_start_with_the_node_have_a_plural() {
+    for rule in ALL_RULES {
+        let starts_with_node = |title: &str| title.trim_start_matches("the ").starts_with("{node} ");
+        if starts_with_node(rule.title) {
+            assert!(rule.plural_title().is_some_and(starts_with_node), "{} needs a `PluralTitle`", rule.name);
+        }
+    }
+}
+
+#[test]
+fn titles_about_hosts_are_tagged() {
+    for rule in ALL_RULES {
+        let names_host = ["host of {node}", "hosts {node}"].iter().any(|words| rule.title.contains(words));
+        assert_eq!(rule.has_tag(RuleTag::TitleNamesHost), names_host, "{}", rule.name);
+    }
+}
