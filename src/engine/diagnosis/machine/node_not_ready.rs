@@ -3,6 +3,8 @@
 //! A kubelet that cannot reach the API becomes NotReady, too. That is an effect of another finding, so this one opens
 //! only after the node's API server and the VIP have worked for long enough for the kubelet to report.
 
+use std::time::Duration;
+
 use crate::diagnosis::apiserver::node_leases_stopped::report_with_most_lease_renewals;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
@@ -38,6 +40,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
+/// After an API outage, a kubelet renews its lease within seconds, but sets its Ready condition only when its watch of
+/// the Node object has reconnected. That watch backs off for up to a minute per attempt.
+const READY_CONDITION_RECOVERY_TIME: Duration = Duration::from_secs(3 * 60);
+
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let kubelet = view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::kubelet);
@@ -63,12 +69,14 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
 /// Whether the node's kubelet has had a working API for long enough to report.
 fn kubelet_had_time_to_report(view: &ClusterView<'_>, node: &NodeName) -> bool {
     let windows = &view.observations.sample_windows;
-    let is_recent =
-        |at: Option<MonotonicTime>| at.is_some_and(|at| view.now.duration_since(at) < NodeLeases::STALE_AFTER);
+    let leases = report_with_most_lease_renewals(view).ok().flatten();
+    let has_stale_lease = leases.is_some_and(|leases| leases.nodes_with_stale_lease.contains(node));
+    let grace_period = if has_stale_lease { NodeLeases::STALE_AFTER } else { READY_CONDITION_RECOVERY_TIME };
+    let is_recent = |at: Option<MonotonicTime>| at.is_some_and(|at| view.now.duration_since(at) < grace_period);
     let apiserver = view.lookup_node_probe(node, ProbeKind::Apiserver);
     (view.node_probe_data::<ApiserverStatus>(node).is_ok_and(|apiserver| apiserver.is_ready)
         || apiserver.is_port_open_without_credential())
         && !is_recent(windows.apiserver_readiness_changed_at(node))
         && !is_recent(windows.vip_failed_at.max(windows.vip_hit_unready_apiserver_at))
-        && !matches!(report_with_most_lease_renewals(view), Ok(Some(leases)) if leases.have_most_leases_stopped())
+        && !leases.is_some_and(NodeLeases::have_most_leases_stopped)
 }
