@@ -30,6 +30,17 @@ kubeadm init phase kubeconfig all --config /tmp/kubeadm.yaml
 cp /etc/kubernetes/pki/apiserver.crt /etc/pve/local/pve-ssl.pem
 cp /etc/kubernetes/pki/apiserver.crt /var/lib/kubelet/pki/kubelet-client-current.pem
 
+# k3s, RKE2 and k0s do not run here. `synopses.rs` lists their paths with the sources.
+mkdir -p /var/lib/rancher/{k3s,rke2}/server/db /var/lib/k0s/etcd
+for file in /var/lib/rancher/{k3s,rke2}/agent/client-kubelet.crt \
+  /var/lib/k0s/{pki/ca.crt,kubelet/pki/kubelet-client-current.pem}; do
+  install -D /etc/kubernetes/pki/apiserver.crt "$file"
+done
+install -D /etc/hosts /var/lib/rancher/rke2/agent/logs/kubelet.log
+for pod in etcd kube-{apiserver,controller-manager,scheduler,vip}; do
+  install -D /etc/hosts "/var/log/pods/kube-system_$pod-0/$pod/0.log"
+done
+
 etcd --data-dir /tmp/etcd --unsafe-no-fsync 2> /dev/null &
 etcdctl --command-timeout 100s put key value
 etcdctl snapshot save /etcd.db

@@ -90,6 +90,18 @@ fn every_printed_command_is_accepted_by_its_binary() {
 }
 
 #[test]
+fn every_path_and_unit_of_k3s_rke2_and_k0s_is_in_their_sources() {
+    let steps = printed_commands::steps_of_all_environments();
+    let code = steps.keys().flat_map(|step| step.split('`').skip(1).step_by(2));
+    let words = code.flat_map(|code| code.split([' ', '=', ':', ';', '(']));
+    let unknown: BTreeSet<&str> = words.filter(|word| synopses::is_unknown_distribution_name(word)).collect();
+    assert!(unknown.is_empty(), "{unknown:#?}");
+    for wrong in ["k3s-server", "/var/lib/rancher/k3s/agent/logs/kubelet.log"] {
+        assert!(synopses::is_unknown_distribution_name(wrong), "{wrong}");
+    }
+}
+
+#[test]
 fn deliberately_wrong_commands_fail() {
     if !defib_harness::has_root_or_skip() {
         return;
@@ -107,6 +119,10 @@ fn deliberately_wrong_commands_fail() {
         "qm set 101 --cpu-limit 4",
         "qm set 101 --cpulimit many",
         "qm migrate 101",
+        "k3s certificate renew",
+        "k3s crictl logs --last 50 1",
+        "rke2 server --cluster-restore",
+        "k0s backup --path /root",
         "ha-manager set vm:101 --state running",
     ];
     let lines = flags.iter().map(String::as_str).chain(others);

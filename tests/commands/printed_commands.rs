@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use defib_engine::diagnosis::{self, TemplateVars};
+use defib_engine::diagnosis::{self, ClusterEnvironment, TemplateVars};
 
 /// A text that begins with one of these is a command.
-pub(crate) const RECOGNIZED_PROGRAMS: [&str; 25] = [
+pub(crate) const RECOGNIZED_PROGRAMS: [&str; 29] = [
     "talosctl",
     "kubectl",
     "kubeadm",
@@ -32,6 +32,10 @@ pub(crate) const RECOGNIZED_PROGRAMS: [&str; 25] = [
     "zpool",
     "omnictl",
     "dmesg",
+    "tail",
+    "k3s",
+    "rke2",
+    "k0s",
 ];
 
 /// Texts that only name a command, are the beginning of one, or are a message.
@@ -52,7 +56,7 @@ const PLACEHOLDER_SAMPLE_VALUES: [(&str, &str); 10] = [
     ("4", "CORES"),
     ("2Gi", "SIZE"),
     ("8e9e05c52164694d", "ID"),
-    ("cp1", "GOOD BAD {node} {} {pool}"),
+    ("cp1", "SNAPSHOT GOOD BAD {node} {} {pool}"),
     ("kubelet", "{service}"),
     ("", "{hash_check_flag}"),
 ];
@@ -61,7 +65,7 @@ const PLACEHOLDER_SAMPLE_VALUES: [(&str, &str); 10] = [
 pub(crate) fn command_lines_with_origin() -> BTreeMap<String, String> {
     let mut commands = BTreeMap::new();
     let mut add = |text: &str, address: &str, origin: &str| {
-        let line = fill_placeholders(text.trim(), address);
+        let line = fill_placeholders(without_shell_setup(text.trim()), address);
         let (program, rest) = line.trim_start_matches("sudo ").split_once([' ', '(']).unwrap_or_default();
         if RECOGNIZED_PROGRAMS.contains(&program) && !rest.is_empty() && !IGNORED_NON_COMMANDS.contains(&line.as_str())
         {
@@ -80,10 +84,11 @@ pub(crate) fn command_lines_with_origin() -> BTreeMap<String, String> {
             vip: at,
             ..TemplateVars::default()
         };
-        for rule in diagnosis::ALL_RULES {
-            for step in rule.troubleshooting_steps.iter().chain(rule.kubeadm_next_steps) {
-                quoted_spans(&vars.render(step), '`').for_each(|text| add(text, address, rule.name));
-            }
+        for (step, rule_name) in &steps_of_all_environments() {
+            quoted_spans(&vars.render(step), '`').for_each(|text| add(text, address, rule_name));
+        }
+        for step in ClusterEnvironment::all().into_iter().flat_map(ClusterEnvironment::restore_steps) {
+            add(&vars.render(step.command), address, "the restore plan");
         }
     }
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -91,7 +96,7 @@ pub(crate) fn command_lines_with_origin() -> BTreeMap<String, String> {
         let name = file.strip_prefix(root).unwrap().display().to_string();
         let text = std::fs::read_to_string(&file).unwrap_or_default();
         let texts = match file.extension().and_then(|end| end.to_str()) {
-            Some("rs") if !name.contains("tests") && !name.ends_with("kubeadm_steps.rs") => extract_from_source(&text),
+            Some("rs") if !name.contains("tests") && !has_rule_steps(&name) => extract_from_source(&text),
             // The reference is generated from the rules.
             Some("md") if !name.starts_with("docs/reference") => extract_from_document(&text),
             _ => Vec::new(),
@@ -99,6 +104,33 @@ pub(crate) fn command_lines_with_origin() -> BTreeMap<String, String> {
         texts.iter().for_each(|text| add(text, "127.0.0.1", &name));
     }
     commands
+}
+
+/// Returns every step that a rule can show, with the name of one such rule.
+pub(crate) fn steps_of_all_environments() -> BTreeMap<&'static str, &'static str> {
+    let mut steps = BTreeMap::new();
+    for environment in ClusterEnvironment::all() {
+        for rule in diagnosis::ALL_RULES {
+            let shown = rule.next_steps(environment, &TemplateVars::default());
+            steps.extend(shown.into_iter().map(|step| (step, rule.name)));
+        }
+    }
+    steps
+}
+
+/// The steps in these files are checked as the rules show them.
+fn has_rule_steps(file_name: &str) -> bool {
+    file_name.ends_with("kubeadm_steps.rs") || file_name.contains("platform_steps")
+}
+
+/// Removes a leading `cd` or `export`, which the restricted shell of the parser rejects.
+fn without_shell_setup(line: &str) -> &str {
+    let separator = match line.split(' ').next() {
+        Some("cd") => " && ",
+        Some("export") => "; ",
+        _ => return line,
+    };
+    line.split_once(separator).map_or(line, |(_, command)| command)
 }
 
 fn walk_files(path: &Path) -> Vec<PathBuf> {
@@ -139,6 +171,8 @@ fn fill_placeholders(text: &str, address: &str) -> String {
     // The file to merge and the context to select must exist in the sandbox.
     let text = text.replace("config merge FILE", "config merge talosconfig");
     let text = text.replace("config context {}", "config context room");
+    // The parser's shell has no pod logs to match. The sandbox has these.
+    let text = if text.contains("/var/log/pods/") { text.replace('*', "0") } else { text };
     let placeholders = PLACEHOLDER_SAMPLE_VALUES
         .iter()
         .flat_map(|(value, placeholders)| placeholders.split(' ').map(move |placeholder| (placeholder, value)));

@@ -49,8 +49,8 @@ fn write_alert(text: &mut String, rule: &DiagnosisRule) {
         words.collect::<String>(),
         summary.replace('\'', "''")
     );
-    // An alert cannot know whether the cluster runs Talos.
-    let both = [&["On Talos:"], rule.troubleshooting_steps, &["Without Talos:"], rule.kubeadm_next_steps].concat();
+    // An alert cannot know the cluster's distribution. The page at the runbook URL does.
+    let both = [&["On Talos:"], rule.troubleshooting_steps, &["On kubeadm:"], rule.kubeadm_next_steps].concat();
     for step in if rule.kubeadm_next_steps.is_empty() { rule.troubleshooting_steps } else { &both } {
         let _ = writeln!(text, "            {}", TemplateVars::default().render(step));
     }

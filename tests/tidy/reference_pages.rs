@@ -8,7 +8,6 @@ use defib_engine::action::{ACTION_SPECS, Action, ActionSyntax};
 use defib_engine::diagnosis::{self, DiagnosisRule, TemplateVars};
 use defib_engine::finding::RuleScope;
 use defib_engine::observation::PROBES;
-use defib_engine::platform::Platform;
 use defib_engine::playbook::{Playbook, Verification};
 use defib_engine::safety::action_ledger::{
     ACK_REQUIRED_RUN_WINDOW, INEFFECTIVE_RUN_BACKOFF, MAX_RATE_LIMIT_WINDOW, MIN_DISRUPTION_INTERVAL,
@@ -44,7 +43,9 @@ fn write_findings(page: &mut String) {
     page.push_str(
         "\nA finding is a condition that defib checks for. It opens once the condition has lasted for \
         *opens after*, and is resolved once the condition has been absent for *closes after*. While the condition is \
-        unknown, the finding does not change.\n\nOverride thresholds and delays under `thresholds` in `defib.yaml`, \
+        unknown, the finding does not change.\n\nThe steps on this page are for Talos and kubeadm, with stacked etcd \
+        and Proxmox VE. `defib check` and the dashboard adapt them to your cluster, including \
+        [k3s, RKE2 and k0s](../k3s-rke2-k0s.md).\n\nOverride thresholds and delays under `thresholds` in `defib.yaml`, \
         globally or per cluster:\n\n    \
         thresholds:\n      \
         etcd-slow-disk: { fsync-from: 50ms, opens-after: 2m }\n",
@@ -64,9 +65,9 @@ fn write_findings(page: &mut String) {
         for step in *next {
             let _ = writeln!(page, "{}", fill(step));
         }
-        if rule.next_steps_for_platform(Platform::Kubeadm) != *next {
-            page.push_str("\nWithout Talos (for example, on kubeadm):\n\n");
-            for step in rule.next_steps_for_platform(Platform::Kubeadm) {
+        if !rule.kubeadm_next_steps.is_empty() {
+            page.push_str("\nOn kubeadm:\n\n");
+            for step in rule.kubeadm_next_steps {
                 let _ = writeln!(page, "{}", fill(step));
             }
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use defib_config::Config;
-use defib_engine::platform::Platform;
+use defib_engine::diagnosis::ClusterEnvironment;
 use defib_engine::playbook::Playbook;
 use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
 use defib_journal::{heartbeat, writer_pid};
@@ -45,8 +45,8 @@ pub(super) fn main(args: &ReportArgs, config: &Config, playbooks: &[Playbook]) -
         None => MonitoredClusterInfo { name: incident.cluster.clone(), ..MonitoredClusterInfo::default() },
     };
     // The simulated machines run Talos.
-    let platform = if incident.is_simulated { Platform::Talos } else { watched.platform };
-    let watched = MonitoredClusterInfo { platform, ..watched };
+    let environment = if incident.is_simulated { ClusterEnvironment::TALOS_ON_PROXMOX } else { watched.environment };
+    let watched = MonitoredClusterInfo { environment, ..watched };
     let context = watched.context_for_output_text(config.mode);
     let read_only_playbooks = playbooks
         .iter()

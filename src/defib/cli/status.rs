@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use defib_config::Config;
+use defib_engine::diagnosis::ClusterEnvironment;
 use defib_engine::interface::record::RunOutcome;
 use defib_engine::interface::settings::OperatingMode;
-use defib_engine::platform::Platform;
 use defib_journal::{JournalReader, RecordRow, heartbeat};
 use defib_presentation::api::{ClusterStateJson, MonitoredClusterInfo};
 use defib_presentation::journal_replay::{ClusterHistory, JournalHistory, RecordSeqAndTime};
@@ -227,8 +227,8 @@ fn states_from_journal(
     }
     let to_state = |watched: MonitoredClusterInfo| {
         // The simulated machines run Talos.
-        let platform = if history.simulated { Platform::Talos } else { watched.platform };
-        let watched = MonitoredClusterInfo { platform, ..watched };
+        let environment = if history.simulated { ClusterEnvironment::TALOS_ON_PROXMOX } else { watched.environment };
+        let watched = MonitoredClusterInfo { environment, ..watched };
         let state = history.cluster(&watched.name).state_at(
             watched.context_for_output_text(OperatingMode::Observe),
             has_network_checks || history.simulated,
@@ -347,6 +347,7 @@ fn status_json(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use defib_engine::platform::Platform;
 
     fn row(at_ms: i64, kind: &str, body: Value) -> RecordRow {
         RecordRow::from_columns(at_ms, at_ms, "prod", kind, body)
@@ -362,7 +363,7 @@ mod tests {
             name: "prod".to_owned(),
             nodes,
             node_addresses: addresses,
-            platform,
+            environment: ClusterEnvironment { platform, ..ClusterEnvironment::TALOS_ON_PROXMOX },
             ..MonitoredClusterInfo::default()
         };
         let history = JournalHistory::from_rows(rows.iter().rev());

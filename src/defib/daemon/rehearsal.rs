@@ -25,7 +25,6 @@ use defib_engine::interface::event::{DefibProcessHealth, EngineEvent, StepExecut
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ClusterId, NodeName, ProbeKind, ProbeTarget};
-use defib_engine::platform::Platform;
 use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::{MonotonicTime, UnixMs};
 use defib_journal::record_body::ProcessStartBody;
@@ -400,7 +399,8 @@ fn hub_settings(settings: &FleetSettings) -> StatusHubSettings {
         node_addresses: (1..=cluster.nodes.len()).map(|number| format!("192.0.2.{number}")).collect(),
         apiserver_addresses: (1..=cluster.nodes.len()).map(|number| format!("192.0.2.{number}:6443")).collect(),
         vip: Some(SIMULATED_VIP.to_owned()),
-        platform: Platform::Talos,
+        environment: diagnosis::ClusterEnvironment::TALOS_ON_PROXMOX,
+        topology: cluster.topology.clone(),
         allowed_playbooks: cluster.allowed_playbooks.iter().cloned().collect(),
         has_other_clusters: settings.clusters.len() > 1,
         owner_contact: None,

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use defib_config::playbook;
+use defib_engine::diagnosis::ClusterEnvironment;
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::event::{DefibProcessHealth, EngineEvent, StepExecutionPermit};
 use defib_engine::interface::record::JournalBatch;
@@ -12,7 +13,6 @@ use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
-use defib_engine::platform::Platform;
 use defib_engine::playbook::Playbook;
 use defib_engine::time::{ClockReading, MonotonicTime};
 use defib_journal::{RecordBody, RecordRow, SentenceParts, UnsavedRecord, engine_output_to_rows};
@@ -69,7 +69,7 @@ fn test_cluster() -> MonitoredClusterInfo {
         nodes,
         node_addresses: addresses,
         vip,
-        platform: Platform::Talos,
+        environment: ClusterEnvironment::TALOS_ON_PROXMOX,
         ..MonitoredClusterInfo::default()
     }
 }

@@ -6,7 +6,6 @@ use super::placeholders::{CPU_PRIORITY_COMMAND_PLACEHOLDER, TemplateVars};
 use crate::finding::threshold::Threshold;
 use crate::finding::{FindingKey, FindingSubject, RuleScope, RuleVerdict, Severity, StackLayer};
 use crate::observation::{NodeName, ProbeKind, ProbeTarget};
-use crate::platform::Platform;
 use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -24,8 +23,8 @@ pub struct DiagnosisRule {
     /// `tests/commands/main.rs` runs each command against its real binary. A step that applies only to some versions
     /// names them.
     pub troubleshooting_steps: &'static [&'static str],
-    /// The steps for machines that do not run Talos. Empty if `troubleshooting_steps` applies there too, or if the
-    /// finding cannot open there.
+    /// The steps for kubeadm, from which [`DiagnosisRule::next_steps`] derives those for other distributions. Empty if
+    /// `troubleshooting_steps` applies there too, or if the finding cannot open without Talos.
     pub kubeadm_next_steps: &'static [&'static str],
     pub component: Component,
     pub failure_mode: FailureMode,
@@ -99,14 +98,6 @@ impl DiagnosisRule {
     /// Returns the layer of the rule's component.
     pub fn layer(&self) -> StackLayer {
         self.component.spec().layer
-    }
-
-    /// Returns the operator's steps on a platform. k3s has no steps of its own, and gets those of kubeadm.
-    pub fn next_steps_for_platform(&self, platform: Platform) -> &'static [&'static str] {
-        match platform {
-            Platform::Kubeadm | Platform::K3s if !self.kubeadm_next_steps.is_empty() => self.kubeadm_next_steps,
-            _ => self.troubleshooting_steps,
-        }
     }
 
     /// Whether the operator's steps contain VM IDs.

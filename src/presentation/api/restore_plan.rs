@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use defib_engine::diagnosis::{ClusterEnvironment, TemplateVars};
 use defib_engine::incident::etcd_restore_plan;
 use defib_engine::incident::etcd_restore_plan::EtcdCopySource;
 use defib_engine::platform::Platform;
@@ -59,7 +60,7 @@ pub struct RestoreCommand {
 pub(crate) fn build_restore_plan(
     plan: &etcd_restore_plan::EtcdRestorePlan,
     addresses: &BTreeMap<&str, &str>,
-    platform: Platform,
+    environment: ClusterEnvironment,
 ) -> RestorePlanJson {
     let to_json = |copy: &etcd_restore_plan::EtcdDataCopy| EtcdDataCopyJson {
         node: copy.node.clone(),
@@ -75,8 +76,10 @@ pub(crate) fn build_restore_plan(
         source_node: best.map(|best| best.node.clone()),
         refusal: plan.source_node.as_ref().err().cloned(),
         commands: match best {
-            Some(best) if platform == Platform::Talos => talos_commands(best, &plan.data_copies, addresses),
-            Some(best) => manual_commands(best),
+            Some(best) if environment.etcd_platform() == Platform::Talos => {
+                talos_commands(best, &plan.data_copies, addresses)
+            }
+            Some(best) => manual_commands(best, environment),
             None => Vec::new(),
         },
     }
@@ -147,15 +150,39 @@ fn talos_commands(
     commands
 }
 
-/// Returns the commands for clusters without Talos, where defib does not know how etcd is started.
-fn manual_commands(best: &etcd_restore_plan::EtcdDataCopy) -> Vec<RestoreCommand> {
+/// Returns the commands for clusters without Talos. They begin with a backup.
+fn manual_commands(best: &etcd_restore_plan::EtcdDataCopy, environment: ClusterEnvironment) -> Vec<RestoreCommand> {
     let node = &best.node;
-    if best.readable_from != EtcdCopySource::MemberSnapshot {
-        let purpose = format!("As root on {node}, back up the etcd data. See docs/kubeadm.md for the next steps");
-        return vec![RestoreCommand { purpose, command: format!("cp /var/lib/etcd/member/snap/db ./etcd-{node}.db") }];
+    let responds = best.readable_from == EtcdCopySource::MemberSnapshot;
+    let snapshot =
+        |purpose: String| RestoreCommand { purpose, command: format!("defib snapshot --node {node} ./etcd-{node}.db") };
+    match environment.etcd_platform() {
+        Platform::Kubeadm if responds => {
+            vec![snapshot(format!(
+                "Back up the etcd data on {node} (read-only). See docs/kubeadm.md for the next steps"
+            ))]
+        }
+        Platform::Kubeadm => {
+            let purpose = format!("As root on {node}, back up the etcd data. See docs/kubeadm.md for the next steps");
+            vec![RestoreCommand { purpose, command: format!("cp /var/lib/etcd/member/snap/db ./etcd-{node}.db") }]
+        }
+        _ if environment.restore_steps().is_empty() => vec![snapshot(format!(
+            "Back up the etcd data on {node}, or copy its data directory if etcd is down. Then follow the restore \
+             procedure of the tool that installed etcd"
+        ))],
+        _ => {
+            let mut commands = Vec::new();
+            if responds {
+                commands.push(snapshot(format!("On defib's host, back up the etcd data of {node} (read-only)")));
+            }
+            let vars = TemplateVars { node: Some(node), ..TemplateVars::default() };
+            for step in environment.restore_steps() {
+                commands
+                    .push(RestoreCommand { purpose: vars.render(step.purpose), command: vars.render(step.command) });
+            }
+            commands
+        }
     }
-    let purpose = format!("Back up the etcd data on {node} (read-only). See docs/kubeadm.md for the next steps");
-    vec![RestoreCommand { purpose, command: format!("defib snapshot --node {node} ./etcd-{node}.db") }]
 }
 
 impl RestorePlanJson {
@@ -198,9 +225,12 @@ impl RestorePlanJson {
 
 #[cfg(test)]
 mod tests {
+    use defib_engine::diagnosis::DatastoreLocation;
     use defib_engine::time::UnixMs;
 
     use super::*;
+
+    const TALOS: ClusterEnvironment = ClusterEnvironment::TALOS_ON_PROXMOX;
 
     fn engine_plan(source_node: Result<&str, &str>, source: EtcdCopySource) -> etcd_restore_plan::EtcdRestorePlan {
         let copy = |node: &str, index, source| etcd_restore_plan::EtcdDataCopy {
@@ -224,7 +254,7 @@ mod tests {
     fn commands_use_addresses_and_back_up_before_erasing() {
         let addresses = BTreeMap::from([("cp1", "192.0.2.11"), ("cp2", "192.0.2.12"), ("cp3", "192.0.2.13")]);
         let from_member =
-            build_restore_plan(&engine_plan(Ok("cp1"), EtcdCopySource::MemberSnapshot), &addresses, Platform::Talos);
+            build_restore_plan(&engine_plan(Ok("cp1"), EtcdCopySource::MemberSnapshot), &addresses, TALOS);
         let step: Vec<_> = from_member.commands.iter().map(|step| step.command.as_str()).collect();
         let erase = |node: u8| {
             format!(
@@ -250,15 +280,43 @@ mod tests {
         );
         assert!(from_member.commands.iter().filter(|step| step.purpose.starts_with("ERASES")).count() == 3);
 
-        let from_file =
-            build_restore_plan(&engine_plan(Ok("cp1"), EtcdCopySource::DatabaseFile), &addresses, Platform::Talos);
+        let from_file = build_restore_plan(&engine_plan(Ok("cp1"), EtcdCopySource::DatabaseFile), &addresses, TALOS);
         assert!(from_file.commands[0].command.contains("read /var/lib/etcd/member/snap/db > ./etcd-cp1.db"));
         assert!(from_file.commands[7].command.ends_with(" --recover-skip-hash-check"));
 
-        let without_talos =
-            build_restore_plan(&engine_plan(Ok("cp1"), EtcdCopySource::MemberSnapshot), &addresses, Platform::Kubeadm);
+        let without_talos = build_restore_plan(
+            &engine_plan(Ok("cp1"), EtcdCopySource::MemberSnapshot),
+            &addresses,
+            ClusterEnvironment::default(),
+        );
         assert_eq!(without_talos.commands[0].command, "defib snapshot --node cp1 ./etcd-cp1.db");
         assert!(without_talos.commands.iter().all(|step| !step.command.contains("talosctl")));
+    }
+
+    #[test]
+    fn each_distribution_has_its_own_procedure() {
+        let commands = |platform, datastore_location, source| {
+            let environment = ClusterEnvironment { platform, datastore_location, ..ClusterEnvironment::default() };
+            let plan = build_restore_plan(&engine_plan(Ok("cp1"), source), &BTreeMap::new(), environment);
+            assert!(plan.commands.iter().all(|step| !step.purpose.contains('{')));
+            plan.commands.into_iter().map(|step| step.command).collect::<Vec<_>>()
+        };
+        let snapshot = "defib snapshot --node cp1 ./etcd-cp1.db";
+        assert_eq!(
+            commands(Platform::K3s, DatastoreLocation::Stacked, EtcdCopySource::MemberSnapshot)[..4],
+            [
+                snapshot,
+                "systemctl stop k3s",
+                "cp -a /var/lib/rancher/k3s/server/db /root/db.backup",
+                "k3s server --cluster-reset"
+            ]
+        );
+        let from_file = |platform, location| commands(platform, location, EtcdCopySource::DatabaseFile);
+        assert_eq!(from_file(Platform::Rke2, DatastoreLocation::Stacked)[2], "rke2 server --cluster-reset");
+        assert_eq!(from_file(Platform::K0s, DatastoreLocation::Stacked), ["k0s backup --save-path /root"]);
+        assert!(from_file(Platform::Kubeadm, DatastoreLocation::Stacked)[0].starts_with("cp /var/lib/etcd/"));
+        assert_eq!(from_file(Platform::Kubeadm, DatastoreLocation::External), [snapshot]);
+        assert_eq!(from_file(Platform::Other, DatastoreLocation::Stacked), [snapshot]);
     }
 
     #[test]
@@ -266,7 +324,7 @@ mod tests {
         let refused = build_restore_plan(
             &engine_plan(Err("the copy of cp2 may be newer"), EtcdCopySource::MemberSnapshot),
             &BTreeMap::new(),
-            Platform::Talos,
+            TALOS,
         );
         assert_eq!((refused.commands.len(), refused.source_node.as_deref()), (0, None));
         let text = refused.render_lines(|_| "03:12".to_owned()).join("\n");

@@ -1,9 +1,8 @@
 //! The configured facts about a cluster that output text depends on.
 
-use defib_engine::diagnosis::TemplateVars;
-use defib_engine::interface::settings::OperatingMode;
+use defib_engine::diagnosis::{ClusterEnvironment, TemplateVars};
+use defib_engine::interface::settings::{ControlPlaneTopology, OperatingMode};
 use defib_engine::interface::status::ClusterStatus;
-use defib_engine::platform::Platform;
 
 /// The facts about a watched cluster that come from its configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -18,8 +17,10 @@ pub struct MonitoredClusterInfo {
     pub apiserver_addresses: Vec<String>,
     /// The VIP, if it has one.
     pub vip: Option<String>,
-    /// The platform that its nodes run.
-    pub platform: Platform,
+    /// Its distribution, datastore, hypervisor and credentials, which decide the next steps.
+    pub environment: ClusterEnvironment,
+    /// Its configured datastore and node roles.
+    pub topology: ControlPlaneTopology,
     /// The playbooks that may run in mode act.
     pub allowed_playbooks: Vec<String>,
     /// Whether other clusters are watched too, so that some commands must name this one.
@@ -49,6 +50,16 @@ impl MonitoredClusterInfo {
         }
     }
 
+    /// Returns the environment, with the distribution and the datastore that the engine has detected.
+    pub(crate) fn environment_at(&self, status: &ClusterStatus) -> ClusterEnvironment {
+        let platform = status.detected_platform.unwrap_or(self.environment.platform);
+        let datastore_location = match status.topology.datastore {
+            Some(_) => ClusterEnvironment::new(platform, &status.topology).datastore_location,
+            None => self.environment.datastore_location,
+        };
+        ClusterEnvironment { platform, datastore_location, ..self.environment }
+    }
+
     /// The control plane endpoint with the port that defib probes.
     pub(super) fn control_plane_endpoint(&self, status: &ClusterStatus) -> Option<String> {
         let vip = self.vip.as_deref()?;
@@ -76,16 +87,15 @@ pub struct ClusterWithOperatingMode<'a> {
 }
 
 /// The commands that apply to one cluster. With several clusters they need its name.
-const SINGLE_CLUSTER_COMMANDS: [&str; 4] = ["ack", "approve", "recover", "snapshot"];
+const SINGLE_CLUSTER_COMMANDS: [&str; 5] = ["ack", "approve", "credentials renew", "recover", "snapshot"];
 
 impl ClusterWithOperatingMode<'_> {
     /// Completes a command so that it works as typed: adds the cluster's name if the command needs it.
     pub(crate) fn add_cluster_flag_if_needed(&self, command: &str) -> String {
-        let mut args = command.split(' ');
         let is_single_cluster =
-            args.next() == Some("defib") && args.next().is_some_and(|arg| SINGLE_CLUSTER_COMMANDS.contains(&arg));
-        let needs_cluster_flag =
-            self.cluster.has_other_clusters && is_single_cluster && !args.any(|arg| arg == "--cluster");
+            SINGLE_CLUSTER_COMMANDS.iter().any(|name| format!("{command} ").starts_with(&format!("defib {name} ")));
+        let names_cluster = command.split(' ').any(|arg| arg == "--cluster");
+        let needs_cluster_flag = self.cluster.has_other_clusters && is_single_cluster && !names_cluster;
         if needs_cluster_flag { format!("{command} --cluster {}", self.cluster.name) } else { command.to_owned() }
     }
 
@@ -114,6 +124,7 @@ mod tests {
             "Run `defib snapshot --cluster prod`, or `defib check`."
         );
         assert_eq!(qualify(&several, "`defib ack --cluster prod --node a`"), "`defib ack --cluster prod --node a`");
+        assert_eq!(qualify(&several, "`defib credentials renew`"), "`defib credentials renew --cluster prod`");
         assert_eq!(qualify(&single, "`defib snapshot`"), "`defib snapshot`");
     }
 }

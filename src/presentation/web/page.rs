@@ -33,6 +33,7 @@ mod urls;
 
 use std::time::Duration;
 
+use defib_engine::diagnosis::ClusterEnvironment;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::time::MonotonicTime;
@@ -59,6 +60,7 @@ pub(super) struct ClusterSummary {
     pub(super) cause: Option<String>,
     /// When the cluster entered this state, in Unix milliseconds.
     pub(super) since_ms: Option<i64>,
+    pub(super) environment: ClusterEnvironment,
 }
 
 /// The long-term history shown while the cluster is usable.
@@ -216,7 +218,8 @@ pub(super) fn summarize_cluster(
     let ClusterHeadline {
         health_level: level, state_description: sentence, cause_description: cause, since_ms, ..
     } = build_headline(watched.context_for_output_text(mode), status);
-    ClusterSummary { name: watched.name.clone(), level, state_description: sentence, cause, since_ms }
+    let environment = status.map_or(watched.environment, |status| watched.environment_at(status));
+    ClusterSummary { name: watched.name.clone(), level, state_description: sentence, cause, since_ms, environment }
 }
 
 /// A section that a script replaces as a whole.

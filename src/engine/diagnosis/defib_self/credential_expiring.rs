@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::kubeadm_steps::{INSTALL_CREDENTIALS, ISSUE_CREDENTIALS};
+use crate::diagnosis::kubeadm_steps::{ISSUE_CREDENTIALS, RENEW_KUBERNETES_CREDENTIAL};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
@@ -28,7 +28,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Replace the old files with the new ones. If defib runs as a service, restart it: `sudo systemctl restart \
          defib`. If a CA is expiring, rotate the CA first.",
     ],
-    kubeadm_next_steps: &[ISSUE_CREDENTIALS, INSTALL_CREDENTIALS, "If a CA is expiring, rotate the CA first."],
+    kubeadm_next_steps: &[
+        RENEW_KUBERNETES_CREDENTIAL,
+        ISSUE_CREDENTIALS,
+        "If defib runs as a service, restart it: `sudo systemctl restart defib`. If a CA is expiring, rotate the CA \
+         first.",
+    ],
     component: Component::DefibHost,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
@@ -68,7 +73,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
     }
     let undated: Vec<_> = credentials
         .iter()
-        .filter(|credential| credential.not_after.is_none())
+        .filter(|credential| has_unread_certificate(credential))
         .map(|credential| credential.target_service.as_str())
         .collect();
     if undated.is_empty() {
@@ -76,6 +81,12 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
     }
     let reason = reason!("the expiry date is unknown for {names}", names = undated.join(", "));
     RuleVerdict::Unknown(UnknownVerdictReason::MissingData(ProbeKind::Credentials, reason))
+}
+
+/// A Kubernetes credential that loads without an expiry date is a token or an exec plugin, and has no certificate.
+pub(super) fn has_unread_certificate(credential: &CredentialInfo) -> bool {
+    let is_token = credential.target_service == "kubernetes" && credential.unusable_reason.is_none();
+    credential.not_after.is_none() && !is_token
 }
 
 /// Describes a client certificate that is unusable or expires soon.
@@ -114,5 +125,18 @@ fn format_days(span: Duration) -> String {
     match span.as_secs() / (24 * 3_600) {
         0 | 1 => HumanDuration(span).to_string(),
         days => format!("{days} days"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_is_not_an_unread_certificate() {
+        let token = CredentialInfo { target_service: "kubernetes".to_owned(), ..CredentialInfo::default() };
+        assert!(!has_unread_certificate(&token));
+        assert!(has_unread_certificate(&CredentialInfo { target_service: "etcd".to_owned(), ..token.clone() }));
+        assert!(has_unread_certificate(&CredentialInfo { unusable_reason: Some("no such file".to_owned()), ..token }));
     }
 }

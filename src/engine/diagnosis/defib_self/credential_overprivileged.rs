@@ -5,7 +5,7 @@
 //! permissions, because `/readyz` and `/livez` are public. Leaving permissions unused protects nobody; a certificate
 //! without them does.
 
-use crate::diagnosis::kubeadm_steps::ISSUE_CREDENTIALS;
+use super::credential_expiring::has_unread_certificate;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{CredentialInfo, ProbeKind};
@@ -23,7 +23,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Issue a new Talos certificate: `talosctl -n {any} config new new-config --roles=os:operator --crt-ttl 8760h`.",
         "Issue a new Kubernetes certificate: `defib credentials issue --from controlplane.yaml --out pki --force`.",
     ],
-    kubeadm_next_steps: &["Switch to a certificate with fewer privileges.", ISSUE_CREDENTIALS],
+    kubeadm_next_steps: &[
+        "Create a credential with fewer privileges: `defib init`. If you already have a defib.yaml, run that command \
+         in an empty directory, and copy the credential and its `kubernetes` entry.",
+    ],
     component: Component::DefibHost,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
@@ -53,7 +56,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
     if !found.is_empty() {
         return RuleVerdict::raised(format!("defib's {}", found.join("; its ")));
     }
-    if let Some(unread) = credentials.iter().find(|credential| credential.not_after.is_none()) {
+    if let Some(unread) = credentials.iter().find(|credential| has_unread_certificate(credential)) {
         let reason = reason!("the {name} certificate has not been loaded", name = &unread.target_service);
         return RuleVerdict::Unknown(UnknownVerdictReason::MissingData(ProbeKind::Credentials, reason));
     }

@@ -1,7 +1,7 @@
 //! Servers that reject defib's client certificate: their CA changed, the certificate has expired by their clock, or a
 //! role was revoked. The servers run, but report nothing to defib.
 
-use crate::diagnosis::kubeadm_steps::{INSTALL_CREDENTIALS, ISSUE_CREDENTIALS};
+use crate::diagnosis::kubeadm_steps::{ISSUE_CREDENTIALS, RENEW_KUBERNETES_CREDENTIAL};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::reason::{join_with_and, reason};
@@ -20,7 +20,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Replace the old files with the new ones. If defib runs as a service, restart it: `sudo systemctl restart \
          defib`.",
     ],
-    kubeadm_next_steps: &["Check the clock on defib's host: `date`.", ISSUE_CREDENTIALS, INSTALL_CREDENTIALS],
+    kubeadm_next_steps: &[
+        RENEW_KUBERNETES_CREDENTIAL,
+        ISSUE_CREDENTIALS,
+        "If defib runs as a service, restart it: `sudo systemctl restart defib`. If the new certificate is also \
+         rejected, check the clock on defib's host: `date`.",
+    ],
     component: Component::DefibHost,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,

@@ -34,10 +34,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let mut by_host: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     let mut unknown = None;
-    for node in view
-        .nodes()
-        .iter()
-        .filter(|node| !view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.is_learner))
+    for node in
+        view.etcd_nodes().filter(|node| !view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.is_learner))
     {
         match view.node_probe_data::<VirtualMachine>(node) {
             Ok(vm) => by_host.entry(&vm.host).or_default().push(format!("{node} (VM {})", vm.id)),

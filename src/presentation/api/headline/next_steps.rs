@@ -150,7 +150,7 @@ pub(in crate::api) fn outstanding_next_steps(
         defib_location: status.node_metrics.values().find_map(|metrics| metrics.defib_location_on_host.as_ref()),
         ..configured
     };
-    let templates = diagnosis::find_rule(key.rule_name)
-        .map_or(&[][..], |rule| rule.next_steps_for_platform(context.cluster.platform));
-    templates.iter().filter(|step| vars.is_step_needed(step)).map(|step| (*step, vars.render(step))).collect()
+    let Some(rule) = diagnosis::find_rule(key.rule_name) else { return Vec::new() };
+    let templates = rule.next_steps(context.cluster.environment_at(status), &vars);
+    templates.into_iter().map(|step| (step, vars.render(step))).collect()
 }

@@ -1,7 +1,7 @@
 //! Unusual journals. `tests/cli/report.rs` tests the journals of whole outages.
 
+use defib_engine::diagnosis::ClusterEnvironment;
 use defib_engine::interface::settings::OperatingMode;
-use defib_engine::platform::Platform;
 use serde_json::{Value, json};
 
 use super::*;
@@ -34,7 +34,7 @@ fn report(rows: &[RecordRow], damaged: &[i64]) -> Option<IncidentReport> {
         node_addresses: nodes.clone(),
         nodes,
         vip: Some("192.0.2.100".to_owned()),
-        platform: Platform::Talos,
+        environment: ClusterEnvironment::TALOS_ON_PROXMOX,
         ..MonitoredClusterInfo::default()
     };
     let postmortem = build_postmortem(PostmortemInput {

@@ -1,9 +1,8 @@
 //! Reference page: what each finding means and what an operator can do. Alerts link here. It needs no network but the
 //! dashboard's, and always matches the running binary.
 
-use defib_engine::diagnosis::{self, DiagnosisRule, TemplateVars};
+use defib_engine::diagnosis::{self, ClusterEnvironment, DiagnosisRule, TemplateVars};
 use defib_engine::finding::StackLayer;
-use defib_engine::platform::Platform;
 use maud::{Markup, html};
 
 use super::{ClusterSummary, PageTimestamps, components, layout};
@@ -23,7 +22,7 @@ pub(in super::super) fn render_reference_page(tabs: &[ClusterSummary], age: Page
                 }
             }
         }
-        div.finding-list { @for rule in &rules { (finding_card(rule)) } }
+        div.finding-list { @for rule in &rules { (finding_card(rule, tabs)) } }
     };
     layout::render_page("findings", tabs, None, age, None, &main)
 }
@@ -47,9 +46,22 @@ fn nearest_causes(rule: &DiagnosisRule) -> Vec<&'static str> {
     causes.iter().filter(|cause| !is_indirect(cause)).map(|cause| cause.name).collect()
 }
 
-fn finding_card(rule: &DiagnosisRule) -> Markup {
+/// Returns the rule's steps for each cluster on which the finding can open. Clusters with the same steps are grouped.
+fn steps_by_cluster<'a>(
+    rule: &DiagnosisRule,
+    clusters: &'a [ClusterSummary],
+) -> Vec<(Vec<&'static str>, Vec<&'a str>)> {
+    let can_open = |environment: ClusterEnvironment| environment.has_talos_credential || !rule.needs_talos_credential();
+    let affected = clusters.iter().filter(|cluster| can_open(cluster.environment));
+    group_by_key(
+        affected.map(|cluster| (rule.next_steps(cluster.environment, &TemplateVars::default()), cluster.name.as_str())),
+    )
+}
+
+fn finding_card(rule: &DiagnosisRule, clusters: &[ClusterSummary]) -> Markup {
     let fill = |text: &str| TemplateVars::default().render(text);
     let causes = nearest_causes(rule);
+    let groups = steps_by_cluster(rule, clusters);
     html! {
         section.card id=(rule.name) {
             h2 {
@@ -57,17 +69,12 @@ fn finding_card(rule: &DiagnosisRule) -> Markup {
                 (components::capitalize(&fill(rule.title))) " " code { (rule.name) }
             }
             p { (components::render_inline_code(&components::capitalize(rule.description))) "." }
-            ol { @for step in rule.troubleshooting_steps { li { (components::render_inline_code(&fill(step))) } } }
-            @if rule.next_steps_for_platform(Platform::Kubeadm) != rule.troubleshooting_steps {
-                p { "Without Talos:" }
-                ol {
-                    @for step in rule.next_steps_for_platform(Platform::Kubeadm) {
-                        @match rule.troubleshooting_steps.iter().position(|standard| standard == step) {
-                            Some(index) => li { "Same as step " (index + 1) " above." },
-                            None => li { (components::render_inline_code(&fill(step))) },
-                        }
-                    }
-                }
+            @if groups.is_empty() && rule.needs_talos_credential() {
+                p.quiet { "defib can report this finding only with a Talos credential." }
+            }
+            @for (steps, names) in &groups {
+                @if names.len() < clusters.len() { p { "On " (names.join(", ")) ":" } }
+                ol { @for step in steps { li { (components::render_inline_code(&fill(step))) } } }
             }
             @if !causes.is_empty() {
                 small {
@@ -83,21 +90,42 @@ fn finding_card(rule: &DiagnosisRule) -> Markup {
 mod tests {
     use std::time::Duration;
 
+    use defib_engine::platform::Platform;
     use defib_engine::time::MonotonicTime;
 
     use super::*;
 
+    fn page_for(clusters: &[(&str, ClusterEnvironment)]) -> String {
+        let summary = |&(name, environment): &(&str, ClusterEnvironment)| ClusterSummary {
+            name: name.to_owned(),
+            level: HealthLevel::Healthy,
+            state_description: String::new(),
+            cause: None,
+            since_ms: None,
+            environment,
+        };
+        let timestamps = PageTimestamps {
+            evaluated_at_ms: 0,
+            loop_iteration_age: Duration::ZERO,
+            monotonic_now: MonotonicTime(0),
+            simulated: false,
+        };
+        render_reference_page(&clusters.iter().map(summary).collect::<Vec<_>>(), timestamps)
+    }
+
+    #[test]
+    fn shows_the_steps_for_the_monitored_clusters() {
+        let k3s = ClusterEnvironment { platform: Platform::K3s, ..ClusterEnvironment::default() };
+        let page = page_for(&[("edge", k3s)]);
+        assert!(page.contains("journalctl -u k3s") && !page.contains("On edge:"));
+        assert!(!page.contains("talosctl -n") && !page.contains("kubeadm certs"));
+        let page = page_for(&[("edge", k3s), ("home", ClusterEnvironment::TALOS_ON_PROXMOX)]);
+        assert!(page.contains("On edge:") && page.contains("On home:") && page.contains("talosctl -n"));
+    }
+
     #[test]
     fn every_finding_has_an_anchor_and_every_link_resolves() {
-        let page = render_reference_page(
-            &[],
-            PageTimestamps {
-                evaluated_at_ms: 0,
-                loop_iteration_age: Duration::ZERO,
-                monotonic_now: MonotonicTime(0),
-                simulated: false,
-            },
-        );
+        let page = page_for(&[("a", ClusterEnvironment::TALOS_ON_PROXMOX), ("b", ClusterEnvironment::default())]);
         for rule in diagnosis::ALL_RULES {
             assert_eq!(page.matches(&format!("id=\"{}\"", rule.name)).count(), 1, "{}", rule.name);
         }

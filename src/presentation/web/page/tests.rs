@@ -2,6 +2,7 @@
 
 mod above_the_fold;
 
+use defib_engine::diagnosis::ClusterEnvironment;
 use defib_engine::finding::{FindingKey, FindingSubject, Severity, StackLayer};
 use defib_engine::incident::Incident;
 use defib_engine::interface::command::{RecoveryPlan, RecoveryPreview};
@@ -9,7 +10,6 @@ use defib_engine::interface::record::IncidentState;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::{Finding, PlaybookDecision, RunStatus, UnevaluableRule};
 use defib_engine::observation::{ProbeFailure, ProbeKind, TimeoutStage};
-use defib_engine::platform::Platform;
 use defib_engine::reason::{MessageValue, ReasonMessage, UnknownVerdictReason};
 use defib_engine::safety::action_ledger::RateLimitUsage;
 use defib_engine::safety::blocker::{Blocker, SafetyCheckResults, UnblockCondition};
@@ -32,11 +32,9 @@ fn watched_cluster() -> MonitoredClusterInfo {
         node_addresses: ["192.0.2.11", "192.0.2.12", "192.0.2.13"].map(str::to_owned).to_vec(),
         apiserver_addresses: ["192.0.2.11:6443", "192.0.2.12:6443", "192.0.2.13:6443"].map(str::to_owned).to_vec(),
         vip: Some("192.0.2.100:6443".to_owned()),
-        platform: Platform::Talos,
+        environment: ClusterEnvironment::TALOS_ON_PROXMOX,
         allowed_playbooks: vec!["restart-kubelet".to_owned()],
-        has_other_clusters: false,
-        owner_contact: None,
-        runbook: None,
+        ..MonitoredClusterInfo::default()
     }
 }
 
@@ -208,7 +206,7 @@ fn with_page_context<T>(
     };
     let cluster_summaries = [summarize_cluster(watched, OperatingMode::Observe, status)];
     let state_context = ClusterStateContext {
-        cluster: MonitoredClusterInfo { platform: Platform::Talos, ..watched.clone() },
+        cluster: MonitoredClusterInfo { environment: ClusterEnvironment::TALOS_ON_PROXMOX, ..watched.clone() },
         evaluated_at_ms: NOW_MS,
         evaluation_age_ms: u64::try_from(loop_lag.as_millis()).unwrap(),
         now: age.monotonic_now,

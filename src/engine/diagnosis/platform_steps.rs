@@ -1,0 +1,189 @@
+//! Adapts a rule's steps to a cluster: its distribution, its datastore, its hypervisor and defib's credentials.
+//!
+//! A rule has steps for Talos and for kubeadm, and assumes stacked etcd and Proxmox VE. A kubeadm step that depends on
+//! the distribution has a `StepTopic`, and each other distribution has one file with its own steps by topic.
+//! `tests.rs` fails if a rule shows a command, path or unit that the cluster does not have.
+
+mod generic;
+mod k0s;
+mod k3s;
+mod missing_access;
+mod rke2;
+#[cfg(test)]
+mod tests;
+mod topic;
+
+use self::topic::StepTopic;
+use super::{DiagnosisRule, RuleTag, TemplateVars};
+use crate::finding::StackLayer;
+use crate::interface::settings::{ClusterSettings, ControlPlaneTopology, Datastore, NodeRoles};
+use crate::observation::{ProbeConfigPrerequisite, ProbeKind};
+use crate::platform::Platform;
+
+/// The facts about a cluster that decide which steps apply. The default is kubeadm with stacked etcd.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClusterEnvironment {
+    pub platform: Platform,
+    pub datastore_location: DatastoreLocation,
+    /// Repairs need it. A Talos cluster that defib knows from a kubeconfig has none.
+    pub has_talos_credential: bool,
+    /// defib uses the operator's kubeconfig, and has no credential of its own.
+    pub uses_kubectl_credential: bool,
+    pub has_proxmox: bool,
+}
+
+/// Where an operator finds the datastore.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum DatastoreLocation {
+    /// The distribution runs etcd next to each API server.
+    #[default]
+    Stacked,
+    /// etcd runs elsewhere, or defib does not know where. Nothing is known about how it was installed.
+    External,
+    /// There is no etcd.
+    Sql,
+}
+
+/// A command of a manual etcd restore. Both texts are rendered with [`TemplateVars`], for the node to restore from.
+#[derive(Clone, Copy, Debug)]
+pub struct RestoreStep {
+    pub purpose: &'static str,
+    pub command: &'static str,
+}
+
+/// What defib knows about operating one distribution.
+struct DistributionSteps {
+    /// A topic that is missing here gets the generic step.
+    by_topic: &'static [(StepTopic, &'static str)],
+    unneeded_topics: &'static [StepTopic],
+    restore: &'static [RestoreStep],
+}
+
+const CHECK_SQL_DATASTORE: &str = "Check the SQL datastore. For SQLite or dqlite, check free space and disk latency \
+    on the control plane nodes. For an external database, check that it is running and that the nodes can reach it.";
+
+impl ClusterEnvironment {
+    /// The environment that the rules' Talos steps assume, and that of the simulator.
+    pub const TALOS_ON_PROXMOX: ClusterEnvironment = ClusterEnvironment {
+        platform: Platform::Talos,
+        datastore_location: DatastoreLocation::Stacked,
+        has_talos_credential: true,
+        uses_kubectl_credential: false,
+        has_proxmox: true,
+    };
+
+    /// Returns the environment of a cluster without a Talos credential or a hypervisor.
+    pub fn new(platform: Platform, topology: &ControlPlaneTopology) -> ClusterEnvironment {
+        let has_separate_roles = topology.node_roles.values().any(|roles| *roles != NodeRoles::Stacked);
+        let datastore_location = match (topology.datastore, platform) {
+            (Some(Datastore::Sql), _) => DatastoreLocation::Sql,
+            (_, Platform::Talos) => DatastoreLocation::Stacked,
+            // The etcd of k0s is unmonitored because it listens only on the loopback interface.
+            (_, Platform::K0s) if !has_separate_roles => DatastoreLocation::Stacked,
+            _ if topology.is_stacked() => DatastoreLocation::Stacked,
+            _ => DatastoreLocation::External,
+        };
+        ClusterEnvironment { platform, datastore_location, ..ClusterEnvironment::default() }
+    }
+
+    pub fn from_settings(settings: &ClusterSettings) -> ClusterEnvironment {
+        ClusterEnvironment {
+            has_talos_credential: settings.enabled_probes.contains(&ProbeKind::NodeServices),
+            has_proxmox: settings.enabled_probes.contains(&ProbeKind::HypervisorVm),
+            ..ClusterEnvironment::new(settings.platform, &settings.topology)
+        }
+    }
+
+    /// Returns every possible environment, so that tests can check all steps.
+    pub fn all() -> Vec<ClusterEnvironment> {
+        let locations = [DatastoreLocation::Stacked, DatastoreLocation::External, DatastoreLocation::Sql];
+        let mut all = Vec::new();
+        for has_proxmox in [true, false] {
+            all.push(ClusterEnvironment { has_proxmox, ..ClusterEnvironment::TALOS_ON_PROXMOX });
+            for platform in Platform::ALL {
+                let locations = if platform == Platform::Talos { &locations[..1] } else { &locations[..] };
+                for &datastore_location in locations {
+                    let own = ClusterEnvironment { platform, datastore_location, has_proxmox, ..Default::default() };
+                    all.extend([own, ClusterEnvironment { uses_kubectl_credential: true, ..own }]);
+                }
+            }
+        }
+        all
+    }
+
+    /// Returns the platform whose commands apply to etcd.
+    pub fn etcd_platform(self) -> Platform {
+        if self.datastore_location == DatastoreLocation::Stacked { self.platform } else { Platform::Other }
+    }
+
+    /// Returns the commands that restore the quorum from one node's data. Empty unless the distribution has its own
+    /// command for that.
+    pub fn restore_steps(self) -> &'static [RestoreStep] {
+        distribution_steps(self.etcd_platform()).map_or(&[], |steps| steps.restore)
+    }
+
+    /// Returns the step that applies in place of `step`, or `None` if no step is needed.
+    fn adapt_step(self, rule_platform: Platform, step: &'static str) -> Option<&'static str> {
+        let step = missing_access::adapt_step(self, step)?;
+        let Some(topic) = StepTopic::of_step(step) else { return Some(step) };
+        if self.datastore_location == DatastoreLocation::Sql && topic.is_about_datastore() {
+            return Some(CHECK_SQL_DATASTORE);
+        }
+        let uses_etcd_files = topic.is_about_datastore() || topic == StepTopic::IssueCredentials;
+        let platform = if uses_etcd_files { self.etcd_platform() } else { rule_platform };
+        if matches!(platform, Platform::Talos | Platform::Kubeadm) {
+            return Some(step);
+        }
+        let own_steps = distribution_steps(platform);
+        if own_steps.is_some_and(|steps| steps.unneeded_topics.contains(&topic)) {
+            return None;
+        }
+        let mut candidates = own_steps.into_iter().flat_map(|steps| steps.by_topic).chain(generic::STEPS);
+        candidates.find(|(candidate, _)| *candidate == topic).map(|(_, step)| *step)
+    }
+}
+
+/// Returns `None` if the rules have the platform's steps, or if only the generic steps apply.
+fn distribution_steps(platform: Platform) -> Option<&'static DistributionSteps> {
+    match platform {
+        Platform::K3s => Some(&k3s::STEPS),
+        Platform::Rke2 => Some(&rke2::STEPS),
+        Platform::K0s => Some(&k0s::STEPS),
+        Platform::Talos | Platform::Kubeadm | Platform::Other => None,
+    }
+}
+
+impl DiagnosisRule {
+    /// Whether the finding cannot open without a Talos credential. Its steps are then only for Talos.
+    pub fn needs_talos_credential(&self) -> bool {
+        let is_from_talos = |kind: &ProbeKind| {
+            let requirement = kind.spec().config_requirement;
+            matches!(requirement, ProbeConfigPrerequisite::TalosCredential | ProbeConfigPrerequisite::LogReceiver)
+        };
+        self.has_tag(RuleTag::RequiresTalos)
+            || !self.probe_kinds.is_empty() && self.probe_kinds.iter().all(is_from_talos)
+    }
+
+    /// Returns the templates of the operator's steps for a cluster, without those that `vars` shows to be unnecessary.
+    pub fn next_steps(&self, environment: ClusterEnvironment, vars: &TemplateVars<'_>) -> Vec<&'static str> {
+        let is_etcd_rule = self.layer() == StackLayer::Etcd;
+        if is_etcd_rule && environment.datastore_location == DatastoreLocation::Sql {
+            return vec![CHECK_SQL_DATASTORE];
+        }
+        let platform = if is_etcd_rule { environment.etcd_platform() } else { environment.platform };
+        let written = if platform == Platform::Talos || self.kubeadm_next_steps.is_empty() {
+            self.troubleshooting_steps
+        } else {
+            self.kubeadm_next_steps
+        };
+        let mut steps = Vec::new();
+        for step in written.iter().filter(|step| vars.is_step_needed(step)) {
+            if let Some(step) = environment.adapt_step(platform, step)
+                && !steps.contains(&step)
+            {
+                steps.push(step);
+            }
+        }
+        steps
+    }
+}

@@ -1,0 +1,112 @@
+//! The steps for an unknown distribution and for external etcd. They say what to look for, and name no unit, path or
+//! tool that the node may not have.
+
+use super::topic::StepTopic;
+
+/// Has every topic. Also applies where a distribution has no step of its own.
+pub(super) static STEPS: &[(StepTopic, &str)] = &[
+    (
+        StepTopic::CheckServices,
+        "Check the node's disk space, and that the services that run the kubelet and the container runtime are up.",
+    ),
+    (StepTopic::KubeletLog, "On the affected node, check the logs of the kubelet and the container runtime."),
+    (StepTopic::KubeletCertificate, "Check whether the kubelet's client certificate has expired."),
+    (
+        StepTopic::ResetBackoff,
+        "If the component is a static pod and stays in CrashLoopBackOff after you fix the cause, restart the kubelet \
+         to reset the backoff.",
+    ),
+    (StepTopic::ApiserverLog, "Check the API server logs on {node}. Look for the last error before an exit."),
+    (
+        StepTopic::ControllerManagerLog,
+        "On each control plane node, check that kube-controller-manager is running, and look for errors in its \
+         logs.",
+    ),
+    (
+        StepTopic::SchedulerLog,
+        "On each control plane node, check that kube-scheduler is running, and look for errors in its logs.",
+    ),
+    (
+        StepTopic::RestartApiserver,
+        "Restart the API server on {node}, one node at a time. If the same service runs the datastore, first check \
+         that the other nodes are healthy.",
+    ),
+    (
+        StepTopic::VipLog,
+        "If no node holds the VIP, check the logs of the program that moves it, such as kube-vip or keepalived.",
+    ),
+    (
+        StepTopic::FailOverVip,
+        "On that node, force a failover in the program that moves the VIP, such as kube-vip or keepalived.",
+    ),
+    (
+        StepTopic::CheckCertificates,
+        "On a control plane node, check the expiry dates of the control plane certificates and their CAs.",
+    ),
+    (
+        StepTopic::RenewAllCertificates,
+        "If the CAs are still valid, renew the certificates on every node with your distribution's tools, and \
+         restart the servers that use them.",
+    ),
+    (
+        StepTopic::RenewNodeCertificates,
+        "Renew the certificates on {node} with your distribution's tools. If the CA has also expired, replace the CA \
+         first.",
+    ),
+    (
+        StepTopic::RestartAfterRenewal,
+        "Make sure that every server that uses the renewed certificates has restarted, one node at a time.",
+    ),
+    (
+        StepTopic::IssueCredentials,
+        "If the API is down, or if defib also has an etcd certificate, issue new files from the CAs (see `defib \
+         credentials issue --help`). Then replace the files on defib's host.",
+    ),
+    (
+        StepTopic::DatastoreAccess,
+        "Check the API server's connection to its datastore, including the address, the client certificate and the \
+         firewall rules.",
+    ),
+    (
+        StepTopic::ReorderEtcdServers,
+        "If that is not possible, configure the remaining API servers to use a healthy etcd member first.",
+    ),
+    (
+        StepTopic::SetUpEtcdctl,
+        "Set up etcdctl with the endpoint of one etcd member, the etcd CA and a client certificate.",
+    ),
+    (
+        StepTopic::EtcdLog,
+        "Check the etcd logs on {node}. Look for the last error before an exit, and for disk or certificate errors.",
+    ),
+    (StepTopic::RestartEtcd, "If the other members are healthy, restart etcd on {node}."),
+    (
+        StepTopic::EtcdDisk,
+        "If etcd hangs again, check the free space on etcd's disk on {node}, and look for disk errors in the kernel \
+         log.",
+    ),
+    (
+        StepTopic::EtcdMetrics,
+        "Add `http://{address}:2381` to etcd's `listen-metrics-urls` option on {node}. Allow access to that port \
+         only from defib's host.",
+    ),
+    (
+        StepTopic::EtcdQuota,
+        "If that does not free enough space, delete unneeded objects or raise etcd's `quota-backend-bytes` option.",
+    ),
+    (StepTopic::EtcdCaExpired, "If the etcd CA has expired, do not restart anything. Replace the CA first."),
+    (
+        StepTopic::EtcdCaUnknown,
+        "If the certificate is signed by an unknown CA, compare the etcd CA on {node} with that on a healthy node.",
+    ),
+    (
+        StepTopic::ForceNewCluster,
+        "If etcd previously had a single member, start that member once with etcd's `force-new-cluster` option. No \
+         data is lost because the new member has none.",
+    ),
+    (
+        StepTopic::ReplaceMember,
+        "If the other members are healthy, remove the member, move its data directory away and add it again. Follow \
+         the documentation of the tool that installed etcd.",
+    ),
+];

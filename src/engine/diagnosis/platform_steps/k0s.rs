@@ -1,0 +1,103 @@
+//! The steps for k0s, where one service runs etcd and the control plane as child processes, and logs for all of them.
+//!
+//! Read, not run. Sources: `troubleshooting/logs.md`, `backup.md`, `remove_controller.md`, `configuration.md`,
+//! `pkg/certificate`, `pkg/component` and `pkg/supervisor` in k0sproject/k0s.
+
+use super::topic::StepTopic;
+use super::{DistributionSteps, RestoreStep};
+
+const RESTART_K0S: &str = "If the other controllers are healthy, restart k0s on {node}, as root: `systemctl \
+    restart k0scontroller`. This restarts both etcd and the API server, so restart only one node at a time.";
+
+pub(super) static STEPS: DistributionSteps = DistributionSteps {
+    by_topic: &[
+        (
+            StepTopic::CheckServices,
+            "Check the status of k0s, which also runs the kubelet and containerd if the node has them: `systemctl \
+             status k0scontroller --no-pager`. Also check the disk space: `df -h`.",
+        ),
+        (
+            StepTopic::KubeletLog,
+            "On the affected node, check the k0s logs, which include the kubelet and containerd: `journalctl -u \
+             k0scontroller -u k0sworker -n 100 --no-pager`.",
+        ),
+        (
+            StepTopic::KubeletCertificate,
+            "Check whether the kubelet client certificate has expired: `openssl x509 -noout -enddate -in \
+             /var/lib/k0s/kubelet/pki/kubelet-client-current.pem`.",
+        ),
+        (
+            StepTopic::ApiserverLog,
+            "Check the API server logs on {node}: `journalctl -u k0scontroller -n 5000 --no-pager | grep \
+             component=kube-apiserver | tail -n 50`.",
+        ),
+        (
+            StepTopic::ControllerManagerLog,
+            "On each controller, check the logs: `journalctl -u k0scontroller -n 5000 --no-pager | grep \
+             component=kube-controller-manager | tail -n 50`.",
+        ),
+        (
+            StepTopic::SchedulerLog,
+            "On each controller, check the logs: `journalctl -u k0scontroller -n 5000 --no-pager | grep \
+             component=kube-scheduler | tail -n 50`.",
+        ),
+        (
+            StepTopic::EtcdLog,
+            "Check the etcd logs on {node}: `journalctl -u k0scontroller -n 5000 --no-pager | grep component=etcd | \
+             tail -n 50`.",
+        ),
+        (StepTopic::RestartApiserver, RESTART_K0S),
+        (StepTopic::RestartEtcd, RESTART_K0S),
+        (
+            StepTopic::VipLog,
+            "If no node holds the VIP, check the logs of the program that moves it. For the load balancing built \
+             into k0s, run `journalctl -u k0scontroller -n 5000 --no-pager | grep component=keepalived | tail -n \
+             50`.",
+        ),
+        (
+            StepTopic::CheckCertificates,
+            "On a controller, as root, check whether the CA has expired: `openssl x509 -noout -enddate -in \
+             /var/lib/k0s/pki/ca.crt`.",
+        ),
+        (
+            StepTopic::RenewAllCertificates,
+            "If the CAs are still valid, restart k0s on each controller in turn, which issues new certificates: \
+             `systemctl restart k0scontroller`.",
+        ),
+        (
+            StepTopic::RenewNodeCertificates,
+            "Restart k0s on {node}, which issues new certificates: `systemctl restart k0scontroller`. This restarts \
+             etcd and the API server, so restart only one node at a time. If the CA has also expired, replace the CA \
+             first.",
+        ),
+        (
+            StepTopic::IssueCredentials,
+            "If the API is down, issue new files on a controller, as root: `cd /var/lib/k0s/pki && defib credentials \
+             issue --kubernetes ca.crt ca.key --out ~/pki --force`. Then replace the files on defib's host.",
+        ),
+        (
+            StepTopic::SetUpEtcdctl,
+            "On a controller, as root, install etcdctl, which k0s does not include, and set its certificates: \
+             `export ETCDCTL_CACERT=/var/lib/k0s/pki/etcd/ca.crt \
+             ETCDCTL_CERT=/var/lib/k0s/pki/apiserver-etcd-client.crt \
+             ETCDCTL_KEY=/var/lib/k0s/pki/apiserver-etcd-client.key`.",
+        ),
+        (
+            StepTopic::EtcdDisk,
+            "If etcd hangs again, check the disk on {node}: `df -h /var/lib/k0s/etcd` and `dmesg -T | tail`.",
+        ),
+        (
+            StepTopic::EtcdQuota,
+            "If that does not free enough space, delete unneeded objects or raise `quota-backend-bytes` under \
+             `spec.storage.etcd.extraArgs` in the k0s configuration.",
+        ),
+        (StepTopic::ReplaceMember, "Replace the etcd member as described in docs/k3s-rke2-k0s.md."),
+    ],
+    // k0s restarts its child processes without a backoff, and a renewal includes the restart.
+    unneeded_topics: &[StepTopic::ResetBackoff, StepTopic::RestartAfterRenewal],
+    restore: &[RestoreStep {
+        purpose: "As root on {node}, while its etcd runs, back up the cluster. See docs/k3s-rke2-k0s.md for the \
+                      next steps",
+        command: "k0s backup --save-path /root",
+    }],
+};

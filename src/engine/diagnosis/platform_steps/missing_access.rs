@@ -1,0 +1,89 @@
+//! Replaces the steps that need something that the configuration lacks: Proxmox VE, or a credential of defib's own.
+
+use super::ClusterEnvironment;
+use crate::diagnosis::kubeadm_steps::RENEW_KUBERNETES_CREDENTIAL;
+
+/// A text that identifies a step, and the step that replaces it.
+pub(super) type StepReplacement = (&'static str, &'static str);
+
+/// Replaces a step that is not needed.
+const OMITTED: &str = "";
+const RENEW_KUBECONFIG: &str = "defib uses the credential in your kubeconfig. Renew that credential, or get a new \
+    kubeconfig for the cluster.";
+
+pub(super) static WITHOUT_PROXMOX: &[StepReplacement] = &[
+    (
+        "`qm set {vm} --memory {mib}`",
+        "Give {node} more memory{memory-figures}. Resize one node at a time, failed nodes first. Continue when \
+         `defib check` shows `✓ ok`.",
+    ),
+    ("`qm set {worker-vm} --memory {mib}`", "Give {worker} more memory{memory-figures}."),
+    (
+        "`qm set {neighbour} --cpulimit {cores}`",
+        "If {node} is a VM on an overloaded host, throttle or migrate the busiest other VMs on that host.",
+    ),
+    ("(`bwlimit`)", "If a backup or a disk scrub is running on the host, throttle or reschedule it."),
+    ("`{prioritise}`", "In your hypervisor, give {node} CPU priority over the workers."),
+    (
+        "`qm reset {vm}`",
+        "If {node} stays frozen, press its reset button or reset the VM in your hypervisor. Do not use `talosctl \
+         reset`, which erases the node.",
+    ),
+    ("`qm status {vm}`", "Check the power state and console of {node}. If the node is frozen, power-cycle it."),
+    (
+        "`qm set {vm} --watchdog",
+        "Check for a watchdog device: `talosctl -n {address} ls /sys/class/watchdog`. If there is none, add one to \
+         the VM or enable it in the machine's firmware.",
+    ),
+];
+
+/// The operator has a talosconfig, but defib has none and cannot repair anything.
+pub(super) static WITHOUT_TALOS_CREDENTIAL: &[StepReplacement] = &[
+    (
+        "`defib recover --playbook reclaim-space`",
+        "Defragment etcd on each node in turn: `talosctl -n {any} etcd defrag`. Then clear the alarm: `talosctl -n \
+         {any} etcd alarm disarm`. If that frees too little space, raise `quota-backend-bytes` under \
+         `cluster.etcd.extraArgs`.",
+    ),
+    (
+        "`defib recover --playbook replace-corrupt-member",
+        "Once you have a snapshot, find the corrupt member's ID: `talosctl -n {other} etcd alarm list`. Remove the \
+         member: `talosctl -n {other} etcd remove-member ID`. Then erase its node's data so that it rejoins: \
+         `talosctl -n {address} reset --system-labels-to-wipe EPHEMERAL --reboot --graceful=false`. Finally, clear \
+         the alarm: `talosctl -n {other} etcd alarm disarm`.",
+    ),
+    (
+        "`defib recover --playbook replace-removed-member",
+        "If a tool manages this cluster, find out why it removed the member. Then erase the data on {node} so that \
+         it rejoins: `talosctl -n {address} reset --system-labels-to-wipe EPHEMERAL --reboot --graceful=false`. If \
+         etcd has a dedicated partition (Talos 1.14 and later), use `ETCD,EPHEMERAL`.",
+    ),
+    ("config new new-config --roles=os:reader", RENEW_KUBERNETES_CREDENTIAL),
+    ("config new new-config --roles=os:operator", OMITTED),
+];
+
+/// Applied after [`WITHOUT_TALOS_CREDENTIAL`].
+pub(super) static WITH_KUBECTL_CREDENTIAL: &[StepReplacement] = &[
+    ("`defib credentials renew`", RENEW_KUBECONFIG),
+    ("Issue a new Kubernetes certificate", "Create a credential for defib: `defib init`."),
+    ("defib credentials issue", OMITTED),
+    ("`sudo systemctl restart defib`", OMITTED),
+    // There is no defib.yaml and no journal.
+    ("`defib explain` shows why it is unavailable", "Repair the unavailable etcd member before restarting any node."),
+    ("flapping API servers: `defib history`", "Check the API server logs for restarts."),
+];
+
+/// Returns the step that applies in place of `step`, or `None` if no step is needed.
+pub(super) fn adapt_step(environment: ClusterEnvironment, mut step: &'static str) -> Option<&'static str> {
+    let tables = [
+        (!environment.has_proxmox, WITHOUT_PROXMOX),
+        (!environment.has_talos_credential, WITHOUT_TALOS_CREDENTIAL),
+        (environment.uses_kubectl_credential, WITH_KUBECTL_CREDENTIAL),
+    ];
+    for (applies, table) in tables {
+        if applies && let Some((_, replacement)) = table.iter().find(|(marker, _)| step.contains(marker)) {
+            step = replacement;
+        }
+    }
+    if step == OMITTED { None } else { Some(step) }
+}

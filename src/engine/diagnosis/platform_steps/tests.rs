@@ -1,0 +1,208 @@
+//! Checks the steps of every rule in every environment.
+
+use super::missing_access::{WITH_KUBECTL_CREDENTIAL, WITHOUT_PROXMOX, WITHOUT_TALOS_CREDENTIAL};
+use super::topic::TOPIC_MARKERS;
+use super::*;
+use crate::diagnosis::{ALL_RULES, find_rule};
+use crate::interface::settings::NodeRoles;
+
+/// Commands, paths and units, with the platforms that have them.
+const PLATFORM_TERMS: &[(&[Platform], &[&str])] = &[
+    (&[Platform::Talos], &["talosctl", "Talos", "controlplane.yaml", "machine configuration"]),
+    (
+        &[Platform::Kubeadm],
+        &["kubeadm", "/etc/kubernetes", "/var/lib/etcd", "/var/lib/kubelet", "-u kubelet", "-u containerd", "`crictl"],
+    ),
+    (&[Platform::Kubeadm, Platform::Rke2], &["'^etcd$'", "'^kube-apiserver$'", "/var/log/pods"]),
+    (&[Platform::K3s], &["k3s"]),
+    (&[Platform::Rke2], &["rke2", "RKE2"]),
+    (&[Platform::K0s], &["k0s"]),
+];
+
+/// The beginnings of the commands that work on any distribution.
+const PORTABLE_COMMANDS: &[&str] = &[
+    "kubectl ",
+    "defib ",
+    "sudo systemctl restart defib",
+    "etcdctl ",
+    "ip ",
+    "nc ",
+    "ping ",
+    "iostat ",
+    "tcpdump ",
+    "journalctl -k ",
+    "systemctl status haproxy keepalived",
+    "qm ",
+    "zpool ",
+];
+
+/// The rules outside the host layer that read only data from a hypervisor.
+const PROXMOX_ONLY_RULES: [&str; 3] = ["hypervisor-unusable", "workers-starved", "workers-vm-ended"];
+
+fn needs_proxmox(rule: &DiagnosisRule) -> bool {
+    rule.layer() == StackLayer::Host && rule.name != "host-starved" || PROXMOX_ONLY_RULES.contains(&rule.name)
+}
+
+fn environment_on(platform: Platform) -> ClusterEnvironment {
+    ClusterEnvironment { platform, ..ClusterEnvironment::default() }
+}
+
+fn steps_of(name: &str, environment: ClusterEnvironment) -> String {
+    find_rule(name).unwrap().next_steps(environment, &TemplateVars::default()).join("\n")
+}
+
+/// Calls `is_wrong` with each rendered step of each rule that can open, and fails with a list of the wrong steps.
+fn assert_no_step(is_wrong: impl Fn(ClusterEnvironment, &DiagnosisRule, &str) -> bool) {
+    let mut wrong = std::collections::BTreeMap::new();
+    for environment in ClusterEnvironment::all() {
+        for rule in ALL_RULES {
+            if rule.needs_talos_credential() && !environment.has_talos_credential || needs_proxmox(rule) {
+                continue;
+            }
+            for step in rule.next_steps(environment, &TemplateVars::default()) {
+                if is_wrong(environment, rule, &TemplateVars::default().render(step)) {
+                    wrong.entry((rule.name, step)).or_insert(environment);
+                }
+            }
+        }
+    }
+    let lines = wrong.iter().map(|((name, step), environment)| format!("{name}: {step}\n    {environment:?}"));
+    assert!(wrong.is_empty(), "adapt these steps in `platform_steps`:\n{}", lines.collect::<Vec<_>>().join("\n"));
+}
+
+fn code_spans(step: &str) -> impl Iterator<Item = &str> {
+    step.split('`').skip(1).step_by(2)
+}
+
+#[test]
+fn no_step_names_another_platform() {
+    assert_no_step(|environment, _, step| {
+        let step = step.replace("docs/k3s-rke2-k0s.md", "");
+        let mut foreign = PLATFORM_TERMS.iter().filter(|(platforms, _)| !platforms.contains(&environment.platform));
+        foreign.any(|(_, terms)| terms.iter().any(|term| step.contains(term)))
+    });
+}
+
+/// A step without a topic is the same on all distributions, so this also finds a new command or path of kubeadm.
+#[test]
+fn an_unknown_distribution_gets_only_portable_commands() {
+    let is_portable = |code: &str| {
+        let is_word = !code.contains(' ') && !code.starts_with('/');
+        let is_yaml = code.split(' ').next().is_some_and(|word| word.ends_with(':'));
+        is_word || is_yaml || code == "✓ ok" || PORTABLE_COMMANDS.iter().any(|start| code.starts_with(start))
+    };
+    assert_no_step(|environment, _, step| {
+        environment.platform == Platform::Other && !code_spans(step).all(is_portable)
+    });
+}
+
+#[test]
+fn proxmox_is_named_only_if_it_is_configured() {
+    let terms = ["`qm ", "`pct ", "`pve", "`zpool ", "`ha-manager ", "Proxmox"];
+    assert_no_step(|environment, _, step| !environment.has_proxmox && terms.iter().any(|term| step.contains(term)));
+    let with_proxmox = steps_of("apiserver-oom-killed", ClusterEnvironment::TALOS_ON_PROXMOX);
+    assert!(with_proxmox.contains("`qm set {vm} --memory {mib}`"), "{with_proxmox}");
+}
+
+#[test]
+fn repairs_and_talos_certificates_are_named_only_with_a_talos_credential() {
+    assert_no_step(|environment, _, step| {
+        !environment.has_talos_credential && (step.contains("defib recover") || step.contains("--roles=os:"))
+    });
+    assert!(steps_of("etcd-no-space", environment_on(Platform::Talos)).contains("`talosctl -n {any} etcd defrag`"));
+    assert!(steps_of("etcd-no-space", ClusterEnvironment::TALOS_ON_PROXMOX).contains("`defib recover --playbook"));
+}
+
+#[test]
+fn only_a_credential_of_defib_is_renewed_by_defib() {
+    assert_no_step(|environment, _, step| {
+        environment.uses_kubectl_credential
+            && (step.contains("credentials renew") || step.contains("credentials issue"))
+    });
+    for platform in Platform::ALL {
+        assert!(steps_of("credential-expiring", environment_on(platform)).contains("`defib credentials renew`"));
+    }
+}
+
+#[test]
+fn no_step_looks_for_a_local_etcd_that_does_not_exist() {
+    let local = ["'^etcd$'", "kube-system_etcd", "component=etcd", "/etcd/", "etcd/ca", "etcd.yaml", "/var/lib/etcd"];
+    assert_no_step(|environment, _, step| match environment.datastore_location {
+        DatastoreLocation::Stacked => false,
+        DatastoreLocation::External => local.iter().any(|term| step.contains(term)),
+        DatastoreLocation::Sql => step.contains("etcdctl") || local.iter().any(|term| step.contains(term)),
+    });
+}
+
+#[test]
+fn every_rule_has_one_to_three_steps() {
+    for environment in ClusterEnvironment::all() {
+        for rule in ALL_RULES.iter().filter(|rule| environment.has_talos_credential || !rule.needs_talos_credential()) {
+            let steps = rule.next_steps(environment, &TemplateVars::default());
+            let are_sentences = steps.iter().all(|step| step.ends_with('.'));
+            assert!((1..=3).contains(&steps.len()) && are_sentences, "{} in {environment:?}", rule.name);
+        }
+    }
+}
+
+#[test]
+fn a_step_about_one_node_replaces_only_a_step_about_one_node() {
+    for rule in ALL_RULES.iter().filter(|rule| rule.scope == crate::finding::RuleScope::Cluster) {
+        let names_node = |platform| steps_of(rule.name, environment_on(platform)).contains("{node}");
+        for platform in [Platform::K3s, Platform::Rke2, Platform::K0s, Platform::Other] {
+            assert!(names_node(Platform::Kubeadm) || !names_node(platform), "{} on {platform:?}", rule.name);
+        }
+    }
+}
+
+#[test]
+fn every_marker_matches_a_step_and_every_topic_has_a_generic_step() {
+    let written = ALL_RULES.iter().flat_map(|rule| rule.troubleshooting_steps.iter().chain(rule.kubeadm_next_steps));
+    let written: Vec<&str> = written.copied().collect();
+    for (marker, topic) in TOPIC_MARKERS {
+        assert!(written.iter().any(|step| StepTopic::of_step(step) == Some(*topic)), "{marker}");
+        assert!(generic::STEPS.iter().any(|(candidate, _)| candidate == topic), "{topic:?}");
+    }
+    for (marker, _) in [WITHOUT_PROXMOX, WITHOUT_TALOS_CREDENTIAL, WITH_KUBECTL_CREDENTIAL].concat() {
+        assert!(written.iter().any(|step| step.contains(marker)), "{marker}");
+    }
+}
+
+#[test]
+fn each_distribution_reads_its_own_logs() {
+    let expected = [
+        (Platform::Talos, "talosctl -n {address} logs etcd"),
+        (Platform::Kubeadm, "crictl logs"),
+        (Platform::K3s, "journalctl -u k3s"),
+        (Platform::Rke2, "/var/log/pods/kube-system_etcd-"),
+        (Platform::K0s, "grep component=etcd"),
+        (Platform::Other, "Check the etcd logs on {node}."),
+    ];
+    for (platform, text) in expected {
+        let steps = steps_of("etcd-member-down", environment_on(platform));
+        assert!(steps.lines().next().unwrap().contains(text), "{steps}");
+    }
+}
+
+#[test]
+fn kubeadm_steps_reset_the_backoff_of_every_down_static_pod() {
+    for name in ["apiserver-down", "etcd-member-down", "controller-manager-down", "scheduler-down"] {
+        assert!(steps_of(name, ClusterEnvironment::default()).contains("`systemctl restart kubelet`"), "{name}");
+    }
+}
+
+#[test]
+fn the_topology_locates_the_datastore() {
+    let location = |platform, datastore, roles| {
+        let node_roles = [("cp1".to_owned(), roles)].into();
+        let topology = ControlPlaneTopology { datastore, node_roles, ..ControlPlaneTopology::default() };
+        ClusterEnvironment::new(platform, &topology).datastore_location
+    };
+    let unmonitored = Some(Datastore::Unmonitored);
+    assert_eq!(location(Platform::Kubeadm, None, NodeRoles::Stacked), DatastoreLocation::Stacked);
+    assert_eq!(location(Platform::Kubeadm, None, NodeRoles::EtcdOnly), DatastoreLocation::External);
+    assert_eq!(location(Platform::Kubeadm, unmonitored, NodeRoles::Stacked), DatastoreLocation::External);
+    assert_eq!(location(Platform::K0s, unmonitored, NodeRoles::Stacked), DatastoreLocation::Stacked);
+    assert_eq!(location(Platform::K0s, None, NodeRoles::EtcdOnly), DatastoreLocation::External);
+    assert_eq!(location(Platform::K3s, Some(Datastore::Sql), NodeRoles::Stacked), DatastoreLocation::Sql);
+}
