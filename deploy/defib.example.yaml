@@ -151,6 +151,14 @@ clusters:
     owner: "Platform team, +49 30 23125 000"
     runbook: https://wiki.example/prod-is-down
 
+    # Example: the Kubernetes distribution (talos, kubeadm, k3s, rke2, k0s or other), which selects the suggested
+    # commands. Default: talos with a Talos credential, otherwise what the API server's version shows, or kubeadm.
+    distribution: talos
+
+    # Where the API servers store their data: etcd, sql (SQLite, kine or dqlite) or unmonitored (an etcd that defib
+    # cannot reach). With the last two, defib does not probe etcd and runs no playbooks.
+    datastore: etcd
+
     # Required: the control plane nodes (1 to 9). Do not list worker nodes.
     nodes:
       # `name` is the node's host name. `address` is the node's own IP address, not the VIP. `vm` is the VM ID, which
@@ -279,3 +287,10 @@ clusters:
       # The `namespace` and `name` of the Cluster object. Default: `default` and this cluster's name.
       namespace: clusters
       name: edge
+
+  - name: staging
+    distribution: kubeadm
+    nodes:
+      # Example: external etcd. `roles` lists the servers that a node runs. Default: both.
+      - { name: api1, address: 192.0.2.21, roles: [apiserver] }
+      - { name: etcd1, address: 192.0.2.31, roles: [etcd] }

@@ -14,7 +14,7 @@ use super::key_definitions::{self, key_names};
 use super::vip::{self, VipConfig};
 use super::{
     ClusterApiConfig, ClusterConfig, EtcdMetricsConfig, HypervisorConfig, KubeconfigUser, KubernetesCredential,
-    NodeConfig, NodePorts, PemFilePaths, TalosCredential, maintenance_windows, snapshots, thresholds,
+    NodeConfig, NodePorts, PemFilePaths, TalosCredential, maintenance_windows, snapshots, thresholds, topology,
 };
 
 /// With more voters, etcd is slower and no safer.
@@ -60,8 +60,7 @@ pub(super) fn parse_cluster(
     node: &yaml::YamlNode,
     globals: &FileWideSettings<'_>,
 ) -> Option<ParsedCluster> {
-    let FileWideSettings { config_dir: base_dir, thresholds: defaults, hypervisors, node_logs_parent_dir: logs_dir } =
-        *globals;
+    let FileWideSettings { config_dir: base_dir, thresholds: defaults, hypervisors, .. } = *globals;
     let map = reader.read_map(node, "a cluster", &key_names(key_definitions::CLUSTER_KEYS))?;
     let name_node = reader.required_value(&map, "name");
     let name = name_node.and_then(|node| reader.read_name(node, "cluster name"));
@@ -75,10 +74,7 @@ pub(super) fn parse_cluster(
     let (nodes, address_positions) =
         parsed_nodes.into_iter().map(|parsed| (parsed.node, parsed.address_position)).unzip();
     let (allowed, simulation_tested) = parse_playbook_lists(reader, &map);
-    let maintenance = map
-        .get("maintenance")
-        .map(|node| maintenance_windows::parse_maintenance_windows(reader, node))
-        .unwrap_or_default();
+    let maintenance = map.get("maintenance").map(|node| maintenance_windows::parse_maintenance_windows(reader, node));
     let thresholds = match map.get("thresholds") {
         Some(node) => thresholds::parse_thresholds(reader, node, defaults),
         None => defaults.clone(),
@@ -94,7 +90,7 @@ pub(super) fn parse_cluster(
         .and_then(|node| snapshots::parse_snapshot_schedule(reader, node, base_dir, map.get("etcd").is_some()));
     let ports = parse_ports(reader, &map);
     let etcd = parse_credential(reader, &map, "etcd", base_dir);
-    Some(ParsedCluster {
+    let parsed = ParsedCluster {
         name_position: if name.is_some() { name_node.map(|node| node.position) } else { None },
         vip_position,
         node_address_positions: address_positions,
@@ -104,6 +100,8 @@ pub(super) fn parse_cluster(
         config: ClusterConfig {
             cluster_api: parse_cluster_api(reader, &map, base_dir, name.as_deref()),
             name: name.unwrap_or_default(),
+            distribution: topology::parse_distribution(reader, &map),
+            datastore: topology::parse_datastore(reader, &map),
             vip,
             nodes,
             ports,
@@ -114,15 +112,17 @@ pub(super) fn parse_cluster(
             hypervisor: named_hypervisor.and_then(|(_, hypervisor)| hypervisor),
             allowed_playbooks: playbook_names(allowed),
             allowed_simulation_only_playbooks: playbook_names(simulation_tested),
-            maintenance_windows: maintenance,
+            maintenance_windows: maintenance.unwrap_or_default(),
             threshold_overrides: thresholds,
             snapshot_schedule: snapshots,
             api_fallback: fallback,
-            node_logs_parent_dir: logs_dir.map(Path::to_owned),
+            node_logs_parent_dir: globals.node_logs_parent_dir.map(Path::to_owned),
             owner_contact: parse_single_line(reader, &map, "owner"),
             runbook: parse_single_line(reader, &map, "runbook"),
         },
-    })
+    };
+    topology::check_topology(reader, &map, &parsed.config);
+    Some(parsed)
 }
 
 /// Playbook names, each with its position in the file.
@@ -211,11 +211,12 @@ fn parse_nodes(
             .and_then(|value| Some((parse_node_address(reader, value, vip)?, value.position)));
         let (vm_id, vm_position) =
             map.get("vm").and_then(|value| Some((parse_vm_id(reader, value)?, value.position))).unzip();
+        let roles = topology::parse_roles(reader, &map);
         node_names.extend(name.clone());
         addresses.extend(address);
         if let (Some((name, _)), Some((address, position))) = (name, address) {
             nodes.push(ParsedNode {
-                node: NodeConfig { name, address, vm_id },
+                node: NodeConfig { name, address, vm_id, roles },
                 address_position: position,
                 vm_position,
             });

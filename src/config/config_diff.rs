@@ -54,18 +54,21 @@ pub fn check_reloadable(old: &Config, new: &Config) -> Result<(), YamlErrors> {
 }
 
 impl ClusterConfig {
-    /// Returns whether the nodes, addresses and ports are the same, in which case earlier observations remain valid.
+    /// Returns whether the same servers are at the same addresses, in which case earlier observations remain valid.
     pub fn has_same_addresses(&self, other: &ClusterConfig) -> bool {
         let machines = |cluster: &ClusterConfig| -> Vec<_> {
-            cluster.nodes.iter().map(|node| (node.name.clone(), node.address)).collect()
+            cluster.nodes.iter().map(|node| (node.name.clone(), node.address, node.roles)).collect()
         };
         let endpoint = |cluster: &ClusterConfig| cluster.vip.as_ref().map(|vip| vip.address.clone());
-        (machines(self), endpoint(self), self.ports) == (machines(other), endpoint(other), other.ports)
+        (machines(self), endpoint(self), self.ports, self.has_etcd())
+            == (machines(other), endpoint(other), other.ports, other.has_etcd())
     }
 
     /// Returns whether both clusters are probed the same way. The allowed actions may differ.
     pub fn has_same_probes(&self, other: &ClusterConfig) -> bool {
         let probe_settings = |cluster: &ClusterConfig| ClusterConfig {
+            distribution: None,
+            datastore: cluster.topology().datastore,
             allowed_playbooks: Vec::new(),
             allowed_simulation_only_playbooks: Vec::new(),
             maintenance_windows: Vec::new(),

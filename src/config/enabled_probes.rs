@@ -1,6 +1,6 @@
 //! Which kinds of probe a cluster's configuration allows. The engine's settings and the observer both use this.
 
-use defib_engine::observation::{PROBES, ProbeConfigPrerequisite, ProbeScope, ProbeSpec};
+use defib_engine::observation::{PROBES, ProbeConfigPrerequisite, ProbeKind, ProbeScope, ProbeSpec};
 use defib_engine::platform::Platform;
 
 use super::ClusterConfig;
@@ -8,7 +8,7 @@ use super::ClusterConfig;
 impl ClusterConfig {
     /// Returns the probe kinds that this configuration enables, in order. All other kinds are unavailable.
     pub fn enabled_probes(&self) -> impl Iterator<Item = &'static ProbeSpec> {
-        PROBES.iter().filter(|spec| match spec.scope {
+        self.applicable_probes().filter(|spec| match spec.scope {
             ProbeScope::Vip => self.vip.is_some() && self.meets_probe_requirement(spec.config_requirement),
             ProbeScope::DefibNetwork => false,
             ProbeScope::Node | ProbeScope::AllNodesOnHypervisorHost | ProbeScope::Cluster => {
@@ -22,12 +22,21 @@ impl ClusterConfig {
         let is_port_only = |spec: &&ProbeSpec| {
             spec.kind.works_without_credential() && !self.meets_probe_requirement(spec.config_requirement)
         };
-        PROBES.iter().filter(is_port_only).filter(|spec| spec.scope != ProbeScope::Vip || self.vip.is_some())
+        self.applicable_probes().filter(is_port_only).filter(|spec| spec.scope != ProbeScope::Vip || self.vip.is_some())
     }
 
-    /// Returns the platform of the cluster's nodes, judging by the credentials.
+    /// Returns the probe kinds whose server exists in this cluster, at an address that defib knows.
+    fn applicable_probes(&self) -> impl Iterator<Item = &'static ProbeSpec> {
+        let topology = self.topology();
+        // This probe connects to the node's own address.
+        let lacks_address = |kind| kind == ProbeKind::Certificates && self.is_endpoint_only();
+        PROBES.iter().filter(move |spec| topology.has_probe_target(None, spec.kind) && !lacks_address(spec.kind))
+    }
+
+    /// Returns the configured distribution, or else the one that the credentials suggest.
     pub fn platform(&self) -> Platform {
-        if self.talos_credential.is_some() { Platform::Talos } else { Platform::Kubeadm }
+        let assumed = if self.talos_credential.is_some() { Platform::Talos } else { Platform::Kubeadm };
+        self.distribution.unwrap_or(assumed)
     }
 
     /// Whether the configuration has what a probe needs.
@@ -40,6 +49,9 @@ impl ClusterConfig {
                     || self.talos_credential.is_some()
             }
             ProbeConfigPrerequisite::KubernetesCredential => self.kubernetes_credential.is_some(),
+            ProbeConfigPrerequisite::KubernetesWithoutTalos => {
+                self.kubernetes_credential.is_some() && self.talos_credential.is_none()
+            }
             ProbeConfigPrerequisite::TalosCredential => self.talos_credential.is_some(),
             ProbeConfigPrerequisite::EtcdCredential => self.etcd_credential.is_some(),
             ProbeConfigPrerequisite::EtcdOrTalosCredential => {

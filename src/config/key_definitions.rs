@@ -3,8 +3,12 @@
 //! The parser takes the key names from here, and the JSON schema takes everything. The tables in
 //! `docs/configuration.md` are generated from the schema, so all three agree.
 
+use defib_engine::interface::settings::Datastore;
+use defib_engine::platform::Platform;
+
 use super::{
-    api_fallback, cluster, hypervisors, log_receiver, maintenance_windows, metrics, notify, parse, snapshots, vip,
+    api_fallback, cluster, hypervisors, log_receiver, maintenance_windows, metrics, notify, parse, snapshots, topology,
+    vip,
 };
 
 /// The specification of one key in a map.
@@ -258,6 +262,19 @@ pub(super) const CLUSTER_KEYS: &[ConfigKeySpec] = &[
     optional("owner", Text, "the contact for outages, shown on every outage screen and notification"),
     optional("runbook", Text, "a link or reference to your outage runbook, shown with `owner`"),
     optional(
+        "distribution",
+        Keyword(|| Platform::ALL.map(Platform::keyword).to_vec()),
+        "the Kubernetes distribution, which selects the suggested commands. Default: `talos` with a Talos \
+         credential, otherwise what the API server's version shows, or `kubeadm`",
+    ),
+    optional(
+        "datastore",
+        Keyword(|| Datastore::ALL.map(Datastore::keyword).to_vec()),
+        "where the API servers store their data. Use `sql` for SQLite, kine and dqlite, and `unmonitored` for an \
+         etcd that defib cannot reach. Both turn off the etcd probes and findings. Default: `etcd`, or `unmonitored` \
+         for k0s",
+    ),
+    optional(
         "vip",
         Text,
         "the control plane endpoint from your kubeconfig (a VIP, load balancer or DNS name). The port defaults to \
@@ -293,7 +310,7 @@ pub(super) const CLUSTER_KEYS: &[ConfigKeySpec] = &[
     required(
         "nodes",
         List(&Map(NODE_KEYS), cluster::MAX_CONTROL_PLANE_NODES),
-        "the control plane nodes. Do not list worker nodes",
+        "the control plane nodes, including the machines of an external etcd. Do not list worker nodes",
     ),
     optional(
         "kubernetes",
@@ -372,6 +389,11 @@ pub(super) const NODE_KEYS: &[ConfigKeySpec] = &[
          reported",
     ),
     required("address", Text, "the node's own IP address, not the VIP"),
+    optional(
+        "roles",
+        List(&Keyword(|| topology::ROLE_KEYWORDS.map(|(keyword, _)| keyword).to_vec()), topology::ROLE_KEYWORDS.len()),
+        "the servers that the node runs. With external etcd, use `[apiserver]` and `[etcd]`. Default: both",
+    ),
     optional(
         "vm",
         NumberInRange(cluster::MIN_VM_ID, cluster::MAX_VM_ID),

@@ -22,6 +22,7 @@ mod schema;
 mod snapshots;
 mod thresholds;
 mod time_zone;
+mod topology;
 mod vip;
 mod warnings;
 
@@ -36,6 +37,8 @@ use std::path::PathBuf;
 pub use api_fallback::{ApiFallbackConfig, FallbackKubeconfigSettings};
 use defib_engine::finding::threshold::ThresholdOverrides;
 use defib_engine::interface::settings::OperatingMode;
+pub use defib_engine::interface::settings::{Datastore, NodeRoles};
+use defib_engine::platform::Platform;
 use defib_engine::safety::maintenance_window::MaintenanceWindow;
 use defib_engine::safety::rate_limit::DisruptionLimits;
 pub use hypervisors::{
@@ -95,6 +98,10 @@ pub struct Config {
 pub struct ClusterConfig {
     /// Unique within the file.
     pub name: String,
+    /// `None` if the file does not specify it; see [`ClusterConfig::platform`].
+    pub distribution: Option<Platform>,
+    /// `None` if the file does not specify it; see [`ClusterConfig::topology`].
+    pub datastore: Option<Datastore>,
     /// The control plane endpoint, if any.
     pub vip: Option<VipConfig>,
     /// The control-plane nodes: 1 to 9, with unique names and addresses.
@@ -153,6 +160,8 @@ pub struct NodeConfig {
     pub address: IpAddr,
     /// The VM ID. If `None`, defib finds the VM by the machine's UUID.
     pub vm_id: Option<u64>,
+    /// The servers that the node runs.
+    pub roles: NodeRoles,
 }
 
 /// The ports of a node's services.
@@ -178,13 +187,27 @@ pub struct PemFilePaths {
     pub key_file: PathBuf,
 }
 
-/// The client certificate for the API servers.
+/// The credential for the API servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KubernetesCredential {
     /// In PEM files.
     Pem(PemFilePaths),
     /// The certificate of a kubeconfig's user.
     Kubeconfig(KubeconfigUser),
+    /// Any credential that `kubectl` would use. No key of `defib.yaml` selects it.
+    Kubectl(KubectlSelection),
+}
+
+/// The kubeconfig files and the context that `kubectl` would use.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KubectlSelection {
+    /// In order of precedence, as in `$KUBECONFIG`.
+    pub files: Vec<PathBuf>,
+    /// The context to use; `None` for the current context.
+    pub context: Option<String>,
+    /// The cluster has one node, which stands for the kubeconfig's server. Every request goes to that server as
+    /// `kubectl` would send it, and no other port is probed.
+    pub is_endpoint_only: bool,
 }
 
 impl From<PemFilePaths> for KubernetesCredential {

@@ -30,11 +30,15 @@ fn shared_server_warnings(clusters: &[ClusterConfig]) -> Vec<String> {
     let mut pairs = BTreeSet::new();
     let mut messages = Vec::new();
     for cluster in clusters {
-        let ports = [cluster.ports.apiserver, cluster.ports.etcd];
         let mut servers: Vec<SocketAddr> = Vec::new();
         servers.extend(cluster.vip.as_ref().and_then(VipConfig::socket_addr));
         for node in &cluster.nodes {
-            servers.extend(ports.map(|port| SocketAddr::new(node.address, port)));
+            if node.runs_apiserver() {
+                servers.push(SocketAddr::new(node.address, cluster.ports.apiserver));
+            }
+            if cluster.runs_etcd(node) {
+                servers.push(SocketAddr::new(node.address, cluster.ports.etcd));
+            }
         }
         for server in servers {
             let name = &cluster.name;
