@@ -22,6 +22,7 @@ mod playbook_selection;
 mod post_run;
 pub(crate) mod probe_burst;
 mod reconfigure;
+mod rule_applicability;
 mod run_phases;
 mod run_proposals;
 mod run_verification;

@@ -630,7 +630,7 @@ mod tests {
                 for key in &keys {
                     self.since.entry(key.clone()).or_insert(now);
                 }
-                let graph = FindingGraph::from_journal(&self.since, 3);
+                let graph = FindingGraph::from_journal(&self.since, 3, &Default::default());
                 let step = self.step_since_s.map(|since_s| UnverifiedRiskyStep {
                     run_id: "R-1",
                     suspect_since: MonotonicTime(since_s * 1_000),

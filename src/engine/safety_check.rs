@@ -213,7 +213,7 @@ impl SafetyCheckContext<'_> {
     pub fn playbook_disruption(&self) -> Disruption {
         let mut total = Disruption::default();
         for step in &self.playbook.steps {
-            let disruption = self.view.settings.platform.disruption_caused_by(step);
+            let disruption = self.view.platform().disruption_caused_by(step);
             total.stops_etcd |= disruption.stops_etcd;
             total.stops_apiserver |= disruption.stops_apiserver;
             total.releases_vip |= disruption.releases_vip;
@@ -260,6 +260,11 @@ impl SafetyCheckContext<'_> {
     /// Evaluates every check and collects the passes and blockers.
     pub fn evaluate_all_checks(&self) -> SafetyCheckResults {
         let mut results = SafetyCheckResults::default();
+        // The checks count each node as one etcd member and one API server, so their results would be wrong.
+        if let Err(blocker) = quorum_preserved::check_stacked_etcd(self) {
+            results.blockers.push(blocker);
+            return results;
+        }
         for (check, duration) in self.checks() {
             match (check.evaluate)(&SafetyCheckContext { check_duration_argument: duration, ..*self }) {
                 Ok(reason) => results.passed_checks.push((check.name, reason)),

@@ -80,7 +80,7 @@ impl RouteSelector {
     ) -> Option<String> {
         let was_direct = self.route.bypasses_vip;
         let readiness: BTreeMap<&NodeName, ServerReadiness> =
-            view.nodes().iter().map(|node| (node, server_readiness(view, node))).collect();
+            view.apiserver_nodes().map(|node| (node, server_readiness(view, node))).collect();
         self.rank_servers(&readiness, view, lost);
         let any_ready = readiness.values().any(|readiness| matches!(readiness, ServerReadiness::Ready(_)));
         let vip_healthy = is_vip_healthy(view);

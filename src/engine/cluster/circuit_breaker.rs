@@ -82,7 +82,7 @@ impl CircuitBreaker {
         let exempt = match action.risk_level() {
             // The members stop one after another while their data is rewritten.
             ActionRiskLevel::ModifiesEtcdData | ActionRiskLevel::ErasesMachine => ExemptVoters::AllNodes,
-            _ if view.settings.platform.disruption_caused_by(action).stops_etcd => ExemptVoters::TargetNode,
+            _ if view.platform().disruption_caused_by(action).stops_etcd => ExemptVoters::TargetNode,
             _ => ExemptVoters::NoNodes,
         };
         let run = run.to_owned();

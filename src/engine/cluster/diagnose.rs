@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::rule_applicability::{applies_to_roles, concerns_absent_server, is_rule_applicable};
 use super::tracked_finding::TrackedFinding;
 use super::{ClusterEngine, PollContext, node_metrics};
 use crate::diagnosis::DiagnosisRule;
@@ -12,6 +13,7 @@ use crate::interface::status;
 use crate::interface::status::FaultOnSeveralNodes;
 use crate::observation::{NodeName, ProbeKind, ProbeTarget};
 use crate::reason::UnknownVerdictReason;
+use crate::state::apiserver_failures::ApiserverFailure;
 use crate::state::view::ClusterView;
 use crate::time::ClockReading;
 
@@ -26,6 +28,9 @@ fn evaluate_rule(
     subject: &FindingSubject,
     finding_was_open: bool,
 ) -> RuleVerdict {
+    if !is_rule_applicable(view, rule, subject) {
+        return RuleVerdict::ConditionAbsent;
+    }
     let verdict = (rule.assess)(view, subject, finding_was_open);
     let layer = rule.layer();
     let lacks_credential = || {
@@ -36,6 +41,7 @@ fn evaluate_rule(
             && !view.settings.enabled_probes.contains(&layer.layer_health_probe())
     };
     match verdict {
+        RuleVerdict::Unknown(cause) if concerns_absent_server(view, &cause, subject) => RuleVerdict::ConditionAbsent,
         RuleVerdict::Unknown(cause) if cause.unconfigured_probe().is_none() && lacks_credential() => {
             RuleVerdict::Unknown(UnknownVerdictReason::NotConfigured(layer.layer_health_probe()))
         }
@@ -137,9 +143,15 @@ impl ClusterEngine {
                 .map(|(key, ..)| key.clone())
                 .collect(),
         );
+        let view = self.cluster_view(poll);
+        let failed_etcd_check = |node: &NodeName| {
+            view.observations.apiserver_failures.get(node).is_some_and(ApiserverFailure::failed_etcd_check)
+        };
         let topology = ClusterTopology {
             node_count: self.settings.nodes.len(),
-            blamed_vip_holder: self.cluster_view(poll).holder_responsible_for_lost_vip(),
+            configured: &self.settings.topology,
+            blamed_vip_holder: view.holder_responsible_for_lost_vip(),
+            failed_etcd_check: &failed_etcd_check,
         };
         let open = open.with_causal_links(&causal_nodes, topology);
         for (key, tracked) in
@@ -201,7 +213,9 @@ impl ClusterEngine {
         let first = began(root)?;
         let offset = |node: &NodeName| began(&rule.finding_key(node)).map(|onset| onset.abs_diff(first));
         let fault = self.nodes_with_onset_within(MAJORITY_FAULT_ONSET_WINDOW, offset);
-        if fault.nodes.len() > 1 && self.is_node_majority(fault.nodes.len()) { Some(fault) } else { None }
+        let can_have_fault = |node: &&NodeName| applies_to_roles(rule, self.settings.topology.roles(node));
+        let candidate_count = self.settings.nodes.iter().filter(can_have_fault).count();
+        if fault.nodes.len() > 1 && fault.nodes.len() * 2 > candidate_count { Some(fault) } else { None }
     }
 
     /// Returns the nodes on which a fault began within `window` of a reference time. `onset_offset` returns a node's

@@ -28,6 +28,7 @@ fn probe_data_differs_significantly(previous: &ProbeData, current: &ProbeData) -
         (ProbeData::EtcdRead { .. }, ProbeData::EtcdRead { .. })
         | (ProbeData::EtcdMetrics(_), ProbeData::EtcdMetrics(_))
         | (ProbeData::MachineMetrics(_), ProbeData::MachineMetrics(_))
+        | (ProbeData::ControlPlaneObjects(_), ProbeData::ControlPlaneObjects(_))
         | (ProbeData::HypervisorHost(_), ProbeData::HypervisorHost(_)) => false,
         (ProbeData::EtcdStatus(a), ProbeData::EtcdStatus(b)) => {
             (a.cluster_id, a.member_id, a.leader_id, a.raft_term, a.is_learner)

@@ -235,7 +235,10 @@ impl BurstScheduler {
             }
         }
         self.active.retain(|_, burst| burst.next_due().is_some());
-        let is_configured = |(_, kind): &(ProbeTarget, ProbeKind)| settings.enabled_probes.contains(kind);
+        let is_configured = |(target, kind): &(ProbeTarget, ProbeKind)| {
+            settings.enabled_probes.contains(kind)
+                && settings.topology.has_probe_target(target.node().map(String::as_str), *kind)
+        };
         requests.into_iter().filter(is_configured).take_while(|_| rate_limiter.try_acquire(now)).collect()
     }
 }

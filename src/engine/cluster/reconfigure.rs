@@ -42,7 +42,10 @@ pub(super) fn possible_findings(settings: &ClusterSettings) -> Vec<(FindingKey, 
                 | ProbeConfigPrerequisite::ClusterApiManagementCluster
         ) || matches!(kind, ProbeKind::EtcdNodeLeases | ProbeKind::Workers)
     };
-    let missing = |kind: &ProbeKind| optional(kind) && !is_configured(kind);
+    // The API is a second source of node leases.
+    let has_other_source =
+        |kind: &ProbeKind| *kind == ProbeKind::EtcdNodeLeases && is_configured(&ProbeKind::ControlPlaneObjects);
+    let missing = |kind: &ProbeKind| optional(kind) && !is_configured(kind) && !has_other_source(kind);
     let applies = |rule: &&&'static DiagnosisRule| match rule.layer() {
         StackLayer::Host => has_hypervisor,
         StackLayer::Vip => is_configured(&ProbeKind::Vip) || !is_configured(&ProbeKind::Apiserver),

@@ -10,6 +10,7 @@ use crate::diagnosis;
 use crate::diagnosis::defib_self::network_isolated;
 use crate::finding::FindingKey;
 use crate::incident::{FindingGraph, etcd_restore_plan};
+use crate::interface::settings::ControlPlaneTopology;
 use crate::interface::status::{self, ClusterStatus};
 use crate::playbook::Playbook;
 use crate::safety::action_ledger::RateLimitUsage;
@@ -33,6 +34,11 @@ impl ClusterEngine {
         let quorum_lost = self.tracked_findings.iter().any(is_quorum_lost);
         let status = ClusterStatus {
             evaluated_at: now,
+            topology: ControlPlaneTopology {
+                datastore: Some(self.cluster_view(poll).datastore()),
+                ..self.settings.topology.clone()
+            },
+            detected_platform: self.cluster_view(poll).detected_platform(),
             findings,
             currently_clear_flapping_findings: flapping_absent,
             fault_on_node_majority: None,

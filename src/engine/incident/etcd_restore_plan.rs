@@ -66,7 +66,7 @@ impl EtcdCopySource {
 pub(crate) fn build_restore_plan(view: &ClusterView<'_>) -> Option<EtcdRestorePlan> {
     let last_report = |node: &NodeName| view.observations.etcd_membership.last_report(node);
     let is_voter = |node: &&NodeName| !last_report(node).is_some_and(|report| report.is_learner);
-    let voters: Vec<&NodeName> = view.nodes().iter().filter(is_voter).collect();
+    let voters: Vec<&NodeName> = view.etcd_nodes().filter(is_voter).collect();
     let unresponsive: Vec<NodeName> = voters
         .iter()
         .filter(|node| {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::diagnosis::causal_map::{self, CausalLink, Component, FailureMode, FaultScope};
 use crate::diagnosis::{self, DiagnosisRule, RuleTag};
 use crate::finding::{CausalLinkModifiers, FindingKey, FindingSubject, Severity, StackLayer};
+use crate::interface::settings::{ControlPlaneTopology, NodeRoles};
 use crate::observation::NodeName;
 use crate::time::{MonotonicTime, SignedMonotonicTime};
 
@@ -37,10 +38,14 @@ impl CausalGraphNode<'_> {
             }
             _ => true,
         };
+        in_scope && self.can_explain_on_any_node(effect)
+    }
+
+    /// Like [`Self::can_explain`], wherever the two findings are.
+    fn can_explain_on_any_node(&self, effect: &CausalGraphNode<'_>) -> bool {
         let is_earlier =
             self.onset_at <= effect.onset_at.later_by(DETECTION_LAG) && !effect.causal_flags.states_own_cause;
-        in_scope
-            && !self.causal_flags.is_too_minor_for_cause
+        !self.causal_flags.is_too_minor_for_cause
             && causal_map::causal_link(self.rule, effect.rule).is_some_and(|link| match link {
                 CausalLink::RegardlessOfOrder => true,
                 CausalLink::IfCauseEarlier => is_earlier,
@@ -57,12 +62,34 @@ impl CausalGraphNode<'_> {
 }
 
 /// The topology that decides whether a node's fault affects the whole cluster.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy)]
 pub(crate) struct ClusterTopology<'a> {
+    /// All nodes, including the machines of an external etcd.
     pub(crate) node_count: usize,
+    pub(crate) configured: &'a ControlPlaneTopology,
+    /// Whether a node's API server listed etcd among its failing checks in its last response.
+    pub(crate) failed_etcd_check: &'a dyn Fn(&NodeName) -> bool,
     /// The only node that can be to blame for a lost VIP: it held the VIP last, and another API server has long been
     /// ready. `None` if unknown.
     pub(crate) blamed_vip_holder: Option<&'a NodeName>,
+}
+
+impl ClusterTopology<'_> {
+    fn apiserver_count(&self) -> usize {
+        let etcd_machines = self.configured.node_roles.values().filter(|roles| **roles == NodeRoles::EtcdOnly);
+        self.node_count.saturating_sub(etcd_machines.count())
+    }
+
+    /// Whether `cause` is on an etcd node, and `effect` is in an API server that fails its check of that external
+    /// etcd. An API server that does not blame etcd has a fault of its own, because it can use any member.
+    fn is_external_etcd_link(&self, cause: &CausalGraphNode<'_>, effect: &CausalGraphNode<'_>) -> bool {
+        let (Some(member), Some(client)) = (cause.key.subject.node(), effect.key.subject.node()) else { return false };
+        effect.rule.component == Component::Apiserver
+            && cause.rule.layer() <= StackLayer::Etcd
+            && self.configured.runs_etcd(member)
+            && !self.configured.runs_etcd(client)
+            && (self.failed_etcd_check)(client)
+    }
 }
 
 /// The open findings, since when each is open, and which explains which.
@@ -81,7 +108,11 @@ pub struct FindingGraph {
 impl FindingGraph {
     /// Builds the graph from journal records, for a cluster of `node_count` nodes. The journal does not record how
     /// recent or severe a warning was, so each explains whatever it can: pass only findings that belonged together.
-    pub fn from_journal<'a>(since: &'a BTreeMap<FindingKey, MonotonicTime>, node_count: usize) -> FindingGraph {
+    pub fn from_journal<'a>(
+        since: &'a BTreeMap<FindingKey, MonotonicTime>,
+        node_count: usize,
+        configured: &ControlPlaneTopology,
+    ) -> FindingGraph {
         let to_node = |(key, since): (&'a FindingKey, &MonotonicTime)| {
             let rule = diagnosis::find_rule(key.rule_name)?;
             let onset =
@@ -98,8 +129,10 @@ impl FindingGraph {
             })
         };
         let findings: Vec<_> = since.iter().filter_map(to_node).collect();
-        FindingGraph { open_since: since.clone(), ..FindingGraph::default() }
-            .with_causal_links(&findings, ClusterTopology { node_count, blamed_vip_holder: None })
+        FindingGraph { open_since: since.clone(), ..FindingGraph::default() }.with_causal_links(
+            &findings,
+            ClusterTopology { node_count, configured, failed_etcd_check: &|_| true, blamed_vip_holder: None },
+        )
     }
 
     /// Creates a graph without edges; [`FindingGraph::with_causal_links`] adds them.
@@ -147,9 +180,13 @@ impl FindingGraph {
         findings: &'s [CausalGraphNode<'a>],
         topology: ClusterTopology<'_>,
     ) -> Vec<&'s CausalGraphNode<'a>> {
+        let explains = |cause: &CausalGraphNode<'_>| {
+            cause.can_explain(effect)
+                || topology.is_external_etcd_link(cause, effect) && cause.can_explain_on_any_node(effect)
+        };
         let mut causes: Vec<_> = findings
             .iter()
-            .filter(|cause| !self.contradicted_findings.contains_key(cause.key) && cause.can_explain(effect))
+            .filter(|cause| !self.contradicted_findings.contains_key(cause.key) && explains(cause))
             .collect();
         if effect.key.subject == FindingSubject::Cluster {
             retain_cluster_wide_causes(&mut causes, effect, findings, topology);
@@ -215,12 +252,14 @@ fn retain_cluster_wide_causes(
     findings: &[CausalGraphNode<'_>],
     topology: ClusterTopology<'_>,
 ) {
-    let unhealthy_count = causes.iter().filter_map(|cause| cause.key.subject.node()).collect::<BTreeSet<_>>().len();
+    let runs_apiserver = |node: &NodeName| topology.configured.runs_apiserver(node);
+    let cause_nodes = causes.iter().filter_map(|cause| cause.key.subject.node());
+    let unhealthy_count = cause_nodes.filter(|node| runs_apiserver(node)).collect::<BTreeSet<_>>().len();
     let mut lost = BTreeSet::new();
     let mut non_members = BTreeSet::new();
     for finding in findings {
         let Some(node) = finding.key.subject.node() else { continue };
-        if finding.rule.component <= Component::Machine && finding.rule.severity.is_failure() {
+        if finding.rule.component <= Component::Machine && finding.rule.severity.is_failure() && runs_apiserver(node) {
             lost.insert(node);
         }
         if finding.rule.has_tag(RuleTag::NotEtcdMember) {
@@ -233,15 +272,20 @@ fn retain_cluster_wide_causes(
         if effect.rule.component == Component::EtcdQuorum && non_members.contains(node) {
             return false;
         }
+        if effect.rule.layer() == StackLayer::Etcd && !topology.configured.runs_etcd(node) {
+            return false;
+        }
         if cause.rule.component == effect.rule.component || cause.is_leader_fault_affecting(effect) {
             return true;
         }
         match (effect.rule.component.spec().fault_scope, topology.blamed_vip_holder) {
             (FaultScope::AnyNode, _) => true,
-            (FaultScope::Majority, _) => unhealthy_count * 2 > topology.node_count,
+            // An etcd machine affects these components only through the quorum or the API servers.
+            _ if !runs_apiserver(node) => false,
+            (FaultScope::Majority, _) => unhealthy_count * 2 > topology.apiserver_count(),
             (FaultScope::VipHolder, Some(holder)) => node == holder,
             // The VIP can return on any node, so its cause is whatever keeps the running machines from taking it.
-            (FaultScope::VipHolder, None) => !lost.contains(node) || lost.len() == topology.node_count,
+            (FaultScope::VipHolder, None) => !lost.contains(node) || lost.len() == topology.apiserver_count(),
         }
     });
 }

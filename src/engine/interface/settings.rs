@@ -3,9 +3,13 @@
 //!
 //! The settings for all clusters are in `fleet`.
 
+mod topology;
+
 use std::collections::BTreeSet;
 use std::fmt;
 
+pub(crate) use self::topology::queries_etcd;
+pub use self::topology::{ControlPlaneTopology, Datastore, NodeRoles};
 use crate::finding::threshold::ThresholdOverrides;
 use crate::observation::{NodeName, ProbeKind};
 use crate::platform::Platform;
@@ -48,7 +52,9 @@ pub enum VipProvider {
 
 #[derive(Clone, Debug, Default)]
 pub struct ClusterSettings {
+    /// The configured or assumed platform. `ClusterView::platform` also considers the API server's version.
     pub platform: Platform,
+    pub topology: ControlPlaneTopology,
     /// The control plane nodes.
     pub nodes: Vec<NodeName>,
     /// The probe kinds for which the configuration has a credential and an address. Everything that needs another kind

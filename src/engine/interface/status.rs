@@ -8,8 +8,9 @@ use std::time::Duration;
 use crate::finding::{FindingKey, FindingSubject, NodeImpact, Severity, StackLayer};
 use crate::incident::Incident;
 use crate::incident::etcd_restore_plan::EtcdRestorePlan;
-use crate::interface::settings::OperatingMode;
+use crate::interface::settings::{ControlPlaneTopology, OperatingMode};
 use crate::observation::{ClusterChange, DefibLocation, NodeName, WorkerPool};
+use crate::platform::Platform;
 use crate::reason::UnknownVerdictReason;
 use crate::safety::action_ledger::RateLimitUsage;
 use crate::safety::blocker::{Blocker, OPERATOR_PERMISSION_CHECK_NAME, SafetyCheckResults};
@@ -25,6 +26,10 @@ use crate::time::{ClockReading, HumanDuration, UnixMs};
 pub struct ClusterStatus {
     /// When the cluster was evaluated.
     pub evaluated_at: ClockReading,
+    /// The configured topology, with the datastore that defib has detected.
+    pub topology: ControlPlaneTopology,
+    /// The platform that the API server's version shows, if the configuration leaves it open.
+    pub detected_platform: Option<Platform>,
     /// The open findings.
     pub findings: Vec<Finding>,
     /// The open findings that are flapping and currently absent. One that has reopened repeatedly counts as a risk
@@ -280,10 +285,15 @@ impl ClusterStatus {
         starts.into_iter().min()
     }
 
+    /// The nodes that run an API server.
+    pub fn apiserver_nodes(&self) -> impl Iterator<Item = &NodeName> {
+        self.node_metrics.keys().filter(|node| self.topology.runs_apiserver(node))
+    }
+
     /// Returns when the last node lost its API server, or `None` if some node still has one.
     fn all_apiservers_lost_since(&self) -> Option<UnixMs> {
         let mut latest: Option<UnixMs> = None;
-        for node in self.node_metrics.keys() {
+        for node in self.apiserver_nodes() {
             let lost_since = self
                 .present_findings()
                 .filter(|finding| finding.severity == Severity::Degraded(NodeImpact::LosesApiServer))
@@ -297,6 +307,9 @@ impl ClusterStatus {
 
     /// Whether the configuration has a credential for probing this layer.
     pub fn is_layer_monitored(&self, layer: StackLayer) -> bool {
+        if layer == StackLayer::Etcd && !self.topology.has_etcd() {
+            return false;
+        }
         self.findings_with_unknown_state
             .iter()
             .all(|unknown| unknown.reason.unconfigured_probe() != Some(layer.layer_health_probe()))

@@ -24,7 +24,8 @@ use crate::reason::{ReasonMessage, reason};
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "quorum",
     description: "etcd keeps quorum during the repair. Without quorum, defib repairs only a node on which etcd is \
-                  confirmed to be down",
+                  confirmed to be down. With external etcd, or without an etcd that it monitors, defib runs no \
+                  playbook",
     takes_duration_argument: false,
     required_probes,
     evaluate,
@@ -50,6 +51,15 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
     let target_probes =
         [ProbeKind::NodeServices, ProbeKind::HypervisorVm].map(|kind| (ctx.target_node_probe_target(), kind));
     ctx.view.nodes().iter().flat_map(node_probes).chain(target_probes).collect()
+}
+
+/// Checks that every node runs an etcd member and an API server, which all safety checks and playbooks assume.
+pub(super) fn check_stacked_etcd(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    if ctx.view.settings.topology.is_stacked() {
+        return Ok(());
+    }
+    let reason = reason!("defib runs playbooks only if it monitors etcd and an API server on every node");
+    CHECK.fail_with_blocker(reason, UnblockCondition::NeverOnThisNode)
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
@@ -231,10 +241,7 @@ fn count_voters(ctx: &SafetyCheckContext<'_>) -> Result<VoterCount, Blocker> {
     };
     if lists.iter().any(|list| member_ids(list) != member_ids(first)) {
         return CHECK.fail_with_blocker(
-            reason!(
-                "the etcd members disagree on the member list. Compare the output of `talosctl -n ADDRESS etcd \
-                 members` for each node"
-            ),
+            reason!("the etcd members disagree on the member list. Compare the member list on each node"),
             UnblockCondition::OperatorIntervention,
         );
     }

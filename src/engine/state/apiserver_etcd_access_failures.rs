@@ -1,4 +1,4 @@
-//! API servers that cannot use etcd although the etcd member on their own node works.
+//! API servers that cannot use etcd although the etcd member on their own node, or an external etcd, works.
 //!
 //! An API server exits when its etcd client certificate has expired, or when a firewall blocks its connection to etcd.
 //! A restart by the kubelet does not help. After the exit, `/readyz` no longer reports the cause, so defib remembers

@@ -26,6 +26,8 @@ pub(crate) struct MemberLiveness {
     pub(crate) serving_since: Option<MonotonicTime>,
     /// A read through the member has succeeded at this address.
     pub(crate) has_ever_served_read: bool,
+    /// The member's port has accepted a connection at this address.
+    pub(crate) has_ever_accepted_connection: bool,
 }
 
 impl MemberLivenessTracker {
@@ -61,6 +63,7 @@ impl MemberLivenessTracker {
                     has_current_process_responded: matches!(outcome, ProbeOutcome::Healthy(_)),
                     unresponsive_since: None,
                     unreachable_since: None,
+                    has_ever_accepted_connection: state.has_ever_accepted_connection || outcome.has_responded(),
                     ..*state
                 };
             }

@@ -415,10 +415,10 @@ impl SampleWindows {
 
     /// Whether the certificate that the VIP last presented belongs to none of these nodes' API servers, although all of
     /// their certificates are known.
-    pub fn is_vip_certificate_unrecognised(&self, nodes: &[NodeName]) -> bool {
+    pub fn is_vip_certificate_unrecognised<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeName>) -> bool {
         let Some((_, presented)) = self.vip_certificates.back() else { return false };
         nodes
-            .iter()
+            .into_iter()
             .all(|node| self.apiserver_certificate_fingerprints.get(node).is_some_and(|known| known != presented))
     }
 

@@ -16,6 +16,7 @@ use crate::observation::{
     APISERVER_POD_NAME, BootStage, ClusterApiState, MachineReplacement, NodeName, Observation, PodContainer, ProbeData,
     ProbeKind, ProbeOutcome, ProbeTarget, ServiceState, VmState, VmStopInitiator,
 };
+use crate::platform::Platform;
 use crate::state::apiserver_etcd_access_failures::EtcdAccessFailures;
 use crate::state::apiserver_exits::ApiserverExits;
 use crate::state::apiserver_failures::ApiserverFailures;
@@ -41,6 +42,8 @@ pub struct ObservationStore {
     pub(crate) change_tracker: ChangeTracker,
     /// The last known boot stage of each machine. A machine that is off cannot report how it shut down.
     pub(crate) last_boot_stages: BTreeMap<NodeName, BootStage>,
+    /// The platform that the last known version of an API server names. An API server that is down reports none.
+    pub(crate) platform_from_version: Option<Platform>,
     /// The last known VM IDs. An operator needs them when the hypervisor does not respond.
     pub(crate) vm_ids: BTreeMap<NodeName, u64>,
     /// What an operator needs to know about the hypervisor hosts, even after they recover or stop responding.
@@ -137,14 +140,21 @@ impl ObservationStore {
         self.replace_latest(observation);
     }
 
-    /// Whether the observed node's etcd member had a fresh, successful linearizable read at that time.
+    /// Whether the observed node's etcd member had a fresh, successful linearizable read at that time. For a node on
+    /// which etcd is not probed, any member counts.
     fn was_etcd_serving(&self, observation: &Observation) -> bool {
-        let ProbeTarget::Node(..) = &observation.target else { return false };
-        let Some(read) = self.latest_observation(&observation.target, ProbeKind::EtcdReadLinearizable) else {
-            return false;
+        let Some(node) = observation.target.node() else { return false };
+        let has_served = |latest: &BTreeMap<ProbeKind, Observation>| {
+            latest.get(&ProbeKind::EtcdReadLinearizable).is_some_and(|read| {
+                matches!(read.outcome, ProbeOutcome::Healthy(_))
+                    && observation.finished_at.duration_since(read.finished_at) <= read.kind.max_age()
+            })
         };
-        matches!(read.outcome, ProbeOutcome::Healthy(_))
-            && observation.finished_at.duration_since(read.finished_at) <= read.kind.max_age()
+        match self.latest_by_node.get(node) {
+            Some(latest) if latest.contains_key(&ProbeKind::EtcdStatus) => has_served(latest),
+            Some(_) => self.latest_by_node.values().any(has_served),
+            None => false,
+        }
     }
 
     /// Stores the observation as the latest of its kind. If it is a failed kernel log read, keeps the previous log.
@@ -231,6 +241,7 @@ impl ObservationStore {
                 self.cluster_api
                     .insert(node.clone(), (ClusterApiState { replacement_reason: replacement, ..state.clone() }, at));
             }
+            ProbeData::ApiserverVersion(version) => self.platform_from_version = Platform::from_version(version),
             ProbeData::MachineIdentity(identity) if !identity.has_hostname_of_node(node) => {
                 self.last_wrong_host_by_node.insert(node.clone(), (identity.host_name.clone(), at));
             }

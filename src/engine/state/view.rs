@@ -3,6 +3,7 @@
 //!
 //! Interpreting the observations is left to the rules.
 
+mod topology;
 mod unverified_logs;
 mod vip;
 
@@ -89,7 +90,7 @@ impl<'a> ClusterView<'a> {
         ClockReading { monotonic: self.now, wall: self.wall_clock_now }
     }
 
-    /// The control plane nodes. Each counts as a voter unless its own etcd status says that it is a learner.
+    /// All control plane nodes, including the machines of an external etcd.
     pub fn nodes(&self) -> &'a [NodeName] {
         &self.settings.nodes
     }
@@ -100,11 +101,17 @@ impl<'a> ClusterView<'a> {
 
     /// Looks up the latest result of one probe kind for a target.
     pub fn lookup_probe(&self, target: &ProbeTarget, kind: ProbeKind) -> ProbeLookup<'a> {
+        if !self.settings.topology.has_probe_target(target.node().map(String::as_str), kind) {
+            return ProbeLookup::NotConfigured;
+        }
         self.check_freshness(self.observations.latest_observation(target, kind), kind)
     }
 
     /// Looks up the latest result of one probe kind for a node.
     pub fn lookup_node_probe(&self, node: &NodeName, kind: ProbeKind) -> ProbeLookup<'a> {
+        if !self.settings.topology.has_probe_target(Some(node), kind) {
+            return ProbeLookup::NotConfigured;
+        }
         let latest = self.observations.latest_by_node.get(node).and_then(|kinds| kinds.get(&kind));
         self.check_freshness(self.unverified_kernel_log_for(node, kind).or(latest), kind)
     }
@@ -460,14 +467,13 @@ impl<'a> ClusterView<'a> {
     }
 
     /// The number of voters in the first available member list, including dead members and those without a configured
-    /// node. Without a list: every configured node, except those that report that they are learners.
+    /// node. Without a list: every etcd node, except those that report that they are learners.
     pub fn voter_count(&self) -> usize {
         let listed = self.listed_voters().count();
         if listed > 0 {
             return listed;
         }
-        self.nodes()
-            .iter()
+        self.etcd_nodes()
             .filter(|node| !self.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.is_learner))
             .count()
     }
@@ -486,7 +492,7 @@ impl<'a> ClusterView<'a> {
     /// The listed voters that belong to no configured node. A member that was added and never started has no name.
     /// Empty unless the member ID of every configured node is known.
     pub(crate) fn voters_missing_from_config(&self) -> Vec<&'a EtcdMember> {
-        let configured_ids = self.nodes().iter().map(|node| self.observations.etcd_membership.member_id(node));
+        let configured_ids = self.etcd_nodes().map(|node| self.observations.etcd_membership.member_id(node));
         let Some(configured_ids) = configured_ids.collect::<Option<BTreeSet<u64>>>() else { return Vec::new() };
         self.listed_voters().filter(|member| !configured_ids.contains(&member.id)).collect()
     }

@@ -42,22 +42,22 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
         return RuleVerdict::raised(format!("the etcd CA expired {when}"));
     }
     let expired = tls_endpoints::ETCD.nodes_with_expired_cert(view);
-    if expired.len() > view.nodes().len() / 2 {
+    if expired.len() > view.etcd_nodes().count() / 2 {
         return RuleVerdict::raised(format!(
             "the expiry date has passed on {}",
             tls_endpoints::ETCD.format_nodes_with_expired_cert(view)
         ));
     }
-    if view.nodes().iter().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok()) {
+    if view.etcd_nodes().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok()) {
         return RuleVerdict::ConditionAbsent;
     }
     // A member that is waiting for the others presents a certificate only on its peer port.
     let with_peer_certificate = |valid: bool| -> Vec<&str> {
         let matches =
             |node: &&NodeName| tls_endpoints::is_certificate_valid(view, node, TlsServer::EtcdPeers) == Some(valid);
-        view.nodes().iter().filter(matches).map(String::as_str).collect()
+        view.etcd_nodes().filter(matches).map(String::as_str).collect()
     };
-    let half = view.nodes().len() / 2;
+    let half = view.etcd_nodes().count() / 2;
     let invalid = with_peer_certificate(false);
     if invalid.len() > half && tls_endpoints::wrong_local_clock_evidence(view).is_none() {
         let nodes = join_with_and(&invalid);

@@ -6,7 +6,7 @@
 use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS, RESTART_STATIC_PODS_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, tls_endpoints};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::{EtcdStatus, ProbeKind, TlsFault};
+use crate::observation::{EtcdStatus, NodeName, ProbeKind, TlsFault};
 use crate::reason::UnknownVerdictReason;
 use crate::state::apiserver_failures::ApiserverFailure;
 use crate::state::view::ClusterView;
@@ -41,9 +41,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
-    if !view.observations.apiserver_failures.get(node).is_some_and(ApiserverFailure::failed_etcd_check)
-        || view.node_probe_data::<EtcdStatus>(node).is_ok()
-    {
+    let is_failing_client = |client: &NodeName| {
+        view.observations.apiserver_failures.get(client).is_some_and(ApiserverFailure::failed_etcd_check)
+            && view.etcd_nodes_used_by(client).any(|member| member == node)
+    };
+    if !view.apiserver_nodes().any(is_failing_client) || view.node_probe_data::<EtcdStatus>(node).is_ok() {
         return RuleVerdict::ConditionAbsent;
     }
     match tls_endpoints::ETCD.tls_fault(view, node) {

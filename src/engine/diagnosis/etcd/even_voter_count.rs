@@ -39,8 +39,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let Some(members) = view.nodes().iter().find_map(|node| view.node_probe_data::<EtcdMembers>(node).ok()) else {
-        let reason = view.nodes().first().map(|node| view.missing_data_reason(node, ProbeKind::EtcdMembers));
+    let Some(members) = view.etcd_nodes().find_map(|node| view.node_probe_data::<EtcdMembers>(node).ok()) else {
+        let reason = view.etcd_nodes().next().map(|node| view.missing_data_reason(node, ProbeKind::EtcdMembers));
         return RuleVerdict::Unknown(reason.unwrap_or(UnknownVerdictReason::NotConfigured(ProbeKind::EtcdMembers)));
     };
     if members.members.iter().any(|member| member.is_learner) {

@@ -66,7 +66,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: b
             describe_limit(elections >= limit, limit, current_limit)
         ));
     }
-    if view.nodes().iter().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok()) {
+    if view.etcd_nodes().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok()) {
         return RuleVerdict::ConditionAbsent;
     }
     RuleVerdict::Unknown(reason!("no etcd member is responding").into())

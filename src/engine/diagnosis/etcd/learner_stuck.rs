@@ -67,7 +67,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
 /// from this node's earlier attempt, and etcd rejects a second member at its address.
 fn stale_learner_blocks_join(view: &ClusterView<'_>, node: &NodeName) -> bool {
     let etcd = view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::etcd);
-    let peers = || view.nodes().iter().filter(|peer| *peer != node);
+    let peers = || view.etcd_nodes().filter(|peer| *peer != node);
     let lists_learner = |peer| {
         view.node_probe_data::<EtcdMembers>(peer).is_ok_and(|list| list.members.iter().any(|member| member.is_learner))
     };
@@ -77,8 +77,7 @@ fn stale_learner_blocks_join(view: &ClusterView<'_>, node: &NodeName) -> bool {
 }
 
 fn leader_index(view: &ClusterView<'_>) -> u64 {
-    view.nodes()
-        .iter()
+    view.etcd_nodes()
         .filter_map(|node| view.node_probe_data::<EtcdStatus>(node).ok())
         .map(|status| status.raft_index)
         .max()

@@ -65,7 +65,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         | EtcdVoterState::Unresponsive => return RuleVerdict::ConditionAbsent,
     };
     let serving: Vec<&str> =
-        view.nodes().iter().filter(|peer| view.etcd_serves_linearizable_reads(peer)).map(NodeName::as_str).collect();
+        view.etcd_nodes().filter(|peer| view.etcd_serves_linearizable_reads(peer)).map(NodeName::as_str).collect();
     match serving.as_slice() {
         [] if finding_was_open => {
             RuleVerdict::Unknown(reason!("no other etcd member is serving requests either").into())

@@ -46,7 +46,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     if intentional || !lookup.failure().is_some_and(ProbeFailure::proves_machine_up) {
         return RuleVerdict::ConditionAbsent;
     }
-    let peers = || view.nodes().iter().filter(|peer| *peer != node);
+    let peers = || view.etcd_nodes().filter(|peer| *peer != node);
     let mut serving_peers = peers().filter(|peer| view.etcd_serves_linearizable_reads(peer));
     let first_list = serving_peers.find_map(|peer| Some((peer, view.node_probe_data::<EtcdMembers>(peer).ok()?)));
     let Some((peer, list)) = first_list else {

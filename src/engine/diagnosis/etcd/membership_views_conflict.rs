@@ -43,8 +43,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let statuses: Vec<_> = view
-        .nodes()
-        .iter()
+        .etcd_nodes()
         .filter_map(|node| Some((node.as_str(), view.node_probe_data::<EtcdStatus>(node).ok()?)))
         .collect();
     let mut clusters: BTreeMap<u64, Vec<&str>> = BTreeMap::new();
@@ -69,7 +68,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
         ));
     }
     let mut lists: BTreeMap<Vec<u64>, Vec<&str>> = BTreeMap::new();
-    for node in view.nodes() {
+    for node in view.etcd_nodes() {
         if let Ok(members) = view.node_probe_data::<EtcdMembers>(node) {
             let mut ids: Vec<_> = members.members.iter().map(|member| member.id).collect();
             ids.sort_unstable();

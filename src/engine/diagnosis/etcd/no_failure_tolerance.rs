@@ -44,7 +44,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
         return RuleVerdict::ConditionAbsent;
     }
     let is_learner = |node: &&NodeName| view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.is_learner);
-    let any_serving = view.nodes().iter().any(|node| view.etcd_serves_linearizable_reads(node));
+    let any_serving = view.etcd_nodes().any(|node| view.etcd_serves_linearizable_reads(node));
     let cut_off = |node: &NodeName| any_serving && voter_state(view, node).is_out_of_quorum();
     let has_leader =
         |node: &NodeName| view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.leader_id != 0);
@@ -59,7 +59,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
         state => state.is_out_of_quorum(),
     };
     let (serving, not_serving): (Vec<_>, Vec<_>) =
-        view.nodes().iter().filter(|node| !is_learner(node)).partition(|node| serves(node));
+        view.etcd_nodes().filter(|node| !is_learner(node)).partition(|node| serves(node));
     let (missing, unknown): (Vec<_>, Vec<_>) = not_serving.into_iter().partition(|node| is_missing(node));
     let names = |nodes: &[&NodeName]| nodes.iter().map(|node| node.as_str()).collect::<Vec<_>>().join(", ");
     let unconfigured = view.voter_names_missing_from_config();

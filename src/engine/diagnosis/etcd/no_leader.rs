@@ -36,8 +36,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let voters = || {
-        view.nodes()
-            .iter()
+        view.etcd_nodes()
             .filter_map(|node| view.node_probe_data::<EtcdStatus>(node).ok())
             .filter(|status| !status.is_learner)
     };

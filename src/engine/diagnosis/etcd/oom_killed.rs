@@ -3,7 +3,7 @@
 //! While etcd is dead most of the memory is free again, so only the kernel's log shows the cause. A large compaction or
 //! a list of everything can take gigabytes within seconds.
 
-use crate::diagnosis::apiserver::oom_killed::{ADD_MEMORY_ADVICE, assess_oom_kills};
+use crate::diagnosis::apiserver::oom_killed::{ADD_MEMORY_ADVICE, ADD_NODE_MEMORY_STEP, assess_oom_kills};
 use crate::diagnosis::memory::ETCD_PROCESS_NAME;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
@@ -21,13 +21,16 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If etcd's memory usage spikes on every start, revert the last etcd configuration change (for example, to \
          the compaction settings).",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_next_steps: &[
+        ADD_NODE_MEMORY_STEP,
+        "Check whether etcd reached its own memory limit: `kubectl -n kube-system describe pod etcd-{node}`.",
+    ],
     component: Component::EtcdMemory,
     failure_mode: FailureMode::Exited,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::KernelLog],
+    probe_kinds: &[ProbeKind::KernelLog, ProbeKind::ControlPlaneObjects],
     debounce_timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[&OOM_KILL_WINDOW],
     assess: |view, subject, _| {

@@ -35,10 +35,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    if view.nodes().iter().any(|node| view.observations.etcd_member_liveness.get(node).has_ever_served_read) {
+    if view.etcd_nodes().any(|node| view.observations.etcd_member_liveness.get(node).has_ever_served_read) {
         return RuleVerdict::ConditionAbsent;
     }
-    let lists = view.nodes().iter().filter_map(|node| Some((node, view.node_probe_data::<EtcdMembers>(node).ok()?)));
+    let lists = view.etcd_nodes().filter_map(|node| Some((node, view.node_probe_data::<EtcdMembers>(node).ok()?)));
     let mut moves = Vec::new();
     for (node, list) in lists {
         let Some(description) = describe_move(view, node, list) else { return RuleVerdict::ConditionAbsent };
@@ -47,10 +47,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
     if moves.is_empty() {
         return RuleVerdict::Unknown(reason!("no etcd member returned a member list").into());
     }
-    if view
-        .nodes()
-        .iter()
-        .any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.leader_id != 0))
+    if view.etcd_nodes().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.leader_id != 0))
     {
         return RuleVerdict::ConditionAbsent;
     }

@@ -6,11 +6,13 @@
 //! few. It is also lost if one voter reports such a failure and all others are unresponsive. A voter whose response
 //! defib cannot read may still be serving.
 
-use super::voter_state::{VoterTally, tally_voters};
+use super::voter_state::{EtcdVoterState, VoterTally, tally_voters, voter_state};
+use crate::diagnosis::apiserver::is_vip_ready;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeKind};
 use crate::reason::reason;
+use crate::state::apiserver_failures::ApiserverFailure;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -42,20 +44,38 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: b
     };
     let is_listening =
         |node: &&NodeName| view.lookup_node_probe(node, ProbeKind::EtcdStatus).is_port_open_without_credential();
+    let is_ready_with_listening_member = |node: &NodeName| {
+        view.is_apiserver_ready(node) && view.etcd_nodes_used_by(node).any(|member| is_listening(&member))
+    };
     match unknown_reason {
         // Without a credential defib has no member list. A ready API server shows that fewer members are enough.
-        _ if view.nodes().iter().filter(is_listening).any(|node| view.is_apiserver_ready(node)) && too_few => {
-            RuleVerdict::ConditionAbsent
-        }
+        _ if too_few && view.apiserver_nodes().any(is_ready_with_listening_member) => RuleVerdict::ConditionAbsent,
         _ if too_few => RuleVerdict::raised(describe_missing(view, responding)),
+        _ if is_majority_gone(view) => {
+            RuleVerdict::raised(describe_missing(view, view.etcd_nodes().filter(is_listening).count()))
+        }
         // Without a credential, closed ports opened the finding, so only open ports can close it.
-        Some(_) if finding_was_open && view.nodes().iter().filter(is_listening).count() >= view.quorum_size() => {
+        Some(_) if finding_was_open && view.etcd_nodes().filter(is_listening).count() >= view.quorum_size() => {
             RuleVerdict::ConditionAbsent
         }
         Some(reason) => RuleVerdict::Unknown(reason),
         None if responding > 0 => RuleVerdict::raised(describe_missing(view, responding)),
         None => RuleVerdict::Unknown(reason!("no etcd member has reported its leader status").into()),
     }
+}
+
+/// Without a credential, whether too few members respond for a quorum, and an API server confirms that etcd fails.
+fn is_majority_gone(view: &ClusterView<'_>) -> bool {
+    let may_be_up = |node: &&NodeName| {
+        !matches!(voter_state(view, node), EtcdVoterState::Unresponsive | EtcdVoterState::ProcessAbsent(_))
+    };
+    let failed_etcd_check =
+        |node| view.observations.apiserver_failures.get(node).is_some_and(ApiserverFailure::failed_etcd_check);
+    !view.settings.enabled_probes.contains(&ProbeKind::EtcdStatus)
+        && view.etcd_nodes().filter(may_be_up).count() < view.quorum_size()
+        && !view.apiserver_nodes().any(|node| view.is_apiserver_ready(node))
+        && !is_vip_ready(view)
+        && view.apiserver_nodes().any(failed_etcd_check)
 }
 
 /// Describes how many members are missing. `responding` counts the voters that respond but cannot work without the

@@ -32,20 +32,19 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
-    let nodes = view.nodes();
+    let node_count = view.etcd_nodes().count();
     let kind = ProbeKind::EtcdMembers;
     // A removed member keeps its old list, and serves no reads.
-    let serving = nodes.iter().filter(|node| view.etcd_serves_linearizable_reads(node));
+    let serving = view.etcd_nodes().filter(|node| view.etcd_serves_linearizable_reads(node));
     let mut member_lists = serving.filter_map(|node| Some((node, view.node_probe_data::<EtcdMembers>(node).ok()?)));
     let has_single_voter = |list: &EtcdMembers| list.members.iter().filter(|member| !member.is_learner).count() == 1;
-    match (member_lists.next(), nodes) {
-        (Some((node, list)), [_, _, ..]) if has_single_voter(list) && member_lists.next().is_none() => {
+    match (member_lists.next(), view.etcd_nodes().next()) {
+        (Some((node, list)), _) if node_count > 1 && has_single_voter(list) && member_lists.next().is_none() => {
             RuleVerdict::raised(format!(
-                "etcd on {node} lists only 1 voting member, but {} nodes are configured",
-                nodes.len()
+                "etcd on {node} lists only 1 voting member, but {node_count} nodes are configured"
             ))
         }
-        (None, [first, ..]) if finding_was_open => RuleVerdict::Unknown(view.missing_data_reason(first, kind)),
+        (None, Some(first)) if finding_was_open => RuleVerdict::Unknown(view.missing_data_reason(first, kind)),
         _ => RuleVerdict::ConditionAbsent,
     }
 }

@@ -43,7 +43,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let Some(list) = view.nodes().iter().find_map(|node| view.node_probe_data::<EtcdMembers>(node).ok()) else {
+    let Some(list) = view.etcd_nodes().find_map(|node| view.node_probe_data::<EtcdMembers>(node).ok()) else {
         return RuleVerdict::Unknown(reason!("no etcd member returned a member list").into());
     };
     match list.members.iter().find(|member| member.name.is_empty() && !member.is_learner) {

@@ -74,7 +74,7 @@ pub(crate) fn voter_state(view: &ClusterView<'_>, node: &NodeName) -> EtcdVoterS
     let lookup = view.lookup_node_probe(node, status_probe);
     let is_ready = |node: &NodeName| view.is_apiserver_ready(node);
     match lookup.failure() {
-        _ if is_member_starting(view, node) && !view.nodes().iter().any(is_ready) => EtcdVoterState::Starting,
+        _ if is_member_starting(view, node) && !view.apiserver_nodes().any(is_ready) => EtcdVoterState::Starting,
         Some(ProbeFailure::ConnectionRefused) if refuses_all_ports(view, node) => EtcdVoterState::Unresponsive,
         Some(ProbeFailure::ConnectionRefused) => EtcdVoterState::Unknown(port_refused_reason(view, node)),
         Some(failure) if failure.is_process_unresponsive() => EtcdVoterState::Unresponsive,
@@ -140,10 +140,12 @@ pub(crate) fn proof_etcd_is_not_running(view: &ClusterView<'_>, node: &NodeName)
 pub(crate) fn indirect_evidence_etcd_is_down(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
     if !view.lookup_node_probe(node, ProbeKind::EtcdStatus).is_connection_refused()
         || view.node_probe_data::<NodeServices>(node).is_ok()
+        || view.is_datastore_undecided()
     {
         return None;
     }
     match absence_seen_by_others(view, node) {
+        None if !view.runs_apiserver(node) => closed_port_on_etcd_machine(view, node),
         None if both_ports_closed(view, node) => Some("the etcd and API server ports are both closed".to_owned()),
         evidence => evidence,
     }
@@ -154,10 +156,19 @@ fn absence_seen_by_others(view: &ClusterView<'_>, node: &NodeName) -> Option<Str
     if view.observations.apiserver_failures.get(node).is_some_and(ApiserverFailure::failed_etcd_check) {
         return Some("the etcd port is closed and the local API server failed its etcd check".to_owned());
     }
+    let failed_etcd_check = |peer: &&NodeName| {
+        !view.runs_etcd(peer)
+            && view.observations.apiserver_failures.get(peer).is_some_and(ApiserverFailure::failed_etcd_check)
+    };
+    if !view.runs_apiserver(node)
+        && !view.etcd_nodes().any(|peer| accepts_connections(view, peer))
+        && let Some(peer) = view.apiserver_nodes().find(failed_etcd_check)
+    {
+        return Some(format!("the etcd port is closed and the API server on {peer} failed its etcd check"));
+    }
     // k3s runs etcd and the API server in one process, so both exit together.
     let leaderless = |peer| view.node_probe_data::<EtcdStatus>(peer).is_ok_and(|status| status.leader_id == 0);
-    if view.lookup_node_probe(node, ProbeKind::Apiserver).is_connection_refused() && view.nodes().iter().any(leaderless)
-    {
+    if view.lookup_node_probe(node, ProbeKind::Apiserver).is_connection_refused() && view.etcd_nodes().any(leaderless) {
         return Some("the etcd and API server ports are both closed, and another member reports no leader".to_owned());
     }
     view.leader_receiving_nothing_from(node)
@@ -169,18 +180,39 @@ fn absence_seen_by_others(view: &ClusterView<'_>, node: &NodeName) -> Option<Str
 /// works although no member serves defib.
 fn both_ports_closed(view: &ClusterView<'_>, node: &NodeName) -> bool {
     let vip_works_anyway =
-        is_vip_ready(view) && !view.nodes().iter().any(|peer| view.etcd_serves_linearizable_reads(peer));
+        is_vip_ready(view) && !view.etcd_nodes().any(|peer| view.etcd_serves_linearizable_reads(peer));
     let lists_every_node = |peer: &NodeName| {
         view.etcd_serves_linearizable_reads(peer)
-            && view
-                .node_probe_data::<EtcdMembers>(peer)
-                .is_ok_and(|list| list.members.iter().filter(|member| !member.is_learner).count() >= view.nodes().len())
+            && view.node_probe_data::<EtcdMembers>(peer).is_ok_and(|list| {
+                list.members.iter().filter(|member| !member.is_learner).count() >= view.etcd_nodes().count()
+            })
     };
     let is_member = || {
-        view.observations.etcd_member_liveness.get(node).has_ever_served_read
-            || view.nodes().iter().any(lists_every_node)
+        view.observations.etcd_member_liveness.get(node).has_ever_served_read || view.etcd_nodes().any(lists_every_node)
     };
-    view.lookup_node_probe(node, ProbeKind::Apiserver).is_connection_refused() && is_member() && !vip_works_anyway
+    // Without a credential, an open etcd port on another node shows that no firewall hides that port from defib.
+    let is_open = |peer| view.lookup_node_probe(peer, ProbeKind::EtcdStatus).is_port_open_without_credential();
+    view.lookup_node_probe(node, ProbeKind::Apiserver).is_connection_refused()
+        && (view.etcd_nodes().any(is_open) || is_member() && !vip_works_anyway)
+}
+
+/// The weakest signals for a machine that has no other port: the same port is open on another etcd machine, or it was
+/// open before and nothing shows that etcd still serves the API servers.
+fn closed_port_on_etcd_machine(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
+    if let Some(peer) = view.etcd_nodes().find(|peer| accepts_connections(view, peer)) {
+        return Some(format!("the etcd port is closed, but open on {peer}"));
+    }
+    let was_open = view.observations.etcd_member_liveness.get(node).has_ever_accepted_connection;
+    let is_refused = |peer| view.lookup_node_probe(peer, ProbeKind::Apiserver).is_connection_refused();
+    if was_open && view.apiserver_nodes().all(is_refused) {
+        return Some("the etcd port is closed, and so are the ports of all API servers".to_owned());
+    }
+    None
+}
+
+fn accepts_connections(view: &ClusterView<'_>, node: &NodeName) -> bool {
+    let lookup = view.lookup_node_probe(node, ProbeKind::EtcdStatus);
+    lookup.has_target_process_responded() || lookup.is_port_open_without_credential()
 }
 
 /// Whether only defib cannot reach the member. It may still serve others behind a broken network or a firewall.
@@ -244,7 +276,7 @@ pub(crate) fn tally_voters(view: &ClusterView<'_>) -> Option<VoterTally> {
     let is_voter = |node: &&NodeName| !view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.is_learner);
     let mut tally =
         VoterTally { out_of_quorum: 0, responding_voters: 0, unknown_reason: None, has_too_few_for_quorum: false };
-    for node in view.nodes().iter().filter(is_voter) {
+    for node in view.etcd_nodes().filter(is_voter) {
         match voter_state(view, node) {
             EtcdVoterState::Serving => return None,
             state if state.is_out_of_quorum() => {

@@ -33,12 +33,12 @@ impl<'a> ClusterView<'a> {
         }
     }
 
-    /// Returns the node whose API server would be responsible for a lost VIP. That is the only node of a single-node
-    /// cluster, or else the last holder once another API server has been ready long enough to have taken over the VIP.
+    /// Returns the node whose API server would be responsible for a lost VIP. That is the only node with an API
+    /// server, or else the last holder once another API server has been ready long enough to have taken over the VIP.
     /// `None` if it could be any node, or is unknown.
     pub fn holder_responsible_for_lost_vip(&self) -> Option<&'a NodeName> {
-        if let [only] = self.nodes() {
-            return Some(only);
+        if self.apiserver_nodes().count() == 1 {
+            return self.apiserver_nodes().next();
         }
         let ready_long_enough = |node: &NodeName| {
             let since = self.observations.sample_windows.apiserver_ready_since(node);
@@ -127,7 +127,8 @@ impl<'a> ClusterView<'a> {
                     .to_owned(),
             ),
             Some(failure) if failure.is_inconclusive() => {
-                let all_known = self.nodes().iter().all(|node| self.node_probe_data::<ApiserverStatus>(node).is_ok());
+                let all_known =
+                    self.apiserver_nodes().all(|node| self.node_probe_data::<ApiserverStatus>(node).is_ok());
                 let verdict = if all_known {
                     "is not one of this cluster's API servers"
                 } else {
@@ -137,7 +138,7 @@ impl<'a> ClusterView<'a> {
             }
             Some(_) => None,
             None if lookup.probe_data().is_some()
-                && self.observations.sample_windows.is_vip_certificate_unrecognised(self.nodes()) =>
+                && self.observations.sample_windows.is_vip_certificate_unrecognised(self.apiserver_nodes()) =>
             {
                 foreign("the certificate served at the VIP matches none of this cluster's API servers".to_owned())
             }

@@ -1,0 +1,77 @@
+//! Which node runs which server, and what the observations add to the configured topology.
+
+use super::{ClusterView, ProbeLookup};
+use crate::interface::settings::Datastore;
+use crate::observation::{NodeName, ProbeKind};
+use crate::platform::Platform;
+
+impl<'a> ClusterView<'a> {
+    /// The cluster's platform, from the configuration or the API server's version.
+    pub fn platform(&self) -> Platform {
+        self.detected_platform().unwrap_or(self.settings.platform)
+    }
+
+    /// The platform that the API server's version shows, if the configuration leaves it open.
+    pub(crate) fn detected_platform(&self) -> Option<Platform> {
+        if self.settings.topology.distribution.is_some() || self.settings.platform == Platform::Talos {
+            return None;
+        }
+        self.observations.platform_from_version
+    }
+
+    /// The cluster's datastore. k3s and k0s often have no etcd that defib can reach, so unless the configuration says
+    /// otherwise, theirs counts as unmonitored until an etcd port has accepted a connection.
+    pub fn datastore(&self) -> Datastore {
+        if matches!(self.platform(), Platform::K3s | Platform::K0s) && !self.has_evidence_of_etcd() {
+            return self.settings.topology.datastore.unwrap_or(Datastore::Unmonitored);
+        }
+        self.settings.topology.datastore.unwrap_or_default()
+    }
+
+    /// Whether the first version probe, which is due soon after defib starts, may still show that there is no etcd.
+    pub(crate) fn is_datastore_undecided(&self) -> bool {
+        let topology = &self.settings.topology;
+        let is_pending =
+            |node| matches!(self.lookup_node_probe(node, ProbeKind::ApiserverVersion), ProbeLookup::NoResultYet);
+        topology.distribution.is_none()
+            && topology.datastore.is_none()
+            && !self.has_evidence_of_etcd()
+            && self.apiserver_nodes().all(is_pending)
+    }
+
+    /// Whether defib has a credential for etcd, or an etcd port has accepted a connection.
+    fn has_evidence_of_etcd(&self) -> bool {
+        let has_accepted = |node| self.observations.etcd_member_liveness.get(node).has_ever_accepted_connection;
+        self.settings.enabled_probes.contains(&ProbeKind::EtcdStatus) || self.nodes().iter().any(has_accepted)
+    }
+
+    pub fn runs_apiserver(&self, node: &NodeName) -> bool {
+        self.settings.topology.runs_apiserver(node)
+    }
+
+    /// Whether defib probes an etcd member on this node.
+    pub fn runs_etcd(&self, node: &NodeName) -> bool {
+        self.settings.topology.runs_etcd(node)
+    }
+
+    /// The nodes that run an API server.
+    pub fn apiserver_nodes(&self) -> impl Iterator<Item = &'a NodeName> + Clone + use<'a> {
+        let settings = self.settings;
+        settings.nodes.iter().filter(|node| settings.topology.runs_apiserver(node))
+    }
+
+    /// The nodes that run an etcd member. Each is a voter unless its own status says that it is a learner.
+    pub fn etcd_nodes(&self) -> impl Iterator<Item = &'a NodeName> + Clone + use<'a> {
+        let settings = self.settings;
+        settings.nodes.iter().filter(|node| settings.topology.runs_etcd(node))
+    }
+
+    /// The etcd members that a node's API server uses: the node's own, or all of them if it has none.
+    pub(crate) fn etcd_nodes_used_by<'n>(
+        &self,
+        node: &'n NodeName,
+    ) -> impl Iterator<Item = &'a NodeName> + use<'a, 'n> {
+        let has_own_member = self.runs_etcd(node);
+        self.etcd_nodes().filter(move |member| !has_own_member || *member == node)
+    }
+}
