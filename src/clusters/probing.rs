@@ -6,7 +6,9 @@
 //! the observations.
 
 pub mod adaptive_timeout;
+pub mod api_permissions;
 mod apiserver_startup;
+mod control_plane_objects;
 pub mod protocol_probes;
 pub mod scheduler;
 mod watch_cache;
@@ -34,12 +36,14 @@ use defib_engine::observation::{
 use defib_system::clock::Clock;
 use defib_system::stall_free_time::StallExcludingInstant;
 use defib_system::{stall_free_time, subsystem_health};
+use defib_transport::server_route::ServerRoute;
 use protocol_probes::client_credentials::ClusterCredentials;
 use protocol_probes::serving_certificates::NodeTlsEndpoints;
 use tokio::sync::{Mutex, mpsc};
 
 use self::adaptive_timeout::{AdaptiveTimeout, ProbeTimeouts};
 use self::apiserver_startup::ApiServerStartupTracker;
+use self::control_plane_objects::ControlPlaneObjectsProbe;
 use self::watch_cache::TalosWatchCache;
 use self::workers::WorkersProbe;
 pub use self::workers::worker_addresses;
@@ -69,6 +73,8 @@ pub struct ClusterObserver {
     talos_watch_caches: BTreeMap<ProbeTarget, TalosWatchCache>,
     /// The workers of each cluster, by cluster name.
     workers_probes: BTreeMap<String, Arc<WorkersProbe>>,
+    /// The probes that read the control plane's objects from the API, by cluster name.
+    objects_probes: BTreeMap<String, Arc<ControlPlaneObjectsProbe>>,
     /// The probes whose results may have changed, as reported by watches.
     watch_change_rx: Mutex<mpsc::Receiver<(ProbeTarget, ProbeKind)>>,
     clients: Arc<FleetClients>,
@@ -101,11 +107,12 @@ enum ProbeClient {
     Certificates(NodeTlsEndpoints),
     Hypervisor(Arc<dyn VmHandle>),
     Workers(Arc<WorkersProbe>),
+    ControlPlaneObjects(Arc<ControlPlaneObjectsProbe>),
     /// Holds the node's name and address.
     ClusterApi(Arc<ClusterApiClient>, String, IpAddr),
     Workloads(Box<WorkloadTracker>),
     /// Checks only that the port accepts connections. Used if there is no credential for the server.
-    TcpPortCheck(SocketAddr),
+    TcpPortCheck(SocketAddr, Option<Arc<ServerRoute>>),
 }
 
 impl ClusterObserver {
@@ -140,24 +147,20 @@ impl ClusterObserver {
             );
         }
         for cluster in clients.clusters() {
-            let nodes: Vec<_> = cluster.nodes.keys().cloned().collect();
-            for spec in cluster.config.enabled_probes().chain(cluster.config.port_only_probes()) {
-                for target in spec.kind.targets(&cluster.config.name, &nodes) {
-                    let port =
-                        || port_check_address(&cluster.config, &target, spec.kind).map(ProbeClient::TcpPortCheck);
-                    let Some(client) = build_client(cluster, &target, spec).or_else(port) else { continue };
-                    let path = if matches!(client, ProbeClient::Node(_)) {
-                        ProbeAccessRoute::TalosApi
-                    } else {
-                        spec.access_route
-                    };
-                    add(target, spec.kind, path, client);
-                }
+            for (target, spec, client) in build_cluster_clients(cluster) {
+                let is_via_talos = matches!(client, ProbeClient::Node(_));
+                add(
+                    target,
+                    spec.kind,
+                    if is_via_talos { ProbeAccessRoute::TalosApi } else { spec.access_route },
+                    client,
+                );
             }
         }
         let (changes_tx, changes) = mpsc::channel(MAX_PENDING_WATCH_CHANGES);
         let mut watches = BTreeMap::new();
         let mut workers = BTreeMap::new();
+        let mut objects_probes = BTreeMap::new();
         for ((target, kind), probe) in &probes {
             if let (ProbeTarget::Node(cluster, node), ProbeKind::BootStage) = (target, kind)
                 && let Some(client) = clients.talos_client(cluster, node)
@@ -165,16 +168,19 @@ impl ClusterObserver {
                 let watch = TalosWatchCache::new(target.clone(), Arc::clone(client), clock, changes_tx.clone());
                 watches.insert(target.clone(), watch);
             }
-            if let ProbeClient::Workers(workers_probe) = &probe.client
-                && let Some(cluster) = target.cluster()
-            {
+            let Some(cluster) = target.cluster() else { continue };
+            if let ProbeClient::Workers(workers_probe) = &probe.client {
                 workers.insert(cluster.clone(), Arc::clone(workers_probe));
+            }
+            if let ProbeClient::ControlPlaneObjects(objects_probe) = &probe.client {
+                objects_probes.insert(cluster.clone(), Arc::clone(objects_probe));
             }
         }
         ClusterObserver {
             probes,
             talos_watch_caches: watches,
             workers_probes: workers,
+            objects_probes,
             watch_change_rx: Mutex::new(changes),
             clients,
             clock,
@@ -270,8 +276,39 @@ impl ClusterObserver {
         if let Some(workers) = target.cluster().and_then(|cluster| self.workers_probes.get(cluster)) {
             workers.record_control_plane_health(&observation);
         }
+        if let Some(objects) = target.cluster().and_then(|cluster| self.objects_probes.get(cluster)) {
+            objects.record_apiserver_readiness(&observation);
+        }
         observation
     }
+}
+
+/// Returns a client for every configured probe of a cluster.
+fn build_cluster_clients(cluster: &ClusterClients) -> Vec<(ProbeTarget, &'static ProbeSpec, ProbeClient)> {
+    let config = &cluster.config;
+    let nodes: Vec<_> = cluster.nodes.keys().cloned().collect();
+    let topology = config.topology();
+    let mut clients = Vec::new();
+    for spec in config.enabled_probes().chain(config.port_only_probes()) {
+        for target in spec.kind.targets(&config.name, &nodes) {
+            if !topology.has_probe_target(target.node().map(String::as_str), spec.kind) {
+                continue;
+            }
+            let port_check = || {
+                let address = port_check_address(config, &target, spec.kind)?;
+                Some(ProbeClient::TcpPortCheck(address, kubeconfig_route(cluster)))
+            };
+            if let Some(client) = build_client(cluster, &target, spec).or_else(port_check) {
+                clients.push((target, spec, client));
+            }
+        }
+    }
+    clients
+}
+
+/// Returns the route of the operator's kubeconfig, if that is the credential. Probes without a credential take it, too.
+fn kubeconfig_route(cluster: &ClusterClients) -> Option<Arc<ServerRoute>> {
+    cluster.kubernetes_credential.as_ref()?.route()
 }
 
 /// Returns the client for this probe kind, or `None` if no source is configured for it.
@@ -283,12 +320,15 @@ fn build_client(cluster: &ClusterClients, target: &ProbeTarget, spec: &ProbeSpec
     match spec.config_requirement {
         ProbeConfigPrerequisite::TalosCredential => talos(),
         ProbeConfigPrerequisite::EtcdCredential if spec.kind == ProbeKind::EtcdWorkloads => {
-            let members = cluster.nodes.values().map(|node| node.etcd_member.clone()).collect::<Option<_>>()?;
+            let members = cluster.nodes.values().filter_map(|node| node.etcd_member.clone()).collect();
             Some(ProbeClient::Workloads(Box::new(WorkloadTracker::new(members))))
         }
         ProbeConfigPrerequisite::EtcdCredential => etcd(),
         ProbeConfigPrerequisite::EtcdOrTalosCredential => etcd().or_else(talos),
         ProbeConfigPrerequisite::KubernetesOrEtcdCredential => Some(ProbeClient::Workers(WorkersProbe::new(cluster))),
+        ProbeConfigPrerequisite::KubernetesWithoutTalos => {
+            Some(ProbeClient::ControlPlaneObjects(Arc::new(ControlPlaneObjectsProbe::new(cluster))))
+        }
         ProbeConfigPrerequisite::EtcdMetricsPort => {
             Some(ProbeClient::EtcdMetrics(Arc::clone(node?.etcd_metrics.as_ref()?)))
         }
@@ -312,11 +352,13 @@ fn build_client(cluster: &ClusterClients, target: &ProbeTarget, spec: &ProbeSpec
         ProbeConfigPrerequisite::DefibDaemonRunning => Some(ProbeClient::SubsystemHealth(config.name.clone())),
         ProbeConfigPrerequisite::AddressOnly => {
             let talos = config.talos_credential.as_ref().map(|_| config.ports.talos);
+            let node = config.nodes.iter().find(|node| Some(&node.name) == target.node())?;
             Some(ProbeClient::Certificates(NodeTlsEndpoints {
-                address: node_address(config, target)?,
-                apiserver_port: config.ports.apiserver,
-                etcd_port: config.ports.etcd,
+                address: node.address,
+                apiserver_port: node.runs_apiserver().then_some(config.ports.apiserver),
+                etcd_port: config.runs_etcd(node).then_some(config.ports.etcd),
                 talos_port: talos,
+                route: kubeconfig_route(cluster),
             }))
         }
         ProbeConfigPrerequisite::Hypervisor => {
@@ -413,6 +455,7 @@ impl ProbeClient {
                 hypervisor::run_hypervisor_probe(machine.as_ref(), kind, bypass_cache, deadline).await
             }
             ProbeClient::Workers(workers) => workers.probe_workers(deadline).await,
+            ProbeClient::ControlPlaneObjects(objects) => objects.probe_objects(deadline).await,
             ProbeClient::ClusterApi(client, node, address) => {
                 let status = client.machine_status((node, *address), bypass_cache, deadline).await;
                 status.map(ProbeData::ClusterApi).map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
@@ -422,8 +465,8 @@ impl ProbeClient {
                 .await
                 .map(ProbeData::EtcdWorkloads)
                 .map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy),
-            ProbeClient::TcpPortCheck(address) => {
-                protocol_probes::tcp_port::probe_tcp_port(address, kind, deadline).await
+            ProbeClient::TcpPortCheck(address, route) => {
+                protocol_probes::tcp_port::probe_tcp_port(address, route.as_deref(), kind, deadline).await
             }
         }
     }

@@ -12,6 +12,7 @@ mod kubeadm_steps;
 pub(crate) mod machine;
 pub mod memory;
 pub(crate) mod placeholders;
+mod platform_steps;
 mod rule;
 #[cfg(test)]
 mod title_tests;
@@ -21,6 +22,7 @@ mod workers;
 
 pub use causal_map::{Component, FailureMode};
 pub use placeholders::TemplateVars;
+pub use platform_steps::{ClusterEnvironment, DatastoreLocation, RestoreStep};
 pub use rule::{DiagnosisRule, OutageImpact, RuleTag};
 pub use workers::worker_placeholder_values;
 
@@ -87,6 +89,7 @@ pub static ALL_RULES: &[&DiagnosisRule] = &[
     &machine::kubelet_not_starting_apiserver::RULE,
     &machine::kubelet_unhealthy::RULE,
     &machine::node_not_ready::RULE,
+    &apiserver::static_pod_failing::RULE,
     &machine::watchdog_off::RULE,
     &machine::crash_loop_backoff_uncapped::RULE,
     &machine::logs_not_shipped::RULE,

@@ -13,6 +13,7 @@ mod certificate;
 mod cluster_api;
 mod cluster_change;
 mod container_exit;
+mod control_plane_objects;
 mod hypervisor;
 mod leader_election_leases;
 mod log_faults;
@@ -29,6 +30,7 @@ pub use certificate::{ServerCertificate, TlsServer, certificate_renewal_margin};
 pub use cluster_api::{ClusterApiState, MachineReplacement};
 pub use cluster_change::{ClusterChange, ClusterChangeKind, NewWorkloads, StartedHostTask};
 pub use container_exit::{ContainerExit, ExitCause};
+pub use control_plane_objects::{ControlPlaneObjects, KubeletReport, MirrorPod, PodExit};
 pub use hypervisor::{
     DefibLocation, GuestUsage, HA_STATE_ERROR, HostTask, HypervisorHost, VirtualMachine, VmActivity, VmPermissions,
     VmState, VmStopInitiator,

@@ -157,8 +157,10 @@ fn cluster_config(
 ) -> ClusterConfig {
     ClusterConfig {
         name: format!("{behavior:?}"),
+        distribution: None,
+        datastore: None,
         vip: Some(SocketAddr::new(LOOPBACK, port).into()),
-        nodes: vec![NodeConfig { name: "cp1".to_owned(), address: LOOPBACK, vm_id: None }],
+        nodes: vec![NodeConfig::new("cp1", LOOPBACK)],
         ports: NodePorts { apiserver: port, etcd: port, talos: port },
         kubernetes_credential: Some(credential.clone().into()),
         etcd_credential: Some(credential.clone()),

@@ -15,8 +15,10 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) fn cluster_config(fixture: &TlsFixture, apiserver: u16) -> ClusterConfig {
     ClusterConfig {
         name: "home".to_owned(),
+        distribution: None,
+        datastore: None,
         vip: Some(SocketAddr::from(([127, 0, 0, 1], apiserver)).into()),
-        nodes: vec![NodeConfig { name: "cp1".to_owned(), address: [127, 0, 0, 1].into(), vm_id: None }],
+        nodes: vec![NodeConfig::new("cp1", [127, 0, 0, 1].into())],
         ports: NodePorts { apiserver, etcd: apiserver, talos: apiserver },
         kubernetes_credential: Some(fixture.client_pem_paths().into()),
         etcd_credential: Some(fixture.client_pem_paths()),

@@ -22,6 +22,7 @@ use defib_transport::credential_cache::CredentialCache;
 
 use self::registry::{WorkerEntry, WorkerRegistry};
 use self::talos_query::TalosCallBudget;
+use super::api_permissions::DENIED_RETRY_DELAY;
 use crate::client::etcd::EtcdMemberClient;
 use crate::client::kubernetes::ApiServerClient;
 use crate::client::talos::TalosClient;
@@ -30,8 +31,6 @@ use crate::hypervisor::HypervisorDriver;
 
 /// Interval between node lists while all leases are healthy. A kubelet may renew its lease and still report NotReady.
 const NODE_LIST_INTERVAL: Duration = Duration::from_secs(55);
-/// Retry delay without the RBAC role. Each denial adds a line to the cluster's audit log.
-const DENIED_RETRY_DELAY: Duration = Duration::from_secs(5 * 60);
 /// Number of Node objects read from etcd per run without the RBAC role.
 const MAX_NODE_READS: usize = 4;
 /// Interval at which an unstable worker's details are refreshed from etcd and the hypervisor.
@@ -134,8 +133,8 @@ impl WorkersProbe {
         }
     }
 
-    /// Returns the control plane node that has been healthy longest. Ties rotate after each failure.
-    fn healthy_control_plane(&self) -> Option<&ControlPlaneClients> {
+    /// Returns the control plane node with this client that has been healthy longest. Ties rotate after each failure.
+    fn healthy_control_plane(&self, has_client: fn(&ControlPlaneClients) -> bool) -> Option<&ControlPlaneClients> {
         let state = self.lock_state();
         let last_failure = |index: usize| {
             state
@@ -146,7 +145,8 @@ impl WorkersProbe {
                 .max()
         };
         let rotated = (0..self.control_planes.len())
-            .map(|index| (index + state.control_plane_search_start) % self.control_planes.len());
+            .map(|index| (index + state.control_plane_search_start) % self.control_planes.len())
+            .filter(|index| self.control_planes.get(*index).is_some_and(has_client));
         let healthy = rotated.filter(|index| last_failure(*index).is_none_or(|(failing, _)| !failing));
         self.control_planes.get(healthy.min_by_key(|index| last_failure(*index))?)
     }
@@ -159,17 +159,18 @@ impl WorkersProbe {
         // The member that was watched longest has seen the most lease renewals.
         let leases = members.filter_map(|member| member.node_lease_renewals(ProbeKind::EtcdNodeLeases.max_age()));
         self.lock_state().registry.record_lease_ages(leases.max_by_key(Vec::len), now);
-        let via_node = self.healthy_control_plane();
-        if let Some(via_node) = via_node {
+        let via_apiserver = self.healthy_control_plane(|node| node.apiserver.is_some());
+        let via_etcd = self.healthy_control_plane(|node| node.etcd_member.is_some());
+        if let Some(via_node) = via_apiserver {
             self.list_nodes(via_node, now, started + deadline / 2).await;
         }
         self.lock_state().registry.update_node_states(now);
-        if let Some(via_node) = via_node {
+        if let Some(via_node) = via_etcd {
             self.read_control_plane_readiness(via_node, now, started + deadline * 2 / 3).await;
             self.read_node_objects(via_node, now, started + deadline * 2 / 3).await;
         }
         tokio::join!(
-            self.query_worker(via_node, now, started + deadline),
+            self.query_worker(via_apiserver.or(via_etcd), now, started + deadline),
             self.query_hypervisor(now, started + deadline)
         );
         let state = self.lock_state();

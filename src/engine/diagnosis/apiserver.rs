@@ -10,6 +10,7 @@ pub(super) mod controller_manager_down;
 pub(super) mod crash_looping;
 pub(crate) mod down;
 pub(crate) mod hung;
+pub(crate) mod mirror_pods;
 pub(crate) mod node_leases_stopped;
 pub(super) mod none_ready;
 pub(super) mod not_ready;
@@ -21,6 +22,7 @@ pub(super) mod scheduler_down;
 pub(super) mod single_node_certificate_expired;
 pub(crate) mod slow;
 pub(super) mod stale_after_etcd_restore;
+pub(super) mod static_pod_failing;
 
 use crate::observation::{ProbeData, ProbeKind, ProbeTarget};
 use crate::state::view::ClusterView;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::{CONTROLLER_MANAGER_POD_NAME, SCHEDULER_POD_NAME};
 
-/// The leases of both, as one member of etcd has them; `None`: there is no such lease.
+/// The leases of both, as one etcd member or API server has them; `None`: there is no such lease.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaderElectionLeases {
     /// How long ago the scheduler's lease was renewed.

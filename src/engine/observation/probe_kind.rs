@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use super::{
-    ApiserverStatus, BootStage, ClusterApiState, ClusterId, CredentialInfo, DefibSubsystemHealth, EtcdMembers,
-    EtcdMetrics, EtcdStatus, HypervisorHost, KernelLog, KubeletLog, LeaderElectionLeases, MachineIdentity,
+    ApiserverStatus, BootStage, ClusterApiState, ClusterId, ControlPlaneObjects, CredentialInfo, DefibSubsystemHealth,
+    EtcdMembers, EtcdMetrics, EtcdStatus, HypervisorHost, KernelLog, KubeletLog, LeaderElectionLeases, MachineIdentity,
     MachineMetrics, NewWorkloads, NodeLeases, NodeName, NodeServices, PodContainer, ProbeAccessRoute, ProbeTarget,
     ServerCertificate, ShippedLogs, SnapshotStatus, VipStatus, VirtualMachine, WorkerPool,
 };
@@ -71,6 +71,8 @@ pub enum ProbeConfigPrerequisite {
     EtcdOrTalosCredential,
     /// The credential for the API servers, or the one for etcd.
     KubernetesOrEtcdCredential,
+    /// The credential for the API servers, and none for Talos, which gives better facts about the nodes.
+    KubernetesWithoutTalos,
     /// A port with etcd's metrics.
     EtcdMetricsPort,
     /// A schedule for snapshots.
@@ -279,6 +281,14 @@ probes! {
         name: "etcd.workloads", scope: ProbeScope::Cluster, access_route: ProbeAccessRoute::NodeAddress, config_requirement: ProbeConfigPrerequisite::EtcdCredential,
         interval: ms(60_000), timeout: ms(3_000), empty_probe_data: || ProbeData::EtcdWorkloads(Default::default()),
     }
+    /// The control plane's leases, Node conditions, mirror pods and their warning events, from one ready API server.
+    ControlPlaneObjects {
+        subject_text: "the control plane leases and pods",
+        name: "apiserver.objects", scope: ProbeScope::Cluster, access_route: ProbeAccessRoute::NodeAddress,
+        config_requirement: ProbeConfigPrerequisite::KubernetesWithoutTalos,
+        interval: ms(10_000), timeout: ms(4_000),
+        empty_probe_data: || ProbeData::ControlPlaneObjects(Default::default()),
+    }
 }
 
 /// The content of a successful probe response.
@@ -341,6 +351,8 @@ pub enum ProbeData {
     Workers(WorkerPool),
     /// Of [`ProbeKind::EtcdWorkloads`].
     EtcdWorkloads(NewWorkloads),
+    /// Of [`ProbeKind::ControlPlaneObjects`].
+    ControlPlaneObjects(ControlPlaneObjects),
 }
 
 /// The facts of one kind of probe, looked up by type, so that no rule can mix up the facts of two kinds.
@@ -403,6 +415,7 @@ impl ProbeKind {
             !matches!(
                 spec.config_requirement,
                 ProbeConfigPrerequisite::SnapshotSchedule
+                    | ProbeConfigPrerequisite::KubernetesWithoutTalos
                     | ProbeConfigPrerequisite::Hypervisor
                     | ProbeConfigPrerequisite::DefibDaemonRunning
                     | ProbeConfigPrerequisite::LogReceiver
@@ -441,6 +454,7 @@ impl ProbeKind {
                 Some("`kubernetes` and `vip`")
             }
             ProbeConfigPrerequisite::KubernetesCredential => Some("`kubernetes`"),
+            ProbeConfigPrerequisite::KubernetesWithoutTalos => Some("`kubernetes` without `talos`"),
             ProbeConfigPrerequisite::TalosCredential => Some("`talos`"),
             ProbeConfigPrerequisite::EtcdCredential => Some("`etcd`"),
             ProbeConfigPrerequisite::EtcdOrTalosCredential => Some("`etcd` or `talos`"),

@@ -4,12 +4,13 @@ use defib_engine::action::{ActionRiskLevel, RestartableService};
 use defib_engine::interface::command::OperatorCommandPayload;
 use defib_engine::interface::event::EngineEvent;
 use defib_engine::interface::record::StepOutcome;
-use defib_engine::interface::settings::{OperatingMode, VipProvider};
+use defib_engine::interface::settings::{Datastore, NodeRoles, OperatingMode, VipProvider};
 use defib_engine::observation::{
     DefibLocation, ExitCause, KernelLogFaultKind, MachineReplacement, OomScope, PodStartFailureKind, ProbeAccessRoute,
     ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbeTarget, TimeoutStage, TlsFault, TlsServer,
     UnknownStateCause, VmPermissions, VmState,
 };
+use defib_engine::platform::Platform;
 use defib_engine::safety::pause::PauseKind;
 use defib_engine::safety::post_repair_regression::RegressionKind;
 use serde_json::Value;
@@ -73,6 +74,7 @@ variants! {
         SafetyNets: "SafetyNets",
         Workers: "Workers",
         EtcdWorkloads: "EtcdWorkloads",
+        ControlPlaneObjects: "ControlPlaneObjects",
     }
     TimeoutStage { Connect: "Connect", Handshake: "Handshake", Response: "Response" }
     ProbeFailure {
@@ -123,6 +125,7 @@ variants! {
         SafetyNets(data: "facts"): "SafetyNets",
         Workers(data: "facts"): "Workers",
         EtcdWorkloads(data: "facts"): "EtcdWorkloads",
+        ControlPlaneObjects(data: "facts"): "ControlPlaneObjects",
     }
     VmState {
         Running: "Running",
@@ -214,6 +217,9 @@ variants! {
         Approve { cluster: "cluster", run_id: "run" }: "Approve",
     }
     OperatingMode { Observe: "Observe", Ask: "Ask", Act: "Act" }
+    Platform { Talos: "talos", Kubeadm: "kubeadm", K3s: "k3s", Rke2: "rke2", K0s: "k0s", Other: "other" }
+    Datastore { Etcd: "etcd", Sql: "sql", Unmonitored: "unmonitored" }
+    NodeRoles { Stacked: "stacked", ApiserverOnly: "apiserver", EtcdOnly: "etcd" }
     VipProvider {
         Talos: "Talos",
         KubeVip: "KubeVip",

@@ -4,15 +4,15 @@ use defib_engine::interface::command::{OperatorCommand, RecoveryRequest};
 use defib_engine::interface::event::DefibProcessHealth;
 use defib_engine::interface::record::FindingsLeftOpenByPlaybook;
 use defib_engine::interface::saved_state::{OpenIncident, SavedState};
-use defib_engine::interface::settings::ClusterSettings;
+use defib_engine::interface::settings::{ClusterSettings, ControlPlaneTopology};
 use defib_engine::observation::{
-    ApiserverStatus, ClusterApiState, ContainerExit, CpuTimes, CrashLoopBackOff, CredentialInfo, DefibSubsystemHealth,
-    DiskError, DiskStats, EtcdMember, EtcdMembers, EtcdMetrics, EtcdStatus, FilesystemUsage, GuestUsage,
-    HistogramSample, HostTask, HypervisorHost, KernelLog, KernelLogFault, KubeletLog, LeaderElectionLeases,
-    MachineIdentity, MachineMetrics, MemoryConsumer, NewWorkloads, NodeLeases, NodeService, NodeServices, Observation,
-    OomKill, OomReport, PodContainer, PodStartFailure, ProbeKind, ServerCertificate, ShippedLogs, SnapshotInfo,
-    SnapshotStatus, StartedHostTask, VipStatus, VirtualMachine, VmPermissions, WorkerNode, WorkerPool,
-    WorkerTalosReport, WorkerVm,
+    ApiserverStatus, ClusterApiState, ContainerExit, ControlPlaneObjects, CpuTimes, CrashLoopBackOff, CredentialInfo,
+    DefibSubsystemHealth, DiskError, DiskStats, EtcdMember, EtcdMembers, EtcdMetrics, EtcdStatus, FilesystemUsage,
+    GuestUsage, HistogramSample, HostTask, HypervisorHost, KernelLog, KernelLogFault, KubeletLog, KubeletReport,
+    LeaderElectionLeases, MachineIdentity, MachineMetrics, MemoryConsumer, MirrorPod, NewWorkloads, NodeLeases,
+    NodeService, NodeServices, Observation, OomKill, OomReport, PodContainer, PodExit, PodStartFailure, ProbeKind,
+    ServerCertificate, ShippedLogs, SnapshotInfo, SnapshotStatus, StartedHostTask, VipStatus, VirtualMachine,
+    VmPermissions, WorkerNode, WorkerPool, WorkerTalosReport, WorkerVm,
 };
 use defib_engine::platform::{Platform, talos};
 use defib_engine::safety::action_ledger::{ExhaustedPlaybookAck, StepReservation, UnconfirmedRestart};
@@ -24,10 +24,11 @@ use serde_json::{Map, Value};
 
 use super::codec::{DecodeError, RecordingCodec, decode_field, fields};
 
-/// Sets the platform of recorded settings, as the configuration does: by whether there is a Talos credential.
+/// Sets the platform of recorded settings, as the configuration does: by the distribution, or else by the credentials.
 fn infer_platform(settings: ClusterSettings) -> ClusterSettings {
     let has_talos = settings.enabled_probes.contains(&ProbeKind::NodeServices);
-    ClusterSettings { platform: if has_talos { Platform::Talos } else { Platform::Kubeadm }, ..settings }
+    let assumed = if has_talos { Platform::Talos } else { Platform::Kubeadm };
+    ClusterSettings { platform: settings.topology.distribution.unwrap_or(assumed), ..settings }
 }
 
 fields! {
@@ -133,6 +134,24 @@ fields! {
         pressure_cpu_percent: "pressure_cpu_percent",
     }
     LeaderElectionLeases { scheduler_renewal_age: "scheduler", controller_manager_renewal_age: "controller_manager" }
+    ControlPlaneObjects { leader_leases: "leader_leases", node_leases: "node_leases", kubelets: "kubelets" }
+    KubeletReport {
+        is_node_ready: "node_ready",
+        not_ready_message: "not_ready_message",
+        lease_age: "lease_age",
+        apiserver_lease_age: "apiserver_lease_age",
+        mirror_pods: "mirror_pods",
+    }
+    MirrorPod {
+        name: "name",
+        is_ready: "ready",
+        running_for: "running_for",
+        waiting_reason: "waiting_reason",
+        restart_count: "restart_count",
+        last_exit: "last_exit",
+        last_warning: "last_warning",
+    }
+    PodExit { exit_code: "exit_code", reason: "reason", age: "age", run_duration: "run_duration" }
     EtcdMember {
         id: "id",
         name: "name",
@@ -318,9 +337,11 @@ fields! {
         disallowed_playbook_reasons: "not_armed" or Vec::new(),
         maintenance_windows: "maintenance",
         threshold_overrides: "thresholds",
+        topology: "topology" or ControlPlaneTopology::default(),
         vip_provider: "vip_provider";
         platform => infer_platform
     }
+    ControlPlaneTopology { distribution: "distribution", datastore: "datastore", node_roles: "roles" }
     MaintenanceWindow {
         start_weekdays: "days",
         start_time_of_day: "from",

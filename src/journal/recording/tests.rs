@@ -123,7 +123,7 @@ fn hypervisor_events() -> Vec<EngineEvent> {
 }
 
 /// Probe results for a snapshot directory, a log listener and subsystem health, which the model does not produce.
-fn optional_probe_events() -> [EngineEvent; 3] {
+fn optional_probe_events() -> [EngineEvent; 4] {
     use defib_engine::observation::{
         DefibSubsystemHealth, Observation, ProbeAccessRoute, ProbeData, ProbeOutcome, ProbeTarget, ShippedLogs,
         SnapshotInfo, SnapshotStatus,
@@ -145,20 +145,54 @@ fn optional_probe_events() -> [EngineEvent; 3] {
         ProbeKind::SafetyNets,
         ProbeData::SafetyNets(DefibSubsystemHealth { problems: vec!["the port is taken".to_owned()] }),
     );
-    [(ProbeKind::Snapshots, ProbeData::Snapshots(facts)), (ProbeKind::Logs, ProbeData::Logs(logs)), subsystems].map(
-        |(kind, facts)| {
-            let target = ProbeTarget::WholeCluster(SIMULATED_CLUSTER_NAME.to_owned());
-            let outcome = ProbeOutcome::Healthy(facts);
-            EngineEvent::ProbeCompleted(Observation {
-                target,
-                path: ProbeAccessRoute::LocalDisk,
-                kind,
-                sent_at: MonotonicTime(1_000),
-                finished_at: MonotonicTime(1_002),
-                outcome,
-            })
-        },
-    )
+    [
+        (ProbeKind::Snapshots, ProbeData::Snapshots(facts)),
+        (ProbeKind::Logs, ProbeData::Logs(logs)),
+        subsystems,
+        (ProbeKind::ControlPlaneObjects, control_plane_objects()),
+    ]
+    .map(|(kind, facts)| {
+        let target = ProbeTarget::WholeCluster(SIMULATED_CLUSTER_NAME.to_owned());
+        let outcome = ProbeOutcome::Healthy(facts);
+        EngineEvent::ProbeCompleted(Observation {
+            target,
+            path: ProbeAccessRoute::LocalDisk,
+            kind,
+            sent_at: MonotonicTime(1_000),
+            finished_at: MonotonicTime(1_002),
+            outcome,
+        })
+    })
+}
+
+fn control_plane_objects() -> defib_engine::observation::ProbeData {
+    use defib_engine::observation::{ControlPlaneObjects, KubeletReport, MirrorPod, PodExit, ProbeData};
+    let age = std::time::Duration::from_secs(20);
+    let exit = PodExit { exit_code: 137, reason: "OOMKilled".to_owned(), age, run_duration: age * 2 };
+    let pod = MirrorPod { name: "etcd".to_owned(), restart_count: 3, last_exit: Some(exit), ..MirrorPod::default() };
+    let kubelet = KubeletReport { lease_age: Some(age), mirror_pods: vec![pod], ..KubeletReport::default() };
+    ProbeData::ControlPlaneObjects(ControlPlaneObjects {
+        leader_leases: Some(Default::default()),
+        node_leases: Some(Default::default()),
+        kubelets: [("cp1".to_owned(), kubelet)].into(),
+    })
+}
+
+#[test]
+fn topology_round_trips_and_has_a_default_for_older_recordings() {
+    use defib_engine::interface::settings::{ClusterSettings, ControlPlaneTopology, Datastore, NodeRoles};
+    use defib_engine::platform::Platform;
+    let topology = ControlPlaneTopology {
+        distribution: Some(Platform::Rke2),
+        datastore: Some(Datastore::Etcd),
+        node_roles: [("etcd1".to_owned(), NodeRoles::EtcdOnly)].into(),
+    };
+    let mut encoded = ClusterSettings { topology: topology.clone(), ..ClusterSettings::default() }.encode();
+    let decoded = ClusterSettings::decode(&encoded).unwrap();
+    assert_eq!((decoded.platform, decoded.topology), (Platform::Rke2, topology));
+    encoded.as_object_mut().unwrap().remove("topology").unwrap();
+    let older = ClusterSettings::decode(&encoded).unwrap();
+    assert_eq!((older.platform, older.topology), (Platform::Kubeadm, ControlPlaneTopology::default()));
 }
 
 fn parse(bytes: &[u8]) -> Result<Recording, RecordingError> {

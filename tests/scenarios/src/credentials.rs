@@ -34,6 +34,7 @@ pub(crate) fn meet_probe_requirement(names: &[&str], needs: ProbeConfigPrerequis
         ProbeConfigPrerequisite::EtcdCredential | ProbeConfigPrerequisite::EtcdMetricsPort => has("etcd"),
         ProbeConfigPrerequisite::EtcdOrTalosCredential => has("etcd") || has("talos"),
         ProbeConfigPrerequisite::KubernetesOrEtcdCredential => has("kubernetes") || has("etcd"),
+        ProbeConfigPrerequisite::KubernetesWithoutTalos => has("kubernetes") && !has("talos"),
         ProbeConfigPrerequisite::Hypervisor => has("hypervisor"),
         ProbeConfigPrerequisite::AddressOnly
         | ProbeConfigPrerequisite::DefibDaemonRunning

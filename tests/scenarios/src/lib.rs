@@ -2,6 +2,7 @@
 //!
 //! This is a separate crate so that Cargo can optimize it: a test run plays several hundred virtual hours.
 
+mod api_objects;
 mod certificates;
 mod credentials;
 mod hypervisor;

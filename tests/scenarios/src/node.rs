@@ -52,6 +52,7 @@ pub(super) struct SimNode {
     /// Number of extra voters that it lists: members that never started.
     extra_voters: u64,
     readyz_latency: Duration,
+    apiserver_version: String,
     certificates: SimCertificates,
     learner: bool,
     cluster_id: u64,
@@ -103,6 +104,7 @@ impl SimNode {
             unlisted_member_numbers: BTreeSet::new(),
             extra_voters: 0,
             readyz_latency: RESPONSE_LATENCY,
+            apiserver_version: String::new(),
             certificates: SimCertificates::default(),
             learner: false,
             cluster_id: 42,
@@ -145,6 +147,13 @@ impl SimNode {
             metrics,
             ..SimNode::new(self.number, &name)
         };
+    }
+
+    /// Whether its API server serves its kubelet, provided that etcd has quorum.
+    pub(super) fn has_ready_apiserver(&self) -> bool {
+        (!self.is_unreachable || self.is_unreachable_only_from_defib)
+            && !self.unhealthy_responses.contains_key(&ProbeKind::Apiserver)
+            && self.failing_readyz_checks.is_empty()
     }
 
     fn set_apiserver_container_running(&mut self, runs: bool) {
@@ -281,6 +290,7 @@ impl SimNode {
         match clause {
             "container dead" => self.set_apiserver_container_running(false),
             "container runs" => self.set_apiserver_container_running(true),
+            _ if clause.starts_with("version ") => self.apiserver_version = clause["version ".len()..].to_owned(),
             "pod changed" => self.apiserver_pod_count += 1,
             _ if clause.starts_with("takes ") => self.readyz_latency = parse_duration(&clause["takes ".len()..])?,
             "killed" => self.oom_kills.push(("kube-apiserver", now)),
@@ -306,7 +316,7 @@ impl SimNode {
     fn members(&self, world: &ScenarioWorld) -> EtcdMembers {
         let address = |number: u64| format!("192.0.2.{number}");
         let peer = |address: String| vec![format!("https://{address}:2380")];
-        let listed = world.nodes.values().filter(|node| !self.unlisted_member_numbers.contains(&node.number));
+        let listed = world.etcd_nodes().filter(|node| !self.unlisted_member_numbers.contains(&node.number));
         let configured = listed.map(|node| EtcdMember {
             id: node.member_id,
             name: node.member_name.clone(),
@@ -381,12 +391,13 @@ impl SimNode {
                 ProbeData::EtcdRead { latency: RESPONSE_LATENCY }
             }
             ProbeKind::Apiserver => self.apiserver_data(world, sent),
+            ProbeKind::ApiserverVersion => ProbeData::ApiserverVersion(self.apiserver_version.clone()),
             ProbeKind::Vip => ProbeData::Vip(VipStatus { is_ready: true, ..VipStatus::default() }),
             ProbeKind::EtcdMembers => ProbeData::EtcdMembers(self.members(world)),
             ProbeKind::EtcdNodeLeases => {
                 ProbeData::EtcdNodeLeases(leases::node_leases(world.node_leases_stopped_total_since, sent))
             }
-            ProbeKind::EtcdLeaders => leader_leases_data(world, sent),
+            ProbeKind::EtcdLeaders => ProbeData::EtcdLeaders(leader_leases(world, sent)),
             ProbeKind::EtcdMetrics => {
                 ProbeData::EtcdMetrics(Box::new(self.metrics.scrape_etcd(self.number == 1, sent)))
             }
@@ -476,9 +487,9 @@ impl SimNode {
     }
 }
 
-fn leader_leases_data(world: &ScenarioWorld, sent: MonotonicTime) -> ProbeData {
+pub(super) fn leader_leases(world: &ScenarioWorld, sent: MonotonicTime) -> LeaderElectionLeases {
     let nodes = || world.nodes.values();
-    ProbeData::EtcdLeaders(LeaderElectionLeases {
+    LeaderElectionLeases {
         scheduler_renewal_age: leases::leader_lease_age(
             nodes().map(|node| {
                 node.edge_cases
@@ -495,5 +506,5 @@ fn leader_leases_data(world: &ScenarioWorld, sent: MonotonicTime) -> ProbeData {
             }),
             sent,
         ),
-    })
+    }
 }

@@ -122,8 +122,10 @@ impl ScenarioRunner {
             queries_etcd_through_talos: etcd_through_talos,
             configured_credentials: configured,
             connect_only_probes: connect_only,
+            can_read_api_objects,
         } = setup;
         let targets = probe_targets(cluster, &cluster_settings, &connect_only, &settings.network_check_addresses);
+        let topology = cluster_settings.topology.clone();
         settings.clusters.insert(cluster.to_owned(), cluster_settings);
         let now = ClockReading { monotonic: MonotonicTime(0), wall: UnixMs(START_UNIX_MS) };
         let mut runner = ScenarioRunner {
@@ -133,7 +135,7 @@ impl ScenarioRunner {
             targets,
             connect_only,
             etcd_through_talos,
-            world: ScenarioWorld::new(&nodes, configured),
+            world: ScenarioWorld::new(&nodes, topology, configured),
             now: now.monotonic,
             wall_offset_ms: 0,
             schedule: BTreeMap::new(),
@@ -153,6 +155,7 @@ impl ScenarioRunner {
             full_text_selection: verbose,
             lines: Vec::new(),
         };
+        runner.world.api_objects.is_readable = can_read_api_objects;
         runner.begin_probing();
         Ok(runner)
     }
@@ -527,5 +530,9 @@ fn probe_targets(
         |&kind: &ProbeKind| kind.targets(&cluster, &settings.nodes).into_iter().map(move |target| (target, kind));
     let network_checks =
         network_checks.iter().map(|address| (ProbeTarget::NetworkCheck(address.clone()), ProbeKind::Canary));
-    settings.enabled_probes.iter().chain(connect_only).flat_map(targets_of).chain(network_checks).collect()
+    let exists = |(target, kind): &(ProbeTarget, ProbeKind)| {
+        settings.topology.has_probe_target(target.node().map(String::as_str), *kind)
+    };
+    let probes = settings.enabled_probes.iter().chain(connect_only).flat_map(targets_of).filter(exists);
+    probes.chain(network_checks).collect()
 }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use defib_engine::interface::settings::ControlPlaneTopology;
 use defib_engine::observation::{
     CredentialInfo, DefibSubsystemHealth, NodeName, ProbeConfigPrerequisite, ProbeData, ProbeFailure, ProbeKind,
     ProbeOutcome, ProbeTarget, ShippedLogs, SnapshotInfo, SnapshotStatus, TimeoutStage, UnknownStateCause, VipStatus,
@@ -13,6 +14,7 @@ use defib_engine::observation::{
 use defib_engine::platform::talos;
 use defib_engine::time::{MonotonicTime, UnixMs};
 
+use super::api_objects::SimApiObjects;
 use super::credentials::{self, CREDENTIAL_NAMES, CredentialSet};
 use super::hypervisor::SimHypervisors;
 use super::node::SimNode;
@@ -32,6 +34,7 @@ const QUORUM_READS: [ProbeKind; 3] =
 /// Everything that a probe could see.
 pub(crate) struct ScenarioWorld {
     pub(super) nodes: BTreeMap<NodeName, SimNode>,
+    pub(super) topology: ControlPlaneTopology,
     hypervisors: SimHypervisors,
     vip: SimResponse,
     /// Set if the endpoint is a load balancer instead of a VIP.
@@ -41,19 +44,24 @@ pub(crate) struct ScenarioWorld {
     /// The number of stopped node leases, the total that were being renewed, and when they stopped.
     pub(super) node_leases_stopped_total_since: (u64, u64, MonotonicTime),
     workers: SimWorkers,
+    pub(super) api_objects: SimApiObjects,
     is_defib_isolated: bool,
     /// The node that holds the VIP, and whether its API server is ready.
     vip_holder: (NodeName, bool),
     credentials: Vec<CredentialInfo>,
     /// The credentials that defib has in this run.
-    held_credentials: CredentialSet,
+    pub(super) held_credentials: CredentialSet,
     snapshots: SnapshotStatus,
     defib_subsystem_health: DefibSubsystemHealth,
 }
 
 impl ScenarioWorld {
     /// Creates a healthy world.
-    pub(crate) fn new(nodes: &[NodeName], held_credentials: CredentialSet) -> ScenarioWorld {
+    pub(crate) fn new(
+        nodes: &[NodeName],
+        topology: ControlPlaneTopology,
+        held_credentials: CredentialSet,
+    ) -> ScenarioWorld {
         let node = |(index, name): (usize, &NodeName)| (name.clone(), SimNode::new(index as u64 + 1, name));
         ScenarioWorld {
             nodes: nodes.iter().enumerate().map(node).collect(),
@@ -64,8 +72,10 @@ impl ScenarioWorld {
             is_quorum_lost: false,
             node_leases_stopped_total_since: (0, 6, MonotonicTime(0)),
             workers: SimWorkers::default(),
+            api_objects: SimApiObjects::default(),
             is_defib_isolated: false,
-            vip_holder: (nodes.first().cloned().unwrap_or_default(), true),
+            vip_holder: (nodes.iter().find(|node| topology.runs_apiserver(node)).cloned().unwrap_or_default(), true),
+            topology,
             credentials: credentials::initial_credentials(&held_credentials),
             held_credentials,
             snapshots: fresh_snapshots(MonotonicTime(0)),
@@ -81,6 +91,7 @@ impl ScenarioWorld {
         let nodes: Vec<NodeName> = self.nodes.keys().cloned().collect();
         self.hypervisors = SimHypervisors::new(&nodes);
         self.nodes.values_mut().for_each(SimNode::heal);
+        self.api_objects.heal();
     }
 
     /// Applies a `SUBJECT: clause, clause` line from `now` on.
@@ -99,6 +110,9 @@ impl ScenarioWorld {
                 Some((node, "node")) => self.workers.apply_control_plane_clause(node, clause),
                 Some((host, "host")) => self.hypervisors.apply_host_clause(host, clause)?,
                 Some((node, "vm")) => self.hypervisors.apply_vm_clause(node, clause)?,
+                Some((node, pod)) if pod.ends_with(" pod") && self.nodes.contains_key(node) => {
+                    self.api_objects.apply_pod_clause(node, pod, clause, now)
+                }
                 Some((node, component)) => {
                     let node = self.nodes.get_mut(node).ok_or_else(|| format!("there is no node {node}"))?;
                     node.apply_clause(component, clause, now)?
@@ -108,6 +122,7 @@ impl ScenarioWorld {
                 return Err(format!("{subject} does not know the words `{clause}`"));
             }
         }
+        self.api_objects.update_leases(&self.nodes, !self.is_quorum_lost, now);
         Ok(())
     }
 
@@ -210,6 +225,9 @@ impl ScenarioWorld {
         let unreachable = self.is_defib_isolated
             || target.node().is_some_and(|node| self.nodes.get(node).is_none_or(|n| n.is_unreachable));
         let answer = match target {
+            _ if kind == ProbeKind::ControlPlaneObjects && self.api_objects.lacks_apiserver(self) => {
+                SimResponse::Fails(ProbeFailure::ConnectionRefused)
+            }
             ProbeTarget::WholeCluster(_) => SimResponse::Healthy,
             ProbeTarget::Node(_, node)
                 if kind.spec().config_requirement == ProbeConfigPrerequisite::Hypervisor && !self.is_defib_isolated =>
@@ -255,11 +273,14 @@ impl ScenarioWorld {
         })
     }
 
+    pub(super) fn etcd_nodes(&self) -> impl Iterator<Item = &SimNode> {
+        self.nodes.iter().filter(|(name, _)| self.topology.runs_etcd(name)).map(|(_, node)| node)
+    }
+
     /// Returns the leader's member id. Members do not follow a machine that is gone.
     pub(super) fn etcd_leader_id(&self, followed: u64) -> u64 {
         let living = || {
-            self.nodes
-                .values()
+            self.etcd_nodes()
                 .filter(|node| !node.is_unreachable || node.is_unreachable_only_from_defib)
                 .map(|node| node.number)
         };
@@ -301,6 +322,7 @@ impl ScenarioWorld {
                 ProbeData::SafetyNets(self.defib_subsystem_health.clone())
             }
             (ProbeTarget::WholeCluster(_), _) if kind == ProbeKind::EtcdWorkloads => kind.empty_probe_data(),
+            _ if kind == ProbeKind::ControlPlaneObjects => self.api_objects.probe_data(self, sent),
             (ProbeTarget::WholeCluster(_), _) => ProbeData::Credentials(self.credentials.clone()),
             (_, Some(node)) => node.probe_data(kind, self, sent),
             (_, None) => ProbeData::Canary,

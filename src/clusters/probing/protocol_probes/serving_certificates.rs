@@ -1,11 +1,13 @@
 //! Probes the serving certificates of a node: their common names and expiry times.
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use defib_engine::observation::{ProbeData, ProbeKind, ProbeOutcome, ServerCertificate, TlsServer};
 use defib_formats::sanitize::sanitize_server_text;
 use defib_system::stall_free_time::StallExcludingInstant;
+use defib_transport::server_route::ServerRoute;
 use defib_transport::{ProbeError, certificate};
 
 use crate::client::server_certificate;
@@ -13,32 +15,27 @@ use crate::client::server_certificate;
 /// etcd's peer port.
 const ETCD_PEER_PORT: u16 = 2380;
 
-/// The address and TLS ports of one node.
-#[derive(Clone, Copy, Debug)]
+/// The address and TLS ports of one node. A port is `None` if the node does not run that server.
+#[derive(Clone, Debug)]
 pub struct NodeTlsEndpoints {
     pub address: IpAddr,
-    pub apiserver_port: u16,
+    pub apiserver_port: Option<u16>,
     /// etcd's client port.
-    pub etcd_port: u16,
-    /// The Talos API port, or `None` if the node may not run Talos.
+    pub etcd_port: Option<u16>,
     pub talos_port: Option<u16>,
+    /// The route of the operator's kubeconfig, if that is the credential.
+    pub route: Option<Arc<ServerRoute>>,
 }
 
 /// Probes all servers concurrently. Returns the first failure if none presents a certificate.
 pub async fn probe_serving_certificates(servers: &NodeTlsEndpoints, _: ProbeKind, deadline: Duration) -> ProbeOutcome {
     let until = StallExcludingInstant::now() + deadline;
-    let fetch = |server, port| fetch_certificate(server, SocketAddr::new(servers.address, port), until);
-    let talos = async {
-        match servers.talos_port {
-            Some(port) => fetch(TlsServer::Talos, port).await,
-            None => Ok(None),
-        }
-    };
+    let fetch = |server, port| fetch_certificate(servers, server, port, until);
     let (apiserver, etcd, peers, talos) = tokio::join!(
         fetch(TlsServer::Apiserver, servers.apiserver_port),
         fetch(TlsServer::Etcd, servers.etcd_port),
-        fetch(TlsServer::EtcdPeers, ETCD_PEER_PORT),
-        talos,
+        fetch(TlsServer::EtcdPeers, servers.etcd_port.and(Some(ETCD_PEER_PORT))),
+        fetch(TlsServer::Talos, servers.talos_port),
     );
     let mut certificates = Vec::new();
     let mut first_error = None;
@@ -54,13 +51,16 @@ pub async fn probe_serving_certificates(servers: &NodeTlsEndpoints, _: ProbeKind
     }
 }
 
-/// Returns `None` if the certificate's validity cannot be parsed.
+/// Returns `None` without a port, or if the certificate's validity cannot be parsed.
 async fn fetch_certificate(
+    node: &NodeTlsEndpoints,
     server: TlsServer,
-    address: SocketAddr,
+    port: Option<u16>,
     until: StallExcludingInstant,
 ) -> Result<Option<ServerCertificate>, ProbeError> {
-    let chain = server_certificate::fetch_certificate_chain(address, until).await?;
+    let Some(port) = port else { return Ok(None) };
+    let address = SocketAddr::new(node.address, port);
+    let chain = server_certificate::fetch_certificate_chain(address, node.route.as_deref(), until).await?;
     Ok(summarize_chain(server, &chain))
 }
 
@@ -92,14 +92,15 @@ mod tests {
         let server = LoopbackServer::start_tls(acceptor, async |_| {}).await;
         let servers = NodeTlsEndpoints {
             address: LOOPBACK,
-            apiserver_port: 1,
-            etcd_port: server.address.port(),
+            apiserver_port: Some(1),
+            etcd_port: Some(server.address.port()),
             talos_port: Some(1),
+            route: None,
         };
         let outcome = probe_serving_certificates(&servers, ProbeKind::Certificates, Duration::from_secs(5)).await;
         let ProbeOutcome::Healthy(ProbeData::Certificates(certificates)) = outcome else { panic!("{outcome:?}") };
         assert_eq!(certificates.iter().map(|certificate| certificate.server).collect::<Vec<_>>(), [TlsServer::Etcd]);
-        let closed_ports = NodeTlsEndpoints { etcd_port: 1, ..servers };
+        let closed_ports = NodeTlsEndpoints { etcd_port: Some(1), ..servers };
         let outcome = probe_serving_certificates(&closed_ports, ProbeKind::Certificates, Duration::from_secs(5)).await;
         assert!(matches!(outcome, ProbeOutcome::Unhealthy(_)), "{outcome:?}");
     }

@@ -8,11 +8,16 @@ use std::time::Duration;
 
 use defib_engine::observation::{ProbeKind, ProbeOutcome, UnknownStateCause};
 use defib_system::stall_free_time::StallExcludingInstant;
-use defib_transport::io_errors::dial;
+use defib_transport::server_route::{ServerRoute, dial_address};
 
 /// Connects to `address`.
-pub async fn probe_tcp_port(address: &SocketAddr, _: ProbeKind, deadline: Duration) -> ProbeOutcome {
-    match dial(*address, StallExcludingInstant::now() + deadline).await {
+pub async fn probe_tcp_port(
+    address: &SocketAddr,
+    route: Option<&ServerRoute>,
+    _: ProbeKind,
+    deadline: Duration,
+) -> ProbeOutcome {
+    match dial_address(*address, route, StallExcludingInstant::now() + deadline).await {
         Ok(_) => ProbeOutcome::Unknown(UnknownStateCause::NoCredential),
         Err(error) => error.into(),
     }
@@ -28,7 +33,7 @@ mod tests {
     async fn open_port_is_unknown_and_closed_port_is_refused() {
         let listener = tokio::net::TcpListener::bind(defib_harness::reserve_address()).await.unwrap();
         let address = listener.local_addr().unwrap();
-        let poll = || probe_tcp_port(&address, ProbeKind::Apiserver, Duration::from_secs(1));
+        let poll = || probe_tcp_port(&address, None, ProbeKind::Apiserver, Duration::from_secs(1));
         assert_eq!(poll().await, ProbeOutcome::Unknown(UnknownStateCause::NoCredential));
         drop(listener);
         assert_eq!(poll().await, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused));

@@ -44,6 +44,10 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
     let failed_etcd_check =
         view.observations.apiserver_failures.get(node).is_some_and(ApiserverFailure::failed_etcd_check);
     match view.observations.etcd_access_failures.last_failure_age(node, view.now) {
+        Some(_) if !view.runs_etcd(node) => {
+            RuleVerdict::raised("the /readyz etcd check failed while etcd served reads to defib".to_owned())
+                .with_time_since_onset(MIN_ETCD_ACCESS_FAILURE_DURATION)
+        }
         Some(_) => RuleVerdict::raised(format!("the /readyz etcd check failed while defib could reach etcd on {node}"))
             .with_time_since_onset(MIN_ETCD_ACCESS_FAILURE_DURATION),
         None if failed_etcd_check && !view.settings.enabled_probes.contains(&ProbeKind::EtcdReadLinearizable) => {

@@ -49,7 +49,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: b
         let any_failure =
             view.nodes().iter().any(|node| view.lookup_node_probe(node, ProbeKind::Apiserver).failure().is_some());
         let renewed = |node| tls_endpoints::is_certificate_valid(view, node, TlsServer::Apiserver) == Some(true);
-        let clear = if finding_was_open { view.nodes().iter().all(renewed) } else { any_failure };
+        let clear = if finding_was_open { view.apiserver_nodes().all(renewed) } else { any_failure };
         return if clear {
             RuleVerdict::ConditionAbsent
         } else {

@@ -3,10 +3,12 @@
 //! defib counts starts by container ID, as kubernetes-mixin's `KubePodCrashLooping` did before Kubernetes reported a
 //! reason: `increase(…_restarts_total[10m])`. In the field, a scheduler and a controller manager were started 80 and 90
 //! times and looked healthy between crashes. After two minutes without a crash, a controller manager counts as
-//! recovered.
+//! recovered. Without Talos, the mirror pod shows the restarts.
 
 use std::time::Duration;
 
+use super::mirror_pods::{STABLE_AFTER, current_mirror_pods, describe_pod, is_crash_looping};
+use crate::diagnosis::kubeadm_steps::END_CRASH_LOOP_BACK_OFF;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{CONTROLLER_MANAGER_POD_NAME, PodContainer, ProbeKind};
@@ -21,13 +23,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     title: "kube-controller-manager on {node} is crash-looping",
     troubleshooting_steps: &["Check the kube-controller-manager logs on {node}: `talosctl -n {address} logs -k \
          kube-system/kube-controller-manager-{node}:kube-controller-manager`."],
-    kubeadm_next_steps: &[],
+    kubeadm_next_steps: &[
+        "Check the kube-controller-manager logs on {node}, as root: `crictl logs --tail 50 $(crictl ps -l -q --name \
+         '^kube-controller-manager$')`.",
+        END_CRASH_LOOP_BACK_OFF,
+    ],
     component: Component::ControllerManager,
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::NodeContainers],
+    probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::ControlPlaneObjects],
     debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
     assess: |view, subject, finding_was_open| {
@@ -40,7 +46,6 @@ pub(super) const DEBOUNCE_TIMING: DebounceTiming = DebounceTiming::from_millis(0
 /// One start is a restart. Two may be a rollout and its rollback.
 const MIN_STARTS: usize = 3;
 const START_WINDOW: Duration = Duration::from_secs(600);
-const STABLE_AFTER: Duration = Duration::from_secs(120);
 
 /// Raises if the static pod with this name is crash-looping on the node.
 pub(super) fn assess_crash_loop(
@@ -50,6 +55,12 @@ pub(super) fn assess_crash_loop(
     name: &str,
 ) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+    if let Some(pods) = current_mirror_pods(view, node) {
+        return match pods.iter().find(|pod| pod.name == name && is_crash_looping(pod, finding_was_open)) {
+            Some(pod) => RuleVerdict::raised(describe_pod(pod)),
+            None => RuleVerdict::ConditionAbsent,
+        };
+    }
     let containers = match view.node_probe_data::<Vec<PodContainer>>(node) {
         Ok(containers) => containers,
         Err(reason) => return RuleVerdict::Unknown(reason),

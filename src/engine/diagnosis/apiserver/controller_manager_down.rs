@@ -4,14 +4,18 @@
 //! s, and a controller manager that died with its API server returns after the next back-off. Modelled on
 //! kubernetes-mixin's `KubeControllerManagerDown`, which takes 15 minutes. If no machine lists such a container,
 //! running or exited, the cluster runs it elsewhere and this rule reports nothing. The lease shows whether any
-//! controller manager works when Talos lists no containers, or when one runs but does nothing.
+//! controller manager works when Talos lists no containers, or when one runs but does nothing. It comes from
+//! etcd, or else from the API.
 
 use std::time::Duration;
 
+use super::mirror_pods::{control_plane_objects, current_mirror_pods, describe_pod};
 use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF, READ_KUBELET_LOG};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{CONTROLLER_MANAGER_POD_NAME, LeaderElectionLeases, PodContainer, ProbeKind};
+use crate::observation::{
+    CONTROLLER_MANAGER_POD_NAME, LeaderElectionLeases, MirrorPod, NodeName, PodContainer, ProbeKind,
+};
 use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
@@ -39,7 +43,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     severity: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::NoControllers, "kube-controller-manager is down"), RuleTag::MayFlap],
     scope: RuleScope::Cluster,
-    probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::EtcdLeaders],
+    probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::EtcdLeaders, ProbeKind::ControlPlaneObjects],
     debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
     assess: |view, _: &FindingSubject, finding_was_open| {
@@ -58,20 +62,54 @@ const ONE_SHOT_LEASE_DURATION: Duration = Duration::from_secs(60);
 /// lease this old proves nothing unless defib saw it stop.
 const ABANDONED_LEASE_AGE: Duration = Duration::from_secs(24 * 3_600);
 
+/// What the mirror pods of all nodes say about one component.
+enum ComponentPods<'a> {
+    /// One of them is running, or the pods of a node are unknown.
+    MayBeRunning,
+    /// No node has such a pod.
+    Missing,
+    /// None of them is running. Holds the first.
+    Stopped(&'a NodeName, &'a MirrorPod),
+}
+
+fn mirror_pod_state<'a>(view: &ClusterView<'a>, name: &str) -> ComponentPods<'a> {
+    let mut state = ComponentPods::Missing;
+    for node in view.nodes().iter().rev().filter(|node| view.runs_apiserver(node)) {
+        let Some(pods) = current_mirror_pods(view, node) else { return ComponentPods::MayBeRunning };
+        match pods.iter().find(|pod| pod.name == name) {
+            Some(pod) if pod.running_for.is_some() => return ComponentPods::MayBeRunning,
+            Some(pod) => state = ComponentPods::Stopped(node, pod),
+            None => {}
+        }
+    }
+    state
+}
+
 /// Evaluates by the lease. Returns `None` if the lease proves nothing.
 fn assess_lease(view: &ClusterView<'_>, name: &str, finding_was_open: bool) -> Option<RuleVerdict> {
-    let reports: Vec<&LeaderElectionLeases> =
+    let mut reports: Vec<&LeaderElectionLeases> =
         view.nodes().iter().filter_map(|node| view.node_probe_data::<LeaderElectionLeases>(node).ok()).collect();
+    reports.extend(control_plane_objects(view).and_then(|objects| objects.leader_leases.as_ref()));
     if reports.is_empty() {
         return None;
     }
-    let lease_duration = if view.is_one_shot_check { ONE_SHOT_LEASE_DURATION } else { LEASE_DURATION };
+    let pods = mirror_pod_state(view, name);
+    let may_be_taken_over = view.is_one_shot_check && matches!(pods, ComponentPods::MayBeRunning);
+    let lease_duration = if may_be_taken_over { ONE_SHOT_LEASE_DURATION } else { LEASE_DURATION };
+    let is_expected_to_run = finding_was_open || matches!(pods, ComponentPods::Stopped(..));
     Some(match reports.iter().filter_map(|leaders| leaders.renewal_age(name)).min() {
-        Some(ago) if ago >= ABANDONED_LEASE_AGE && !finding_was_open => return None,
-        Some(ago) if ago >= lease_duration => RuleVerdict::raised(format!(
-            "{name} has not renewed its leader lease for {}, so no instance is active",
-            HumanDuration(ago)
-        )),
+        Some(ago) if ago >= ABANDONED_LEASE_AGE && !is_expected_to_run => return None,
+        Some(ago) if ago >= lease_duration => {
+            let detail = match pods {
+                ComponentPods::MayBeRunning => String::new(),
+                ComponentPods::Missing => ". No control plane node has its static pod".to_owned(),
+                ComponentPods::Stopped(node, pod) => format!(". On {node}, {}", describe_pod(pod)),
+            };
+            let age = HumanDuration(ago);
+            RuleVerdict::raised(format!(
+                "{name} has not renewed its leader lease for {age}, so no instance is active{detail}"
+            ))
+        }
         // Without a lease, the component runs elsewhere or without leader election.
         _ => RuleVerdict::ConditionAbsent,
     })
@@ -89,7 +127,7 @@ fn assess_running_container_by_lease(
             .apiserver_ready_since(node)
             .is_some_and(|since| view.now.duration_since(since) > LEASE_DURATION)
     };
-    if !view.nodes().iter().all(is_ready_long_enough) {
+    if !view.apiserver_nodes().all(is_ready_long_enough) {
         return None;
     }
     assess_lease(view, name, finding_was_open)
@@ -100,7 +138,7 @@ pub(super) fn assess_component_down(view: &ClusterView<'_>, name: &str, finding_
     let mut exited = Vec::new();
     let mut runs_elsewhere = false;
     let mut unknown = None;
-    for node in view.nodes() {
+    for node in view.apiserver_nodes() {
         let containers = match view.node_probe_data::<Vec<PodContainer>>(node) {
             Ok(containers) => containers,
             Err(reason) => {

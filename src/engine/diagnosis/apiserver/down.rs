@@ -19,8 +19,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_next_steps: &[
         READ_APISERVER_LOG_STEP,
-        "If the logs show no cause, check the services and disk space: `systemctl is-active kubelet containerd`, `df \
-         -h`. Then check the service logs: `journalctl -u kubelet -u containerd -u k3s -n 100 --no-pager`.",
+        "If there is no container or the logs show no cause, check the services and disk space: `systemctl is-active \
+         kubelet containerd`, `df -h`. Then check the service logs: `journalctl -u kubelet -u containerd -n 100 \
+         --no-pager`.",
         END_CRASH_LOOP_BACK_OFF,
     ],
     component: Component::Apiserver,

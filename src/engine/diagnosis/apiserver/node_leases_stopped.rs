@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use super::mirror_pods::control_plane_objects;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, NodeLeases, NodeName, ProbeKind};
@@ -37,7 +38,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     severity: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::NodesNotReady, "kubelets cannot renew their node leases")],
     scope: RuleScope::Cluster,
-    probe_kinds: &[ProbeKind::EtcdNodeLeases, ProbeKind::Apiserver],
+    probe_kinds: &[ProbeKind::EtcdNodeLeases, ProbeKind::Apiserver, ProbeKind::ControlPlaneObjects],
     // The leases that defib reads have already stopped for 45 s.
     debounce_timing: DebounceTiming::from_millis(0, 1_000),
     thresholds: &[],
@@ -50,7 +51,13 @@ const LEASE_RECOVERY_TIME: Duration = Duration::from_secs(45);
 /// A kubelet renews its lease every 10 s, so on average it last did this long before its fault.
 const MEAN_LEASE_AGE: Duration = Duration::from_secs(5);
 
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
+    if !view.settings.enabled_probes.contains(&ProbeKind::EtcdNodeLeases) && leases_from_api(view).is_none() {
+        if finding_was_open {
+            return RuleVerdict::Unknown(reason!("no API server is reporting the node leases").into());
+        }
+        return RuleVerdict::ConditionAbsent;
+    }
     if remaining_lease_grace_period(view).is_some() {
         return RuleVerdict::Unknown(
             reason!("an API server just became ready, so the kubelets may still be reconnecting").into(),
@@ -118,7 +125,7 @@ pub(crate) fn leases_if_most_stopped<'a>(
         }
         let unknown =
             |node: &NodeName| view.lookup_node_probe(node, ProbeKind::Apiserver).unknown_reason(ProbeKind::Apiserver);
-        return view.nodes().iter().find_map(unknown).map_or(Ok(None), Err);
+        return view.apiserver_nodes().find_map(unknown).map_or(Ok(None), Err);
     }
     match report_with_most_lease_renewals(view)? {
         Some(leases) if most_stopped_despite_working_apiserver(view, leases) => Ok(Some(leases)),
@@ -139,13 +146,22 @@ fn most_stopped_despite_working_apiserver(view: &ClusterView<'_>, leases: &NodeL
             < leases.stale_lease_count
 }
 
+/// Returns the leases that the API reports, once an API server has been ready for long enough for the kubelets to renew
+/// them. Until then, and in a one-shot check, each stale lease is left to `node-not-ready`.
+fn leases_from_api<'a>(view: &ClusterView<'a>) -> Option<&'a NodeLeases> {
+    let leases = control_plane_objects(view)?.node_leases.as_ref()?;
+    let ready_since =
+        view.nodes().iter().filter_map(|node| view.observations.sample_windows.apiserver_ready_since(node));
+    if view.now.duration_since(ready_since.min()?) >= LEASE_RECOVERY_TIME { Some(leases) } else { None }
+}
+
 /// Each member is probed separately. Returns the report that has seen the most leases renewed.
 pub(crate) fn report_with_most_lease_renewals<'a>(
     view: &ClusterView<'a>,
 ) -> Result<Option<&'a NodeLeases>, UnknownVerdictReason> {
     let mut first_error = None;
-    let mut reports = Vec::new();
-    for node in view.nodes() {
+    let mut reports = Vec::from_iter(leases_from_api(view));
+    for node in view.etcd_nodes() {
         match view.node_probe_data::<NodeLeases>(node) {
             Ok(leases) => reports.push(leases),
             Err(reason) => {

@@ -39,10 +39,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let nodes = view.nodes();
     let mut without_etcd = Vec::new();
     let mut unknown = Vec::new();
-    for node in nodes {
+    for node in view.apiserver_nodes() {
         match apiserver_state(view, node) {
             ApiserverState::Ready => return RuleVerdict::ConditionAbsent,
             ApiserverState::CannotUseEtcd => without_etcd.push(node.as_str()),
@@ -50,7 +49,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
             ApiserverState::OtherFailure => {}
         }
     }
-    let is_majority = |count: usize| count * 2 > nodes.len();
+    let is_majority = |count: usize| count * 2 > view.apiserver_nodes().count();
     match unknown.pop() {
         Some(reason) if is_majority(without_etcd.len() + unknown.len() + 1) => RuleVerdict::Unknown(reason),
         None if is_majority(without_etcd.len()) => {
@@ -79,12 +78,13 @@ fn apiserver_state(view: &ClusterView<'_>, node: &NodeName) -> ApiserverState {
             ApiserverState::OtherFailure
         }
     };
+    let is_etcd_serving = || view.etcd_nodes_used_by(node).any(|member| view.etcd_serves_linearizable_reads(member));
     match view.node_probe_data::<ApiserverStatus>(node) {
         Ok(server) if server.is_ready => ApiserverState::Ready,
-        Ok(server) if has_failing_etcd_check(server) && view.etcd_serves_linearizable_reads(node) => {
-            ApiserverState::CannotUseEtcd
+        Ok(server) if has_failing_etcd_check(server) && is_etcd_serving() => ApiserverState::CannotUseEtcd,
+        Ok(server) if has_failing_etcd_check(server) && view.runs_etcd(node) => {
+            failed_or_unknown(ProbeKind::EtcdReadLinearizable)
         }
-        Ok(server) if has_failing_etcd_check(server) => failed_or_unknown(ProbeKind::EtcdReadLinearizable),
         _ if view.observations.etcd_access_failures.last_failure_age(node, view.now).is_some() => {
             ApiserverState::CannotUseEtcd
         }

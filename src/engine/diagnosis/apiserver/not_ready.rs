@@ -3,8 +3,10 @@
 use super::down::reports_cause_besides_cpu_memory;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ApiserverStatus, ProbeKind};
+use crate::observation::{ApiserverStatus, NodeName, ProbeKind};
+use crate::platform::Platform;
 use crate::reason::UnknownVerdictReason;
+use crate::state::apiserver_etcd_access_failures::has_failing_etcd_check;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -29,11 +31,24 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
+/// Whether the API server's etcd check is all that defib knows about the etcd member on the same node. kubeadm
+/// configures each API server to use only that member.
+fn is_only_sign_of_local_etcd(view: &ClusterView<'_>, node: &NodeName) -> bool {
+    view.platform() == Platform::Kubeadm
+        && view.lookup_node_probe(node, ProbeKind::EtcdStatus).is_port_open_without_credential()
+}
+
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     match view.node_probe_data::<ApiserverStatus>(node) {
         Ok(facts) if facts.is_ready => RuleVerdict::ConditionAbsent,
         Ok(facts) if facts.failing_checks.is_empty() => RuleVerdict::raised("/readyz is failing".to_owned()),
+        Ok(facts) if has_failing_etcd_check(facts) && is_only_sign_of_local_etcd(view, node) => {
+            let checks = facts.failing_checks.join(", ");
+            RuleVerdict::raised(format!(
+                "/readyz is failing ({checks}), so etcd on {node} is not serving the API server"
+            ))
+        }
         Ok(facts) => RuleVerdict::raised(format!("/readyz is failing ({})", facts.failing_checks.join(", ")))
             .mark_cause_known_if(reports_cause_besides_cpu_memory(view, node)),
         Err(UnknownVerdictReason::TargetFailed { failure, .. }) if failure.proves_process_down() => {

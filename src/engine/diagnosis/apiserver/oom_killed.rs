@@ -3,10 +3,11 @@
 //! defib reads the kernel log, so it need not probe at the right moment: a kill is reported for [`OOM_KILL_WINDOW`], or
 //! until the machine has more memory. Source: incident B of 2025-04. The kernel repeatedly killed the API server on a 3
 //! GiB machine, each start used 1.5 GiB within a minute, and nobody checked the log. Ages use the machine's clock. A
-//! clock that is off by minutes has its own finding.
+//! clock that is off by minutes has its own finding. Without Talos, the mirror pod shows the last exit only.
 
 use std::time::Duration;
 
+use super::mirror_pods::current_mirror_pods;
 use crate::diagnosis::memory::{self, MIB};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, etcd};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
@@ -20,6 +21,8 @@ use crate::time::debounce::DebounceTiming;
 pub(crate) const ADD_MEMORY_ADVICE: &str = "Give {node} more memory{memory-figures}. On {own-host}, run `qm set {vm} \
     --memory {mib}`, then `qm reboot {vm}`. Resize one node at a time, failed nodes first. Continue when `defib \
     check` shows `✓ ok`.";
+/// The same for a node whose memory defib cannot see.
+pub(crate) const ADD_NODE_MEMORY_STEP: &str = "Give {node} more memory. Resize one node at a time, failed nodes first.";
 /// Talos requests 512 MiB for it. That gave it an `oom_score_adj` of 827 in incident B.
 pub(crate) const RAISE_MEMORY_REQUEST_ADVICE: &str = "Next, raise the API server's memory request on {node}, which \
     restarts it: `talosctl -n {address} patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: \
@@ -37,13 +40,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          '{cluster: {apiServer: {resources: {limits: {memory: {limit}}}}}}'`. If you use a `KubeAPIServerConfig` \
          document (Talos 1.14), set `resources` there instead.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_next_steps: &[
+        ADD_NODE_MEMORY_STEP,
+        "Check whether the API server reached its own memory limit: `kubectl -n kube-system describe pod \
+         kube-apiserver-{node}`.",
+    ],
     component: Component::ApiserverMemory,
     failure_mode: FailureMode::Exited,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::KernelLog],
+    probe_kinds: &[ProbeKind::KernelLog, ProbeKind::ControlPlaneObjects],
     debounce_timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[&OOM_KILL_WINDOW],
     assess: |view, subject, _| {
@@ -75,6 +82,16 @@ pub(crate) fn assess_oom_kills(
     within: Duration,
 ) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+    if let Some(pods) = current_mirror_pods(view, node) {
+        let last_exit = pods.iter().find(|pod| pod.name == process).and_then(|pod| pod.last_exit.as_ref());
+        return match last_exit.filter(|exit| exit.reason == "OOMKilled" && exit.age < within) {
+            Some(exit) => {
+                RuleVerdict::raised(format!("the container exited as OOMKilled {} ago", HumanDuration(exit.age)))
+                    .with_last_occurrence_age(exit.age)
+            }
+            None => RuleVerdict::ConditionAbsent,
+        };
+    }
     let Some(kills) = memory::oom_kills_since_memory_increase(view, node) else {
         return RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::KernelLog));
     };

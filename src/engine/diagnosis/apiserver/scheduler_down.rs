@@ -29,7 +29,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     severity: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::NoScheduling, "kube-scheduler is down"), RuleTag::MayFlap],
     scope: RuleScope::Cluster,
-    probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::EtcdLeaders],
+    probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::EtcdLeaders, ProbeKind::ControlPlaneObjects],
     debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
     assess: |view, _: &FindingSubject, finding_was_open| {

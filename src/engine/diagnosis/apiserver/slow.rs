@@ -80,7 +80,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_finding_open: bo
             .is_some_and(ProbeFailure::is_process_unresponsive),
     };
     let slow = view.nodes().iter().filter(is_slow).count();
-    let total = view.nodes().len();
+    let total = view.apiserver_nodes().count();
     // One slow API server is a symptom. If most are slow they are overloaded, and a restart makes that worse.
     let is_majority = slow > 1 && slow * 2 > total;
     let suffix =

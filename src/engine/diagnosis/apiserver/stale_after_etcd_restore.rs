@@ -41,11 +41,10 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
     let windows = &view.observations.sample_windows;
     let membership = &view.observations.etcd_membership;
     let rolled_back: Vec<_> = view
-        .nodes()
-        .iter()
+        .etcd_nodes()
         .filter_map(|member| Some((member, membership.last_report_before_rollback(member)?)))
         .collect();
-    if rolled_back.len() * 2 <= view.nodes().len() {
+    if rolled_back.len() * 2 <= view.etcd_nodes().count() {
         return match view.node_probe_data::<EtcdStatus>(node) {
             Ok(_) => RuleVerdict::ConditionAbsent,
             Err(reason) => RuleVerdict::Unknown(reason),

@@ -1,18 +1,21 @@
 //! A control-plane node is NotReady: its kubelet or its container runtime has stopped, while its static pods run on.
 //!
 //! A kubelet that cannot reach the API becomes NotReady, too. That is an effect of another finding, so this one opens
-//! only after the node's API server and the VIP have worked for long enough for the kubelet to report.
+//! only after the node's API server and the VIP have worked for long enough for the kubelet to report, or if the API
+//! shows that the kubelet or its runtime failed first. The lease counts as well as the Ready condition, which stays True
+//! while the controller manager is down.
 
 use std::time::Duration;
 
+use crate::diagnosis::apiserver::mirror_pods::{kubelet_report, lookup_objects};
 use crate::diagnosis::apiserver::node_leases_stopped::report_with_most_lease_renewals;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::{ApiserverStatus, NodeLeases, NodeName, NodeServices, ProbeKind};
+use crate::observation::{ApiserverStatus, KubeletReport, NodeLeases, NodeName, NodeServices, ProbeKind, WorkerPool};
 use crate::reason::UnknownVerdictReason;
 use crate::state::view::ClusterView;
-use crate::time::MonotonicTime;
 use crate::time::debounce::DebounceTiming;
+use crate::time::{HumanDuration, MonotonicTime};
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "node-not-ready",
@@ -33,21 +36,34 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[RuleTag::PluralTitle("{node} are NotReady")],
     scope: RuleScope::Node,
-    probe_kinds: &[ProbeKind::Workers, ProbeKind::Apiserver],
+    probe_kinds: &[ProbeKind::Workers, ProbeKind::Apiserver, ProbeKind::ControlPlaneObjects],
     // defib lists the nodes every 10 s while one is NotReady, so a kubelet's restart is over before this opens.
     debounce_timing: DebounceTiming::from_millis(15_000, 0),
     thresholds: &[],
     assess,
 };
 
+const NOT_READY_EVIDENCE: &str = "the Kubernetes API is up, but the kubelet is not reporting Ready";
+
 /// After an API outage, a kubelet renews its lease within seconds, but sets its Ready condition only when its watch of
 /// the Node object has reconnected. That watch backs off for up to a minute per attempt.
 const READY_CONDITION_RECOVERY_TIME: Duration = Duration::from_secs(3 * 60);
 
+/// Both leases are renewed every 10 s and read every 10 s, so one that is this much older has stopped earlier.
+const EARLIER_STOP_MARGIN: Duration = Duration::from_secs(30);
+
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+    if let Some(report) = kubelet_report(view, node).filter(|report| report.lease_age.is_some()) {
+        return assess_kubelet_report(view, node, report, finding_was_open);
+    }
+    if finding_was_open && lookup_objects(view).failure().is_some() {
+        return RuleVerdict::Unknown(lookup_objects(view).missing_data_reason(ProbeKind::ControlPlaneObjects));
+    }
     let kubelet = view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::kubelet);
     let is_ready = match view.workers() {
+        // A k0s controller has no Node object. Without the node list, that cannot be told from a lease not yet seen.
+        Ok(nodes) if has_node_list(view, nodes) && !nodes.control_plane_readiness.contains_key(node) => Some(true),
         Ok(nodes) => nodes.control_plane_readiness.get(node).copied(),
         // With Talos, the kubelet and runtime findings cover this case.
         Err(_) if kubelet.is_some() && !finding_was_open => None,
@@ -60,17 +76,58 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         // `kubelet-down` is more specific.
         Some(false) if kubelet.is_some_and(|kubelet| !kubelet.is_running()) => RuleVerdict::ConditionAbsent,
         Some(false) if finding_was_open || kubelet_had_time_to_report(view, node) => {
-            RuleVerdict::raised("the Kubernetes API is up, but the kubelet is not reporting Ready".to_owned())
+            RuleVerdict::raised(NOT_READY_EVIDENCE.to_owned())
         }
         _ => RuleVerdict::ConditionAbsent,
     }
+}
+
+/// Whether the nodes are known from the API server's list, and not from their leases in etcd.
+fn has_node_list(view: &ClusterView<'_>, nodes: &WorkerPool) -> bool {
+    nodes.total_count.is_some() && !view.settings.enabled_probes.contains(&ProbeKind::EtcdNodeLeases)
+}
+
+/// Evaluates by the node's lease and Ready condition in the API.
+fn assess_kubelet_report(
+    view: &ClusterView<'_>,
+    node: &NodeName,
+    report: &KubeletReport,
+    finding_was_open: bool,
+) -> RuleVerdict {
+    let stale_lease_age = report.stale_lease_age();
+    if let Some(message) = &report.not_ready_message {
+        return RuleVerdict::raised(format!("the kubelet reports \"{message}\""));
+    }
+    if stale_lease_age.is_none() && report.is_node_ready != Some(false) {
+        return RuleVerdict::ConditionAbsent;
+    }
+    let has_stopped_first = match (stale_lease_age, report.apiserver_lease_age) {
+        (Some(kubelet_age), Some(apiserver_age)) => {
+            kubelet_age >= apiserver_age.saturating_add(EARLIER_STOP_MARGIN)
+                && view.lookup_node_probe(node, ProbeKind::Apiserver).is_connection_refused()
+        }
+        _ => false,
+    };
+    if !finding_was_open && !has_stopped_first && !kubelet_had_time_to_report(view, node) {
+        return RuleVerdict::ConditionAbsent;
+    }
+    let Some(age) = stale_lease_age else { return RuleVerdict::raised(NOT_READY_EVIDENCE.to_owned()) };
+    let detail = if has_stopped_first {
+        ", and stopped before the API server did"
+    } else if report.is_node_ready == Some(true) {
+        ". The Node still shows Ready, because no controller manager has changed that yet"
+    } else {
+        ""
+    };
+    RuleVerdict::raised(format!("the kubelet has not renewed its lease for {}{detail}", HumanDuration(age)))
 }
 
 /// Whether the node's kubelet has had a working API for long enough to report.
 fn kubelet_had_time_to_report(view: &ClusterView<'_>, node: &NodeName) -> bool {
     let windows = &view.observations.sample_windows;
     let leases = report_with_most_lease_renewals(view).ok().flatten();
-    let has_stale_lease = leases.is_some_and(|leases| leases.nodes_with_stale_lease.contains(node));
+    let has_stale_lease = leases.is_some_and(|leases| leases.nodes_with_stale_lease.contains(node))
+        || kubelet_report(view, node).and_then(KubeletReport::stale_lease_age).is_some();
     let grace_period = if has_stale_lease { NodeLeases::STALE_AFTER } else { READY_CONDITION_RECOVERY_TIME };
     let is_recent = |at: Option<MonotonicTime>| at.is_some_and(|at| view.now.duration_since(at) < grace_period);
     let apiserver = view.lookup_node_probe(node, ProbeKind::Apiserver);

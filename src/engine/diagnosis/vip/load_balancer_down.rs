@@ -48,26 +48,26 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
                 .apiserver_readiness_changed_at(node)
                 .is_none_or(|at| view.now.duration_since(at) >= HEALTH_CHECK_DELAY)
     };
-    let ready = || view.nodes().iter().filter(|node| view.is_apiserver_ready(node));
+    let ready = || view.apiserver_nodes().filter(|node| view.is_apiserver_ready(node));
     if !ready().any(has_stable_readiness) {
         return RuleVerdict::ConditionAbsent;
     }
     let probe = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
     let is_lost = matches!((super::lost::RULE.assess)(view, subject, false), RuleVerdict::Raised(_));
     let fault = match (probe.probe_data(), probe.failure()) {
-        (Some(ProbeData::Vip(vip)), _) if !vip.is_ready && view.nodes().iter().all(has_stable_readiness) => {
+        (Some(ProbeData::Vip(vip)), _) if !vip.is_ready && view.apiserver_nodes().all(has_stable_readiness) => {
             "the load balancer forwards to an API server that is not ready".to_owned()
         }
         (_, Some(failure)) if is_lost => failure.to_string(),
         _ => return probe.unknown_reason(ProbeKind::Vip).map_or(RuleVerdict::ConditionAbsent, RuleVerdict::Unknown),
     };
-    if view.nodes().len() == 1 {
+    if view.apiserver_nodes().count() == 1 {
         return RuleVerdict::raised(format!("{fault}, although the API server is ready"));
     }
     let verb = if ready().count() == 1 { "is" } else { "are" };
     RuleVerdict::raised(format!(
         "{fault}, although {} of {} API servers {verb} ready",
         ready().count(),
-        view.nodes().len()
+        view.apiserver_nodes().count()
     ))
 }

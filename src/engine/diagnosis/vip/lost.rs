@@ -79,7 +79,7 @@ fn is_port_filtered(view: &ClusterView<'_>) -> bool {
             .into_iter()
             .any(|kind| view.lookup_node_probe(node, kind).has_machine_responded())
     };
-    view.nodes().iter().all(times_out) && view.nodes().iter().any(responds_on_other_port)
+    view.apiserver_nodes().all(times_out) && view.nodes().iter().any(responds_on_other_port)
 }
 
 /// Whether an API server fails in the same way at its own address, in which case the VIP is not at fault.

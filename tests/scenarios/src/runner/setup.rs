@@ -5,8 +5,9 @@ use std::time::Duration;
 use defib_engine::action::ActionRiskLevel;
 use defib_engine::diagnosis;
 use defib_engine::fleet::FleetSettings;
-use defib_engine::interface::settings::{ClusterSettings, OperatingMode, VipProvider};
+use defib_engine::interface::settings::{ClusterSettings, Datastore, NodeRoles, OperatingMode, VipProvider};
 use defib_engine::observation::{NodeName, ProbeConfigPrerequisite, ProbeKind};
+use defib_engine::platform::Platform;
 use defib_engine::playbook::Playbook;
 use defib_engine::safety::maintenance_window::MaintenanceWindow;
 
@@ -21,6 +22,8 @@ pub(super) struct ClusterSetup {
     pub(super) configured_credentials: credentials::CredentialSet,
     /// Probe kinds without a credential, which only check whether a port accepts connections.
     pub(super) connect_only_probes: Vec<ProbeKind>,
+    /// The Kubernetes credential has the permissions that `defib init` grants.
+    pub(super) can_read_api_objects: bool,
 }
 
 impl ClusterSetup {
@@ -32,6 +35,7 @@ impl ClusterSetup {
             queries_etcd_through_talos: false,
             configured_credentials: credentials::CREDENTIAL_NAMES.to_vec(),
             connect_only_probes: Vec::new(),
+            can_read_api_objects: false,
         }
     }
 
@@ -67,6 +71,7 @@ impl ClusterSetup {
                 let count: usize = count.parse().map_err(|_| format!("`{count}` is no number"))?;
                 settings.network_check_addresses = (1..=count).map(|number| format!("192.0.2.25{number}")).collect();
             }
+            ["api", "permissions"] => self.can_read_api_objects = true,
             ["observe"] => settings.mode = OperatingMode::Observe,
             ["ask"] => settings.mode = OperatingMode::Ask,
             ["act"] => settings.mode = OperatingMode::Act,
@@ -92,7 +97,7 @@ impl ClusterSetup {
                     cluster_settings.enabled_probes.remove(&kind);
                 }
             }
-            _ => return Err(format!("a cluster knows no `{clause}`")),
+            words => apply_topology_clause(cluster_settings, words).ok_or(format!("a cluster knows no `{clause}`"))?,
         }
         Ok(())
     }
@@ -107,9 +112,31 @@ impl ClusterSetup {
                 self.connect_only_probes.push(*kind);
             }
         }
+        self.cluster_settings.enabled_probes.insert(ProbeKind::ControlPlaneObjects);
         self.cluster_settings.enabled_probes.retain(is_possible);
         Ok(())
     }
+}
+
+/// Applies `distribution k3s`, `datastore sql` or `external etcd NODE…`. Returns `None` for any other clause.
+fn apply_topology_clause(settings: &mut ClusterSettings, words: &[&str]) -> Option<()> {
+    match words {
+        ["distribution", keyword] => {
+            settings.platform = Platform::from_keyword(keyword)?;
+            settings.topology.distribution = Some(settings.platform);
+        }
+        ["datastore", keyword] => settings.topology.datastore = Some(Datastore::from_keyword(keyword)?),
+        ["external", "etcd", machines @ ..] => {
+            settings.topology.datastore = Some(Datastore::Etcd);
+            for node in &settings.nodes {
+                let is_machine = machines.contains(&node.as_str());
+                let roles = if is_machine { NodeRoles::EtcdOnly } else { NodeRoles::ApiserverOnly };
+                settings.topology.node_roles.insert(node.clone(), roles);
+            }
+        }
+        _ => return None,
+    }
+    Some(())
 }
 
 /// Parses `thu 00:10 to 00:20 disruptive`, in UTC.

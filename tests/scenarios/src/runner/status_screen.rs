@@ -1,5 +1,6 @@
 //! The input line `screen`: what `defib status` would print at this moment.
 
+use defib_engine::diagnosis::ClusterEnvironment;
 use defib_engine::observation::{ProbeConfigPrerequisite, ProbeKind};
 use defib_engine::platform::Platform;
 use defib_journal::{RecordRow, UnsavedRecord};
@@ -43,13 +44,16 @@ impl ScenarioRunner {
             .enabled_probes
             .iter()
             .any(|kind| kind.spec().config_requirement == ProbeConfigPrerequisite::TalosCredential);
+        let assumed = if has_talos { Platform::Talos } else { Platform::Kubeadm };
+        let platform = settings.topology.distribution.unwrap_or(assumed);
         MonitoredClusterInfo {
+            environment: ClusterEnvironment { platform, ..ClusterEnvironment::from_settings(&settings) },
             name: self.cluster.clone(),
             apiserver_addresses: addresses.iter().map(|address| format!("{address}:6443")).collect(),
             node_addresses: addresses,
             vip: settings.enabled_probes.contains(&ProbeKind::Vip).then(|| VIP.to_owned()),
-            platform: if has_talos { Platform::Talos } else { Platform::Kubeadm },
             allowed_playbooks: settings.allowed_playbooks.into_iter().collect(),
+            topology: settings.topology,
             nodes: settings.nodes,
             ..MonitoredClusterInfo::default()
         }

@@ -1,0 +1,58 @@
+//! Reads several Kubernetes objects from one API server, one after the other, over one connection with one deadline.
+
+use defib_engine::observation::ProbeFailure;
+use defib_system::stall_free_time::StallExcludingInstant;
+use defib_transport::ProbeError;
+use serde::de::DeserializeOwned;
+
+use super::kubernetes::{ApiServerClient, ApiServerConnection, ApiServerResponse};
+
+/// The largest response is the 36 static pods of nine nodes, with about 15 KiB each.
+const RESPONSE_BYTES_MAX: usize = 2 * 1024 * 1024;
+
+/// Connects at the first read, and closes the connection on drop.
+#[derive(Debug)]
+pub(crate) struct ObjectReader<'a> {
+    client: &'a ApiServerClient,
+    connection: Option<ApiServerConnection>,
+    deadline: StallExcludingInstant,
+}
+
+impl ObjectReader<'_> {
+    pub(crate) fn new(client: &ApiServerClient, deadline: StallExcludingInstant) -> ObjectReader<'_> {
+        ObjectReader { client, connection: None, deadline }
+    }
+
+    /// Returns the object or list at `path`; `None` if it does not exist.
+    ///
+    /// # Errors
+    /// [`ProbeError`]; `Unauthorized` if defib lacks the permission.
+    pub(crate) async fn read<T: DeserializeOwned>(&mut self, path: &str) -> Result<Option<T>, ProbeError> {
+        let response = self.get(path).await?.error_if_unauthorized()?;
+        match response.status {
+            200 => serde_json::from_str(&response.body)
+                .map(Some)
+                .map_err(|_| ProbeFailure::MalformedResponse("expected a Kubernetes object".to_owned()).into()),
+            404 => Ok(None),
+            _ => Err(response.into_failure().into()),
+        }
+    }
+
+    async fn get(&mut self, path: &str) -> Result<ApiServerResponse, ProbeError> {
+        if let Some(mut connection) = self.connection.take() {
+            match connection.get(path, self.deadline).await {
+                // A proxy may close the connection after each response.
+                Err(ProbeError::ServerFailed(ProbeFailure::ConnectionReset)) => {}
+                Err(error) => return Err(error),
+                Ok(response) => {
+                    self.connection = Some(connection);
+                    return Ok(response);
+                }
+            }
+        }
+        let mut connection = self.client.connect_uncached(self.deadline).await?.with_body_limit(RESPONSE_BYTES_MAX);
+        let response = connection.get(path, self.deadline).await?;
+        self.connection = Some(connection);
+        Ok(response)
+    }
+}

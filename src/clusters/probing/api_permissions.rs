@@ -1,0 +1,63 @@
+//! The permissions that the probes need in the Kubernetes API. `defib init` builds its RBAC objects from this table.
+//!
+//! Every permission is read-only. A probe that is denied reports nothing, and asks again after a few minutes.
+
+use std::time::Duration;
+
+/// The delay before a denied request is repeated. Each denial adds a line to the cluster's audit log.
+pub(super) const DENIED_RETRY_DELAY: Duration = Duration::from_secs(5 * 60);
+
+/// One RBAC rule for a resource.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ApiPermission {
+    /// The namespace of the Role; `None` for a ClusterRole.
+    pub namespace: Option<&'static str>,
+    /// The API group. The core group is the empty string.
+    pub api_group: &'static str,
+    pub resource: &'static str,
+    pub verbs: &'static [&'static str],
+    /// What defib finds out with it.
+    pub purpose: &'static str,
+}
+
+/// The resources that the probes read.
+pub const API_PERMISSIONS: &[ApiPermission] = &[
+    ApiPermission {
+        namespace: None,
+        api_group: "",
+        resource: "nodes",
+        verbs: &["get", "list"],
+        purpose: "node readiness",
+    },
+    ApiPermission {
+        namespace: Some("kube-node-lease"),
+        api_group: "coordination.k8s.io",
+        resource: "leases",
+        verbs: &["get", "list"],
+        purpose: "kubelet heartbeats",
+    },
+    ApiPermission {
+        namespace: Some("kube-system"),
+        api_group: "coordination.k8s.io",
+        resource: "leases",
+        verbs: &["get", "list"],
+        purpose: "leader election of the controller manager and the scheduler",
+    },
+    ApiPermission {
+        namespace: Some("kube-system"),
+        api_group: "",
+        resource: "pods",
+        verbs: &["get", "list"],
+        purpose: "restarts and exit reasons of the control plane pods",
+    },
+    ApiPermission {
+        namespace: Some("kube-system"),
+        api_group: "",
+        resource: "events",
+        verbs: &["get", "list"],
+        purpose: "failed probes of the control plane pods",
+    },
+];
+
+/// The non-resource URLs that the probes `get`. Kubernetes allows them to every user, unless an operator changed that.
+pub const NON_RESOURCE_URLS: &[&str] = &["/livez", "/readyz", "/version"];

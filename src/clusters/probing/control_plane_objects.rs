@@ -1,0 +1,109 @@
+//! The `apiserver.objects` probe: the control plane's leases, Node conditions and mirror pods, for clusters without
+//! Talos.
+//!
+//! All requests go to one API server that the `apiserver` probe has found ready. One that has lost etcd would still
+//! respond from its cache, with leases that seem to have stopped. [`object_source`] sends the requests.
+
+mod api_types;
+mod lease_ages;
+mod object_source;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use defib_engine::observation::{
+    ControlPlaneObjects, NodeName, Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, TimeoutStage,
+};
+use defib_system::stall_free_time::{StallExcludingInstant, timeout_at};
+use tokio::sync::{Mutex, watch};
+
+use self::object_source::{ConfiguredNode, ObjectSource};
+use crate::client::kubernetes::ApiServerClient;
+use crate::client::object_reads::ObjectReader;
+use crate::fleet_clients::ClusterClients;
+
+/// An older result of the `apiserver` probe is from an earlier pass of a one-shot check, or its successor hangs.
+const READINESS_MAX_AGE: Duration = Duration::from_secs(2);
+
+/// The newest result of the `apiserver` probe for each node: when it arrived, and its outcome unless it was ready.
+type ReadinessByNode = BTreeMap<NodeName, (Instant, Option<ProbeOutcome>)>;
+
+/// Probes one cluster.
+#[derive(Debug)]
+pub(super) struct ControlPlaneObjectsProbe {
+    apiservers: Vec<(NodeName, IpAddr, Arc<ApiServerClient>)>,
+    readiness: watch::Sender<ReadinessByNode>,
+    /// The source, and the index of the API server to try first.
+    state: Mutex<(ObjectSource, usize)>,
+}
+
+impl ControlPlaneObjectsProbe {
+    pub(super) fn new(cluster: &ClusterClients) -> ControlPlaneObjectsProbe {
+        let with_client = |node: &defib_config::NodeConfig| {
+            Some((node.name.clone(), node.address, cluster.nodes.get(&node.name)?.apiserver.clone()?))
+        };
+        ControlPlaneObjectsProbe {
+            apiservers: cluster.config.nodes.iter().filter_map(with_client).collect(),
+            readiness: watch::Sender::new(BTreeMap::new()),
+            state: Mutex::new((ObjectSource::new(cluster.etcd_credential.is_some()), 0)),
+        }
+    }
+
+    /// Records whether an API server is ready.
+    pub(super) fn record_apiserver_readiness(&self, observation: &Observation) {
+        let (Some(node), ProbeKind::Apiserver) = (observation.target.node(), observation.kind) else { return };
+        let failure = match &observation.outcome {
+            ProbeOutcome::Healthy(ProbeData::Apiserver(status)) if status.is_ready => None,
+            ProbeOutcome::Healthy(_) => Some(ProbeOutcome::Unhealthy(ProbeFailure::ErrorStatus {
+                code: 500,
+                detail: "no API server is ready".to_owned(),
+            })),
+            outcome => Some(outcome.clone()),
+        };
+        self.readiness.send_modify(|nodes| drop(nodes.insert(node.clone(), (Instant::now(), failure))));
+    }
+
+    /// Runs the probe once.
+    pub(super) async fn probe_objects(&self, timeout: Duration) -> ProbeOutcome {
+        let started = StallExcludingInstant::now();
+        let (source, first_index) = &mut *self.state.lock().await;
+        if source.is_denied(Instant::now()) {
+            return ProbeOutcome::Healthy(ProbeData::ControlPlaneObjects(ControlPlaneObjects::default()));
+        }
+        let readiness = self.wait_for_readiness(started, timeout).await;
+        let is_ready = |name: &NodeName| readiness.get(name).is_some_and(|(_, failure)| failure.is_none());
+        let mut rotated = self.apiservers.iter().enumerate().cycle().skip(*first_index).take(self.apiservers.len());
+        let Some((index, (_, _, client))) = rotated.find(|(_, (name, ..))| is_ready(name)) else {
+            let failure = readiness.values().find_map(|(_, failure)| failure.clone());
+            return failure.unwrap_or(ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
+        };
+        let nodes: Vec<ConfiguredNode<'_>> = self
+            .apiservers
+            .iter()
+            .map(|(name, address, _)| ConfiguredNode { name, address: *address, is_apiserver_ready: is_ready(name) })
+            .collect();
+        let result = source.read_objects(&mut ObjectReader::new(client, started + timeout), &nodes).await;
+        *first_index = if result.is_ok() { index } else { index + 1 };
+        result.map(ProbeData::ControlPlaneObjects).map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
+    }
+
+    /// A one-shot check starts all probes at once. Waits briefly for every API server, then for the first ready one.
+    async fn wait_for_readiness(&self, started: StallExcludingInstant, timeout: Duration) -> ReadinessByNode {
+        let mut receiver = self.readiness.subscribe();
+        let now = Instant::now();
+        let are_all_recent = |nodes: &ReadinessByNode| {
+            let recent = nodes.values().filter(|(at, _)| now.saturating_duration_since(*at) < READINESS_MAX_AGE);
+            recent.count() == self.apiservers.len()
+        };
+        let is_decided =
+            |nodes: &ReadinessByNode| are_all_recent(nodes) || nodes.values().any(|(_, failure)| failure.is_none());
+        // After a timeout, the results so far are used.
+        let _ = timeout_at(started + timeout / 4, async { receiver.wait_for(are_all_recent).await.is_ok() }).await;
+        let _ = timeout_at(started + timeout * 3 / 4, async { receiver.wait_for(is_decided).await.is_ok() }).await;
+        self.readiness.borrow().clone()
+    }
+}

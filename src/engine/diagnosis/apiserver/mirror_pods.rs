@@ -1,0 +1,95 @@
+//! Reads the control plane's mirror pods for the rules, and decides when their status is current.
+//!
+//! A mirror pod keeps its last status, usually Running, when its kubelet or container runtime stops. On kubeadm, the
+//! kubelet writes through the API server on its own node, so the same happens when that API server is down.
+
+use std::time::Duration;
+
+use crate::observation::{ControlPlaneObjects, KubeletReport, MirrorPod, NodeName, ProbeData, ProbeKind, ProbeTarget};
+use crate::state::view::{ClusterView, ProbeLookup};
+use crate::time::HumanDuration;
+
+/// The waiting reason during the kubelet's restart backoff.
+pub(super) const CRASH_LOOP_BACK_OFF: &str = "CrashLoopBackOff";
+/// A container that has run for this long is no longer crash-looping.
+pub(super) const STABLE_AFTER: Duration = Duration::from_secs(120);
+
+/// A kubelet retries a failed status update every 10 s, and defib reads the pods every 10 s.
+const STATUS_UPDATE_DELAY: Duration = Duration::from_secs(25);
+/// One restart may be a rollout, or the loss of a leader election.
+const MIN_RESTARTS: u64 = 2;
+/// The kubelet waits this long before a restart only after three exits in a row.
+const THIRD_BACK_OFF: Duration = Duration::from_secs(20);
+
+pub(crate) fn lookup_objects<'a>(view: &ClusterView<'a>) -> ProbeLookup<'a> {
+    // Rules ask often, and building the target allocates.
+    if !view.settings.enabled_probes.contains(&ProbeKind::ControlPlaneObjects) {
+        return ProbeLookup::NotConfigured;
+    }
+    view.lookup_probe(&ProbeTarget::WholeCluster(view.cluster.clone()), ProbeKind::ControlPlaneObjects)
+}
+
+pub(crate) fn control_plane_objects<'a>(view: &ClusterView<'a>) -> Option<&'a ControlPlaneObjects> {
+    match lookup_objects(view).probe_data()? {
+        ProbeData::ControlPlaneObjects(objects) => Some(objects),
+        _ => None,
+    }
+}
+
+pub(crate) fn kubelet_report<'a>(view: &ClusterView<'a>, node: &NodeName) -> Option<&'a KubeletReport> {
+    control_plane_objects(view)?.kubelets.get(node)
+}
+
+/// Returns the mirror pods of a node; `None` if it has none, or if their status may be out of date.
+pub(super) fn current_mirror_pods<'a>(view: &ClusterView<'a>, node: &NodeName) -> Option<&'a [MirrorPod]> {
+    let kubelet = kubelet_report(view, node)?;
+    let is_kubelet_working =
+        kubelet.lease_age.is_some() && kubelet.stale_lease_age().is_none() && kubelet.is_node_ready != Some(false);
+    let changed_at = view.observations.sample_windows.apiserver_readiness_changed_at(node);
+    let is_apiserver_working =
+        view.is_apiserver_ready(node) && changed_at.is_none_or(|at| view.now.duration_since(at) >= STATUS_UPDATE_DELAY);
+    if is_kubelet_working && is_apiserver_working && !kubelet.mirror_pods.is_empty() {
+        Some(&kubelet.mirror_pods)
+    } else {
+        None
+    }
+}
+
+/// Whether the container exits soon after every start. The restart count alone may be months old.
+pub(super) fn is_crash_looping(pod: &MirrorPod, finding_was_open: bool) -> bool {
+    let Some(exit) = &pod.last_exit else { return false };
+    if pod.restart_count < MIN_RESTARTS {
+        return false;
+    }
+    let exited_early = exit.run_duration < STABLE_AFTER;
+    match pod.running_for {
+        Some(running_for) if running_for >= STABLE_AFTER => false,
+        _ if finding_was_open => true,
+        Some(running_for) => exited_early && exit.age.saturating_sub(running_for) >= THIRD_BACK_OFF,
+        None => exited_early || pod.waiting_reason.as_deref() == Some(CRASH_LOOP_BACK_OFF),
+    }
+}
+
+/// Describes the container's state, restarts, last exit and last warning. The text starts with the container's name.
+pub(super) fn describe_pod(pod: &MirrorPod) -> String {
+    let state = match (pod.running_for, &pod.waiting_reason) {
+        (Some(time), _) if pod.is_ready => format!("has been running for {}", HumanDuration(time)),
+        (Some(time), _) => format!("has been running for {} but is not ready", HumanDuration(time)),
+        (None, Some(reason)) => format!("is in {reason}"),
+        (None, None) => "is not running".to_owned(),
+    };
+    let restarts = match pod.restart_count {
+        0 => String::new(),
+        1 => " after 1 restart".to_owned(),
+        count => format!(" after {count} restarts"),
+    };
+    let mut text = format!("{} {state}{restarts}", pod.name);
+    if let Some(exit) = &pod.last_exit {
+        let reason = if ["", "Error"].contains(&&*exit.reason) { String::new() } else { format!(" ({})", exit.reason) };
+        text += &format!(". The last exit was {} ago, with code {}{reason}", HumanDuration(exit.age), exit.exit_code);
+    }
+    if let Some(warning) = &pod.last_warning {
+        text += &format!(". The kubelet reports \"{warning}\"");
+    }
+    text
+}

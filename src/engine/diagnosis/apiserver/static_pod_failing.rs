@@ -1,0 +1,60 @@
+//! A control plane pod that fails in a way that no other rule reports, according to its mirror pod.
+//!
+//! Between two crashes, etcd and the API server respond normally. A controller manager or scheduler that cannot start
+//! has no effect while another instance is the leader. Modelled on kubernetes-mixin's `KubePodCrashLooping`,
+//! `KubeContainerWaiting` and `KubePodNotReady`.
+
+use super::mirror_pods::{CRASH_LOOP_BACK_OFF, STABLE_AFTER, current_mirror_pods, describe_pod, is_crash_looping};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{CONTROLLER_MANAGER_POD_NAME, MirrorPod, ProbeKind, SCHEDULER_POD_NAME};
+use crate::reason::reason;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "static-pod-failing",
+    description: "according to its pod status, etcd or the API server on this node is running but has been \
+                  crash-looping, or kube-controller-manager or kube-scheduler cannot start or has not become ready \
+                  for 2 minutes. Evaluated only without Talos",
+    title: "a control plane pod on {node} is failing",
+    troubleshooting_steps: &[
+        "Check the state and events of the pods: `kubectl -n kube-system describe pods -l tier=control-plane`.",
+        "Check the logs of the container that exited, where POD is its pod's name: `kubectl -n kube-system logs \
+         --previous POD`.",
+    ],
+    kubeadm_next_steps: &[],
+    component: Component::Kubelet,
+    failure_mode: FailureMode::SymptomOnly,
+    severity: Severity::Risk,
+    tags: &[],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::ControlPlaneObjects, ProbeKind::Apiserver],
+    // Two probes in a row must agree.
+    debounce_timing: DebounceTiming::from_millis(15_000, 5_000),
+    thresholds: &[],
+    assess,
+};
+
+/// The waiting reasons of a normal start, and the one that the crash loop rules report.
+const IGNORED_WAITING_REASONS: [&str; 3] = ["ContainerCreating", "PodInitializing", CRASH_LOOP_BACK_OFF];
+
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+    let Some(pods) = current_mirror_pods(view, node) else {
+        if finding_was_open {
+            return RuleVerdict::Unknown(reason!("the kubelet is not reporting the status of its pods").into());
+        }
+        return RuleVerdict::ConditionAbsent;
+    };
+    let failing: Vec<String> = pods.iter().filter(|pod| is_failing(pod)).map(describe_pod).collect();
+    if failing.is_empty() { RuleVerdict::ConditionAbsent } else { RuleVerdict::raised(failing.join(". ")) }
+}
+
+fn is_failing(pod: &MirrorPod) -> bool {
+    if ![CONTROLLER_MANAGER_POD_NAME, SCHEDULER_POD_NAME].contains(&pod.name.as_str()) {
+        return is_crash_looping(pod, false);
+    }
+    let cannot_start = pod.waiting_reason.as_deref().is_some_and(|reason| !IGNORED_WAITING_REASONS.contains(&reason));
+    cannot_start || !pod.is_ready && pod.running_for.is_some_and(|time| time >= STABLE_AFTER)
+}

@@ -1,0 +1,180 @@
+//! The control plane's objects in the Kubernetes API: node leases, Node conditions and mirror pods.
+//!
+//! Unlike the rest of the world, the leases are derived. As on kubeadm, a kubelet renews its lease only while the API
+//! server on its own node is ready. A mirror pod changes only when the scenario says so, as a stale one would.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use defib_engine::observation::{
+    ControlPlaneObjects, KubeletReport, MirrorPod, NodeLeases, NodeName, PodExit, ProbeData,
+};
+use defib_engine::time::MonotonicTime;
+
+use super::node::{SimNode, leader_leases};
+use super::world::ScenarioWorld;
+
+/// The scenario's name of each component, and the name of its container.
+const COMPONENTS: [(&str, &str); 4] = [
+    ("etcd", "etcd"),
+    ("apiserver", "kube-apiserver"),
+    ("controller-manager", "kube-controller-manager"),
+    ("scheduler", "kube-scheduler"),
+];
+/// The controller manager marks a node NotReady after this time without a renewal.
+const NODE_MONITOR_GRACE_PERIOD: Duration = Duration::from_secs(50);
+/// How long the pods have run when a scenario starts.
+const INITIAL_UPTIME: Duration = Duration::from_secs(3_600);
+
+/// The objects of all nodes.
+#[derive(Default)]
+pub(super) struct SimApiObjects {
+    /// Whether defib has the permissions that `defib init` grants.
+    pub(super) is_readable: bool,
+    /// Since when the kubelet, and the API server, of a node have not renewed their leases.
+    kubelet_stopped_at: BTreeMap<NodeName, MonotonicTime>,
+    apiserver_stopped_at: BTreeMap<NodeName, MonotonicTime>,
+    /// The pods that the scenario has changed, by node and container name.
+    pods: BTreeMap<(NodeName, &'static str), SimPod>,
+}
+
+#[derive(Clone, Default)]
+struct SimPod {
+    /// The status without its ages.
+    status: MirrorPod,
+    /// `None` if the container has not restarted since the scenario began.
+    started_at: Option<MonotonicTime>,
+    exited_at: MonotonicTime,
+    is_stopped: bool,
+    fails_readiness: bool,
+    is_deleted: bool,
+}
+
+impl SimPod {
+    fn running_for(&self, now: MonotonicTime) -> Duration {
+        self.started_at.map_or(INITIAL_UPTIME, |at| now.duration_since(at))
+    }
+
+    fn apply_clause(&mut self, clause: &str, now: MonotonicTime) -> bool {
+        match clause.split(' ').collect::<Vec<_>>()[..] {
+            ["starts"] => {
+                self.status.restart_count += 1;
+                self.status.waiting_reason = None;
+                self.started_at = Some(now);
+                self.is_stopped = false;
+                self.fails_readiness = false;
+            }
+            ["exits", code, reason] => {
+                let Ok(exit_code) = code.parse() else { return false };
+                let run_duration = self.running_for(now);
+                self.status.last_exit =
+                    Some(PodExit { exit_code, reason: reason.to_owned(), age: Duration::ZERO, run_duration });
+                self.exited_at = now;
+                self.is_stopped = true;
+            }
+            ["waiting", reason] => {
+                self.status.waiting_reason = Some(reason.to_owned());
+                self.is_stopped = true;
+            }
+            [count, "restarts"] => {
+                let Ok(count) = count.parse() else { return false };
+                self.status.restart_count = count;
+            }
+            ["not", "ready"] => self.fails_readiness = true,
+            ["deleted"] => self.is_deleted = true,
+            ["event", ..] => self.status.last_warning = clause.strip_prefix("event ").map(str::to_owned),
+            _ => return false,
+        }
+        true
+    }
+
+    fn to_mirror_pod(&self, name: &str, sent: MonotonicTime) -> MirrorPod {
+        let age = sent.duration_since(self.exited_at);
+        MirrorPod {
+            name: name.to_owned(),
+            is_ready: !self.is_stopped && !self.fails_readiness,
+            running_for: if self.is_stopped { None } else { Some(self.running_for(sent)) },
+            last_exit: self.status.last_exit.clone().map(|exit| PodExit { age, ..exit }),
+            ..self.status.clone()
+        }
+    }
+}
+
+impl SimApiObjects {
+    /// Applies a clause of `cp1 scheduler pod: …`. Returns `false` if it is not recognized.
+    pub(super) fn apply_pod_clause(&mut self, node: &str, subject: &str, clause: &str, now: MonotonicTime) -> bool {
+        let component = COMPONENTS.iter().find(|(name, _)| subject.strip_suffix(" pod") == Some(*name));
+        let Some((_, container)) = component else { return false };
+        self.pods.entry((node.to_owned(), *container)).or_default().apply_clause(clause, now)
+    }
+
+    pub(super) fn heal(&mut self) {
+        *self = SimApiObjects { is_readable: self.is_readable, ..SimApiObjects::default() };
+    }
+
+    /// Records which leases stop or resume because of the last input line.
+    pub(super) fn update_leases(&mut self, nodes: &BTreeMap<NodeName, SimNode>, has_quorum: bool, now: MonotonicTime) {
+        for (name, node) in nodes {
+            let update = |stopped_at: &mut BTreeMap<NodeName, MonotonicTime>, is_renewed: bool| {
+                if is_renewed {
+                    stopped_at.remove(name);
+                } else {
+                    stopped_at.entry(name.clone()).or_insert(now);
+                }
+            };
+            let is_apiserver_ready = has_quorum && node.has_ready_apiserver();
+            update(&mut self.apiserver_stopped_at, is_apiserver_ready);
+            update(&mut self.kubelet_stopped_at, is_apiserver_ready && is_running(node, "kubelet"));
+        }
+    }
+
+    /// Whether the probe fails because no API server is ready.
+    pub(super) fn lacks_apiserver(&self, world: &ScenarioWorld) -> bool {
+        let mut apiservers = world.nodes.keys().filter(|name| world.topology.runs_apiserver(name));
+        self.is_readable && apiservers.all(|name| self.apiserver_stopped_at.contains_key(name))
+    }
+
+    pub(super) fn probe_data(&self, world: &ScenarioWorld, sent: MonotonicTime) -> ProbeData {
+        if !self.is_readable {
+            return ProbeData::ControlPlaneObjects(ControlPlaneObjects::default());
+        }
+        let leaders = leader_leases(world, sent);
+        let has_controller_manager = leaders.controller_manager_renewal_age == Some(Duration::ZERO);
+        let mut kubelets = BTreeMap::new();
+        for (name, node) in world.nodes.iter().filter(|(name, _)| world.topology.runs_apiserver(name)) {
+            let age = |stopped_at: &BTreeMap<NodeName, MonotonicTime>| {
+                stopped_at.get(name).map_or(Duration::ZERO, |at| sent.duration_since(*at))
+            };
+            let is_marked_lost = has_controller_manager && age(&self.kubelet_stopped_at) >= NODE_MONITOR_GRACE_PERIOD;
+            let lacks_runtime = !is_running(node, "containerd");
+            let mirror_pod = |(_, container): (&str, &'static str)| {
+                let pod = self.pods.get(&(name.clone(), container)).cloned().unwrap_or_default();
+                if pod.is_deleted { None } else { Some(pod.to_mirror_pod(container, sent)) }
+            };
+            let report = KubeletReport {
+                is_node_ready: Some(!is_marked_lost && !lacks_runtime),
+                not_ready_message: (lacks_runtime && !is_marked_lost).then(|| "container runtime is down".to_owned()),
+                lease_age: Some(age(&self.kubelet_stopped_at)),
+                apiserver_lease_age: Some(age(&self.apiserver_stopped_at)),
+                mirror_pods: COMPONENTS.into_iter().filter_map(mirror_pod).collect(),
+            };
+            kubelets.insert(name.clone(), report);
+        }
+        let (stopped, total, since) = world.node_leases_stopped_total_since;
+        let worker_age = |index| if index < stopped { sent.duration_since(since) } else { Duration::ZERO };
+        let workers: Vec<_> = (0..total).map(|index| (worker_age(index), format!("node{}", total - index))).collect();
+        let ages = kubelets.iter().filter_map(|(name, report)| Some((report.lease_age?, name.as_str())));
+        let node_leases =
+            NodeLeases::from_renewal_ages(ages.chain(workers.iter().map(|(age, name)| (*age, name.as_str()))));
+        let reads_leases = !world.held_credentials.contains(&"etcd");
+        ProbeData::ControlPlaneObjects(ControlPlaneObjects {
+            leader_leases: reads_leases.then_some(leaders),
+            node_leases: reads_leases.then_some(node_leases),
+            kubelets,
+        })
+    }
+}
+
+fn is_running(node: &SimNode, service: &str) -> bool {
+    node.service_states.get(service).is_some_and(|state| state == "Running")
+}
