@@ -33,6 +33,20 @@ const OPTIONAL_CREDENTIALS: [(ProbeConfigPrerequisite, MissingCredential); 3] = 
     ),
 ];
 
+/// Says in one short line what the missing credentials would add. It names no file, because a check may run with only
+/// a kubeconfig. `is_missing` gets each [`MissingCredential::config_key`].
+pub fn describe_missing_access(is_missing: impl Fn(&str) -> bool) -> Option<&'static str> {
+    Some(match (is_missing("kubernetes"), is_missing("etcd"), is_missing("talos")) {
+        (false, false, false) => return None,
+        (false, false, true) => "Node access (Talos only) adds service states, logs and repairs.",
+        (false, true, false) => "An `etcd` credential adds direct quorum checks, disk metrics and snapshots.",
+        (false, true, true) => "An `etcd` credential adds quorum checks; node access (Talos only) adds logs.",
+        (true, false, false) => "A `kubernetes` credential adds API server readiness checks.",
+        (true, false, true) => "A `kubernetes` credential adds readiness; node access (Talos only) adds logs.",
+        (true, true, _) => "`kubernetes` and `etcd` credentials add readiness and direct quorum checks.",
+    })
+}
+
 /// The credentials that are not configured, the most useful first.
 pub fn missing_credentials(is_configured: impl Fn(ProbeConfigPrerequisite) -> bool) -> Vec<MissingCredential> {
     OPTIONAL_CREDENTIALS.into_iter().filter(|(needs, _)| !is_configured(*needs)).map(|(_, missing)| missing).collect()

@@ -2,10 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use defib_engine::observation::{ProbeConfigPrerequisite, ProbeKind};
 use defib_system::wall_clock;
 
 use super::TerminalPage;
-use crate::api::{CheckReport, HealthLevel};
+use crate::api::{
+    CheckReport, ClusterStateJson, ClusterStateSource, HealthLevel, UnevaluatedFindingJson, UnknownReasonJson,
+    describe_missing_access,
+};
 use crate::plural::pluralize;
 
 /// How many of the risks that a one-shot check cannot evaluate are named.
@@ -32,6 +36,52 @@ pub(super) fn next_command(report: &CheckReport, daemon_running: bool) -> (&'sta
             ("recover --dry-run", true, "shows each playbook's safety checks without making changes")
         }
         HealthLevel::Unknown => ("check -o json", false, "shows all probe results, checks and metrics"),
+    }
+}
+
+/// Returns the key of the credential without which a finding cannot be evaluated.
+fn missing_credential_key(unknown: &UnevaluatedFindingJson) -> Option<&'static str> {
+    let UnknownReasonJson::ProbeNotConfigured { probe, text: None } = unknown.reason.without_node_wrapper() else {
+        return None;
+    };
+    match ProbeKind::from_name(probe)?.spec().config_requirement {
+        ProbeConfigPrerequisite::KubernetesCredential | ProbeConfigPrerequisite::KubernetesOrEtcdCredential => {
+            Some("kubernetes")
+        }
+        ProbeConfigPrerequisite::EtcdCredential
+        | ProbeConfigPrerequisite::EtcdOrTalosCredential
+        | ProbeConfigPrerequisite::EtcdMetricsPort => Some("etcd"),
+        ProbeConfigPrerequisite::TalosCredential => Some("talos"),
+        _ => None,
+    }
+}
+
+/// Whether the line about missing access covers this finding.
+pub(super) fn lacks_credential(unknown: &UnevaluatedFindingJson) -> bool {
+    missing_credential_key(unknown).is_some()
+}
+
+impl ClusterStateJson {
+    /// Returns one line for all faults that cannot be evaluated without another credential. A one-shot check has that
+    /// line in its footer instead.
+    pub(super) fn missing_access_hint(&self) -> Option<String> {
+        if self.source == ClusterStateSource::OneOffCheck {
+            return None;
+        }
+        let faults = || self.unknown_findings.iter().filter(|unknown| unknown.is_degraded_or_worse());
+        let is_missing = |key: &str| {
+            (key != "etcd" || self.topology.has_etcd())
+                && faults().any(|unknown| missing_credential_key(unknown) == Some(key))
+        };
+        describe_missing_access(is_missing).map(str::to_owned)
+    }
+}
+
+/// Adds one line that says what the missing credentials would add.
+pub(super) fn push_missing_access(report: &CheckReport, page: &mut TerminalPage) {
+    let is_missing = |key: &str| report.missing_credentials.iter().any(|missing| missing.config_key == key);
+    if let Some(text) = describe_missing_access(is_missing) {
+        page.push_line(&format!("? {text}"));
     }
 }
 
