@@ -1,4 +1,4 @@
-//! Everything that talks to a cluster: clients, probes, actions, snapshots, the API fallback.
+//! Everything that talks to a cluster: clients, discovery, probes, actions, snapshots, the API fallback.
 //!
 //! This crate makes no decisions, and does not depend on the journal or the user interfaces.
 
@@ -6,6 +6,8 @@ pub mod action_execution;
 pub mod api_fallback;
 pub mod certificate_authority;
 pub mod client;
+pub mod credential_setup;
+pub mod discovery;
 pub mod etcd_snapshot;
 pub mod fleet_clients;
 pub mod hypervisor;

@@ -1,0 +1,345 @@
+//! Discovers a cluster's control plane from a kubeconfig: its nodes, endpoint, distribution and datastore.
+//!
+//! [`api_objects`] reads the API, and [`control_plane`] interprets the objects. This module then tests what defib can
+//! reach from this host. An address that is unreachable while the API works is not a failure of the cluster, unless
+//! the same port is reachable on another node.
+//!
+//! If the kubeconfig's server does not respond, the nodes come from an earlier run ([`cache`]) or from the caller.
+
+mod api_objects;
+pub mod cache;
+mod config_entry;
+mod control_plane;
+mod description;
+mod endpoint;
+#[cfg(test)]
+mod tests;
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use api_objects::ClusterObjects;
+pub use config_entry::{ENDPOINT_NODE_NAME, render_cluster_entry};
+use defib_engine::platform::Platform;
+use defib_system::stall_free_time::StallExcludingInstant;
+use defib_transport::ProbeError;
+use defib_transport::dns::dial_first_reachable;
+pub use endpoint::{DiscoveredEndpoint, EndpointKind, ManagedProvider, ProxyKind};
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
+
+use crate::client::kubectl::KubectlClient;
+
+/// The deadline of one round of concurrent requests. A healthy cluster needs two to four rounds.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(2_500);
+/// A firewall that drops packets to etcd delays every run by this time.
+const ETCD_CONNECT_TIMEOUT: Duration = Duration::from_millis(1_200);
+const DEFAULT_APISERVER_PORT: u16 = 6443;
+const DEFAULT_ETCD_PORT: u16 = 2379;
+
+/// A control plane, as far as it is visible from this host.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct DiscoveredCluster {
+    /// Derived from the context's name, and valid in `defib.yaml`.
+    #[serde(skip)]
+    pub name: String,
+    /// The API server nodes first. They are not probed if `endpoint_only` is set.
+    pub nodes: Vec<DiscoveredNode>,
+    /// The nodes that a configuration cannot express: too many, no address of their own, or another port.
+    pub omitted_nodes: Vec<String>,
+    pub apiserver_port: u16,
+    pub etcd_port: u16,
+    #[serde(skip)]
+    pub endpoint: DiscoveredEndpoint,
+    #[serde(with = "cache::platform_keyword")]
+    pub platform: Platform,
+    pub datastore: DatastoreKind,
+    /// Whether defib can probe etcd from this host.
+    pub is_etcd_reachable: bool,
+    /// Why defib can probe only the kubeconfig's server.
+    pub endpoint_only: Option<EndpointOnlyReason>,
+    /// Why the kubeconfig's server did not list the nodes.
+    #[serde(skip)]
+    pub endpoint_error: Option<ProbeError>,
+    #[serde(skip)]
+    pub node_source: NodeSource,
+    /// When the API listed the nodes, in Unix milliseconds.
+    pub discovered_at_ms: i64,
+}
+
+/// A machine that runs an API server, an etcd member, or both.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiscoveredNode {
+    /// A DNS subdomain: the Node's name, if there is a Node.
+    pub name: String,
+    pub address: IpAddr,
+    /// All addresses that its Node reports.
+    pub known_addresses: Vec<IpAddr>,
+    pub runs_apiserver: bool,
+    pub runs_etcd: bool,
+    /// Only the `kubernetes` EndpointSlice shows this node, and only while its API server runs.
+    pub is_only_in_endpoint_slice: bool,
+    /// Since when the node has been missing from that EndpointSlice, in Unix milliseconds.
+    pub missing_since_ms: Option<i64>,
+}
+
+/// Where the API servers store their data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DatastoreKind {
+    /// etcd runs on the API server nodes.
+    StackedEtcd,
+    /// At least one etcd member has a machine of its own.
+    ExternalEtcd,
+    /// etcd accepts clients only on 127.0.0.1, as on k0s.
+    LoopbackEtcd,
+    /// SQLite, another database behind kine, or dqlite.
+    Sql,
+    Unknown,
+}
+
+/// Why defib cannot probe the nodes. It displays as one sentence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum EndpointOnlyReason {
+    ManagedCluster(ManagedProvider),
+    /// The API shows no control plane nodes.
+    HostedControlPlane,
+    Proxy(ProxyKind),
+    NodeListForbidden,
+    /// No node responds at its own address, although the endpoint did.
+    NodesUnreachable,
+    /// The API listed no nodes, and none are known.
+    ApiUnavailable,
+}
+
+/// Where the node list comes from.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum NodeSource {
+    /// The API, during this run.
+    Api,
+    /// An earlier run, and the caller's nodes.
+    Cache,
+    /// Only the caller's nodes, if any.
+    #[default]
+    Caller,
+}
+
+/// A control plane node that the operator named.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GivenNode {
+    pub host_name: Option<String>,
+    pub address: IpAddr,
+    pub apiserver_port: Option<u16>,
+}
+
+/// Discovers the control plane. `remembered` is the result of an earlier run. A failure is part of the result.
+pub async fn discover(
+    client: &KubectlClient,
+    given: &[GivenNode],
+    remembered: Option<&DiscoveredCluster>,
+    now_ms: i64,
+) -> DiscoveredCluster {
+    let mut blank = DiscoveredCluster::without_nodes(client, now_ms);
+    if given.is_empty()
+        && let Some(reason) = endpoint::detect_proxy_or_provider(client)
+    {
+        blank.endpoint_only = Some(reason);
+        return blank;
+    }
+    let (addresses, objects) = tokio::join!(endpoint::resolve(client), api_objects::fetch(client, None));
+    blank.endpoint.addresses = addresses;
+    let discovery = DiscoveryRun { client, given, remembered, blank };
+    let mut cluster = match objects {
+        Ok(objects) => discovery.with_objects(&objects, None).await,
+        Err(error) => DiscoveredCluster { endpoint_error: Some(error), ..discovery.without_endpoint().await },
+    };
+    control_plane::omit_unsupported_nodes(&mut cluster);
+    cluster.endpoint.kind = endpoint::classify(&cluster);
+    cluster
+}
+
+impl DiscoveredCluster {
+    fn without_nodes(client: &KubectlClient, now_ms: i64) -> DiscoveredCluster {
+        // The users of kubeadm's admin.conf and super-admin.conf.
+        let is_kubeadm = matches!(client.user_name(), Some("kubernetes-admin" | "kubernetes-super-admin"));
+        DiscoveredCluster {
+            name: config_entry::cluster_name(client.context_name()),
+            nodes: Vec::new(),
+            omitted_nodes: Vec::new(),
+            apiserver_port: DEFAULT_APISERVER_PORT,
+            etcd_port: DEFAULT_ETCD_PORT,
+            endpoint: DiscoveredEndpoint::new(&client.server().host, client.server().port),
+            platform: if is_kubeadm { Platform::Kubeadm } else { Platform::Other },
+            datastore: DatastoreKind::Unknown,
+            is_etcd_reachable: false,
+            endpoint_only: None,
+            endpoint_error: None,
+            node_source: NodeSource::Caller,
+            discovered_at_ms: now_ms,
+        }
+    }
+
+    fn apiserver_addresses(&self) -> Vec<SocketAddr> {
+        let nodes = self.nodes.iter().filter(|node| node.runs_apiserver).take(control_plane::MAX_NODES);
+        nodes.map(|node| SocketAddr::new(node.address, self.apiserver_port)).collect()
+    }
+
+    /// Adds the operator's nodes. A known node is probed at the given address.
+    fn add_given_nodes(&mut self, given: &[GivenNode]) {
+        for GivenNode { host_name, address, apiserver_port } in given {
+            if self.node_source == NodeSource::Caller && self.endpoint.addresses.contains(address) {
+                self.apiserver_port = self.endpoint.port;
+            }
+            let is_same =
+                |node: &&mut DiscoveredNode| node.has_address(*address) || Some(&node.name) == host_name.as_ref();
+            match self.nodes.iter_mut().find(is_same) {
+                Some(node) => node.address = *address,
+                None => self.nodes.push(DiscoveredNode::new(host_name.as_deref(), *address)),
+            }
+            self.apiserver_port = apiserver_port.unwrap_or(self.apiserver_port);
+        }
+    }
+}
+
+impl DiscoveredNode {
+    /// Creates a node with both roles. Without a usable name, it is named after its address.
+    fn new(name: Option<&str>, address: IpAddr) -> DiscoveredNode {
+        DiscoveredNode {
+            name: config_entry::node_name(name, address),
+            address,
+            known_addresses: Vec::new(),
+            runs_apiserver: true,
+            runs_etcd: true,
+            is_only_in_endpoint_slice: false,
+            missing_since_ms: None,
+        }
+    }
+
+    fn has_address(&self, address: IpAddr) -> bool {
+        self.address == address || self.known_addresses.contains(&address)
+    }
+}
+
+/// The inputs of [`discover`].
+struct DiscoveryRun<'a> {
+    client: &'a KubectlClient,
+    given: &'a [GivenNode],
+    remembered: Option<&'a DiscoveredCluster>,
+    /// What the kubeconfig alone shows.
+    blank: DiscoveredCluster,
+}
+
+impl DiscoveryRun<'_> {
+    /// Builds the cluster from the objects that `source` returned. `None` is the kubeconfig's server.
+    async fn with_objects(&self, objects: &ClusterObjects, source: Option<SocketAddr>) -> DiscoveredCluster {
+        let mut cluster = control_plane::interpret_objects(self.blank.clone(), objects, self.remembered);
+        if cluster.endpoint_only.is_some() && self.given.is_empty() {
+            return cluster;
+        }
+        cluster.endpoint_only = None;
+        let mut is_reachable = self.find_responding_node(&cluster).await.is_some();
+        if !self.given.is_empty() {
+            cluster.add_given_nodes(self.given);
+            if !is_reachable {
+                // The given addresses may lead to the same machines through NAT.
+                cluster.nodes.retain(|node| self.given.iter().any(|given| given.address == node.address));
+                is_reachable = self.find_responding_node(&cluster).await.is_some();
+            }
+        }
+        if is_reachable || source.is_some() {
+            self.test_etcd_access(&mut cluster, source).await;
+        } else {
+            cluster.endpoint_only = Some(self.unreachable_nodes_reason(&cluster));
+        }
+        cluster
+    }
+
+    fn unreachable_nodes_reason(&self, cluster: &DiscoveredCluster) -> EndpointOnlyReason {
+        // API servers have a private CA. A self-hosted Omni has a public one.
+        if self.client.ca_pem().is_none() && !self.client.skips_tls_verification() {
+            return EndpointOnlyReason::Proxy(ProxyKind::PublicCa);
+        }
+        if cluster.platform == Platform::Other && cluster.nodes.iter().all(|node| node.is_only_in_endpoint_slice) {
+            return EndpointOnlyReason::HostedControlPlane;
+        }
+        EndpointOnlyReason::NodesUnreachable
+    }
+
+    /// Builds the cluster from the remembered and given nodes, and asks one of them for the current list.
+    async fn without_endpoint(&self) -> DiscoveredCluster {
+        let mut cluster = match self.remembered {
+            Some(remembered) => DiscoveredCluster {
+                name: self.blank.name.clone(),
+                endpoint: self.blank.endpoint.clone(),
+                node_source: NodeSource::Cache,
+                ..remembered.clone()
+            },
+            None => self.blank.clone(),
+        };
+        if !self.given.is_empty() && cluster.endpoint_only.take().is_some() {
+            // These nodes were unreachable while the cluster was healthy.
+            cluster.nodes.retain(|node| self.given.iter().any(|given| node.has_address(given.address)));
+        }
+        cluster.add_given_nodes(self.given);
+        if cluster.nodes.is_empty() {
+            cluster.endpoint_only.get_or_insert(EndpointOnlyReason::ApiUnavailable);
+            return cluster;
+        }
+        if let Some(address) = self.find_responding_node(&cluster).await {
+            cluster.endpoint_only = None;
+            if let Ok(objects) = api_objects::fetch(self.client, Some(address)).await {
+                let current = self.with_objects(&objects, Some(address)).await;
+                if current.endpoint_only.is_none() {
+                    return current;
+                }
+            }
+        }
+        if cluster.datastore == DatastoreKind::Unknown && accepts_etcd_connection(&cluster).await {
+            cluster.datastore = DatastoreKind::StackedEtcd;
+            cluster.is_etcd_reachable = true;
+        }
+        cluster
+    }
+
+    /// Returns the first API server that responds with a certificate of this cluster.
+    async fn find_responding_node(&self, cluster: &DiscoveredCluster) -> Option<SocketAddr> {
+        let deadline = StallExcludingInstant::now() + REQUEST_TIMEOUT;
+        let mut requests = JoinSet::new();
+        for address in cluster.apiserver_addresses() {
+            let client = self.client.clone();
+            requests.spawn(async move {
+                api_objects::get(&client, Some(address), "/version", deadline).await.is_ok().then_some(address)
+            });
+        }
+        while let Some(result) = requests.join_next().await {
+            if let Ok(Some(address)) = result {
+                return Some(address);
+            }
+        }
+        None
+    }
+
+    /// Sets `is_etcd_reachable`. If no member accepts connections while etcd works, a firewall is in between.
+    async fn test_etcd_access(&self, cluster: &mut DiscoveredCluster, source: Option<SocketAddr>) {
+        match cluster.datastore {
+            DatastoreKind::LoopbackEtcd | DatastoreKind::Sql => {}
+            DatastoreKind::Unknown => {
+                if accepts_etcd_connection(cluster).await {
+                    cluster.datastore = DatastoreKind::StackedEtcd;
+                    cluster.is_etcd_reachable = true;
+                }
+            }
+            DatastoreKind::StackedEtcd | DatastoreKind::ExternalEtcd => {
+                let was_reachable = self.remembered.is_none_or(|remembered| remembered.is_etcd_reachable);
+                cluster.is_etcd_reachable = accepts_etcd_connection(cluster).await
+                    || was_reachable && !api_objects::passes_etcd_check(self.client, source).await;
+            }
+        }
+    }
+}
+
+/// Returns whether any etcd member accepts a connection.
+async fn accepts_etcd_connection(cluster: &DiscoveredCluster) -> bool {
+    let members = cluster.nodes.iter().filter(|node| node.runs_etcd).take(control_plane::MAX_NODES);
+    let addresses: Vec<_> = members.map(|node| SocketAddr::new(node.address, cluster.etcd_port)).collect();
+    dial_first_reachable(&addresses, StallExcludingInstant::now() + ETCD_CONNECT_TIMEOUT).await.is_ok()
+}
