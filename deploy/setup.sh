@@ -6,6 +6,7 @@
 #   lab      lab dependencies: containerd, runc and network tools
 #   judges   test dependencies: Prometheus, Alertmanager, HAProxy, a JSON Schema validator, a browser, npm, pip,
 #            and the tools used in the commands that defib prints
+#   kubeadm  tools for building the root file system of the kubeadm lab
 #   dist     tools for building the packages
 #   install  tools for testing the packages
 #
@@ -49,6 +50,8 @@ case $purpose in
     packages=(gcc-aarch64-linux-gnu musl-tools ca-certificates) ;;
   install)
     packages=(systemd-container debootstrap podman runc qemu-user-static curl python3) ;;
+  kubeadm)
+    packages=(mmdebstrap debian-archive-keyring) ;;
   judges)
     packages=(prometheus prometheus-alertmanager python3-jsonschema python3-yaml python3-pip
       systemd netcat-openbsd iputils-ping tcpdump sysstat procps haproxy) ;;
@@ -59,7 +62,7 @@ case $purpose in
     said=$(cd "$(dirname "$0")/../tests/lab/programs/talos" && go list -m 2>&1) || fail "$needs_go: ${said##*$'\n'}"
     packages=(containerd runc containernetworking-plugins iproute2 nftables iputils-arping openssl) ;;
   *)
-    fail "usage: setup.sh [build|lint|lab|judges|dist|install]" ;;
+    fail "usage: setup.sh [build|lint|lab|judges|kubeadm|dist|install]" ;;
 esac
 
 missing=()

@@ -8,6 +8,7 @@
 mod axe_core;
 mod binary_groups;
 mod conda;
+mod debian;
 mod pypi;
 
 use std::os::unix::fs::PermissionsExt;
@@ -19,9 +20,11 @@ use ring::digest::{SHA256, digest};
 
 pub use self::axe_core::provide_axe_core;
 use self::binary_groups::{
-    BinaryGroup, BinarySpec, KUBERNETES_AND_ETCD_CLIS, LAB_BINARIES, PROXMOX_CLIENT_BINARIES, SupportedVersions,
-    TALOS_NODE_BINARIES, TALOSCTL_BINARIES,
+    BinaryGroup, BinarySpec, CONDA_KUBERNETES, KUBERNETES_AND_ETCD_CLIS, LAB_BINARIES, PROXMOX_CLIENT_BINARIES,
+    SCHEDULER_BINARIES, SupportedVersions, TALOS_NODE_BINARIES, TALOSCTL_BINARIES,
 };
+use self::conda::CondaEnvironment;
+pub(crate) use self::debian::provide_debian_archive;
 use crate::node_components::image::to_hex;
 use crate::system::process::{ProcessError, find_in_path, is_executable, run_for_stdout};
 
@@ -68,6 +71,12 @@ pub enum ProvideBinaryError {
     /// micromamba did not install a package.
     #[error("cannot install from conda-forge: {0}")]
     Conda(ProcessError),
+    /// Only conda-forge has Kubernetes in other versions.
+    #[error("cannot install Kubernetes {0}: `micromamba` is missing")]
+    NoMicromamba(String),
+    /// The root file system of the kubeadm nodes could not be built.
+    #[error("cannot build Debian for the nodes (`deploy/setup.sh kubeadm` installs the tools): {0}")]
+    Debian(ProcessError),
     /// axe-core, the script that checks pages, could not be fetched.
     #[error("cannot fetch axe-core from the npm registry: {0}")]
     AxeCore(String),
@@ -107,6 +116,31 @@ pub fn provide_kubernetes_and_etcd_clis(report: &dyn Fn(&str)) -> Result<Vec<Ava
 /// `machined` is not executable, because outside its container it reboots the machine.
 pub fn provide_talos_node_binaries(report: &dyn Fn(&str)) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
     provide_binary_groups(&TALOS_NODE_BINARIES, report)
+}
+
+/// Provides the binaries of a kubeadm lab. With `kubernetes_version`, those of Kubernetes come from conda-forge.
+pub fn provide_kubeadm_node_binaries(
+    kubernetes_version: Option<&str>,
+    report: &dyn Fn(&str),
+) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
+    let mut binaries = Vec::new();
+    for group in LAB_BINARIES.iter().chain(&KUBERNETES_AND_ETCD_CLIS).chain(&SCHEDULER_BINARIES) {
+        let Some(version) = kubernetes_version.filter(|_| group.conda_environment.is_some()) else {
+            binaries.extend(provide_binary_groups(std::slice::from_ref(group), report)?);
+            continue;
+        };
+        let environment =
+            CondaEnvironment { name: CONDA_KUBERNETES.name, packages: CONDA_KUBERNETES.packages, version };
+        let directory = environment.ensure_installed(report)?;
+        let directory = directory.ok_or_else(|| ProvideBinaryError::NoMicromamba(version.to_owned()))?;
+        binaries.extend(group.binaries.iter().map(|spec| AvailableLabBinary {
+            name: spec.name.to_owned(),
+            version: version.to_owned(),
+            path: directory.join(spec.name),
+            origin: "conda-forge".to_owned(),
+        }));
+    }
+    Ok(binaries)
 }
 
 /// Provides the Proxmox VE clients that check the lab's simulation: first `lab-proxmox`, which uses go-proxmox, then

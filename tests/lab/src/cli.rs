@@ -13,8 +13,8 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use defib_lab::drill::{self, DRILL_NAMES, DrillOptions, DrillSeriesOptions, TimelineOutput};
 use defib_lab::fault::{LabFaultKind, ParseFaultError};
 use defib_lab::layout::{
-    API_SERVER_PORT, DEFIB_HOST_ADDRESS, GATEWAY_ADDRESS, LabHypervisorHost, NETWORK_DEVICE, PROXMOX_PORT,
-    ParseNamespaceError, ParseNodeError, VIP,
+    API_SERVER_PORT, DEFIB_HOST_ADDRESS, GATEWAY_ADDRESS, HAPROXY_PORT, LabHypervisorHost, NETWORK_DEVICE,
+    PROXMOX_PORT, ParseNamespaceError, ParseNodeError, VIP,
 };
 use defib_lab::proxmox::{
     self, GuestWorkload, InventoryFile, ProxmoxConnectionDetails, ProxmoxInventory, ProxmoxRelease,
@@ -71,6 +71,12 @@ enum LabCommand {
         /// Add two workers and a node controller that marks an unresponsive node NotReady after 10 s
         #[arg(long, conflicts_with = "talos")]
         workers: bool,
+        /// Run Debian nodes with systemd, keepalived and HAProxy, set up by kubeadm (uses about 5 GB)
+        #[arg(long, conflicts_with_all = ["talos", "workers", "back_off_cap"])]
+        kubeadm: bool,
+        /// Install this Kubernetes version from conda-forge on the kubeadm nodes, such as 1.29.4
+        #[arg(long, value_name = "VERSION", requires = "kubeadm", value_parser = parse_version)]
+        kubernetes: Option<String>,
     },
     /// Stop and remove the lab, in any state
     Down,
@@ -159,6 +165,11 @@ enum LabCommand {
     TalosImages,
     #[command(hide = true)]
     TalosNode {
+        #[arg(value_parser = parse_node)]
+        node: LabNode,
+    },
+    #[command(hide = true)]
+    KubeadmNode {
         #[arg(value_parser = parse_node)]
         node: LabNode,
     },
@@ -276,6 +287,11 @@ fn parse_release(text: &str) -> Result<ProxmoxRelease, String> {
     }
 }
 
+fn parse_version(text: &str) -> Result<String, String> {
+    let is_version = text.split('.').count() == 3 && text.split('.').all(|number| number.parse::<u16>().is_ok());
+    if is_version { Ok(text.to_owned()) } else { Err("expected a version such as 1.29.4".to_owned()) }
+}
+
 fn parse_component(text: &str) -> Result<LabComponent, String> {
     LabComponent::ALL
         .into_iter()
@@ -310,6 +326,8 @@ fn build_binaries(json: bool, judges: bool) -> Result<(), CliError> {
         programs.extend(defib_lab::ensure_talosctl_installed(&print_progress)?);
         programs.extend(defib_lab::provide_kubernetes_and_etcd_clis(&print_progress)?);
         programs.extend(defib_lab::provide_talos_node_binaries(&print_progress)?);
+        let kubeadm_programs = defib_lab::provide_kubeadm_node_binaries(None, &print_progress)?;
+        programs.extend(kubeadm_programs.into_iter().filter(|program| program.name == "kube-scheduler"));
         programs.extend(defib_lab::fetch_or_build_proxmox_clients(&print_progress)?);
         programs.push(defib_lab::provide_axe_core(&print_progress)?);
     }
@@ -321,7 +339,8 @@ fn run(cli: LabCli) -> Result<ExitCode, CliError> {
     let json = cli.output == LabOutputFormat::Json;
     match cli.command {
         LabCommand::Build { judges } => build_binaries(json, judges)?,
-        LabCommand::Up { back_off_cap, in_memory, talos, workers } => {
+        LabCommand::Up { kubeadm: true, kubernetes, .. } => start_kubeadm_lab(kubernetes.as_deref(), json)?,
+        LabCommand::Up { back_off_cap, in_memory, talos, workers, .. } => {
             let lab = Lab::up(&LabUpOptions {
                 on_progress: print_progress,
                 back_off_cap_s: back_off_cap,
@@ -380,12 +399,29 @@ fn run(cli: LabCli) -> Result<ExitCode, CliError> {
         LabCommand::Join { node } => defib_lab::rejoin_as_learner(node)?,
         LabCommand::Machined { node } => defib_lab::run_machined(node, &defib_lab::find_lab_binary()?)?,
         LabCommand::TalosImages => defib_lab::serve_registry()?,
-        LabCommand::TalosNode { node } => {
-            return Err(defib_lab::exec_machined(node).err().ok_or("machined exited")?.into());
-        }
+        LabCommand::TalosNode { node } => match defib_lab::exec_machined(node)? {},
+        LabCommand::KubeadmNode { node } => match defib_lab::exec_systemd(node)? {},
         LabCommand::VipAgent { node } => defib_lab::vip_agent::run_vip_agent(vip_agent_options(node))?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn start_kubeadm_lab(kubernetes_version: Option<&str>, json: bool) -> Result<(), CliError> {
+    let lab = Lab::up_with_kubeadm(kubernetes_version, print_progress)?;
+    let usage = format!(
+        "
+The kubeadm lab is up: cp1, cp2 and cp3; control plane endpoint {VIP}:{HAPROXY_PORT}.
+The lab is reachable only through the ops host ({DEFIB_HOST_ADDRESS}):
+
+  defib-lab exec ops -- defib check --kubeconfig {kubeconfig}
+  defib-lab exec cp1 -- kubectl get nodes               run a command on a node, as root
+  defib-lab exec cp2 -- systemctl stop kubelet
+  defib-lab status · reboot cp3 · down
+",
+        kubeconfig = lab.layout().kubeconfig_file().display(),
+    );
+    print_result(json, &lab.metadata(), &usage);
+    Ok(())
 }
 
 /// Injects the fault into the lab, or into a standalone Proxmox if `state` is given.

@@ -6,6 +6,7 @@
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
+use crate::kubeadm::{self, KubeadmLabError};
 use crate::layout::{LabComponent, LabLayout, LabNamespace, lab_name, node_cgroup};
 use crate::system::cgroup::{CgroupError, CgroupHierarchies};
 use crate::system::cgroup_limits;
@@ -20,6 +21,9 @@ pub enum ExecError {
     /// The cgroup could not be joined.
     #[error(transparent)]
     Cgroup(#[from] CgroupError),
+    /// A kubeadm node could not be entered.
+    #[error(transparent)]
+    Kubeadm(#[from] KubeadmLabError),
     /// A new session could not be created.
     #[error("cannot detach from the terminal")]
     Detach(#[source] nix::errno::Errno),
@@ -40,11 +44,23 @@ pub struct ExecTarget {
 }
 
 /// Replaces this process with the binary; returns only on failure. For single-threaded processes.
+///
+/// On a kubeadm node, the binary is one of the node's own and runs in all of its namespaces, as on its console.
 pub fn exec_at_target(target: ExecTarget, program: &str, arguments: &[String]) -> ExecError {
     if let Err(e) = join_namespace_and_cgroup(target) {
         return e;
     }
-    let source = Command::new(program).args(arguments).exec();
+    let layout = LabLayout::default();
+    let mut command = match (target.namespace, target.component) {
+        (LabNamespace::Node(node), None) if layout.uses_kubeadm() => {
+            match kubeadm::console_command(&layout, node, program) {
+                Ok(command) => command,
+                Err(error) => return error.into(),
+            }
+        }
+        _ => Command::new(program),
+    };
+    let source = command.args(arguments).exec();
     ExecError::Run { program: program.to_owned(), source }
 }
 

@@ -16,6 +16,7 @@ use crate::binaries::{self, AvailableLabBinary, ProvideBinaryError};
 use crate::client_config_files::{self, ClientConfigFilesError};
 use crate::fault::{self, FaultError, LabFault};
 use crate::kube_api::KubeApiError;
+use crate::kubeadm::{self, KubeadmLabError};
 use crate::layout::{self, LAB_NAME_VAR, LabComponent, LabLayout, LabNamespace, LabNode, node_cgroup};
 use crate::machined::{self, TalosCallRecord};
 use crate::node_components::image::{self, ImageBuildError};
@@ -98,6 +99,12 @@ pub enum LabError {
     /// Real nodes of Talos.
     #[error(transparent)]
     Talos(#[from] TalosLabError),
+    /// The nodes of kubeadm.
+    #[error(transparent)]
+    Kubeadm(#[from] KubeadmLabError),
+    /// The operation is for the simulated nodes.
+    #[error("a kubeadm lab has no predefined faults: break and repair a node with `defib-lab exec NODE -- COMMAND`")]
+    UnsupportedWithKubeadm,
     /// The image.
     #[error(transparent)]
     Image(#[from] ImageBuildError),
@@ -238,17 +245,44 @@ impl Lab {
             programs.extend(binaries::ensure_talosctl_installed(&options.on_progress)?);
             programs.extend(binaries::provide_talos_node_binaries(&options.on_progress)?);
         }
-        let lock = lock_lab(&lab.layout)?;
-        if lab.is_up() {
-            return Err(LabError::AlreadyUp);
-        }
-        teardown::tear_down(&lab.layout, &lab.cgroups)?;
+        let lock = lab.lock_and_remove_leftovers()?;
         if options.keeps_files_in_memory {
             mount::mount_tmpfs(lab.layout.run_dir(), if options.uses_real_talos { TALOS_TMPFS_GB } else { TMPFS_GB })?;
         }
         lab.write_files(&programs, &cni, options)?;
         network::create_lab_network(&lab.layout)?;
         Ok((lab, programs, lock))
+    }
+
+    /// Starts a lab of Debian nodes with `kubeadm init` and `kubeadm join`, like [`Lab::up`]. Its files are always in
+    /// memory. `kubernetes_version`, such as `1.29.4`, needs `micromamba`.
+    pub fn up_with_kubeadm(kubernetes_version: Option<&str>, progress: fn(&str)) -> Result<Self, LabError> {
+        check_tools()?;
+        let lab = Self::attach_even_if_down()?;
+        let programs = binaries::provide_kubeadm_node_binaries(kubernetes_version, &progress)?;
+        let debian_archive = binaries::provide_debian_archive(&progress)?;
+        let _lock = lab.lock_and_remove_leftovers()?;
+        mount::mount_tmpfs(lab.layout.run_dir(), TMPFS_GB)?;
+        lab.link_binaries(&programs)?;
+        network::create_lab_network(&lab.layout)?;
+        kubeadm::start_cluster(&lab, &debian_archive, &progress)?;
+        readiness::wait_until_ready(&lab.layout, &|_| {})?;
+        lab.mark_ready(programs, &LabUpOptions::default())?;
+        Ok(lab)
+    }
+
+    /// Takes the lab's lock and removes an incomplete lab. Fails if a lab is up.
+    fn lock_and_remove_leftovers(&self) -> Result<File, LabError> {
+        let lock = lock_lab(&self.layout)?;
+        if self.is_up() {
+            return Err(LabError::AlreadyUp);
+        }
+        teardown::tear_down(&self.layout, &self.cgroups)?;
+        Ok(lock)
+    }
+
+    pub(crate) fn reject_kubeadm(&self) -> Result<(), LabError> {
+        if self.layout.uses_kubeadm() { Err(LabError::UnsupportedWithKubeadm) } else { Ok(()) }
     }
 
     /// Records that the lab started completely.
@@ -305,6 +339,7 @@ impl Lab {
 
     /// Injects a fault, and returns once it is in effect.
     pub fn inject_fault(&self, fault: LabFault) -> Result<(), LabError> {
+        self.reject_kubeadm()?;
         Ok(fault::inject_fault(fault, self)?)
     }
 
@@ -339,6 +374,7 @@ impl Lab {
     /// is waited for. Every machine then reports that it booted ten minutes earlier, because one of defib's guards
     /// waits for five minutes after a boot.
     pub fn clear_faults_and_recover(&self) -> Result<(), LabError> {
+        self.reject_kubeadm()?;
         let _lock = lock_lab(&self.layout)?;
         // A lab of only etcds and API servers has no Proxmox.
         if self.layout.proxmox_inventory_file().exists() {
@@ -387,6 +423,13 @@ impl Lab {
         Ok(command)
     }
 
+    /// Returns a command that runs a binary on a node: see [`crate::exec_at_target`].
+    pub fn command_on_node(&self, node: LabNode, program: &str) -> Command {
+        let mut command = Command::new(&self.binary);
+        command.args(["exec", node.name(), "--", program]);
+        command
+    }
+
     /// Returns the calls that a node's machined has received, in the order of its responses.
     pub fn read_talos_calls(&self, node: LabNode) -> Result<Vec<TalosCallRecord>, LabError> {
         machined::read_call_log(&self.layout.talos_call_log_file(node))
@@ -405,7 +448,8 @@ impl Lab {
         self.layout.ready_marker_file().exists() && !self.cgroups.process_ids(layout::lab_name()).is_empty()
     }
 
-    fn write_files(&self, programs: &[AvailableLabBinary], cni: &Path, options: &LabUpOptions) -> Result<(), LabError> {
+    /// Creates the lab's directories, and a symlink to each binary.
+    fn link_binaries(&self, programs: &[AvailableLabBinary]) -> Result<(), LabError> {
         let layout = &self.layout;
         for dir in [layout.pki_dir(), layout.run_dir().join("namespaces"), layout.run_dir().join("programs")] {
             std::fs::create_dir_all(&dir).map_err(|source| LabError::FileWrite { path: dir, source })?;
@@ -415,6 +459,12 @@ impl Lab {
             let linked = std::os::unix::fs::symlink(&program.path, &link);
             linked.map_err(|source| LabError::FileWrite { path: link, source })?;
         }
+        Ok(())
+    }
+
+    fn write_files(&self, programs: &[AvailableLabBinary], cni: &Path, options: &LabUpOptions) -> Result<(), LabError> {
+        let layout = &self.layout;
+        self.link_binaries(programs)?;
         let loopback = cni.join("loopback");
         let link = layout.binary_symlink("cni-loopback");
         let linked = std::os::unix::fs::symlink(loopback, &link);
@@ -463,8 +513,11 @@ impl Lab {
         std::fs::write(&path, "").map_err(|source| LabError::FileWrite { path, source })
     }
 
-    /// Boots a node: starts machined, which starts the rest, and the VIP agent.
+    /// Boots a node: starts machined, which starts the rest, and the VIP agent. With kubeadm, starts systemd.
     pub(crate) fn boot_node(&self, node: LabNode) -> Result<(), LabError> {
+        if self.layout.uses_kubeadm() {
+            return Ok(kubeadm::boot_node(self, node)?);
+        }
         self.start_agent(node, LabComponent::Machined)?;
         if node.is_worker() { Ok(()) } else { self.start_agent(node, LabComponent::VipAgent) }
     }

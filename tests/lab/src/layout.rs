@@ -35,6 +35,8 @@ pub const BRIDGE_DEVICE: &str = "br0";
 pub const FALLBACK_API_PROXY_ADDRESS: ([u8; 4], u16) = ([127, 0, 0, 1], 16443);
 /// The port of an API server.
 pub const API_SERVER_PORT: u16 = 6443;
+/// The port of HAProxy on every kubeadm node, and so of the control plane endpoint.
+pub const HAPROXY_PORT: u16 = 8443;
 /// The port of a simulated machined.
 pub const TALOS_PORT: u16 = 50000;
 /// etcd's storage quota: many times what the lab needs, but small enough to fill in a test.
@@ -408,6 +410,26 @@ impl LabLayout {
     /// Whether the nodes are real Talos.
     pub(crate) fn uses_real_talos(&self) -> bool {
         self.talos_machine_config_file().exists()
+    }
+
+    /// The disks of the kubeadm nodes. They are outside the nodes' directories, whose mounts end at a reboot.
+    pub(crate) fn kubeadm_dir(&self) -> PathBuf {
+        self.run_dir.join("kubeadm")
+    }
+
+    /// The root file system of a kubeadm node.
+    pub(crate) fn kubeadm_root_dir(&self, node: LabNode) -> PathBuf {
+        self.kubeadm_dir().join(node.name())
+    }
+
+    /// The ID of a kubeadm node's init process, as this machine sees it.
+    pub(crate) fn init_pid_file(&self, node: LabNode) -> PathBuf {
+        self.node_dir(node).join("init.pid")
+    }
+
+    /// Whether the nodes run Debian and were set up by kubeadm.
+    pub fn uses_kubeadm(&self) -> bool {
+        self.kubeadm_dir().exists()
     }
 
     /// The image that all containers of the lab share.

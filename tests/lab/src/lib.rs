@@ -16,6 +16,7 @@ mod exec;
 pub mod fault;
 mod https;
 mod kube_api;
+mod kubeadm;
 mod lab;
 pub mod layout;
 mod machined;
@@ -35,13 +36,16 @@ mod workers;
 
 pub use binaries::{
     AvailableLabBinary, ProvideBinaryError, ensure_talosctl_installed, fetch_or_build_proxmox_clients,
-    provide_axe_core, provide_kubernetes_and_etcd_clis, provide_lab_binaries, provide_talos_node_binaries,
+    provide_axe_core, provide_kubeadm_node_binaries, provide_kubernetes_and_etcd_clis, provide_lab_binaries,
+    provide_talos_node_binaries,
 };
 pub use etcd_rejoin::{EtcdJoinError, rejoin_as_learner};
 pub use exec::{ExecError, ExecTarget, exec_at_target};
 pub use fault::LabFault;
 pub use https::LabHttpsError;
 pub use kube_api::KubeApiError;
+pub use kubeadm::KubeadmLabError;
+pub use kubeadm::node_init::exec_systemd;
 pub use lab::{ExclusiveLabLock, Lab, LabError, LabMetadata, LabUpOptions, find_lab_binary};
 pub use layout::{LabComponent, LabLayout, LabNamespace, LabNode};
 pub use machined::{MachinedError, TalosCallRecord, run_machined};

@@ -23,17 +23,18 @@ impl Lab {
 
     /// Reboots a node, erasing its etcd data while it is off.
     pub fn erase_etcd_and_reboot(&self, node: LabNode) -> Result<(), LabError> {
+        self.reject_kubeadm()?;
         self.power_cycle(node, true)
     }
 
     /// Powers a node off until [`Lab::power_on`].
-    pub(crate) fn power_off(&self, node: LabNode) -> Result<(), LabError> {
+    pub fn power_off(&self, node: LabNode) -> Result<(), LabError> {
         let _lock = lock_node_power(self.layout(), node)?;
         self.cut_power(node)
     }
 
     /// Powers a node on. Returns when it boots.
-    pub(crate) fn power_on(&self, node: LabNode) -> Result<(), LabError> {
+    pub fn power_on(&self, node: LabNode) -> Result<(), LabError> {
         let _lock = lock_node_power(self.layout(), node)?;
         self.restore_power(node)
     }

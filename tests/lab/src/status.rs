@@ -6,10 +6,10 @@ use serde::Serialize;
 
 use crate::fault::LabFault;
 use crate::lab::{Lab, LabError, LabMetadata};
-use crate::layout::{API_SERVER_PORT, LabComponent, LabNamespace, LabNode, NETWORK_DEVICE, VIP};
-use crate::readiness;
+use crate::layout::{API_SERVER_PORT, HAPROXY_PORT, LabComponent, LabNamespace, LabNode, NETWORK_DEVICE, VIP};
 use crate::system::namespace;
 use crate::system::process::run_for_stdout;
+use crate::{kubeadm, readiness};
 
 #[derive(Clone, Debug, Serialize)]
 pub struct LabStatus {
@@ -40,7 +40,8 @@ pub struct LabNodeStatus {
 
 pub fn collect_lab_status(lab: &Lab) -> Result<LabStatus, LabError> {
     let mut addresses: Vec<_> = LabNode::CONTROL_PLANES.map(LabNode::api_server_address).to_vec();
-    addresses.push((VIP, API_SERVER_PORT).into());
+    let uses_kubeadm = lab.layout().uses_kubeadm();
+    addresses.push((VIP, if uses_kubeadm { HAPROXY_PORT } else { API_SERVER_PORT }).into());
     let results = readiness::readyz_statuses(lab.layout(), &addresses)?;
     let mut results = results.into_iter().map(|result| match result {
         Ok(status) => status.to_string(),
@@ -52,13 +53,16 @@ pub fn collect_lab_status(lab: &Lab) -> Result<LabStatus, LabError> {
     let node_status = |node: LabNode| LabNodeStatus {
         node: node.to_string(),
         address: node.address().to_string(),
-        running: node
-            .components()
-            .iter()
-            .copied()
-            .filter(is_present)
-            .map(|component| (component.name(), lab.is_component_running(node, component)))
-            .collect(),
+        running: if uses_kubeadm {
+            kubeadm::running_services(lab, node)
+        } else {
+            node.components()
+                .iter()
+                .copied()
+                .filter(is_present)
+                .map(|component| (component.name(), lab.is_component_running(node, component)))
+                .collect()
+        },
         readyz_result: if node.is_worker() { "-".to_owned() } else { next_result() },
     };
     let nodes = lab.layout().nodes().map(node_status).collect();
@@ -68,12 +72,13 @@ pub fn collect_lab_status(lab: &Lab) -> Result<LabStatus, LabError> {
             holders.push(node.to_string());
         }
     }
+    let faults = if uses_kubeadm { Vec::new() } else { lab.active_faults()? };
     Ok(LabStatus {
         info: lab.metadata(),
         nodes,
         vip_holders: holders,
         vip_readyz_result: next_result(),
-        faults: lab.active_faults()?.iter().map(LabFault::to_string).collect(),
+        faults: faults.iter().map(LabFault::to_string).collect(),
     })
 }
 

@@ -4,6 +4,7 @@
 pub(crate) mod cgroup;
 pub(crate) mod cgroup_limits;
 pub(crate) mod cgroup_usage;
+pub(crate) mod container_root;
 pub(crate) mod mount;
 pub(crate) mod namespace;
 pub(crate) mod network;

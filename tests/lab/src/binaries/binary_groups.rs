@@ -22,7 +22,7 @@ pub(super) struct BinaryGroup {
     /// The acceptable versions of preinstalled binaries, or `None` if only the pinned build is allowed.
     pub(super) accepted_preinstalled_versions: Option<SupportedVersions>,
     /// The conda-forge packages that contain these binaries, if any.
-    pub(super) conda_environment: Option<CondaEnvironment>,
+    pub(super) conda_environment: Option<CondaEnvironment<'static>>,
 }
 
 /// The versions that the lab supports, as a predicate and as text.
@@ -47,7 +47,7 @@ impl BinarySpec {
 const KUBERNETES_LDFLAGS: &str = "-s -w -X k8s.io/component-base/version.gitVersion=v1.34.4 \
     -X k8s.io/component-base/version.gitMajor=1 -X k8s.io/component-base/version.gitMinor=34";
 
-const CONDA_KUBERNETES: CondaEnvironment = CondaEnvironment {
+pub(super) const CONDA_KUBERNETES: CondaEnvironment<'static> = CondaEnvironment {
     name: "kubernetes",
     packages: &["kubernetes-server", "kubernetes-node", "kubernetes-client"],
     version: "1.34.3",
@@ -182,6 +182,22 @@ pub(super) const KUBERNETES_AND_ETCD_CLIS: [BinaryGroup; 3] = [
         conda_environment: None,
     },
 ];
+
+/// Only a kubeadm lab runs a scheduler.
+pub(super) const SCHEDULER_BINARIES: [BinaryGroup; 1] = [BinaryGroup {
+    name: "the scheduler of Kubernetes",
+    version: "1.34.4",
+    typical_build_duration: "a minute",
+    go_mod: include_str!("../../programs/kubernetes/go.mod"),
+    go_sum: include_str!("../../programs/kubernetes/go.sum"),
+    lab_go_source_files: &[],
+    ldflags: KUBERNETES_LDFLAGS,
+    build_tags: "",
+    copied_module_files: &[],
+    binaries: &[BinarySpec::new("kube-scheduler", "k8s.io/kubernetes/cmd/kube-scheduler")],
+    accepted_preinstalled_versions: None,
+    conda_environment: Some(CONDA_KUBERNETES),
+}];
 
 /// The binaries of a real Talos node, in addition to those of every lab.
 pub(super) const TALOS_NODE_BINARIES: [BinaryGroup; 2] = [

@@ -13,13 +13,13 @@ use crate::system::process::{find_in_path, run_for_stdout};
 const INSTALLED_MARKER: &str = "installed";
 
 /// Packages of conda-forge that are installed together, all in one version.
-pub(super) struct CondaEnvironment {
+pub(super) struct CondaEnvironment<'a> {
     pub(super) name: &'static str,
     pub(super) packages: &'static [&'static str],
-    pub(super) version: &'static str,
+    pub(super) version: &'a str,
 }
 
-impl CondaEnvironment {
+impl CondaEnvironment<'_> {
     /// Returns the directory with the binaries, and installs the packages if necessary. Returns `None` if they are not
     /// installed and `micromamba` is not on the PATH.
     pub(super) fn ensure_installed(&self, log: &dyn Fn(&str)) -> Result<Option<PathBuf>, ProvideBinaryError> {

@@ -79,24 +79,28 @@ impl OciImage {
     }
 }
 
-/// Writes the image as a tar of an OCI layout, for `ctr images import`.
+/// Writes the pause image under all of [`IMAGE_NAMES`], for `ctr images import`.
 pub(crate) fn write_image_archive(path: &Path) -> Result<(), ImageBuildError> {
-    let OciImage { manifest, config, layer } = OciImage::build_pause_image()?;
-    let manifests = IMAGE_NAMES.map(|image| {
-        let mut entry = descriptor(&manifest, "manifest.v1+json");
-        entry["annotations"] = json!({ "io.containerd.image.name": image });
-        entry
-    });
-    let index = json!({ "schemaVersion": 2, "manifests": manifests }).to_string();
-    let mut tar = TarBuilder::default().file("oci-layout", 0o644, br#"{"imageLayoutVersion":"1.0.0"}"#).file(
-        "index.json",
-        0o644,
-        index.as_bytes(),
-    );
-    for blob in [&config, &manifest, &layer] {
-        tar = tar.file(&format!("blobs/{}", blob_digest(blob).replace(':', "/")), 0o644, blob);
+    write_oci_archive(path, &[(IMAGE_NAMES.map(str::to_owned).to_vec(), OciImage::build_pause_image()?)])
+}
+
+/// Writes distinct images, each with its names, as a tar of an OCI layout.
+pub(crate) fn write_oci_archive(path: &Path, images: &[(Vec<String>, OciImage)]) -> Result<(), ImageBuildError> {
+    let mut manifests = Vec::new();
+    let mut tar = TarBuilder::default().file("oci-layout", 0o644, br#"{"imageLayoutVersion":"1.0.0"}"#);
+    for (names, image) in images {
+        for name in names {
+            let mut entry = descriptor(&image.manifest, "manifest.v1+json");
+            entry["annotations"] = json!({ "io.containerd.image.name": name });
+            manifests.push(entry);
+        }
+        for blob in [&image.config, &image.manifest, &image.layer] {
+            tar = tar.file(&format!("blobs/{}", blob_digest(blob).replace(':', "/")), 0o644, blob);
+        }
     }
-    std::fs::write(path, tar.finish()).map_err(|source| ImageBuildError::Write { path: path.to_owned(), source })
+    let index = json!({ "schemaVersion": 2, "manifests": manifests }).to_string();
+    let archive = tar.file("index.json", 0o644, index.as_bytes()).finish();
+    std::fs::write(path, archive).map_err(|source| ImageBuildError::Write { path: path.to_owned(), source })
 }
 
 /// Returns the CPU's ELF machine number, its OCI architecture name, and machine code that calls `pause` (or `ppoll` on

@@ -82,7 +82,7 @@ pub fn serve_registry() -> Result<(), ImageRegistryError> {
         images.push((
             name,
             format!("v{}", reported_version(&layout.binary_symlink(name))?),
-            build_image(&layout, name)?,
+            build_image(&layout, name, &[])?,
         ));
     }
     for tag in PAUSE_TAGS {
@@ -108,7 +108,8 @@ pub fn serve_registry() -> Result<(), ImageRegistryError> {
     Ok(())
 }
 
-fn build_image(layout: &LabLayout, name: &str) -> Result<OciImage, ImageRegistryError> {
+/// Builds the image of one of the lab's binaries. `tools` are further binaries of the lab, which must be static.
+pub(crate) fn build_image(layout: &LabLayout, name: &str, tools: &[&str]) -> Result<OciImage, ImageRegistryError> {
     let read = |path: &Path| {
         std::fs::read(path).map_err(|source| ImageRegistryError::ReadBinary { path: path.into(), source })
     };
@@ -116,6 +117,9 @@ fn build_image(layout: &LabLayout, name: &str) -> Result<OciImage, ImageRegistry
     let mut libraries = Vec::new();
     for library in loader_and_libraries(&binary)? {
         libraries.push((library.to_string_lossy().trim_start_matches('/').to_owned(), read(&library)?));
+    }
+    for tool in tools {
+        libraries.push((format!("usr/local/bin/{tool}"), read(&layout.binary_symlink(tool))?));
     }
     Ok(OciImage::with_binary(&format!("usr/local/bin/{name}"), &read(&binary)?, &libraries)?)
 }

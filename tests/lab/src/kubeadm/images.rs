@@ -1,0 +1,34 @@
+//! Packs the lab's binaries into the images that kubeadm asks for.
+
+use super::KubeadmLabError;
+use crate::layout::LabLayout;
+use crate::node_components::image::{OciImage, write_oci_archive};
+use crate::system::process::run_for_stdout;
+use crate::talos::image_registry::build_image;
+
+/// The registry does not exist, so a missing image is never pulled.
+pub(super) const REPOSITORY_FLAG: &str = "--image-repository=lab.invalid";
+
+/// Writes all images to [`LabLayout::container_image_file`], and returns the name of the sandbox image. The tags are
+/// kubeadm's, so etcd's tag differs from its real version.
+pub(super) fn write_archive(layout: &LabLayout, version_flag: &str) -> Result<String, KubeadmLabError> {
+    let kubeadm = layout.binary_symlink("kubeadm");
+    let names =
+        run_for_stdout(&kubeadm.to_string_lossy(), &["config", "images", "list", version_flag, REPOSITORY_FLAG])?;
+    let mut images = Vec::new();
+    // The preflight checks also want the images of the add-ons, which are not installed.
+    let mut pause_names = Vec::new();
+    for name in names.lines() {
+        match name.split(['/', ':']).nth(1).unwrap_or_default() {
+            "etcd" => images.push((vec![name.to_owned()], build_image(layout, "etcd", &["etcdctl", "etcdutl"])?)),
+            binary @ ("kube-apiserver" | "kube-controller-manager" | "kube-scheduler") => {
+                images.push((vec![name.to_owned()], build_image(layout, binary, &[])?));
+            }
+            _ => pause_names.push(name.to_owned()),
+        }
+    }
+    images.push((pause_names, OciImage::build_pause_image()?));
+    write_oci_archive(&layout.container_image_file(), &images)?;
+    let sandbox_image = names.lines().find(|name| name.contains("/pause:"));
+    sandbox_image.map(str::to_owned).ok_or(KubeadmLabError::MissingOutput("name of the sandbox image"))
+}
