@@ -3,6 +3,8 @@
 //! Null, `""` and a missing key are equivalent; `True`, `yes` and `on` are true. Unknown keys are ignored, because
 //! other tools use the file too. Does not interpret the values; the caller does.
 
+pub mod merge;
+
 use crate::yaml::{self, YamlNode, YamlReader, YamlValue};
 
 /// The size limit of a kubeconfig.

@@ -3,8 +3,9 @@
 //! A file becomes a small tree in which every key and value has its line and column ([`parse_yaml`]). A [`YamlReader`]
 //! reads the tree, and collects [`YamlError`]s instead of stopping at the first. Nothing here panics on any input.
 //! Anchors, aliases, tags and multiple documents are deliberately unsupported: these files do not need them, and they
-//! make a file hard to read.
+//! make a file hard to read. Only [`parse_lenient_yaml`] accepts them, for the files of other tools.
 
+mod anchors;
 mod durations_and_rate_limits;
 mod error;
 mod reader;
@@ -18,7 +19,7 @@ pub use durations_and_rate_limits::{DURATION_PATTERN, NAME_PATTERN, RATE_LIMIT_P
 pub use error::{YamlError, YamlErrors};
 pub use reader::{YamlMap, YamlReader, quote_label, quote_value};
 pub use suggest::{did_you_mean, suggest_or_list_candidates, unknown_value_message};
-pub use tree::{SourcePosition, YamlEntry, YamlNode, YamlValue, parse_yaml};
+pub use tree::{SourcePosition, YamlEntry, YamlNode, YamlValue, parse_lenient_yaml, parse_yaml};
 pub use values_parsed_as_comments::value_parsed_as_comment_warnings;
 
 /// Reads a whole file as text, at most `max_bytes` bytes.

@@ -1,14 +1,16 @@
 //! YAML as a tree of values with source positions.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use granit_parser::{Event, Marker, Parser, ScalarStyle};
 
+use super::anchors::{AnchorTable, resolve_merge_keys};
 use super::error::find_invisible_char;
 use super::reader::{YamlReader, quote_key};
 
 /// How deep lists and maps may be nested, in either style. The files need five levels.
-const MAX_DEPTH: usize = 16;
+pub(super) const MAX_DEPTH: usize = 16;
 
 /// A position in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,6 +79,16 @@ fn find_lone_cr(source: &str) -> Option<SourcePosition> {
 
 /// Parses the source of `reader`. `None` if it is not YAML. Every error is reported to `reader`.
 pub fn parse_yaml(reader: &YamlReader<'_>) -> Option<YamlNode> {
+    parse_document(reader, false)
+}
+
+/// Like [`parse_yaml`], but accepts what kubectl accepts. Expands aliases and `<<`, ignores tags and further documents,
+/// and keeps the last of duplicate keys. An empty file is null.
+pub fn parse_lenient_yaml(reader: &YamlReader<'_>) -> Option<YamlNode> {
+    parse_document(reader, true)
+}
+
+fn parse_document(reader: &YamlReader<'_>, is_lenient: bool) -> Option<YamlNode> {
     if let Some(position) = find_lone_cr(reader.source_text()) {
         reader.report_error(
             position,
@@ -85,31 +97,24 @@ pub fn parse_yaml(reader: &YamlReader<'_>) -> Option<YamlNode> {
         return None;
     }
     let options = granit_parser::options! { flow_nesting_limit: MAX_DEPTH, block_nesting_limit: MAX_DEPTH };
-    let mut builder = YamlTreeBuilder { reader, stack: Vec::new(), root: None };
+    let mut builder =
+        YamlTreeBuilder { reader, is_lenient, anchors: AnchorTable::default(), stack: Vec::new(), root: None };
     let mut documents = 0;
     for next in Parser::new_from_str_with_options(reader.source_text(), options) {
         let (event, span) = match next {
             Ok(next) => next,
             Err(error) => {
-                let position = marker_position(error.marker());
-                let tab = find_tab_indent(reader.source_text(), position.line);
-                let invisible = find_first_invisible(reader.source_text(), position.line);
-                match (tab, invisible) {
-                    (Some(tab), _) => {
-                        reader.report_error(tab, "YAML does not allow tabs for indentation; use spaces".to_owned());
-                    }
-                    // `YamlError::at_position` adds the character to the message.
-                    (None, Some(invisible)) => reader.report_error(invisible, "invalid YAML".to_owned()),
-                    (None, None) => reader.report_error(position, format!("invalid YAML: {}", error.info())),
-                }
+                report_syntax_error(reader, marker_position(error.marker()), &error.info());
                 return None;
             }
         };
         let position = marker_position(&span.start);
-        if event.tag().is_some() || event.anchor_id().is_some() {
+        let anchor = event.anchor_id();
+        if !is_lenient && (event.tag().is_some() || anchor.is_some()) {
             reader.report_error(position, "YAML tags and anchors are not supported; use a literal value".to_owned());
         }
         match event {
+            Event::DocumentEnd if is_lenient => break,
             Event::DocumentStart(..) => {
                 documents += 1;
                 if documents > 1 {
@@ -120,22 +125,43 @@ pub fn parse_yaml(reader: &YamlReader<'_>) -> Option<YamlNode> {
             Event::Scalar(text, style, ..) => {
                 let is_null = style == ScalarStyle::Plain && matches!(&*text, "" | "~" | "null");
                 let value = if is_null { YamlValue::Null } else { YamlValue::Scalar(text.into_owned()) };
-                builder.push_value(position, value);
+                builder.push_value(position, value, anchor);
             }
-            Event::SequenceStart(..) => builder.stack.push(BuilderFrame::List(position, Vec::new())),
-            Event::MappingStart(..) => builder.stack.push(BuilderFrame::Map(position, MapFrame::default())),
+            Event::SequenceStart(..) => builder.stack.push((BuilderFrame::List(position, Vec::new()), anchor)),
+            Event::MappingStart(..) => builder.stack.push((BuilderFrame::Map(position, MapFrame::default()), anchor)),
             Event::SequenceEnd | Event::MappingEnd => builder.end_collection(),
+            Event::Alias(id) if is_lenient => {
+                let Some(value) = builder.anchors.expand(id, builder.stack.len()) else {
+                    reader.report_error(position, "the YAML alias is recursive or too large".to_owned());
+                    return None;
+                };
+                builder.push_value(position, value, None);
+            }
             Event::Alias(_) => {
                 reader.report_error(position, "YAML aliases are not supported; use a literal value".to_owned());
-                builder.push_value(position, YamlValue::Null);
+                builder.push_value(position, YamlValue::Null, None);
             }
             _ => {}
         }
     }
     if builder.root.is_none() {
+        if is_lenient {
+            return Some(YamlNode { position: SourcePosition { line: 1, column: 1 }, value: YamlValue::Null });
+        }
         reader.report_file_error("the YAML document is empty".to_owned());
     }
     builder.root
+}
+
+fn report_syntax_error(reader: &YamlReader<'_>, position: SourcePosition, detail: &dyn Display) {
+    let tab = find_tab_indent(reader.source_text(), position.line);
+    let invisible = find_first_invisible(reader.source_text(), position.line);
+    match (tab, invisible) {
+        (Some(tab), _) => reader.report_error(tab, "YAML does not allow tabs for indentation; use spaces".to_owned()),
+        // `YamlError::at_position` adds the character to the message.
+        (None, Some(invisible)) => reader.report_error(invisible, "invalid YAML".to_owned()),
+        (None, None) => reader.report_error(position, format!("invalid YAML: {detail}")),
+    }
 }
 
 /// The first tab in an indentation, up to the line where the parser failed: the parser fails only after the tab.
@@ -163,7 +189,10 @@ fn marker_position(marker: &Marker) -> SourcePosition {
 
 struct YamlTreeBuilder<'w, 'a> {
     reader: &'w YamlReader<'a>,
-    stack: Vec<BuilderFrame>,
+    is_lenient: bool,
+    anchors: AnchorTable,
+    /// The open lists and maps, each with its anchor.
+    stack: Vec<(BuilderFrame, Option<usize>)>,
     root: Option<YamlNode>,
 }
 
@@ -182,26 +211,34 @@ struct MapFrame {
 
 impl YamlTreeBuilder<'_, '_> {
     fn end_collection(&mut self) {
-        match self.stack.pop() {
-            Some(BuilderFrame::List(position, items)) => self.push_value(position, YamlValue::List(items)),
-            Some(BuilderFrame::Map(position, map)) => self.push_value(position, YamlValue::Map(map.entries)),
-            None => {}
+        let Some((frame, anchor)) = self.stack.pop() else { return };
+        match frame {
+            BuilderFrame::List(position, items) => self.push_value(position, YamlValue::List(items), anchor),
+            BuilderFrame::Map(position, map) => {
+                let entries = if self.is_lenient { resolve_merge_keys(map.entries) } else { map.entries };
+                self.push_value(position, YamlValue::Map(entries), anchor);
+            }
         }
     }
 
     /// Adds a complete value to the list or map that contains it.
-    fn push_value(&mut self, position: SourcePosition, value: YamlValue) {
+    fn push_value(&mut self, position: SourcePosition, value: YamlValue, anchor: Option<usize>) {
+        if self.is_lenient
+            && let Some(id) = anchor
+        {
+            self.anchors.define(id, &value);
+        }
         let node = YamlNode { position, value };
         match self.stack.last_mut() {
             None => self.root = Some(node),
-            Some(BuilderFrame::List(_, items)) => items.push(node),
-            Some(BuilderFrame::Map(_, map)) => map.push_node(self.reader, node),
+            Some((BuilderFrame::List(_, items), _)) => items.push(node),
+            Some((BuilderFrame::Map(_, map), _)) => map.push_node(self.reader, node, self.is_lenient),
         }
     }
 }
 
 impl MapFrame {
-    fn push_node(&mut self, reader: &YamlReader<'_>, node: YamlNode) {
+    fn push_node(&mut self, reader: &YamlReader<'_>, node: YamlNode, allows_duplicates: bool) {
         let Some((key, position)) = self.pending_key.take() else {
             let key = match node.value {
                 YamlValue::Scalar(text) => Some(text),
@@ -214,7 +251,7 @@ impl MapFrame {
             return;
         };
         let Some(key) = key else { return };
-        if let Some(line) = self.key_lines.get(&key) {
+        if !allows_duplicates && let Some(line) = self.key_lines.get(&key) {
             reader.report_error(position, format!("duplicate key {} (first used on line {line})", quote_key(&key)));
             return;
         }
