@@ -19,6 +19,7 @@ use rustls::ClientConfig;
 use tokio::sync::watch;
 
 use crate::ProbeError;
+use crate::server_route::ServerRoute;
 
 /// How long a credential is cached, and so the longest delay before a rotated certificate is used.
 pub const CREDENTIAL_TTL: Duration = Duration::from_secs(5);
@@ -42,6 +43,19 @@ pub trait CredentialSource: Debug + Send + Sync + 'static {
 
     /// Returns the metadata of the most recently read credential, even if it has expired.
     fn metadata(&self) -> CredentialMetadata;
+
+    /// Returns the route that connections with this credential take; `None` if they are direct. Must not block.
+    fn route(&self) -> Option<Arc<ServerRoute>> {
+        None
+    }
+
+    /// Called when a server has rejected the credential. Must not block.
+    fn mark_rejected(&self) {}
+
+    /// Names what a slow read waits for.
+    fn blocking_dependency(&self) -> &'static str {
+        "the disk"
+    }
 }
 
 /// The TLS configuration and authorization header that a connection needs.
@@ -125,6 +139,16 @@ impl CredentialCache {
         CredentialCache { source: Arc::new(source), ttl: CREDENTIAL_TTL, state: Arc::default() }
     }
 
+    /// See [`CredentialSource::route`].
+    pub fn route(&self) -> Option<Arc<ServerRoute>> {
+        self.source.route()
+    }
+
+    /// See [`CredentialSource::mark_rejected`].
+    pub fn mark_rejected(&self) {
+        self.source.mark_rejected();
+    }
+
     /// Returns the TLS configuration, for callers that send no authorization header. See
     /// [`CredentialCache::client_auth`].
     ///
@@ -169,7 +193,7 @@ impl CredentialCache {
         match (self.wait_for_read(wait_until).await, last) {
             (Some(read), _) | (None, Some(read)) => read.auth,
             (None, None) => {
-                Err(ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(hung_read_message(started_at))))
+                Err(ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(self.hung_read_message(started_at))))
             }
         }
     }
@@ -193,7 +217,7 @@ impl CredentialCache {
             }
         };
         let finished = self.wait_for_read(deadline).await;
-        let hang_problem = if finished.is_none() { Some(hung_read_message(started_at)) } else { None };
+        let hang_problem = if finished.is_none() { Some(self.hung_read_message(started_at)) } else { None };
         let last = finished.or_else(|| self.state.borrow().last_read.clone());
         let describe_problem = |last: &CredentialRead| match (&last.reload_error, &last.auth) {
             (Some(error), _) => Some(format!("{}; still using the previously loaded credential", error_message(error))),
@@ -235,6 +259,12 @@ impl CredentialCache {
         Ok(now)
     }
 
+    fn hung_read_message(&self, started_at: Instant) -> String {
+        let dependency = self.source.blocking_dependency();
+        let millis = started_at.elapsed().as_millis();
+        format!("cannot read the credential because {dependency} has not responded for {millis} ms")
+    }
+
     /// Waits for the current read. Returns `None` if it does not finish by `deadline`.
     async fn wait_for_read(&self, deadline: stall_free_time::StallExcludingInstant) -> Option<CredentialRead> {
         let mut state = self.state.subscribe();
@@ -272,10 +302,6 @@ impl CredentialRead {
         let ttl = if self.auth.is_ok() && self.reload_error.is_none() { ttl } else { CREDENTIAL_ERROR_TTL };
         now.saturating_duration_since(self.finished_at) < ttl
     }
-}
-
-fn hung_read_message(started_at: Instant) -> String {
-    format!("cannot read the credential because the disk has not responded for {} ms", started_at.elapsed().as_millis())
 }
 
 fn error_message(error: &ProbeError) -> String {

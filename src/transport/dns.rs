@@ -82,6 +82,18 @@ struct DnsCacheState {
 }
 
 impl DnsCache {
+    /// Resolves `host`, and connects to the first of its addresses that accepts.
+    ///
+    /// # Errors
+    /// As [`DnsCache::resolve`] and [`dial_first_reachable`].
+    pub async fn dial(&self, host: &str, port: u16, deadline: StallExcludingInstant) -> Result<TcpStream, ProbeError> {
+        let mut addresses = self.resolve(host, deadline).await?;
+        for address in &mut addresses {
+            address.set_port(port);
+        }
+        dial_first_reachable(&addresses, deadline).await
+    }
+
     /// Resolves `name`, with port 0. A failed lookup is a local error, because the cluster's clients may use a
     /// different resolver.
     pub async fn resolve(&self, name: &str, deadline: StallExcludingInstant) -> LookupResult {

@@ -1,4 +1,4 @@
-//! Network code that probes, notifications and listeners share: DNS, TCP, TLS, HTTP/1.1, and typed failures.
+//! Network code that probes, notifications and listeners share: DNS, TCP, proxies, TLS, HTTP/1.1, and typed failures.
 
 pub mod certificate;
 pub mod credential_cache;
@@ -6,6 +6,8 @@ pub mod dns;
 pub mod http_request;
 pub mod io_errors;
 pub mod metrics_auth;
+pub mod proxy;
+pub mod server_route;
 #[cfg(any(test, feature = "testing"))]
 #[expect(clippy::unwrap_used, reason = "a test helper fails by panicking")]
 pub mod testing;

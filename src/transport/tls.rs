@@ -1,7 +1,7 @@
 //! Loads defib's TLS client credentials.
 //!
 //! [`PemCredentialLoader`] builds a `ClientConfig` from PEM files and reloads them when they change on disk, so a
-//! rotated certificate needs no restart. Servers are verified by IP address against the configured CA only, never
+//! rotated certificate needs no restart. It verifies servers by IP address against the configured CA only, never
 //! against the system roots. Every error names its file and, if possible, the fix.
 //!
 //! `pem_source` reads the files. `key_pair` matches a certificate with its key. `custom_verifier` builds a verifier
@@ -172,9 +172,18 @@ pub fn load_ca_verifier(
 /// Builds a configuration without a client certificate that trusts a large CA bundle. Skips CAs that rustls cannot
 /// parse, and returns `None` if none is left.
 pub fn ca_bundle_client_config(ca_certs: Vec<CertificateDer<'static>>) -> Option<Arc<ClientConfig>> {
+    anonymous_client_config(ca_bundle_verifier(ca_certs)?).ok()
+}
+
+/// Returns a verifier that trusts the system's CAs, or `None` if there are none.
+pub fn system_ca_verifier() -> Option<Arc<dyn ServerCertVerifier>> {
+    ca_bundle_verifier(rustls_native_certs::load_native_certs().certs)
+}
+
+fn ca_bundle_verifier(ca_certs: Vec<CertificateDer<'static>>) -> Option<Arc<dyn ServerCertVerifier>> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(ca_certs.iter().cloned());
-    anonymous_client_config(build_verifier(roots, ca_certs)?).ok()
+    build_verifier(roots, ca_certs)
 }
 
 /// Returns `None` if `roots` is empty.
@@ -208,6 +217,20 @@ fn check_validity_period(leaf: &CertificateDer<'_>, now: UnixTime) -> Result<(),
 /// [`TlsCredentialError::NoCryptoProvider`].
 pub fn anonymous_client_config(verifier: Arc<dyn ServerCertVerifier>) -> Result<Arc<ClientConfig>, TlsCredentialError> {
     let mut config = config_builder(verifier)?.with_no_client_auth();
+    config.resumption = Resumption::disabled();
+    Ok(Arc::new(config))
+}
+
+/// Like [`anonymous_client_config`], with a client certificate.
+///
+/// # Errors
+/// [`TlsCredentialError::NoCryptoProvider`].
+pub fn certified_client_config(
+    verifier: Arc<dyn ServerCertVerifier>,
+    certified_key: CertifiedKey,
+) -> Result<Arc<ClientConfig>, TlsCredentialError> {
+    let resolver = Arc::new(SingleCertAndKey::from(certified_key));
+    let mut config = config_builder(verifier)?.with_client_cert_resolver(resolver);
     config.resumption = Resumption::disabled();
     Ok(Arc::new(config))
 }
@@ -365,12 +388,9 @@ impl PemCredentialLoader {
         let validity = certified_key.cert.first().and_then(|leaf| certificate::validity_period(leaf));
         let groups =
             certified_key.cert.first().map(|leaf| certificate::subject_organizations(leaf)).unwrap_or_default();
-        let resolver = Arc::new(SingleCertAndKey::from(certified_key));
-        let mut config = config_builder(verifier)?.with_client_cert_resolver(resolver);
-        config.resumption = Resumption::disabled();
         Ok(LoadedCredential {
             mtimes_and_sizes: stamps,
-            config: Arc::new(config),
+            config: certified_client_config(verifier, certified_key)?,
             validity,
             subject_organizations: groups,
             ca_not_after,

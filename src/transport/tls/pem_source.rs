@@ -36,7 +36,11 @@ impl PemSource {
             .map_err(|source| TlsCredentialError::Read { file: file.clone(), source })
     }
 
-    fn read_bytes(&self) -> Result<Vec<u8>, TlsCredentialError> {
+    /// Returns the text.
+    ///
+    /// # Errors
+    /// [`TlsCredentialError`] if the file cannot be read or is too large.
+    pub fn read_bytes(&self) -> Result<Vec<u8>, TlsCredentialError> {
         let file = match self {
             PemSource::Inline(_, text) => return Ok(text.clone()),
             PemSource::File(file) => file.clone(),
@@ -58,7 +62,10 @@ impl PemSource {
     }
 
     /// Returns the certificates in the text. There is at least one, and all of them can be parsed.
-    pub(super) fn read_certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsCredentialError> {
+    ///
+    /// # Errors
+    /// [`TlsCredentialError`] if the text cannot be read or has no valid certificate.
+    pub fn read_certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsCredentialError> {
         let mut certificate_blocks = Vec::new();
         let mut other_blocks = Vec::new();
         for block in self.read_pem_blocks()? {
