@@ -19,7 +19,7 @@ use defib_transport::credential_cache::{
 use defib_transport::tls::{PemCredentialLoader, TlsCredentialError};
 use rustls::ClientConfig;
 
-use super::{kubeconfig, talos};
+use super::{kubeconfig, kubectl, talos};
 
 /// At most this many endpoints are reported.
 const MAX_ENDPOINTS: usize = 32;
@@ -123,11 +123,13 @@ impl ConfigFileCredential {
     }
 }
 
-/// Returns the in-memory credential cache for API servers.
+/// Returns the in-memory credential cache for API servers. Opens no file, except for the operator's kubeconfig if
+/// [`kubectl::KubectlClient::load`] has not loaded it yet.
 pub fn kubernetes_credential_cache(access: &KubernetesCredential) -> CredentialCache {
     match access {
         KubernetesCredential::Pem(credential) => CredentialCache::new(PemCredentialLoader::new(credential)),
         KubernetesCredential::Kubeconfig(user) => CredentialCache::new(ConfigFileCredential::from_kubeconfig(user)),
+        KubernetesCredential::Kubectl(selection) => kubectl::credential_cache(selection),
     }
 }
 

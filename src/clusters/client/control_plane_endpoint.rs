@@ -19,10 +19,11 @@ use defib_system::stall_free_time::{StallExcludingInstant, timeout_at};
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::CredentialCache;
 use defib_transport::dns::{DnsCache, dial_first_reachable};
+use defib_transport::server_route::ServerRoute;
 use tokio::task::JoinSet;
 
 use super::kubeadm_cluster_info;
-use super::kubernetes::{ApiServerConnection, connect_to_host};
+use super::kubernetes::{ApiServerConnection, connect_by_route, connect_to_host};
 
 /// At most this many further connections test for a load balancer. Other clients' connections come in between, so the
 /// first one may lead to the same API server.
@@ -61,8 +62,9 @@ impl ControlPlaneEndpoint {
     /// Returns `None` if the cluster has no endpoint. Opens no file and dials no server.
     pub fn new(cluster: &ClusterConfig, credential: Option<Arc<CredentialCache>>) -> Option<ControlPlaneEndpoint> {
         let vip = cluster.vip.clone()?;
-        // Talos refuses anonymous requests, and has no such ConfigMap.
-        let looks_up_port = vip.has_default_port && cluster.talos_credential.is_none();
+        // Talos refuses anonymous requests, and has no such ConfigMap. The operator's kubeconfig has the port already.
+        let has_route = credential.as_ref().is_some_and(|credential| credential.route().is_some());
+        let looks_up_port = vip.has_default_port && cluster.talos_credential.is_none() && !has_route;
         let state = EndpointState {
             port: vip.port(),
             port_lookup_at: if looks_up_port { Some(StallExcludingInstant::now()) } else { None },
@@ -73,7 +75,7 @@ impl ControlPlaneEndpoint {
         Some(ControlPlaneEndpoint {
             vip,
             apiserver_port: cluster.ports.apiserver,
-            nodes: cluster.nodes.iter().map(|node| node.address).collect(),
+            nodes: cluster.apiserver_nodes().map(|node| node.address).collect(),
             credential,
             dns_cache: DnsCache::default(),
             state: Mutex::new(state),
@@ -103,12 +105,30 @@ impl ControlPlaneEndpoint {
     /// [`ProbeError`]. Without a credential, a port that accepts the connection gives
     /// [`UnknownStateCause::NoCredential`].
     pub async fn connect(&self, deadline: StallExcludingInstant) -> Result<ApiServerConnection, ProbeError> {
+        if let Some(credential) = &self.credential
+            && let Some(route) = credential.route()
+        {
+            let address = self.address_unless_server(&route, deadline).await?;
+            return connect_by_route(credential, route, address, deadline).await;
+        }
         let addresses = self.addresses(deadline).await?;
         let Some(credential) = &self.credential else {
             dial_first_reachable(&addresses, deadline).await?;
             return Err(ProbeError::ServerStateUnknown(UnknownStateCause::NoCredential));
         };
         connect_to_host(&self.vip.host(), &addresses, credential.client_auth(deadline).await?, deadline).await
+    }
+
+    /// Returns the endpoint's first address, or `None` if the endpoint is the server of the operator's kubeconfig.
+    async fn address_unless_server(
+        &self,
+        route: &ServerRoute,
+        deadline: StallExcludingInstant,
+    ) -> Result<Option<SocketAddr>, ProbeError> {
+        if route.server.host.eq_ignore_ascii_case(&self.vip.host()) && route.server.port == self.vip.port() {
+            return Ok(None);
+        }
+        Ok(self.addresses(deadline).await?.first().copied())
     }
 
     async fn addresses(&self, deadline: StallExcludingInstant) -> Result<Vec<SocketAddr>, ProbeError> {
@@ -132,6 +152,11 @@ impl ControlPlaneEndpoint {
     /// Resolves the name. If the configuration names no port, also asks the API servers which port their clients use:
     /// with HAProxy on the nodes, port 6443 of the VIP would bypass it.
     pub async fn resolve_address(&self, deadline: StallExcludingInstant) {
+        let route = self.credential.as_ref().and_then(|credential| credential.route());
+        // A proxy resolves the name itself, and this host's resolver may not know it.
+        if route.is_some_and(|route| route.proxy().is_some()) {
+            return;
+        }
         let now = StallExcludingInstant::now();
         let addresses = self.addresses(deadline).await;
         let is_due = self.state().port_lookup_at.is_some_and(|at| at <= now);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
 use defib_system::stall_free_time::{StallExcludingInstant, timeout, timeout_at};
 use defib_transport::{ProbeError, io_errors};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Semaphore;
 use tokio_rustls::Connect;
 use tokio_rustls::client::TlsStream;
@@ -30,11 +30,11 @@ pub(crate) struct HandshakeLimitError;
 ///
 /// # Errors
 /// [`ProbeError`]. It is a local error if no permit was free by `deadline`.
-pub(crate) async fn run_queued_handshake(
+pub(crate) async fn run_queued_handshake<S: AsyncRead + AsyncWrite + Unpin>(
     deadline: StallExcludingInstant,
-    mut handshake: Connect<TcpStream>,
+    mut handshake: Connect<S>,
     on_start: impl FnOnce(),
-) -> Result<TlsStream<TcpStream>, ProbeError> {
+) -> Result<TlsStream<S>, ProbeError> {
     // The semaphore is never closed.
     let permit = timeout_at(deadline, HANDSHAKE_PERMITS.acquire())
         .await

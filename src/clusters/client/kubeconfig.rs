@@ -1,7 +1,8 @@
 //! Loads the client certificate of a kubeconfig user, for requests to API servers.
 //!
-//! Other authentication methods are rejected by name: defib's clients use neither tokens nor credential plugins. The
-//! kubeconfig's server is used only for a management cluster. All other addresses come from defib's configuration.
+//! For a kubeconfig that `defib.yaml` names; `kubectl` reads the operator's own. Other authentication methods are
+//! rejected by name, because a token or a credential plugin may depend on the cluster that is down. The kubeconfig's
+//! server is used only for a management cluster. All other addresses come from defib's configuration.
 
 use std::num::NonZeroU16;
 use std::path::Path;
@@ -93,7 +94,7 @@ fn load_context(
 ) -> Result<CredentialWithEndpoints, CredentialError> {
     let source = yaml::read_text_file(file, MAX_KUBECONFIG_BYTES)?;
     let reader = YamlReader::new(file, &source);
-    let parts = yaml::parse_yaml(&reader).and_then(|root| {
+    let parts = yaml::parse_lenient_yaml(&reader).and_then(|root| {
         let context = resolve_context(&reader, &root, context_name)?;
         let ca = ca_source(&reader, file, &context);
         let key_pair = key_pair_sources(&reader, file, &context);
@@ -130,7 +131,7 @@ fn key_pair_sources(
     file: &Path,
     context: &KubeconfigContext<'_>,
 ) -> Option<(PemSource, PemSource)> {
-    let hint = "defib requires a client certificate (create one with `defib credentials issue`)";
+    let hint = "defib requires a client certificate (create one with `defib init` or `defib credentials issue`)";
     let Some((name, user)) = context.user else {
         let text = format!("context {} has no user; {hint}", yaml::quote_value(context.name));
         reader.report_error(context.fields.position, text);
@@ -154,7 +155,7 @@ fn key_pair_sources(
 
 /// Returns the value of `KEY-data`, or else the file that `KEY` names, relative to the kubeconfig's directory. Returns
 /// `None` if neither key is present, and `Some(None)` if the value is invalid.
-fn pem_source(reader: &YamlReader<'_>, file: &Path, map: &YamlNode, key: &str) -> Option<Option<PemSource>> {
+pub(super) fn pem_source(reader: &YamlReader<'_>, file: &Path, map: &YamlNode, key: &str) -> Option<Option<PemSource>> {
     let data_key = format!("{key}-data");
     if let Some(node) = map.get(&data_key) {
         let text = reader.read_text(node, &data_key);

@@ -1,4 +1,4 @@
-//! API server client: `GET` requests over one persistent HTTP/1.1 TLS connection.
+//! API server client: requests over one persistent HTTP/1.1 TLS connection.
 //!
 //! A request on a persistent connection costs a sixth of one on a new connection. HTTP/1.1 is cheaper than HTTP/2 and
 //! detects a closed connection equally well. An unresponsive connection does not show whether the process or the
@@ -9,6 +9,7 @@
 //! is retried only on a new connection, when a caller's cached connection turns out to be closed
 //! ([`ApiServerClient::get_with_connection`]). `probing::protocol_probes` interprets the responses.
 
+mod routed_connection;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -28,18 +29,24 @@ use defib_transport::certificate::{not_after, to_unix_ms};
 use defib_transport::credential_cache::{CredentialCache, TlsConfigAndAuthHeader};
 use defib_transport::http_request::{RESPONSE_HEAD_BYTES_MAX, classify_hyper_error};
 use defib_transport::io_errors::{classify_io_error, dial};
+use defib_transport::proxy::BoxedStream;
+use defib_transport::server_route::dial_address;
 use defib_transport::{CONNECT_TIMEOUT, ProbeError, dns};
-use http_body_util::{BodyExt, Empty, LengthLimitError, Limited};
+use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
+use hyper::Method;
 use hyper::body::Bytes;
 use hyper::client::conn::http1::{Builder, SendRequest};
-use hyper::header::{ACCEPT, AUTHORIZATION, CONNECTION, HOST, HeaderMap, HeaderValue, RETRY_AFTER, USER_AGENT};
+use hyper::header::{
+    ACCEPT, AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST, HeaderMap, HeaderValue, RETRY_AFTER, USER_AGENT,
+};
 use hyper_util::rt::TokioIo;
 use ring::digest::{SHA256, digest};
 use rustls::pki_types::ServerName;
-use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
 use tokio_rustls::TlsConnector;
 
+use self::routed_connection::ConnectionRouting;
+pub(super) use self::routed_connection::connect_by_route;
 use super::connection_age::ConnectionExpiry;
 use super::disconnect_detection::{DisconnectCallback, DisconnectNotifier};
 use super::handshake_queue;
@@ -57,6 +64,26 @@ const MAX_REDIAL_TIME_BEFORE_DEADLINE: Duration = CONNECT_TIMEOUT.saturating_add
 /// A persistent connection is replaced after this time. An API server reloads its certificate without closing
 /// connections, so only a new handshake reveals a bad one.
 const CONNECTION_AGE_MAX: Duration = Duration::from_secs(5 * 60);
+
+/// A request to an API server.
+#[derive(Clone, Debug)]
+pub struct ApiRequest<'a> {
+    pub method: Method,
+    /// Starts with `/`.
+    pub path: &'a str,
+    /// The `Accept` header.
+    pub accept: &'static str,
+    /// The media type of the body, if that is not empty.
+    pub content_type: &'static str,
+    pub body: Vec<u8>,
+}
+
+impl ApiRequest<'_> {
+    /// A `GET` request that accepts any media type.
+    pub fn get(path: &str) -> ApiRequest<'_> {
+        ApiRequest { method: Method::GET, path, accept: "*/*", content_type: "application/json", body: Vec::new() }
+    }
+}
 
 /// An API server's response, with a status other than 401 and 403.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -130,7 +157,7 @@ impl ApiServerClient {
         let cached = self.lock_connection().take().filter(|cached| cached.is_reusable(&auth));
         let mut connection = match cached {
             Some(cached) => cached,
-            None => open_connection(self.address, auth, deadline, self.on_disconnect.new_notifier()).await?,
+            None => self.open_connection(auth, deadline, self.on_disconnect.new_notifier()).await?,
         };
         let response = self.await_with_redial(connection.get(path, deadline), deadline).await?;
         *self.lock_connection() = Some(connection);
@@ -154,7 +181,7 @@ impl ApiServerClient {
     /// As [`ApiServerClient::get`].
     pub async fn connect_uncached(&self, deadline: StallExcludingInstant) -> Result<ApiServerConnection, ProbeError> {
         let auth = self.credential.client_auth(deadline).await?;
-        open_connection(self.address, auth, deadline, DisconnectCallback::default().new_notifier()).await
+        self.open_connection(auth, deadline, DisconnectCallback::default().new_notifier()).await
     }
 
     /// Requests `path` on the connection that the caller caches in `cached`. A closed connection is not a server
@@ -187,22 +214,41 @@ impl ApiServerClient {
         response.error_if_unauthorized()
     }
 
+    async fn open_connection(
+        &self,
+        auth: TlsConfigAndAuthHeader,
+        deadline: StallExcludingInstant,
+        disconnect_handle: DisconnectNotifier,
+    ) -> Result<ApiServerConnection, ProbeError> {
+        if let Some(route) = self.credential.route() {
+            let routing = ConnectionRouting::new(&self.credential, route, Some(self.address));
+            return routing.connect(auth, deadline, disconnect_handle).await;
+        }
+        let started_at = StallExcludingInstant::now();
+        let stream = Box::new(dial(self.address, deadline).await?);
+        let names = (ServerName::from(self.address.ip()), self.address.to_string());
+        establish_connection(stream, names, auth, (started_at, deadline), disconnect_handle).await
+    }
+
     fn lock_connection(&self) -> std::sync::MutexGuard<'_, Option<ApiServerConnection>> {
         self.connection.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Awaits the response. If it is late, checks whether the machine still accepts connections.
+    /// Awaits the response. If it is late, checks whether the machine still accepts connections. Behind a proxy,
+    /// that also shows whether the proxy has failed.
     async fn await_with_redial(
         &self,
         response: impl Future<Output = Result<ApiServerResponse, ProbeError>>,
         deadline: StallExcludingInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
+        let route = self.credential.route();
+        let has_proxy = route.as_ref().is_some_and(|route| route.proxy().is_some());
         let mut dial_error = None;
         let redial = async {
             let lead = MAX_REDIAL_TIME_BEFORE_DEADLINE
                 .min(deadline.saturating_duration_since(StallExcludingInstant::now()) * 2 / 3);
             sleep_until(deadline.checked_sub(lead).unwrap_or(deadline)).await;
-            dial_error = dial(self.address, deadline).await.err();
+            dial_error = dial_address(self.address, route.as_deref(), deadline).await.err();
             pending::<Infallible>().await
         };
         let response = tokio::select! {
@@ -215,6 +261,10 @@ impl ApiServerClient {
                 Err(ProbeError::ServerFailed(ProbeFailure::Timeout(_))),
                 Some(dial_error @ ProbeError::ServerFailed(_)),
             ) => Err(dial_error),
+            (Err(ProbeError::ServerFailed(ProbeFailure::Timeout(_))), Some(dial_error)) if has_proxy => Err(dial_error),
+            (Err(reset @ ProbeError::ServerFailed(ProbeFailure::ConnectionReset)), _) if has_proxy => {
+                Err(dial_address(self.address, route.as_deref(), deadline).await.err().unwrap_or(reset))
+            }
             (response, _) => response,
         }
     }
@@ -225,7 +275,9 @@ impl ApiServerClient {
 pub struct ApiServerConnection {
     host: HeaderValue,
     auth: TlsConfigAndAuthHeader,
-    sender: SendRequest<Empty<Bytes>>,
+    /// Set if the credential is the operator's kubeconfig.
+    routing: Option<ConnectionRouting>,
+    sender: SendRequest<Full<Bytes>>,
     driver: AbortHandle,
     disconnect_notifier: DisconnectNotifier,
     age: ConnectionExpiry,
@@ -248,24 +300,6 @@ impl Drop for ApiServerConnection {
     }
 }
 
-async fn open_connection(
-    address: SocketAddr,
-    auth: TlsConfigAndAuthHeader,
-    deadline: StallExcludingInstant,
-    disconnect_handle: DisconnectNotifier,
-) -> Result<ApiServerConnection, ProbeError> {
-    let started_at = StallExcludingInstant::now();
-    let stream = dial(address, deadline).await?;
-    establish_connection(
-        stream,
-        (ServerName::from(address.ip()), address.to_string()),
-        auth,
-        (started_at, deadline),
-        disconnect_handle,
-    )
-    .await
-}
-
 /// Connects to the first of a host's addresses that accepts. The certificate must be valid for `host`.
 ///
 /// # Errors
@@ -285,7 +319,7 @@ pub(super) async fn connect_to_host(
         _ => address.to_string(),
     };
     establish_connection(
-        stream,
+        Box::new(stream),
         (name, host),
         auth,
         (started_at, deadline),
@@ -296,7 +330,7 @@ pub(super) async fn connect_to_host(
 
 /// Performs the TLS and HTTP handshakes on a stream whose dial began at `started_at`. `host` is the `Host` header.
 async fn establish_connection(
-    stream: TcpStream,
+    stream: BoxedStream,
     (name, host): (ServerName<'static>, String),
     auth: TlsConfigAndAuthHeader,
     (started_at, deadline): (StallExcludingInstant, StallExcludingInstant),
@@ -334,6 +368,7 @@ async fn establish_connection(
     Ok(ApiServerConnection {
         host: HeaderValue::from_maybe_shared(Bytes::from(host)).map_err(ProbeError::from_local_error)?,
         auth,
+        routing: None,
         sender,
         driver: driver.abort_handle(),
         disconnect_notifier: disconnect_handle,
@@ -367,7 +402,7 @@ impl ApiServerConnection {
     /// # Errors
     /// As [`ApiServerClient::get`], except that no status is an error.
     pub async fn get(&mut self, path: &str, deadline: StallExcludingInstant) -> Result<ApiServerResponse, ProbeError> {
-        self.get_with_accept(path, "*/*", deadline).await
+        self.send(ApiRequest::get(path), deadline).await
     }
 
     /// Like `get`, with the given `Accept` header.
@@ -377,15 +412,52 @@ impl ApiServerConnection {
         accept: &'static str,
         deadline: StallExcludingInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
-        let mut request = hyper::Request::get(path)
+        self.send(ApiRequest { accept, ..ApiRequest::get(path) }, deadline).await
+    }
+
+    /// Like `get`, for any request.
+    pub(super) async fn send(
+        &mut self,
+        request: ApiRequest<'_>,
+        deadline: StallExcludingInstant,
+    ) -> Result<ApiServerResponse, ProbeError> {
+        let request = self.build_request(request)?;
+        let response = self.exchange(request, deadline).await;
+        match &self.routing {
+            Some(routing) => routing.check_response(response),
+            None => response,
+        }
+    }
+
+    fn build_request(&self, request: ApiRequest<'_>) -> Result<hyper::Request<Full<Bytes>>, ProbeError> {
+        let ApiRequest { method, path, accept, content_type, body } = request;
+        let has_body = !body.is_empty();
+        let path_prefix = self.routing.as_ref().map_or("", ConnectionRouting::path_prefix);
+        let mut request = hyper::Request::builder()
+            .method(method)
+            .uri(format!("{path_prefix}{path}"))
             .header(HOST, self.host.clone())
             .header(USER_AGENT, HeaderValue::from_static(concat!("defib/", env!("CARGO_PKG_VERSION"))))
             .header(ACCEPT, HeaderValue::from_static(accept))
-            .body(Empty::new())
+            .body(Full::from(body))
             .map_err(ProbeError::from_local_error)?;
         if let Some(token) = &self.auth.authorization_header {
             request.headers_mut().insert(AUTHORIZATION, token.clone());
         }
+        if has_body {
+            request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+        }
+        if let Some(routing) = &self.routing {
+            request.headers_mut().extend(routing.headers().clone());
+        }
+        Ok(request)
+    }
+
+    async fn exchange(
+        &mut self,
+        request: hyper::Request<Full<Bytes>>,
+        deadline: StallExcludingInstant,
+    ) -> Result<ApiServerResponse, ProbeError> {
         self.in_flight.store(true, Ordering::Relaxed);
         let exchange = async {
             let response = self.sender.send_request(request).await.map_err(|error| classify_hyper_error(&error))?;

@@ -10,7 +10,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
 use defib_system::stall_free_time::StallExcludingInstant;
 use defib_transport::ProbeError;
-use defib_transport::io_errors::dial;
+use defib_transport::proxy::BoxedStream;
+use defib_transport::server_route::{ServerRoute, dial_address};
 use defib_transport::tls::{anonymous_client_config, custom_verifier};
 use rustls::pki_types::ServerName;
 use tokio_rustls::TlsConnector;
@@ -26,6 +27,21 @@ const CHAIN_LEN_MAX: usize = 8;
 /// [`ProbeError`] if the server presents no certificate.
 pub(crate) async fn fetch_certificate_chain(
     address: SocketAddr,
+    route: Option<&ServerRoute>,
+    deadline: StallExcludingInstant,
+) -> Result<Vec<Vec<u8>>, ProbeError> {
+    let stream = dial_address(address, route, deadline).await?;
+    let name = match route {
+        Some(route) => route.server_name_indication(address.ip()),
+        None => ServerName::from(address.ip()),
+    };
+    read_certificate_chain(stream, name, deadline).await
+}
+
+/// Like [`fetch_certificate_chain`], on an open connection.
+pub(super) async fn read_certificate_chain(
+    stream: BoxedStream,
+    name: ServerName<'static>,
     deadline: StallExcludingInstant,
 ) -> Result<Vec<Vec<u8>>, ProbeError> {
     let captured = Arc::new(Mutex::new(Vec::new()));
@@ -38,8 +54,7 @@ pub(crate) async fn fetch_certificate_chain(
         Ok(())
     });
     let config = anonymous_client_config(verifier).map_err(ProbeError::from_local_error)?;
-    let stream = dial(address, deadline).await?;
-    let handshake = TlsConnector::from(config).connect(ServerName::from(address.ip()), stream);
+    let handshake = TlsConnector::from(config).connect(name, stream);
     let result = handshake_queue::run_queued_handshake(deadline, handshake, || ()).await;
     let chain = std::mem::take(&mut *captured.lock().unwrap_or_else(PoisonError::into_inner));
     match result {

@@ -1,0 +1,105 @@
+//! API server connections with the operator's kubeconfig, which decides their proxy, TLS name and path prefix.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use defib_system::stall_free_time::StallExcludingInstant;
+use defib_transport::ProbeError;
+use defib_transport::credential_cache::{CredentialCache, TlsConfigAndAuthHeader};
+use defib_transport::server_route::{ServerRoute, dial_address};
+use hyper::HeaderMap;
+
+use super::{ApiServerConnection, ApiServerResponse, establish_connection};
+use crate::client::disconnect_detection::{DisconnectCallback, DisconnectNotifier};
+
+/// The route and the destination of one connection.
+#[derive(Debug)]
+pub(super) struct ConnectionRouting {
+    credential: Arc<CredentialCache>,
+    route: Arc<ServerRoute>,
+    /// `None` for the kubeconfig's server.
+    node: Option<SocketAddr>,
+}
+
+/// Connects to a node, or to the kubeconfig's server if `node` is `None`.
+///
+/// # Errors
+/// As [`super::ApiServerClient::get`].
+pub(in crate::client) async fn connect_by_route(
+    credential: &Arc<CredentialCache>,
+    route: Arc<ServerRoute>,
+    node: Option<SocketAddr>,
+    deadline: StallExcludingInstant,
+) -> Result<ApiServerConnection, ProbeError> {
+    let auth = credential.client_auth(deadline).await?;
+    let notifier = DisconnectCallback::default().new_notifier();
+    ConnectionRouting::new(credential, route, node).connect(auth, deadline, notifier).await
+}
+
+impl ConnectionRouting {
+    pub(super) fn new(
+        credential: &Arc<CredentialCache>,
+        route: Arc<ServerRoute>,
+        node: Option<SocketAddr>,
+    ) -> ConnectionRouting {
+        let node = if route.is_endpoint_only { None } else { node };
+        ConnectionRouting { credential: Arc::clone(credential), route, node }
+    }
+
+    pub(super) async fn connect(
+        self,
+        auth: TlsConfigAndAuthHeader,
+        deadline: StallExcludingInstant,
+        notifier: DisconnectNotifier,
+    ) -> Result<ApiServerConnection, ProbeError> {
+        let route = &self.route;
+        let times = (StallExcludingInstant::now(), deadline);
+        let mut connection = match self.node {
+            Some(address) => {
+                let stream = dial_address(address, Some(route), deadline).await?;
+                let names = (route.server_name_indication(address.ip()), address.to_string());
+                let tls_config = route.node_tls_config(&auth.tls_config, address.ip());
+                establish_connection(stream, names, tls_config.into(), times, notifier).await?
+            }
+            None => {
+                let stream = route.dial_server(deadline).await?;
+                let names = (route.tls_name.clone(), route.server.authority());
+                let established = establish_connection(stream, names, auth.clone(), times, notifier).await;
+                established.map_err(|error| route.attribute_server_error(error))?
+            }
+        };
+        // The connection is reusable for as long as this credential is current, not its copy for the node.
+        connection.auth = auth;
+        connection.routing = Some(self);
+        Ok(connection)
+    }
+
+    pub(super) fn path_prefix(&self) -> &str {
+        if self.node.is_some() { "" } else { &self.route.server.path_prefix }
+    }
+
+    pub(super) fn headers(&self) -> &HeaderMap {
+        &self.route.headers
+    }
+
+    /// Reports a rejection to the credential's source, and keeps a reverse proxy's failure from counting as the
+    /// cluster's.
+    pub(super) fn check_response(
+        &self,
+        response: Result<ApiServerResponse, ProbeError>,
+    ) -> Result<ApiServerResponse, ProbeError> {
+        if response.as_ref().is_ok_and(|response| response.status == 401) {
+            self.credential.mark_rejected();
+        }
+        if self.node.is_some() || !self.route.is_reverse_proxy() {
+            return response;
+        }
+        let error = match response {
+            // An API server that is not ready lists its failed checks.
+            Ok(response) if response.status < 500 || response.body.contains("[-]") => return Ok(response),
+            Ok(response) => response.into_failure().into(),
+            Err(error) => error,
+        };
+        Err(self.route.attribute_server_error(error))
+    }
+}
