@@ -1,4 +1,4 @@
-//! Signs client certificates with an existing CA, for keys that are generated here.
+//! Generates client keys, and either signs their certificates with an existing CA or creates signing requests.
 //!
 //! rustls signs with the CA's key, whatever its type; ring generates the new key. The certificate itself is a few
 //! nested DER sequences (RFC 5280). They are encoded here, because a library for that would be larger than all other
@@ -21,7 +21,7 @@ use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
 use rustls::SignatureScheme;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::sign::SigningKey;
+use rustls::sign::{Signer, SigningKey};
 
 /// A certificate is backdated by this much, to allow for clock skew.
 const CLOCK_SKEW: Duration = Duration::from_secs(3_600);
@@ -107,6 +107,40 @@ pub struct IssuedCertificate {
     pub not_after: SystemTime,
 }
 
+/// A new key and a PKCS#10 request for its certificate (RFC 2986).
+pub struct KeyAndRequest {
+    /// In PEM, PKCS#8.
+    pub key_pem: String,
+    /// In PEM.
+    pub request_pem: String,
+}
+
+impl KeyAndRequest {
+    /// Generates a key, and a request for a certificate with this name and group.
+    ///
+    /// # Errors
+    /// [`CaError::Cryptography`].
+    pub fn generate(name: &str, group: Option<&str>) -> Result<KeyAndRequest, CaError> {
+        let (key, key_pem) = generate_key()?;
+        let public_key = key.public_key().ok_or(CaError::Cryptography)?;
+        let version = encode_der(DER_INTEGER, &[&[0]]);
+        let no_attributes = encode_der(0xa0, &[]);
+        let info =
+            encode_der(DER_SEQUENCE, &[&version, &encode_subject(name, group), public_key.as_ref(), &no_attributes]);
+        let (signer, algorithm) = choose_signer(key.as_ref())?;
+        let request = append_signature(&info, signer.as_ref(), algorithm)?;
+        Ok(KeyAndRequest { key_pem, request_pem: encode_pem("CERTIFICATE REQUEST", &request) })
+    }
+}
+
+/// Returns only the certificates of a PEM text, so that a key next to them is never copied.
+///
+/// # Errors
+/// [`TlsCredentialError`] if the text cannot be read or has no certificate.
+pub fn read_certificates_as_pem(source: &PemSource) -> Result<String, TlsCredentialError> {
+    Ok(source.read_certificates()?.iter().map(|certificate| encode_pem("CERTIFICATE", certificate)).collect())
+}
+
 impl CertificateAuthority {
     /// Reads a CA; `now` decides whether it is valid.
     ///
@@ -150,25 +184,16 @@ impl CertificateAuthority {
         days: u32,
         now: SystemTime,
     ) -> Result<IssuedCertificate, CaError> {
-        let crypto_error = |_| CaError::Cryptography;
-        let random = SystemRandom::new();
-        let key = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &random).map_err(crypto_error)?;
-        let client_key = PrivateKeyDer::Pkcs8(key.as_ref().to_vec().into());
-        let client_key = any_supported_type(&client_key).map_err(|_| CaError::Cryptography)?;
+        let (client_key, key_pem) = generate_key()?;
         let mut serial = [0; 16];
-        random.fill(&mut serial).map_err(crypto_error)?;
+        SystemRandom::new().fill(&mut serial).map_err(|_| CaError::Cryptography)?;
         // Makes the number positive, and keeps its full length.
         serial[0] = serial[0] & 0x7f | 0x40;
 
-        let offered = ALGORITHMS.map(|(scheme, _)| scheme);
-        let signer = self.key.choose_scheme(&offered).ok_or(CaError::Cryptography)?;
-        let algorithm = ALGORITHMS.iter().find(|(scheme, _)| *scheme == signer.scheme());
-        let (_, algorithm) = algorithm.ok_or(CaError::Cryptography)?;
-
+        let (signer, algorithm) = choose_signer(self.key.as_ref())?;
         let not_after = self.not_after.min(now + DAY * days);
         let public_key = client_key.public_key().ok_or(CaError::Cryptography)?;
         let issuer = subject_der(&self.certificate).ok_or(CaError::Cryptography)?;
-        let group = group.map(|group| encode_attribute(OID_ORGANIZATION, group)).unwrap_or_default();
         let key_id = self.authority_key_extension();
         let extensions =
             encode_der(DER_SEQUENCE, &[CLIENT_EXTENSIONS[0], CLIENT_EXTENSIONS[1], CLIENT_EXTENSIONS[2], &key_id]);
@@ -181,18 +206,13 @@ impl CertificateAuthority {
                 algorithm,
                 issuer,
                 &encode_der(DER_SEQUENCE, &[&encode_time(now - CLOCK_SKEW), &encode_time(not_after)]),
-                &encode_der(DER_SEQUENCE, &[&group, &encode_attribute(OID_COMMON_NAME, name)]),
+                &encode_subject(name, group),
                 public_key.as_ref(),
                 &encode_der(0xa3, &[&extensions]),
             ],
         );
-        let signature = signer.sign(&tbs).map_err(|_| CaError::Cryptography)?;
-        let certificate = encode_der(DER_SEQUENCE, &[&tbs, algorithm, &encode_der(BIT_STRING, &[&[0], &signature])]);
-        Ok(IssuedCertificate {
-            certificate_pem: encode_pem("CERTIFICATE", &certificate),
-            key_pem: encode_pem("PRIVATE KEY", key.as_ref()),
-            not_after,
-        })
+        let certificate = append_signature(&tbs, signer.as_ref(), algorithm)?;
+        Ok(IssuedCertificate { certificate_pem: encode_pem("CERTIFICATE", &certificate), key_pem, not_after })
     }
 
     /// The extension that identifies the CA's key; empty if the CA has no key id.
@@ -204,6 +224,34 @@ impl CertificateAuthority {
             &[&encode_der(DER_OBJECT_IDENTIFIER, &[AUTHORITY_KEY_ID]), &encode_der(DER_OCTET_STRING, &[&value])],
         )
     }
+}
+
+/// Generates a P-256 key, and also returns it in PEM.
+fn generate_key() -> Result<(Arc<dyn SigningKey>, String), CaError> {
+    let pkcs8 = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &SystemRandom::new())
+        .map_err(|_| CaError::Cryptography)?;
+    let key = any_supported_type(&PrivateKeyDer::Pkcs8(pkcs8.as_ref().to_vec().into()));
+    Ok((key.map_err(|_| CaError::Cryptography)?, encode_pem("PRIVATE KEY", pkcs8.as_ref())))
+}
+
+/// Returns a signer for the key, and the `AlgorithmIdentifier` of its signatures.
+fn choose_signer(key: &dyn SigningKey) -> Result<(Box<dyn Signer>, &'static [u8]), CaError> {
+    let signer = key.choose_scheme(&ALGORITHMS.map(|(scheme, _)| scheme)).ok_or(CaError::Cryptography)?;
+    let algorithm = ALGORITHMS.into_iter().find(|(scheme, _)| *scheme == signer.scheme());
+    let (_, algorithm) = algorithm.ok_or(CaError::Cryptography)?;
+    Ok((signer, algorithm))
+}
+
+/// Wraps the content of a certificate or a request together with its signature.
+fn append_signature(content: &[u8], signer: &dyn Signer, algorithm: &[u8]) -> Result<Vec<u8>, CaError> {
+    let signature = signer.sign(content).map_err(|_| CaError::Cryptography)?;
+    Ok(encode_der(DER_SEQUENCE, &[content, algorithm, &encode_der(BIT_STRING, &[&[0], &signature])]))
+}
+
+/// Encodes a distinguished name. Kubernetes reads the user from the common name and the group from the organization.
+fn encode_subject(name: &str, group: Option<&str>) -> Vec<u8> {
+    let group = group.map(|group| encode_attribute(OID_ORGANIZATION, group)).unwrap_or_default();
+    encode_der(DER_SEQUENCE, &[&group, &encode_attribute(OID_COMMON_NAME, name)])
 }
 
 /// Encodes a DER element: the tag, the length of the content, and the content.

@@ -1,0 +1,90 @@
+//! Obtains defib's own Kubernetes credential with an operator's kubeconfig: RBAC objects, and a client certificate from
+//! the CertificateSigningRequest API.
+//!
+//! Only `defib init` and `defib credentials` use this module. The daemon never writes to the Kubernetes API.
+
+pub mod cluster_identity;
+pub mod rbac;
+pub mod signing_request;
+pub mod verification;
+
+use std::time::Duration;
+
+use defib_formats::sanitize::replace_backticks;
+use defib_system::stall_free_time::StallExcludingInstant;
+use defib_transport::ProbeError;
+use hyper::Method;
+use serde_json::Value;
+
+use crate::certificate_authority::CaError;
+use crate::client::kubectl::KubectlClient;
+
+/// The common name of defib's certificates, and so its Kubernetes user.
+pub const USER_NAME: &str = "defib";
+/// The label that marks the objects which defib created and may update.
+pub const OWNER_LABEL: (&str, &str) = ("app.kubernetes.io/managed-by", "defib");
+
+/// An admission webhook may take 10 s by default.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// Long enough for the API server's explanation of a refusal, which is longer than a probe's error.
+const MAX_MESSAGE_CHARS: usize = 400;
+
+/// Why the cluster did not provide the credential.
+#[derive(Debug, thiserror::Error)]
+pub enum SetupError {
+    /// The API server did not respond.
+    #[error("cannot {action}")]
+    NoResponse { action: String, source: ProbeError },
+    /// The API server responded with an error status.
+    #[error("cannot {action}: status {status} ({message})")]
+    Rejected { action: String, status: u16, message: String },
+    /// The response is not what a Kubernetes API server sends.
+    #[error("cannot {action} because the response is not a valid Kubernetes object")]
+    InvalidResponse { action: String },
+    /// An object has one of defib's names and other content, and defib did not create it.
+    #[error("{0} already exists and was not created by defib")]
+    ForeignObject(String),
+    /// An approver denied the request, or the signer refused it.
+    #[error("the CertificateSigningRequest {name} has the condition {condition} ({message})")]
+    RequestRefused { name: String, condition: String, message: String },
+    /// No certificate was issued in time.
+    #[error("the CertificateSigningRequest {name} was not signed within {}", humantime::format_duration(*.timeout))]
+    NotSigned { name: String, timeout: Duration },
+    /// The key cannot be generated, or the issued certificate does not belong to it.
+    #[error(transparent)]
+    Certificate(#[from] CaError),
+}
+
+impl SetupError {
+    /// Returns the HTTP status if the API server rejected a request.
+    pub fn http_status(&self) -> Option<u16> {
+        if let SetupError::Rejected { status, .. } = self { Some(*status) } else { None }
+    }
+}
+
+/// Sends one request and returns the object in its response. `action` completes the sentence "cannot …".
+async fn request_object(
+    client: &KubectlClient,
+    method: Method,
+    path: &str,
+    body: Option<&Value>,
+    action: &str,
+) -> Result<Value, SetupError> {
+    let action = action.to_owned();
+    let response = match client.request(method, path, body, StallExcludingInstant::now() + REQUEST_TIMEOUT).await {
+        Ok(response) => response,
+        Err(source) => return Err(SetupError::NoResponse { action, source }),
+    };
+    let object: Value = serde_json::from_str(&response.body).unwrap_or_default();
+    if !(200..300).contains(&response.status) {
+        let message = shorten_message(object["message"].as_str().unwrap_or(&response.body));
+        return Err(SetupError::Rejected { action, status: response.status, message });
+    }
+    if object.is_object() { Ok(object) } else { Err(SetupError::InvalidResponse { action }) }
+}
+
+/// Shortens text from the server to one line.
+fn shorten_message(text: &str) -> String {
+    let line = Vec::from_iter(text.split_whitespace()).join(" ");
+    replace_backticks(&line.chars().take(MAX_MESSAGE_CHARS).collect::<String>())
+}
