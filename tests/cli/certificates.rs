@@ -3,11 +3,11 @@
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
-use super::{CliTestEnv, read_file, wait_until};
+use super::{CliTestEnv, exit_code_stdout_stderr, read_file, wait_until};
 use crate::collapse_whitespace;
 
 /// Runs openssl in the test directory and returns its output.
-fn openssl(env: &CliTestEnv, line: &str) -> String {
+pub(super) fn openssl(env: &CliTestEnv, line: &str) -> String {
     let output =
         Command::new("openssl").args(line.split_whitespace()).current_dir(env.temp_dir.path()).output().unwrap();
     assert!(output.status.success(), "openssl {line}: {}", String::from_utf8_lossy(&output.stderr));
@@ -53,7 +53,7 @@ fn client_certificates_are_issued_from_a_machine_configuration() {
             && stdout.contains("has FULL read and write access to etcd"),
         "{stdout}"
     );
-    assert!(stdout.contains("\nkubectl create clusterrole defib --verb=list --resource=nodes\n"), "{stdout}");
+    assert!(stdout.contains("\ndefib credentials rbac | kubectl apply -f -\n"), "{stdout}");
     for (name, subject) in [("kubernetes", "CN=defib,O=system:monitoring"), ("etcd", "CN=defib")] {
         let verified = openssl(&format!("verify -purpose sslclient -CAfile {name}.crt pki/{name}.crt"));
         assert!(verified.contains("OK"), "{verified}");
@@ -94,6 +94,75 @@ fn client_certificates_are_issued_from_a_machine_configuration() {
 }
 
 #[test]
+fn cas_are_read_from_talosctl_get_terraform_and_yaml_with_anchors() {
+    if !defib_harness::has_program_or_skip("openssl") {
+        return;
+    }
+    let env = CliTestEnv::new();
+    let [kubernetes, etcd] = ["kubernetes", "etcd"].map(|name| {
+        create_ca(&env, name);
+        let base64 = |extension: &str| openssl(&env, &format!("base64 -A -in {name}.{extension}"));
+        format!("{{\"crt\": \"{}\", \"key\": \"{}\"}}", base64("crt").trim(), base64("key").trim())
+    });
+    let cluster = format!("cluster: {{ ca: {kubernetes}, etcd: {{ ca: {etcd} }} }}");
+    let secrets = format!("{{\"certs\":{{\"etcd\":{etcd},\"k8s\":{kubernetes}}}}}").replace("\"crt\"", "\"cert\"");
+    let issue = |text: &str| {
+        std::fs::write(env.path_in_temp_dir("source"), text).unwrap();
+        let _ = std::fs::remove_dir_all(env.path_in_temp_dir("pki"));
+        let mut command = env.defib_command(&["credentials", "issue", "--from", "source", "--out", "pki"]);
+        exit_code_stdout_stderr(command.current_dir(env.temp_dir.path()).output().unwrap())
+    };
+    for text in [
+        format!("node: 192.0.2.1\nspec: |\n    kind: HostnameConfig\n    ---\n    {cluster}\n"),
+        format!("node: 192.0.2.1\nspec:\n    {cluster}\n---\nnode: 192.0.2.2\n"),
+        format!("{{\"machine_secrets\": {secrets}}}"),
+        secrets,
+        format!("machine: {{ certSANs: &sans [192.0.2.100] }}\nother: *sans\n{cluster}\n"),
+    ] {
+        let (code, _, stderr) = issue(&text);
+        assert_eq!((code, stderr.as_str()), (0, ""), "{text}");
+        for name in ["kubernetes", "etcd"] {
+            openssl(&env, &format!("verify -purpose sslclient -CAfile {name}.crt pki/{name}.crt"));
+        }
+    }
+    let (code, stdout, stderr) = issue(&format!("cluster: {{ ca: {kubernetes} }}"));
+    assert!(code == 0 && stderr.contains("contains no etcd CA") && !stdout.contains("etcd"), "{stdout}{stderr}");
+    let (code, _, stderr) = issue("spec: |\n    version: v1alpha1\n    cluster: { ca: { crt: AAAA } }\n");
+    assert!(code == 2 && stderr.contains("source (spec):2:") && stderr.contains("cluster.ca is missing"), "{stderr}");
+}
+
+#[test]
+fn servers_are_verified_with_the_server_ca_if_another_ca_signs_clients() {
+    if !defib_harness::has_program_or_skip("openssl") {
+        return;
+    }
+    let env = CliTestEnv::new();
+    let issue = |line: &str| {
+        let mut command = env.defib_command(&["credentials", "issue", "--out", "pki", "--force", "--kubernetes"]);
+        let output = command.args(line.split(' ')).current_dir(env.temp_dir.path()).output().unwrap();
+        let (code, _, stderr) = exit_code_stdout_stderr(output);
+        assert_eq!(code, 0, "{stderr}");
+        (read_file(&env.path_in_temp_dir("pki/kubernetes-ca.crt")), stderr)
+    };
+    let create = |name: &str| {
+        let subject = format!("-subj /CN=k3s-{name}@1700000000");
+        openssl(&env, &format!("req -x509 -newkey ed25519 -nodes -keyout {name}.key -out {name}.crt {subject}"));
+        read_file(&env.path_in_temp_dir(&format!("{name}.crt")))
+    };
+    create("client-ca");
+    assert!(issue("client-ca.crt client-ca.key").1.contains("--server-ca"));
+    let server_ca = create("server-ca");
+    assert_eq!(issue("client-ca.crt client-ca.key").0, server_ca);
+    openssl(&env, "verify -purpose sslclient -CAfile client-ca.crt pki/kubernetes.crt");
+
+    let bundle = server_ca + &create("root-ca");
+    let key = read_file(&env.path_in_temp_dir("server-ca.key"));
+    std::fs::write(env.path_in_temp_dir("bundle.pem"), key + &bundle).unwrap();
+    assert_eq!(issue("client-ca.crt client-ca.key --server-ca bundle.pem").0, bundle, "the key is not copied");
+    assert!(issue("server-ca.crt server-ca.key").1.contains("kubernetes will reject the certificate"));
+}
+
+#[test]
 fn etcd_ca_given_for_kubernetes_gets_a_warning() {
     if !defib_harness::has_program_or_skip("openssl") {
         return;
@@ -105,7 +174,7 @@ fn etcd_ca_given_for_kubernetes_gets_a_warning() {
     for (component, warns) in [("kubernetes", true), ("etcd", false)] {
         let mut issue = env.defib_command(&["credentials", "issue", &format!("--{component}"), "ca.crt", "ca.key"]);
         issue.args(["--out", component]).current_dir(env.temp_dir.path());
-        let (code, _, stderr) = super::exit_code_stdout_stderr(issue.output().unwrap());
+        let (code, _, stderr) = exit_code_stdout_stderr(issue.output().unwrap());
         assert_eq!((code, stderr.contains("is named \"etcd-ca\"")), (0, warns), "{stderr}");
     }
 }

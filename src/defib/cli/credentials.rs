@@ -1,21 +1,27 @@
 //! defib's own credentials: commands that create them, and a check of the credential files that the configuration
 //! names, before anything else starts.
 
+pub(super) mod certificate_request;
 mod issue;
 pub(super) mod privileges;
 mod proxmox;
+mod renew;
+pub(super) mod staged_file;
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use clap::{Args, Subcommand};
+use defib_clusters::credential_setup::rbac;
 use defib_config::Config;
 
-use super::{CliExit, print_error, run_with_config};
+use super::{CliExit, print_error, print_line, run_with_config};
 use crate::config_file_checks;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
+                  # Renew the Kubernetes certificate with an admin kubeconfig\n  \
+                  defib credentials renew\n\n  \
                   # Issue client certificates from a Talos machine configuration\n  \
                   defib credentials issue --from controlplane.yaml --out pki\n\n  \
                   # Issue client certificates from CA files\n  \
@@ -29,6 +35,21 @@ pub(super) struct CredentialsArgs {
 
 #[derive(Debug, Subcommand)]
 enum CredentialsSubcommand {
+    /// Renew defib's Kubernetes certificate through the CertificateSigningRequest API
+    ///
+    /// This command generates a key, and uses your kubeconfig to submit and approve a request for it. It replaces the
+    /// key and the certificate that defib.yaml names only after an API server has accepted the new ones. A running
+    /// daemon loads them within seconds; the systemd service needs a restart.
+    #[command(after_help = "Examples:\n  \
+                      # Use the kubeconfig that kubectl uses\n  \
+                      defib credentials renew\n\n  \
+                      # Select one of several clusters, and its context\n  \
+                      defib credentials renew --cluster prod --context admin@prod\n\nExit codes:\n  \
+                      0  certificate renewed\n  \
+                      2  usage error, or the kubeconfig lacks a permission\n  \
+                      3  the request was denied\n  \
+                      4  the cluster did not provide a working certificate")]
+    Renew(renew::RenewArgs),
     /// Issue client certificates for the API servers and etcd, signed by the cluster's CAs
     ///
     /// Run this command on a host that has the CA keys. defib reads the keys once and never stores them. Copy only the
@@ -40,10 +61,23 @@ enum CredentialsSubcommand {
                       defib credentials issue --from secrets.yaml --out pki\n\n  \
                       # Use the CA files on a kubeadm node\n  \
                       cd /etc/kubernetes/pki; defib credentials issue --kubernetes ca.crt ca.key --etcd etcd/ca.crt \
-                      etcd/ca.key --out ~/pki\n\nExit codes:\n  \
+                      etcd/ca.key --out ~/pki\n\n  \
+                      # Use the CA files on a k3s or RKE2 server\n  \
+                      cd /var/lib/rancher/*/server/tls; defib credentials issue --kubernetes client-ca.crt \
+                      client-ca.key --server-ca server-ca.crt --etcd etcd/server-ca.crt etcd/server-ca.key --out \
+                      ~/pki\n\nExit codes:\n  \
                       0  certificates written\n  \
                       2  usage error")]
     Issue(issue::IssueCredentialsArgs),
+    /// Print the RBAC manifest that gives defib's Kubernetes certificate read-only access
+    ///
+    /// `defib init` creates the same objects from a kubeconfig. Apply the manifest for a certificate from `defib
+    /// credentials issue`, or after an upgrade that needs more permissions.
+    #[command(after_help = "Examples:\n  \
+                      defib credentials rbac | kubectl apply -f -\n\nExit codes:\n  \
+                      0  manifest printed\n  \
+                      2  usage error")]
+    Rbac,
     /// Print the commands that create least-privilege Proxmox API tokens for defib
     ///
     /// The commands cover the hypervisors, nodes and VMs in defib.yaml. defib does not run them or contact Proxmox. Run
@@ -54,7 +88,12 @@ enum CredentialsSubcommand {
 
 pub(super) fn main(args: &CredentialsArgs, file: &Path) -> CliExit {
     match &args.command {
+        CredentialsSubcommand::Renew(args) => run_with_config(file, |config, _| renew::main(args, &config)),
         CredentialsSubcommand::Issue(args) => issue::main(args),
+        CredentialsSubcommand::Rbac => {
+            print_line(rbac::render_manifest().trim_end());
+            CliExit::Success
+        }
         CredentialsSubcommand::Proxmox => run_with_config(file, |config, _| proxmox::main(&config)),
     }
 }

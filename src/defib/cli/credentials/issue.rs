@@ -9,21 +9,29 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use clap::Args;
-use defib_clusters::certificate_authority::{CaError, CertificateAuthority, IssuedCertificate};
+use defib_clusters::certificate_authority::{
+    CaError, CertificateAuthority, IssuedCertificate, read_certificates_as_pem,
+};
 use defib_clusters::client::config_file_credential::CredentialError;
+use defib_clusters::credential_setup::USER_NAME;
 use defib_system::private_files;
 use defib_transport::tls::PemSource;
 
 use super::super::{CliExit, format_error_chain, print_error, print_line};
+use super::certificate_request::MONITORING_GROUP;
 
 #[derive(Debug, Args)]
 pub(super) struct IssueCredentialsArgs {
-    /// Talos control plane machine configuration or secrets bundle
+    /// Talos control plane machine configuration, or secrets from talosctl or Terraform
     #[arg(long, value_name = "FILE", required_unless_present_any = ["kubernetes", "etcd"])]
     from: Option<PathBuf>,
-    /// Kubernetes CA certificate and key
+    /// Certificate and key of the Kubernetes CA that signs client certificates
     #[arg(long, num_args = 2, value_names = ["CERTIFICATE", "KEY"], conflicts_with = "from")]
     kubernetes: Vec<PathBuf>,
+    /// CA certificate that verifies the API servers, if it is another CA (default on k3s and RKE2: server-ca.crt next
+    /// to the client CA)
+    #[arg(long, value_name = "CERTIFICATE", requires = "kubernetes", conflicts_with = "from")]
+    server_ca: Option<PathBuf>,
     /// etcd CA certificate and key
     #[arg(long, num_args = 2, value_names = ["CERTIFICATE", "KEY"], conflicts_with = "from")]
     etcd: Vec<PathBuf>,
@@ -51,27 +59,27 @@ struct CertificateProfile {
 
 const KUBERNETES: CertificateProfile = CertificateProfile {
     name: "kubernetes",
-    // Kubernetes' own roles let this group read the health endpoints and the metrics, and nothing else.
-    group: Some("system:monitoring"),
+    group: Some(MONITORING_GROUP),
     permissions: "can only read API server health and metrics",
-    other_ca_keywords: &["etcd", "front-proxy", "request-header", "talos"],
+    other_ca_keywords: &["etcd", "front-proxy", "request-header", "talos", "k3s-server-ca", "rke2-server-ca"],
 };
 
-/// Commands for the role that lets the Kubernetes certificate list worker nodes. Not indented, because scripts copy the
-/// indented output lines into `defib.yaml`.
-const NODES_ROLE_HINT: [&str; 4] = [
-    "To let defib see which workers are Ready, allow it to list nodes:",
-    "kubectl create clusterrole defib --verb=list --resource=nodes",
-    "kubectl create clusterrolebinding defib --clusterrole=defib --user=defib",
+/// Not indented, because scripts copy the indented output lines into `defib.yaml`.
+const RBAC_HINT: [&str; 3] = [
+    "To let defib also read nodes, leases and the pods in kube-system, run this as a cluster admin:",
+    "defib credentials rbac | kubectl apply -f -",
     "",
 ];
+
+/// k3s and RKE2 keep the CA of their API servers in this file, next to the CA that signs client certificates.
+const SERVER_CA_FILE: &str = "server-ca.crt";
 
 const ETCD: CertificateProfile = CertificateProfile {
     name: "etcd",
     group: None,
     permissions: "has FULL read and write access to etcd unless you have configured etcd roles, so protect its key \
                   like a cluster admin credential",
-    other_ca_keywords: &["kubernetes", "front-proxy", "request-header", "talos"],
+    other_ca_keywords: &["kubernetes", "front-proxy", "request-header", "talos", "k3s-", "rke2-"],
 };
 
 impl CertificateProfile {
@@ -79,11 +87,15 @@ impl CertificateProfile {
     /// guess.
     fn is_likely_wrong_ca(&self, name: &str) -> bool {
         let name = name.to_ascii_lowercase();
+        // On k3s and RKE2, this CA signs only the certificates that etcd members present to each other.
+        if name.starts_with("etcd-peer-ca") {
+            return true;
+        }
         !name.contains(self.name) && self.other_ca_keywords.iter().any(|keyword| name.contains(keyword))
     }
 }
 
-/// A new certificate with its CA's certificate.
+/// A new certificate, with the CA that verifies the service's servers.
 struct CertificateBundle {
     profile: &'static CertificateProfile,
     ca_pem: String,
@@ -125,6 +137,9 @@ fn issue_certificates(args: &IssueCredentialsArgs) -> Result<Vec<String>, String
             .map_err(|problems| format_error_chain(&CredentialError::from(problems)))?,
         None => talos_ca::ClusterCaKeyPairs { kubernetes: pair(&args.kubernetes), etcd: pair(&args.etcd) },
     };
+    if let (Some(file), None) = (&args.from, &cas.etcd) {
+        print_error(&format!("defib: {} contains no etcd CA, so no etcd certificate is issued", file.display()));
+    }
     let now = SystemTime::now();
     let mut bundles = Vec::new();
     for (profile, ca) in [(&KUBERNETES, cas.kubernetes), (&ETCD, cas.etcd)] {
@@ -141,11 +156,39 @@ fn issue_certificates(args: &IssueCredentialsArgs) -> Result<Vec<String>, String
                  {service} will reject the certificate"
             ));
         }
-        let issued = ca.issue_client_certificate("defib", profile.group, args.days, now).map_err(to_message)?;
-        bundles.push(CertificateBundle { profile, ca_pem: ca.certificate_pem(), issued });
+        let server_ca_file = if profile.name == KUBERNETES.name { find_server_ca(args, &ca)? } else { None };
+        let ca_pem = match server_ca_file {
+            Some(file) => read_certificates_as_pem(&PemSource::File(file)).map_err(|error| to_message(error.into()))?,
+            None => ca.certificate_pem(),
+        };
+        let issued = ca.issue_client_certificate(USER_NAME, profile.group, args.days, now).map_err(to_message)?;
+        bundles.push(CertificateBundle { profile, ca_pem, issued });
     }
     write_files(args, &bundles)?;
     Ok(render_summary(&args.out, &bundles))
+}
+
+/// Returns the CA file that verifies the API servers. `None` if `client_ca` does that too.
+fn find_server_ca(args: &IssueCredentialsArgs, client_ca: &CertificateAuthority) -> Result<Option<PathBuf>, String> {
+    if args.server_ca.is_some() {
+        return Ok(args.server_ca.clone());
+    }
+    let Some(client_ca_file) = args.kubernetes.first() else { return Ok(None) };
+    let name = client_ca.subject_name().unwrap_or_default();
+    if !name.starts_with("k3s-client-ca") && !name.starts_with("rke2-client-ca") {
+        return Ok(None);
+    }
+    let sibling = client_ca_file.with_file_name(SERVER_CA_FILE);
+    if sibling.exists() {
+        print_error(&format!("defib: using {} to verify the API servers", sibling.display()));
+        return Ok(Some(sibling));
+    }
+    // The certificate is still valid, and the CA file can be replaced later.
+    print_error(&format!(
+        "defib: the CA {name:?} signs only client certificates, so defib cannot verify the API servers with it. Run \
+         this command again with --force and --server-ca, and specify the cluster's {SERVER_CA_FILE}"
+    ));
+    Ok(None)
 }
 
 /// Writes all files. If one of them exists, none is written, unless `--force` is given.
@@ -180,7 +223,7 @@ fn render_summary(dir: &Path, bundles: &[CertificateBundle]) -> Vec<String> {
         ));
     }
     if bundles.iter().any(|bundle| bundle.profile.name == KUBERNETES.name) {
-        lines.extend(NODES_ROLE_HINT.map(str::to_owned));
+        lines.extend(RBAC_HINT.map(str::to_owned));
     }
     lines.push(
         "The CA keys were only used for signing and were not saved. Add this to the cluster in defib.yaml:".to_owned(),

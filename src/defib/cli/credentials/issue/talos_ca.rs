@@ -1,9 +1,10 @@
-//! Reads the CAs from a Talos control plane machine configuration or secrets bundle.
+//! Reads the CAs from a Talos control plane machine configuration or secrets bundle, as talosctl or Terraform writes
+//! them.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use defib_formats::yaml;
-use defib_formats::yaml::{YamlError, YamlErrors, YamlNode, YamlReader, YamlValue};
+use defib_formats::yaml::{YamlError, YamlErrors, YamlNode, YamlReader};
 use defib_transport::tls::PemSource;
 
 /// A machine configuration may embed manifests, so the limit is generous.
@@ -15,54 +16,79 @@ pub(super) struct ClusterCaKeyPairs {
     pub(super) etcd: Option<(PemSource, PemSource)>,
 }
 
-/// Where a CA may be: the document's `kind` if it has one, the YAML path, and the certificate's field name.
-type CaLocation = (Option<&'static str>, &'static [&'static str], &'static str);
+/// Where a CA may be: the document's `kind` if it has one, and the YAML path.
+type CaLocation = (Option<&'static str>, &'static [&'static str]);
 
 /// In the secrets, in a machine configuration, and in a document of its own from Talos 1.14 on.
-const KUBERNETES_CA_LOCATIONS: [CaLocation; 3] = [
-    (None, &["certs", "k8s"], "crt"),
-    (None, &["cluster", "ca"], "crt"),
-    (Some("KubeAPIServerCAConfig"), &["issuingCA"], "cert"),
-];
-const ETCD_CA_LOCATIONS: [CaLocation; 2] =
-    [(None, &["certs", "etcd"], "crt"), (None, &["cluster", "etcd", "ca"], "crt")];
+const KUBERNETES_CA_LOCATIONS: [CaLocation; 3] =
+    [(None, &["certs", "k8s"]), (None, &["cluster", "ca"]), (Some("KubeAPIServerCAConfig"), &["issuingCA"])];
+const ETCD_CA_LOCATIONS: [CaLocation; 2] = [(None, &["certs", "etcd"]), (None, &["cluster", "etcd", "ca"])];
 
+/// The paths at which a document may contain the configuration or the secrets: at its root, in a resource from
+/// `talosctl get`, and in Terraform's `talos_machine_secrets`.
+const ROOT_PATHS: [&[&str]; 3] = [&[], &["spec"], &["machine_secrets"]];
+
+/// One parsed document, with the name and the text that its errors refer to.
+struct SourceDocument {
+    origin: PathBuf,
+    text: String,
+    root: Result<YamlNode, YamlErrors>,
+}
+
+/// Reads the Kubernetes CA, and the etcd CA if the file has one.
 pub(super) fn read_ca_key_pairs(file: &Path) -> Result<ClusterCaKeyPairs, YamlErrors> {
-    let documents = split_documents(&yaml::read_text_file(file, MAX_FILE_BYTES)?);
-    let kubernetes = Some(find_ca(file, &documents, "Kubernetes", &KUBERNETES_CA_LOCATIONS)?);
-    Ok(ClusterCaKeyPairs { kubernetes, etcd: Some(find_ca(file, &documents, "etcd", &ETCD_CA_LOCATIONS)?) })
+    let mut documents = parse_documents(file, &yaml::read_text_file(file, MAX_FILE_BYTES)?);
+    // `talosctl get machineconfig -o yaml` prints the configuration as one string.
+    let specs = documents.iter().filter_map(|document| document.root.as_ref().ok()?.get_str("spec"));
+    let spec_origin = PathBuf::from(format!("{} (spec)", file.display()));
+    let embedded: Vec<SourceDocument> = specs.flat_map(|spec| parse_documents(&spec_origin, spec)).collect();
+    documents.extend(embedded);
+
+    let kubernetes = find_ca(&documents, &KUBERNETES_CA_LOCATIONS)?;
+    let etcd = find_ca(&documents, &ETCD_CA_LOCATIONS)?;
+    if kubernetes.is_none() || etcd.is_none() {
+        // The missing CA may be in a document that cannot be parsed.
+        if let Some(errors) = documents.into_iter().find_map(|document| document.root.err()) {
+            return Err(errors);
+        }
+    }
+    if kubernetes.is_none() {
+        let message = "contains no Kubernetes CA; specify a control plane machine configuration or the output of \
+                       talosctl gen secrets";
+        return Err(YamlErrors(vec![YamlError::without_position(file, message.to_owned())]));
+    }
+    Ok(ClusterCaKeyPairs { kubernetes, etcd })
+}
+
+fn parse_documents(origin: &Path, source: &str) -> Vec<SourceDocument> {
+    let parse = |text: String| {
+        let reader = YamlReader::new(origin, &text);
+        let root = yaml::parse_lenient_yaml(&reader);
+        let root = reader.into_result(root);
+        SourceDocument { origin: origin.to_owned(), text, root }
+    };
+    split_documents(source).into_iter().map(parse).collect()
 }
 
 /// Returns the CA from the first document that contains it.
 fn find_ca(
-    file: &Path,
-    documents: &[String],
-    service: &str,
+    documents: &[SourceDocument],
     locations: &[CaLocation],
-) -> Result<(PemSource, PemSource), YamlErrors> {
-    let mut parse_error = None;
-    for text in documents {
-        let reader = YamlReader::new(file, text);
-        let Some(root) = yaml::parse_yaml(&reader) else {
-            parse_error = parse_error.or(reader.into_result::<()>(None).err());
-            continue;
-        };
-        let has_kind = |kind: &str| {
-            node_at_path(&root, &["kind"])
-                .is_some_and(|node| matches!(&node.value, YamlValue::Scalar(actual) if actual == kind))
-        };
-        let mut candidates = locations.iter().filter(|(kind, ..)| kind.is_none_or(has_kind));
-        if let Some((node, location)) =
-            candidates.find_map(|location| Some((node_at_path(&root, location.1)?, location)))
-        {
-            let pair = read_key_pair(&reader, node, location);
-            return reader.into_result(pair);
+) -> Result<Option<(PemSource, PemSource)>, YamlErrors> {
+    for document in documents {
+        let Ok(root) = &document.root else { continue };
+        for content in ROOT_PATHS.iter().filter_map(|path| node_at_path(root, path)) {
+            for (kind, path) in locations {
+                let has_kind = kind.is_none() || content.get_str("kind") == *kind;
+                if has_kind && let Some(node) = node_at_path(content, path) {
+                    let reader = YamlReader::new(&document.origin, &document.text);
+                    let pair = read_key_pair(&reader, node, &path.join("."));
+                    return reader.into_result(pair).map(Some);
+                }
+            }
         }
     }
-    let message = format!(
-        "contains no {service} CA; specify a control plane machine configuration or the output of talosctl gen secrets"
-    );
-    Err(parse_error.unwrap_or_else(|| YamlErrors(vec![YamlError::without_position(file, message)])))
+    Ok(None)
 }
 
 /// Splits a YAML stream into documents. Each is padded with leading newlines, so that line numbers match the file.
@@ -81,30 +107,20 @@ fn split_documents(source: &str) -> Vec<String> {
 }
 
 fn node_at_path<'n>(root: &'n YamlNode, path: &[&str]) -> Option<&'n YamlNode> {
-    path.iter().try_fold(root, |node, key| {
-        let YamlValue::Map(entries) = &node.value else { return None };
-        entries.iter().find(|entry| entry.key == *key).map(|entry| &entry.value)
-    })
+    path.iter().try_fold(root, |node, key| node.get(key))
 }
 
 /// Reads a certificate and its key, each as plain or base64-encoded PEM.
-fn read_key_pair(
-    reader: &YamlReader<'_>,
-    node: &YamlNode,
-    (_, path, certificate): &CaLocation,
-) -> Option<(PemSource, PemSource)> {
-    let read_field = |key: &str| match node_at_path(node, &[key]).map(|node| &node.value) {
-        Some(YamlValue::Scalar(text)) if !text.is_empty() => {
-            Some(PemSource::Inline(format!("{}.{key}", path.join(".")).into(), text.clone().into_bytes()))
-        }
-        _ => None,
+fn read_key_pair(reader: &YamlReader<'_>, node: &YamlNode, path: &str) -> Option<(PemSource, PemSource)> {
+    let read_field = |key: &str| {
+        let text = node.get_str(key)?;
+        Some(PemSource::Inline(format!("{path}.{key}").into(), text.as_bytes().to_vec()))
     };
-    let certificate = read_field(certificate);
+    let certificate = read_field("crt").or_else(|| read_field("cert"));
     let key = read_field("key");
     if certificate.is_none() || key.is_none() {
         let text = format!(
-            "{} is missing the certificate or the key; only a control plane machine configuration has both",
-            path.join(".")
+            "{path} is missing the certificate or the key; only a control plane machine configuration has both"
         );
         reader.report_error(node.position, text);
     }

@@ -1,0 +1,136 @@
+//! What `defib init` and `defib credentials renew` share: their flags for a certificate, and the text about the result.
+
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+use defib_clusters::certificate_authority::{IssuedCertificate, read_certificates_as_pem};
+use defib_clusters::client::kubectl::KubectlClient;
+use defib_clusters::credential_setup::SetupError;
+use defib_clusters::credential_setup::signing_request::{CertificateOptions, SIGNER_NAME};
+use defib_clusters::credential_setup::verification::VerificationReport;
+use defib_transport::tls::PemSource;
+
+use super::super::{CliExit, format_error_chain, parse_duration, print_error};
+
+/// Kubernetes' own roles let this group read the health endpoints and the metrics.
+pub(super) const MONITORING_GROUP: &str = "system:monitoring";
+
+const DEFAULT_DAYS: u32 = 365;
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+const DAY: Duration = Duration::from_secs(24 * 3_600);
+/// The signer backdates a certificate by five minutes, and its clock may differ from this host's.
+const VALIDITY_TOLERANCE: Duration = Duration::from_secs(3_600);
+
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct CertificateArgs {
+    /// Validity to request, in days; the cluster may grant less (default: 365)
+    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u32).range(1..=3650))]
+    days: Option<u32>,
+    /// How long to wait for the cluster to sign the certificate (default: 30s)
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    timeout: Option<Duration>,
+}
+
+impl CertificateArgs {
+    pub(in crate::cli) fn is_given(&self) -> bool {
+        self.days.is_some() || self.timeout.is_some()
+    }
+
+    pub(in crate::cli) fn options<'a>(&self, group: Option<&'a str>) -> CertificateOptions<'a> {
+        let validity = DAY * self.days.unwrap_or(DEFAULT_DAYS);
+        CertificateOptions { group, validity, timeout: self.timeout.unwrap_or(DEFAULT_TIMEOUT) }
+    }
+
+    /// Describes the requested validity, such as `365 days`.
+    pub(in crate::cli) fn describe_validity(&self) -> String {
+        match self.days.unwrap_or(DEFAULT_DAYS) {
+            1 => "1 day".to_owned(),
+            days => format!("{days} days"),
+        }
+    }
+
+    /// States the expiry that was granted, and whether it is earlier than requested.
+    pub(in crate::cli) fn describe_expiry(&self, issued: &IssuedCertificate) -> String {
+        let time = humantime::format_rfc3339_seconds(issued.not_after).to_string();
+        let text = format!("The certificate expires on {}.", time.replace('T', " at ").replace('Z', " UTC"));
+        if issued.not_after + VALIDITY_TOLERANCE >= SystemTime::now() + self.options(None).validity {
+            return text;
+        }
+        format!(
+            "{text} That is less than the requested {}, because of the controller manager's \
+             --cluster-signing-duration or the expiry of the CA.",
+            self.describe_validity()
+        )
+    }
+}
+
+/// Prints the message, and returns the exit code of a usage error.
+pub(in crate::cli) fn report_usage_error(message: &str) -> CliExit {
+    print_error(&format!("defib: {message}"));
+    CliExit::UsageError
+}
+
+/// Returns the CA certificates of the kubeconfig's cluster, in PEM.
+pub(in crate::cli) fn read_server_ca(client: &KubectlClient) -> Result<String, CliExit> {
+    let context = client.context_name();
+    let Some(ca_pem) = client.ca_pem().filter(|_| !client.skips_tls_verification()) else {
+        return Err(report_usage_error(&format!(
+            "context {context} has no `certificate-authority` or skips TLS verification, but defib verifies the API \
+             servers with the cluster's CA. Use the admin kubeconfig from a control plane node"
+        )));
+    };
+    let source = PemSource::Inline(PathBuf::from(format!("the CA of context {context}")), ca_pem.to_vec());
+    read_certificates_as_pem(&source).map_err(|error| report_usage_error(&format_error_chain(&error)))
+}
+
+/// Prints the error and what to do about it, and returns the exit code. `defib` invokes defib for the same cluster.
+pub(in crate::cli) fn report_setup_error(error: &SetupError, defib: &str) -> CliExit {
+    let (exit, next_step) = match error {
+        SetupError::Rejected { status: 401, .. } => {
+            (CliExit::UsageError, "The API server does not accept the kubeconfig's credential.".to_owned())
+        }
+        SetupError::Rejected { status: 403, .. } => (
+            CliExit::UsageError,
+            "Use the kubeconfig of a cluster admin, with --kubeconfig FILE or --context NAME. defib uses it only for \
+             this command."
+                .to_owned(),
+        ),
+        SetupError::ForeignObject(_) => (
+            CliExit::UsageError,
+            "defib does not overwrite such an object, even with --force. Delete or rename the object, then run this \
+             command again."
+                .to_owned(),
+        ),
+        SetupError::RequestRefused { .. } => (
+            CliExit::Blocked,
+            "An approver or the signer in this cluster refuses the request. Ask the cluster's admin to allow it, or \
+             sign a certificate with the CA key (see `defib help credentials issue`)."
+                .to_owned(),
+        ),
+        SetupError::NotSigned { .. } => (
+            CliExit::StateUnknown,
+            format!(
+                "kube-controller-manager signs for {SIGNER_NAME}, so it is probably down or has no CA key \
+                 (--cluster-signing-key-file). Run `{defib} check`, then try again. If the cluster has no signer, \
+                 sign a certificate with the CA key (see `defib help credentials issue`)."
+            ),
+        ),
+        _ => (CliExit::StateUnknown, format!("Run `{defib} check` to diagnose the cluster, then try again.")),
+    };
+    print_error(&format!("defib: {}", format_error_chain(error)));
+    print_error(&next_step);
+    exit
+}
+
+/// Prints each API server that did not accept the certificate.
+pub(in crate::cli) fn print_verification_failures(report: &VerificationReport) {
+    for (address, error) in &report.failures {
+        print_error(&format!("defib: cannot use the new certificate with the API server at {address} ({error})"));
+    }
+    if report.is_rejected() {
+        print_error(
+            "After status 401, compare the controller manager's signing CA with the API servers' --client-ca-file. \
+             After status 403, check that their --authorization-mode includes RBAC.",
+        );
+    }
+}

@@ -1,0 +1,148 @@
+//! `defib credentials renew`: replaces the Kubernetes key and certificate of a configured cluster, with a certificate
+//! from the CertificateSigningRequest API. The old files stay until an API server has accepted the new certificate.
+
+mod key_pair_files;
+
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use defib_clusters::certificate_authority::read_certificates_as_pem;
+use defib_clusters::client::kubectl::{KubectlClient, kubeconfig_files};
+use defib_clusters::credential_setup::verification::{AUTHENTICATED_PATH, verify_certificate};
+use defib_clusters::credential_setup::{USER_NAME, cluster_identity, signing_request};
+use defib_config::{ClusterConfig, Config, KubectlSelection, KubernetesCredential, PemFilePaths};
+use defib_transport::certificate::{common_name, subject_organizations};
+use defib_transport::tls::{PemSource, TlsCredentialError};
+
+use super::super::{
+    CliExit, SYSTEM_CONFIG, build_tokio_runtime, defib_command_prefix, format_error_chain, print_error, print_line,
+    print_wrapped_text, select_cluster,
+};
+use super::certificate_request::{
+    CertificateArgs, MONITORING_GROUP, print_verification_failures, read_server_ca, report_setup_error,
+    report_usage_error,
+};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct RenewArgs {
+    /// Cluster in defib.yaml (required if there are several)
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+    /// Path to the kubeconfig of a cluster admin (default: KUBECONFIG, then ~/.kube/config)
+    #[arg(long, value_name = "FILE")]
+    kubeconfig: Option<PathBuf>,
+    /// kubeconfig context to use (default: the current context)
+    #[arg(long, value_name = "NAME")]
+    context: Option<String>,
+    #[command(flatten)]
+    certificate: CertificateArgs,
+}
+
+pub(super) fn main(args: &RenewArgs, config: &Config) -> CliExit {
+    load_and_renew(args, config).err().unwrap_or(CliExit::Success)
+}
+
+fn load_and_renew(args: &RenewArgs, config: &Config) -> Result<(), CliExit> {
+    let cluster = select_cluster(args.cluster.as_deref(), config)?;
+    let Some(KubernetesCredential::Pem(files)) = &cluster.kubernetes_credential else {
+        return Err(report_usage_error(&format!(
+            "cluster {} has no `kubernetes.certificate` to renew, and defib never modifies a kubeconfig. To create a \
+             certificate, see `defib help init`",
+            cluster.name
+        )));
+    };
+    let selection = KubectlSelection {
+        files: kubeconfig_files(args.kubeconfig.as_deref()),
+        context: args.context.clone(),
+        is_endpoint_only: false,
+    };
+    let client = KubectlClient::load(&selection).map_err(|error| report_usage_error(&error.to_string()))?;
+    let runtime = build_tokio_runtime()?;
+    let result = runtime.block_on(renew(args, cluster, files, &client, &defib_command_prefix(config)));
+    // A thread may still be blocked in a DNS lookup.
+    runtime.shutdown_background();
+    result?;
+    if std::path::absolute(&config.file).is_ok_and(|file| file == Path::new(SYSTEM_CONFIG)) {
+        print_line("If defib runs as a service, restart it: sudo systemctl restart defib");
+    } else {
+        print_line("A running daemon loads the new certificate within seconds.");
+    }
+    Ok(())
+}
+
+async fn renew(
+    args: &RenewArgs,
+    cluster: &ClusterConfig,
+    files: &PemFilePaths,
+    client: &KubectlClient,
+    defib: &str,
+) -> Result<(), CliExit> {
+    let group = read_current_group(&files.certificate_file)?;
+    let ca_pem = read_certificates_as_pem(&PemSource::File(files.ca_file.clone()))
+        .map_err(|error| report_usage_error(&format_error_chain(&error)))?;
+    let addresses: Vec<SocketAddr> =
+        cluster.apiserver_nodes().map(|node| SocketAddr::new(node.address, cluster.ports.apiserver)).collect();
+    require_same_cluster(client, &cluster.name, &files.ca_file, &addresses, defib).await?;
+
+    let issued = signing_request::request_certificate(client, args.certificate.options(group)).await;
+    let issued = issued.map_err(|error| report_setup_error(&error, defib))?;
+    let report = verify_certificate(&ca_pem, &issued, &addresses, AUTHENTICATED_PATH).await;
+    print_verification_failures(&report);
+    if report.accepted_count == 0 {
+        print_error("defib: no API server accepted the new certificate, so the current one was kept");
+        return Err(CliExit::StateUnknown);
+    }
+    key_pair_files::replace_key_pair(files, &issued)
+        .map_err(|(file, error)| report_usage_error(&format!("cannot replace {}: {error}", file.display())))?;
+    print_line(&format!("Replaced {} and {}.", files.certificate_file.display(), files.key_file.display()));
+    print_wrapped_text(&args.certificate.describe_expiry(&issued));
+    Ok(())
+}
+
+/// Returns the group that the new certificate keeps. Refuses to overwrite another user's certificate.
+fn read_current_group(file: &Path) -> Result<Option<&'static str>, CliExit> {
+    let certificates = match PemSource::File(file.to_owned()).read_certificates() {
+        Ok(certificates) => certificates,
+        Err(TlsCredentialError::Read { source, .. }) if source.kind() == ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(report_usage_error(&format_error_chain(&error))),
+    };
+    let Some(own) = certificates.iter().find(|der| common_name(der).as_deref() == Some(USER_NAME)) else {
+        return Err(report_usage_error(&format!(
+            "{} is not a certificate of the user {USER_NAME}, so defib does not replace it. To give defib its own \
+             certificate, see `defib help init`",
+            file.display()
+        )));
+    };
+    let is_member = subject_organizations(own).iter().any(|group| group == MONITORING_GROUP);
+    Ok(is_member.then_some(MONITORING_GROUP))
+}
+
+async fn require_same_cluster(
+    client: &KubectlClient,
+    cluster: &str,
+    ca_file: &Path,
+    addresses: &[SocketAddr],
+    defib: &str,
+) -> Result<(), CliExit> {
+    let context = client.context_name();
+    let kubeconfig_ca = PemSource::Inline(context.into(), read_server_ca(client)?.into_bytes());
+    let has_same_ca = cluster_identity::have_common_ca(&kubeconfig_ca, &PemSource::File(ca_file.to_owned()))
+        .map_err(|error| report_usage_error(&format_error_chain(&error)))?;
+    let reason = if !has_same_ca {
+        format!(
+            "its CA is not in {}. If the cluster's CA was rotated, copy the new CA to that file first",
+            ca_file.display()
+        )
+    } else if cluster_identity::is_other_cluster(client, addresses)
+        .await
+        .map_err(|error| report_setup_error(&error, defib))?
+    {
+        "its kube-system namespace has another UID".to_owned()
+    } else {
+        return Ok(());
+    };
+    print_error(&format!("defib: context {context} does not belong to cluster {cluster}, because {reason}."));
+    print_error("Nothing was changed. Select the cluster's own kubeconfig with --kubeconfig FILE or --context NAME.");
+    Err(CliExit::UsageError)
+}

@@ -1,0 +1,45 @@
+//! A file that is complete on disk, with its owner and mode, before it gets its name.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use defib_system::private_files;
+
+/// A temporary file next to its destination. Dropping it deletes the file, unless it was committed.
+pub(in crate::cli) struct StagedFile {
+    temp_path: PathBuf,
+    destination: PathBuf,
+}
+
+impl StagedFile {
+    /// Creates the file with mode 0600. `set_access` may change its owner and mode.
+    pub(in crate::cli) fn write(
+        destination: &Path,
+        text: &str,
+        set_access: impl FnOnce(&File) -> io::Result<()>,
+    ) -> io::Result<StagedFile> {
+        let name = destination.file_name().unwrap_or_default().display();
+        let temp_path = destination.with_file_name(format!(".{name}.{}.new", std::process::id()));
+        let mut file = private_files::create_new_private_file(&temp_path)?;
+        let staged = StagedFile { temp_path, destination: destination.to_owned() };
+        set_access(&file)?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        Ok(staged)
+    }
+
+    /// Renames the file to its destination, replacing whatever is there.
+    pub(in crate::cli) fn commit(self) -> io::Result<()> {
+        std::fs::rename(&self.temp_path, &self.destination)?;
+        // Not every file system can sync a directory.
+        let _ = private_files::sync_parent_dir(&self.destination);
+        Ok(())
+    }
+}
+
+impl Drop for StagedFile {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_file(&self.temp_path);
+    }
+}
