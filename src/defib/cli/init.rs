@@ -1,4 +1,7 @@
-//! `defib init`: generates a working configuration from a talosconfig, with comments on optional settings.
+//! `defib init`: generates a working configuration, with comments on optional settings.
+//!
+//! Without a talosconfig, [`from_kubeconfig`] does the work. With one, the command never changes the cluster and never
+//! prompts; scripts rely on that.
 //!
 //! A talosconfig's endpoints are the control plane; its `nodes` are only the most recently targeted machines. All
 //! endpoints are queried concurrently for the etcd members, using the talosconfig's credential (read access is enough).
@@ -8,7 +11,9 @@
 //!
 //! See [`template`] for rendering the file and [`vip`] for VIP detection.
 
+mod from_kubeconfig;
 mod kube_context;
+mod setup_files;
 mod template;
 mod vip;
 
@@ -32,54 +37,75 @@ use template::{ConfigDraft, KubeApiAccess};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
+use super::credentials::certificate_request::{CertificateArgs, report_usage_error};
+use super::kubeconfig_args::{KubeconfigArgs, NodeArgument};
 use super::{CliExit, build_tokio_runtime, format_error_chain, print_error, print_line};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-                  # Use the default talosconfig\n  \
+                  # Use the default talosconfig, or else the kubeconfig of kubectl\n  \
                   defib init\n\n  \
-                  # Use a different talosconfig\n  \
-                  defib init --talosconfig FILE\n\n  \
-                  # Also monitor the API servers\n  \
-                  defib init --kubeconfig admin.kubeconfig\n\n  \
-                  # Query a specific control plane node\n  \
+                  # Show what would be created with a kubeconfig\n  \
+                  defib init --no-talos --kubeconfig admin.conf --dry-run\n\n  \
+                  # Use a different talosconfig, and also monitor the API servers\n  \
+                  defib init --talosconfig FILE --kubeconfig FILE\n\n  \
+                  # Query a specific Talos control plane node\n  \
                   defib init --endpoint 192.0.2.1\n\n  \
                   # Print the configuration instead of writing a file\n  \
-                  defib init --context prod --output -\n\n  \
-                  # Do not use the network\n  \
-                  defib init --offline\n\nThe VIP is taken from the server address in the cluster's kubeconfig \
-                  (--kubeconfig, KUBECONFIG or ~/.kube/config). Otherwise, if there is exactly one secondary address \
-                  among the nodes, that address is used. A proxy or tunnel is not a VIP. Credentials in a kubeconfig \
-                  are used only with --kubeconfig.\n\nWithout Talos (for example, with kubeadm), write defib.yaml \
-                  manually, starting from this minimal file:\n  \
-                  clusters:\n    \
-                  - name: prod\n      \
-                  nodes: [{ name: cp1, address: 192.0.2.1 }]\n\nExit codes:\n  \
-                  0  configuration written\n  \
-                  2  usage error")]
+                  defib init --context prod --output -\n\n\
+                  Without a talosconfig, defib discovers the control plane with your kubeconfig (--kubeconfig, \
+                  KUBECONFIG or ~/.kube/config), which must be a cluster admin's. It shows a plan and asks for \
+                  confirmation. Then it creates read-only RBAC objects, and obtains its own certificate through a \
+                  CertificateSigningRequest. Without a terminal, --yes or --dry-run is required.\n\n\
+                  With a talosconfig, defib creates nothing in the cluster and never prompts, and --node, --pki-dir, \
+                  --dry-run, --yes, --days and --timeout do not apply. The VIP is taken from \
+                  the server address in the cluster's kubeconfig. Otherwise, if there is exactly one secondary \
+                  address among the nodes, that address is used. A proxy or tunnel is not a VIP. Credentials in a \
+                  kubeconfig are used only with --kubeconfig.\n\nExit codes:\n  \
+                  0  configuration written, or plan shown\n  \
+                  2  usage error, or the kubeconfig lacks a permission\n  \
+                  3  canceled, or the certificate request was denied\n  \
+                  4  the cluster did not provide a working certificate")]
 pub(super) struct InitArgs {
     /// Path to the talosconfig (default: TALOSCONFIG, then ~/.talos/config)
     #[arg(long, value_name = "FILE")]
     talosconfig: Option<PathBuf>,
-    /// talosconfig context to use (default: the current context)
+    /// Ignore the default talosconfig, and set up the cluster from a kubeconfig
+    #[arg(long, conflicts_with_all = ["talosconfig", "endpoints", "offline"])]
+    no_talos: bool,
+    /// Context of the talosconfig, or else of the kubeconfig (default: the current context)
     #[arg(long, value_name = "NAME")]
     context: Option<String>,
-    /// Control plane node to query instead of the talosconfig endpoints (can be repeated)
+    /// Talos control plane node to query instead of the talosconfig endpoints (can be repeated)
     #[arg(short, long = "endpoint", value_name = "ADDRESS")]
     endpoints: Vec<String>,
-    /// Path to a kubeconfig with a client certificate. defib uses the context named after the cluster, or else the
-    /// current context
+    /// Path to a kubeconfig. With a talosconfig, it needs a client certificate, and defib uses the context named after
+    /// the cluster, or else the current context
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
     /// Output file, or `-` for stdout
     #[arg(short, long, value_name = "FILE", default_value = super::DEFAULT_CONFIG_FILE)]
     output: PathBuf,
-    /// Overwrite an existing file
+    /// Overwrite existing files
     #[arg(long)]
     force: bool,
-    /// Use only local files; do not query nodes or DNS
+    /// Use only the talosconfig and other local files; do not query nodes or DNS
     #[arg(long)]
     offline: bool,
+    /// Address of a control plane node, if defib does not discover it (can be repeated)
+    #[arg(long = "node", value_name = "ADDRESS", value_parser = NodeArgument::parse)]
+    nodes: Vec<NodeArgument>,
+    /// Directory for the key and the certificates (default: pki next to the output file)
+    #[arg(long, value_name = "DIR")]
+    pki_dir: Option<PathBuf>,
+    /// Show the plan and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    certificate: CertificateArgs,
 }
 
 /// The JSON Schema written next to the configuration, for editor completion and validation.
@@ -114,13 +140,44 @@ impl DiscoveredControlPlane {
 }
 
 pub(super) fn main(args: &InitArgs) -> CliExit {
-    match build_draft(args) {
-        Ok(draft) => write_config(args, &draft),
-        Err(reason) => {
-            print_error(&format!("defib: {reason}"));
-            CliExit::UsageError
-        }
+    let talosconfig = if args.no_talos { None } else { args.talosconfig.clone().or_else(default_talosconfig) };
+    let Some(talosconfig) = talosconfig else { return init_without_talosconfig(args) };
+    if args.yes || args.dry_run || args.pki_dir.is_some() || !args.nodes.is_empty() || args.certificate.is_given() {
+        return report_usage_error(&format!(
+            "--yes, --dry-run, --node, --pki-dir, --days and --timeout do not apply to the talosconfig {}. To set up a \
+             cluster from a kubeconfig alone, use --no-talos",
+            talosconfig.display()
+        ));
     }
+    if args.talosconfig.is_none() {
+        let file = talosconfig.display();
+        print_error(&format!("defib: using talosconfig {file} (for a cluster without Talos, add --no-talos)"));
+    }
+    match build_draft(args, talosconfig) {
+        Ok(draft) => write_config(args, &draft),
+        Err(reason) => report_usage_error(&reason),
+    }
+}
+
+fn init_without_talosconfig(args: &InitArgs) -> CliExit {
+    let no_talosconfig = "no talosconfig found (TALOSCONFIG is not set and ~/.talos/config does not exist)";
+    if args.offline || !args.endpoints.is_empty() {
+        return report_usage_error(&format!(
+            "{no_talosconfig}. Specify one with --talosconfig FILE. If you do not use Talos, omit --offline and \
+             --endpoint"
+        ));
+    }
+    let kubeconfig = KubeconfigArgs {
+        kubeconfig: args.kubeconfig.clone(),
+        context: args.context.clone(),
+        nodes: args.nodes.clone(),
+    };
+    if !args.no_talos && args.kubeconfig.is_none() && !kubeconfig.has_kubeconfig_file() {
+        return report_usage_error(&format!(
+            "{no_talosconfig}, and no kubeconfig either. Specify one with --kubeconfig FILE or --talosconfig FILE"
+        ));
+    }
+    from_kubeconfig::run(args, &kubeconfig).err().unwrap_or(CliExit::Success)
 }
 
 /// Resolves a path relative to the user's home directory.
@@ -129,23 +186,12 @@ fn path_in_home_dir(file: &str) -> Option<PathBuf> {
 }
 
 /// The talosconfig that `talosctl` would read.
-fn default_talosconfig() -> Result<PathBuf, String> {
+fn default_talosconfig() -> Option<PathBuf> {
     let from_env = std::env::var_os("TALOSCONFIG").filter(|file| !file.is_empty()).map(PathBuf::from);
-    let file =
-        from_env.or_else(|| path_in_home_dir(".talos/config").filter(|file| !matches!(file.try_exists(), Ok(false))));
-    let file = file.ok_or(
-        "no talosconfig found (TALOSCONFIG is not set and ~/.talos/config does not exist). Specify one with \
-         --talosconfig FILE. If you do not use Talos, see `defib help init`",
-    )?;
-    print_error(&format!("defib: using talosconfig {}", file.display()));
-    Ok(file)
+    from_env.or_else(|| path_in_home_dir(".talos/config").filter(|file| !matches!(file.try_exists(), Ok(false))))
 }
 
-fn build_draft(args: &InitArgs) -> Result<ConfigDraft, String> {
-    let talosconfig = match &args.talosconfig {
-        Some(file) => file.clone(),
-        None => default_talosconfig()?,
-    };
+fn build_draft(args: &InitArgs, talosconfig: PathBuf) -> Result<ConfigDraft, String> {
     let summary =
         read_talosconfig_summary(&talosconfig, args.context.as_deref()).map_err(|error| format_error_chain(&error))?;
     let endpoints = if args.endpoints.is_empty() { &summary.endpoints } else { &args.endpoints };
@@ -397,9 +443,7 @@ fn write_config(args: &InitArgs, draft: &ConfigDraft) -> CliExit {
         return CliExit::Success;
     }
     let output = args.output.display();
-    let schema = args.output.with_file_name(SCHEMA_FILE);
-    let text = format!("# yaml-language-server: $schema={SCHEMA_FILE}\n{text}");
-    match write_atomically(&args.output, &text, args.force) {
+    match write_atomically(&args.output, &with_schema_comment(&text), args.force) {
         Ok(()) => {
             let hint = if draft.control_plane.node_list_source_endpoint.is_some() {
                 ""
@@ -417,11 +461,21 @@ fn write_config(args: &InitArgs, draft: &ConfigDraft) -> CliExit {
             return CliExit::UsageError;
         }
     }
-    // An existing schema is always replaced: it is generated and never edited.
+    write_schema(&args.output);
+    CliExit::Success
+}
+
+/// Prepends the comment with which editors find the schema.
+fn with_schema_comment(config: &str) -> String {
+    format!("# yaml-language-server: $schema={SCHEMA_FILE}\n{config}")
+}
+
+/// Writes the schema next to the configuration. An existing one is always replaced: it is generated and never edited.
+fn write_schema(config_file: &Path) {
+    let schema = config_file.with_file_name(SCHEMA_FILE);
     if let Err(error) = write_atomically(&schema, &format!("{:#}\n", defib_config::config_schema()), true) {
         print_error(&format!("defib: cannot write the editor schema {} ({error})", schema.display()));
     }
-    CliExit::Success
 }
 
 /// Writes the whole file or nothing. On a full disk no partial file remains, and an existing file is preserved.

@@ -1,0 +1,211 @@
+//! `defib init` without a talosconfig: discovers the cluster with an operator's kubeconfig, obtains defib's own
+//! credential, and writes the configuration.
+//!
+//! Nothing changes before the operator confirms the plan. The certificate comes first, because it fails most often and
+//! leaves nothing in the cluster. The RBAC objects follow, and the files are written last.
+
+use std::io::{IsTerminal, Write};
+use std::net::SocketAddr;
+use std::path::Path;
+
+use defib_clusters::certificate_authority::IssuedCertificate;
+use defib_clusters::client::kubectl::KubectlClient;
+use defib_clusters::credential_setup::USER_NAME;
+use defib_clusters::credential_setup::rbac::{self, RbacChange, RbacObject};
+use defib_clusters::credential_setup::signing_request::{SIGNER_NAME, request_certificate};
+use defib_clusters::credential_setup::verification::{AUTHORIZED_PATH, verify_certificate};
+use defib_clusters::discovery::{DiscoveredCluster, EndpointOnlyReason, render_cluster_entry};
+
+use super::super::credentials::certificate_request::{
+    print_verification_failures, read_server_ca, report_setup_error, report_usage_error,
+};
+use super::super::invocation::program_name;
+use super::super::kubeconfig_args::KubeconfigArgs;
+use super::super::{
+    CliExit, DEFAULT_CONFIG_FILE, build_tokio_runtime, print_error, print_line, print_wrapped_text, shell_quote,
+};
+use super::setup_files::SetupFiles;
+use super::{InitArgs, SCHEMA_FILE, write_schema};
+
+/// Everything that the operator confirms.
+struct SetupPlan<'a> {
+    args: &'a InitArgs,
+    files: SetupFiles,
+    client: KubectlClient,
+    cluster: DiscoveredCluster,
+    server_ca_pem: String,
+    rbac_changes: Vec<(RbacObject, RbacChange)>,
+}
+
+pub(super) fn run(args: &InitArgs, kubeconfig: &KubeconfigArgs) -> Result<(), CliExit> {
+    let files = SetupFiles::new(args);
+    files.check_writable().map_err(|reason| report_usage_error(&reason))?;
+    let can_ask = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
+    if !args.yes && !args.dry_run && !can_ask {
+        return Err(report_usage_error(
+            "this command creates objects in the cluster, and there is no terminal to confirm that on. Use --dry-run \
+             to see the plan, or --yes to apply it",
+        ));
+    }
+    let runtime = build_tokio_runtime()?;
+    let result = runtime.block_on(plan_and_apply(args, kubeconfig, files));
+    // A thread may still be blocked in a DNS lookup.
+    runtime.shutdown_background();
+    result
+}
+
+async fn plan_and_apply(args: &InitArgs, kubeconfig: &KubeconfigArgs, files: SetupFiles) -> Result<(), CliExit> {
+    let (client, cluster) = kubeconfig.discover_cluster().await?;
+    let defib = &kubeconfig.command_prefix();
+    require_known_nodes(&cluster, defib)?;
+    let server_ca_pem = read_server_ca(&client)?;
+    let rbac_changes = rbac::plan_changes(&client).await.map_err(|error| report_setup_error(&error, defib))?;
+    let plan = SetupPlan { args, files, client, cluster, server_ca_pem, rbac_changes };
+    plan.print();
+    if args.dry_run {
+        plan.print_text("Dry run; nothing was changed.");
+        return Ok(());
+    }
+    if !args.yes && !ask_to_continue() {
+        print_error("defib: canceled; nothing was changed");
+        return Err(CliExit::Blocked);
+    }
+    let issued = request_certificate(&plan.client, args.certificate.options(None)).await;
+    let issued = issued.map_err(|error| report_setup_error(&error, defib))?;
+    let result = plan.install(&issued, defib).await;
+    plan.print_text("To revoke defib's permissions and remove its objects from the cluster, run:");
+    plan.print_unwrapped(&format!("  {}", plan.removal_command()));
+    result
+}
+
+/// Refuses a cluster whose API servers the daemon could not probe directly.
+fn require_known_nodes(cluster: &DiscoveredCluster, defib: &str) -> Result<(), CliExit> {
+    let Some(reason) = cluster.endpoint_only else { return Ok(()) };
+    let next_step = match reason {
+        EndpointOnlyReason::ManagedCluster(_) | EndpointOnlyReason::HostedControlPlane => {
+            &format!("Use `{defib} check` instead, which needs no setup.")
+        }
+        EndpointOnlyReason::Proxy(_) => {
+            "Use a kubeconfig that connects to the cluster directly, such as the admin kubeconfig from a control plane \
+             node."
+        }
+        EndpointOnlyReason::NodeListForbidden => "Use the kubeconfig of a cluster admin.",
+        EndpointOnlyReason::NodesUnreachable => {
+            "Run this command on a host that reaches the nodes, or specify other addresses with --node ADDRESS."
+        }
+        EndpointOnlyReason::ApiUnavailable => &format!("Run `{defib} check` to diagnose the cluster, then try again."),
+    };
+    let name = &cluster.name;
+    print_error(&format!("defib: cannot set up cluster {name}, because the daemon must reach its control plane nodes"));
+    cluster.notes().iter().for_each(|note| print_error(note));
+    print_error(&format!("Nothing was changed. {next_step}"));
+    match reason {
+        EndpointOnlyReason::NodesUnreachable | EndpointOnlyReason::ApiUnavailable => Err(CliExit::StateUnknown),
+        _ => Err(CliExit::UsageError),
+    }
+}
+
+fn ask_to_continue() -> bool {
+    // Input that was typed before the plan appeared is not an answer.
+    let _ = rustix::termios::tcflush(std::io::stdin(), rustix::termios::QueueSelector::IFlush);
+    let _ = write!(std::io::stderr(), "Continue? [y/N] ");
+    let mut answer = String::new();
+    let _ = std::io::stdin().read_line(&mut answer);
+    matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes")
+}
+
+impl SetupPlan<'_> {
+    /// Prints to stdout, unless the configuration goes there.
+    fn print_text(&self, text: &str) {
+        if self.files.config_file.is_some() { print_wrapped_text(text) } else { print_error(text) }
+    }
+
+    /// Like [`Self::print_text`], for YAML and commands. Ends with an empty line.
+    fn print_unwrapped(&self, text: &str) {
+        let text = format!("{}\n", text.trim_end());
+        if self.files.config_file.is_some() { print_line(&text) } else { print_error(&text) }
+    }
+
+    fn print(&self) {
+        let context = self.client.context_name();
+        self.print_text(&format!("Discovered with context {context}: {}", self.cluster.summary()));
+        self.print_unwrapped(&render_cluster_entry(&self.cluster));
+        self.cluster.notes().iter().for_each(|note| self.print_text(note));
+        self.print_text("In the cluster, defib will:");
+        let mut lines = vec![
+            format!("  submit, approve and then delete a CertificateSigningRequest for the user {USER_NAME}"),
+            format!("      signer {SIGNER_NAME}, valid for {}", self.args.certificate.describe_validity()),
+        ];
+        for (object, change) in &self.rbac_changes {
+            let verb = match change {
+                RbacChange::Create => "create",
+                RbacChange::Update(_) => "update",
+                RbacChange::Keep => "keep",
+            };
+            lines.push(format!("  {verb} {object}"));
+            lines.extend(object.grants.iter().map(|grant| format!("      {grant}")));
+        }
+        self.print_unwrapped(&lines.join("\n"));
+        self.print_text("On this host, defib will:");
+        let mut files = Vec::from(self.files.credential_files());
+        if let Some(config_file) = &self.files.config_file {
+            files.extend([config_file.clone(), config_file.with_file_name(SCHEMA_FILE)]);
+        }
+        let verb = |file: &Path| if file.exists() { "overwrite" } else { "write" };
+        let lines = Vec::from_iter(files.iter().map(|file| format!("  {} {}", verb(file), file.display())));
+        self.print_unwrapped(&lines.join("\n"));
+        self.print_unwrapped("The key stays on this host, and defib does not store your own credential.");
+    }
+
+    /// Creates the RBAC objects, tests the certificate and writes the files.
+    async fn install(&self, issued: &IssuedCertificate, defib: &str) -> Result<(), CliExit> {
+        rbac::apply_changes(&self.client, &self.rbac_changes)
+            .await
+            .map_err(|error| report_setup_error(&error, defib))?;
+        let nodes = self.cluster.nodes.iter().filter(|node| node.runs_apiserver);
+        let addresses = Vec::from_iter(nodes.map(|node| SocketAddr::new(node.address, self.cluster.apiserver_port)));
+        let report = verify_certificate(&self.server_ca_pem, issued, &addresses, AUTHORIZED_PATH).await;
+        print_verification_failures(&report);
+        if report.accepted_count == 0 {
+            print_error("defib: no API server accepted the new certificate, so no file was written");
+            return Err(CliExit::StateUnknown);
+        }
+        let config = self.files.render_config(&self.cluster);
+        self.files.write_all(&config, &self.server_ca_pem, issued).map_err(|reason| report_usage_error(&reason))?;
+        match &self.files.config_file {
+            Some(file) => write_schema(file),
+            None => print_line(config.trim_end()),
+        }
+        let count = format!("{} of {}", report.accepted_count, addresses.len());
+        self.print_text(&format!("Done. API servers that accepted the new certificate: {count}."));
+        self.print_text(&self.args.certificate.describe_expiry(issued));
+        self.print_next_steps();
+        Ok(())
+    }
+
+    fn print_next_steps(&self) {
+        let defib = match &self.files.config_file {
+            Some(file) if file != Path::new(DEFAULT_CONFIG_FILE) => {
+                format!("{} --config {}", program_name(), shell_quote(file))
+            }
+            _ => program_name().to_owned(),
+        };
+        self.print_text("To check the cluster once, and then monitor it, run:");
+        self.print_unwrapped(&format!("  {defib} check\n  {defib} run"));
+        self.print_text("To renew the certificate before it expires, run:");
+        self.print_unwrapped(&format!("  {defib} credentials renew {}", self.kubeconfig_flags()));
+    }
+
+    fn removal_command(&self) -> String {
+        format!("kubectl {} {}", self.kubeconfig_flags(), rbac::kubectl_delete_arguments())
+    }
+
+    /// Always names the context, because the current one may change.
+    fn kubeconfig_flags(&self) -> String {
+        let context = format!("--context {}", shell_quote(Path::new(self.client.context_name())));
+        match &self.args.kubeconfig {
+            Some(file) => format!("--kubeconfig {} {context}", shell_quote(file)),
+            None => context,
+        }
+    }
+}
