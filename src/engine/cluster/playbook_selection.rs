@@ -54,11 +54,13 @@ impl ClusterEngine {
             self.run_state.active_run.as_ref().is_some_and(|run| run.playbook.name == playbook.name)
         };
         let repairs = self.interrupted_restart_playbooks(now);
+        let open_findings: Vec<_> =
+            self.tracked_findings.iter().filter(|(_, tracked)| tracked.debouncer.open_since().is_some()).collect();
         for playbook in repairs.iter().chain(self.action_policy.playbooks.iter()) {
             if playbook.is_manual_only() && !is_running(playbook) {
                 continue;
             }
-            for (key, tracked) in self.tracked_findings.iter() {
+            for &(key, tracked) in &open_findings {
                 if std::ptr::eq(tracked.rule, playbook.trigger.rule)
                     && let Some(evaluation) = self.evaluate_for_finding(view, playbook, key, tracked, now)
                 {

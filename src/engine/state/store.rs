@@ -6,12 +6,14 @@
 
 mod change_tracker;
 mod host_history;
+mod latest_results;
 pub(crate) mod memory_history;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use self::change_tracker::ChangeTracker;
+use self::latest_results::{LatestResults, LatestResultsByNode};
 use crate::observation::{
     APISERVER_POD_NAME, BootStage, ClusterApiState, MachineReplacement, NodeName, Observation, PodContainer, ProbeData,
     ProbeKind, ProbeOutcome, ProbeTarget, ServiceState, VmState, VmStopInitiator,
@@ -34,8 +36,8 @@ pub(crate) const CLUSTER_API_STATE_TTL: Duration = Duration::from_secs(3_600);
 #[derive(Clone, Debug, Default)]
 pub struct ObservationStore {
     /// By node, so that frequent look-ups need no [`ProbeTarget`].
-    pub(crate) latest_by_node: BTreeMap<NodeName, BTreeMap<ProbeKind, Observation>>,
-    latest_by_non_node_target: BTreeMap<ProbeTarget, BTreeMap<ProbeKind, Observation>>,
+    pub(crate) latest_by_node: LatestResultsByNode,
+    latest_by_non_node_target: BTreeMap<ProbeTarget, LatestResults>,
     pub(crate) apiserver_pods: BTreeMap<NodeName, ApiserverPodState>,
     /// The last known Cluster API state of each node, and when it was reported.
     cluster_api: BTreeMap<NodeName, (ClusterApiState, MonotonicTime)>,
@@ -144,14 +146,14 @@ impl ObservationStore {
     /// which etcd is not probed, any member counts.
     fn was_etcd_serving(&self, observation: &Observation) -> bool {
         let Some(node) = observation.target.node() else { return false };
-        let has_served = |latest: &BTreeMap<ProbeKind, Observation>| {
+        let has_served = |latest: &LatestResults| {
             latest.get(&ProbeKind::EtcdReadLinearizable).is_some_and(|read| {
                 matches!(read.outcome, ProbeOutcome::Healthy(_))
                     && observation.finished_at.duration_since(read.finished_at) <= read.kind.max_age()
             })
         };
         match self.latest_by_node.get(node) {
-            Some(latest) if latest.contains_key(&ProbeKind::EtcdStatus) => has_served(latest),
+            Some(latest) if latest.get(&ProbeKind::EtcdStatus).is_some() => has_served(latest),
             Some(_) => self.latest_by_node.values().any(has_served),
             None => false,
         }
@@ -160,10 +162,7 @@ impl ObservationStore {
     /// Stores the observation as the latest of its kind. If it is a failed kernel log read, keeps the previous log.
     fn replace_latest(&mut self, observation: Observation) {
         let kinds = match &observation.target {
-            ProbeTarget::Node(_, node) => match self.latest_by_node.get_mut(node) {
-                Some(kinds) => kinds,
-                None => self.latest_by_node.entry(node.clone()).or_default(),
-            },
+            ProbeTarget::Node(_, node) => self.latest_by_node.get_or_insert(node),
             target => match self.latest_by_non_node_target.get_mut(target) {
                 Some(kinds) => kinds,
                 None => self.latest_by_non_node_target.entry(target.clone()).or_default(),
@@ -171,7 +170,7 @@ impl ObservationStore {
         };
         let log_unreadable =
             observation.kind == ProbeKind::KernelLog && !matches!(observation.outcome, ProbeOutcome::Healthy(_));
-        let previous = kinds.insert(observation.kind, observation);
+        let previous = kinds.replace(observation);
         if log_unreadable
             && let Some(log) = previous
             && matches!(log.outcome, ProbeOutcome::Healthy(_))
@@ -184,7 +183,7 @@ impl ObservationStore {
     /// Drops the observations of these kinds, which defib no longer probes.
     pub fn forget_probe_kinds(&mut self, kinds: &BTreeSet<ProbeKind>) {
         for known in self.latest_by_node.values_mut().chain(self.latest_by_non_node_target.values_mut()) {
-            known.retain(|kind, _| !kinds.contains(kind));
+            known.remove_kinds(|kind| kinds.contains(kind));
         }
         if kinds.contains(&ProbeKind::ClusterApi) {
             self.cluster_api.clear();
@@ -290,6 +289,6 @@ impl ObservationStore {
 
     /// Iterates over the latest observations, in order.
     pub fn iter(&self) -> impl Iterator<Item = &Observation> {
-        self.latest_by_node.values().chain(self.latest_by_non_node_target.values()).flat_map(BTreeMap::values)
+        self.latest_by_node.values().chain(self.latest_by_non_node_target.values()).flat_map(LatestResults::values)
     }
 }
