@@ -58,7 +58,7 @@ pub struct ClusterClients {
     pub nodes: BTreeMap<String, NodeClients>,
 }
 
-/// The clients of one node. A field is `None` if it is not configured.
+/// The clients of one node. A field is `None` if it is not configured, or if the node does not run that server.
 #[derive(Debug)]
 pub struct NodeClients {
     pub apiserver: Option<Arc<ApiServerClient>>,
@@ -212,10 +212,11 @@ impl ClusterClients {
             )
         };
         let talos = self.talos_credential.as_ref().map(talos);
+        let runs_etcd = cluster.runs_etcd(node);
         NodeClients {
-            apiserver: self.kubernetes_credential.as_ref().map(apiserver),
-            etcd_member: self.etcd_credential.as_ref().map(member),
-            etcd_metrics: cluster.etcd_metrics.map(|metrics| {
+            apiserver: self.kubernetes_credential.as_ref().filter(|_| node.runs_apiserver()).map(apiserver),
+            etcd_member: self.etcd_credential.as_ref().filter(|_| runs_etcd).map(member),
+            etcd_metrics: cluster.etcd_metrics.filter(|_| runs_etcd).map(|metrics| {
                 let credential = if metrics.uses_tls { self.etcd_credential.clone() } else { None };
                 Arc::new(EtcdMetricsClient::new(address_at(metrics.port), credential))
             }),

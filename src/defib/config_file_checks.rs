@@ -252,11 +252,13 @@ fn check_credentials(cluster: &ClusterConfig) -> Vec<(&'static str, PathBuf, Cre
             PemCredentialLoader::new(credential).validation_errors().into_iter().map(CredentialError::Tls).collect();
         (credential.certificate_file.clone(), errors)
     };
-    let kubernetes = cluster.kubernetes_credential.as_ref().map(|access| match access {
-        KubernetesCredential::Pem(credential) => pem(credential),
+    let kubernetes = cluster.kubernetes_credential.as_ref().and_then(|access| match access {
+        KubernetesCredential::Pem(credential) => Some(pem(credential)),
         KubernetesCredential::Kubeconfig(user) => {
-            (user.kubeconfig_file.clone(), ConfigFileCredential::from_kubeconfig(user).errors())
+            Some((user.kubeconfig_file.clone(), ConfigFileCredential::from_kubeconfig(user).errors()))
         }
+        // Discovery has already loaded it.
+        KubernetesCredential::Kubectl(_) => None,
     });
     let talos = cluster
         .talos_credential

@@ -3,7 +3,8 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use defib_config::{AllowedPlaybook, ClusterConfig, Config, playbook};
+use defib_config::{AllowedPlaybook, ClusterConfig, Config, KubernetesCredential, playbook};
+use defib_engine::diagnosis::ClusterEnvironment;
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::settings::ClusterSettings;
 use defib_engine::playbook::Playbook;
@@ -70,6 +71,7 @@ fn validate_allowed_playbook(reader: &YamlReader<'_>, allowed: &AllowedPlaybook,
 pub fn engine_settings(config: &Config, playbooks: Vec<Playbook>) -> FleetSettings {
     let cluster = |cluster: &ClusterConfig| ClusterSettings {
         platform: cluster.platform(),
+        topology: cluster.topology(),
         nodes: cluster.nodes.iter().map(|node| node.name.clone()).collect(),
         enabled_probes: cluster.enabled_probes().map(|spec| spec.kind).collect(),
         allowed_playbooks: allowed_playbooks(cluster, &playbooks).map(|playbook| playbook.name.clone()).collect(),
@@ -238,7 +240,13 @@ pub(crate) fn to_watched_cluster(cluster: &ClusterConfig, multi_cluster: bool) -
             .map(|node| SocketAddr::new(node.address, cluster.ports.apiserver).to_string())
             .collect(),
         vip: cluster.vip.as_ref().map(ToString::to_string),
-        platform: cluster.platform(),
+        environment: ClusterEnvironment {
+            has_talos_credential: cluster.talos_credential.is_some(),
+            uses_kubectl_credential: matches!(cluster.kubernetes_credential, Some(KubernetesCredential::Kubectl(_))),
+            has_proxmox: cluster.hypervisor.is_some(),
+            ..ClusterEnvironment::new(cluster.platform(), &cluster.topology())
+        },
+        topology: cluster.topology(),
         allowed_playbooks: Vec::new(),
         has_other_clusters: multi_cluster,
         owner_contact: cluster.owner_contact.clone(),

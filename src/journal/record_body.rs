@@ -272,6 +272,13 @@ pub struct ClusterStateBody {
     /// The failures that could not be ruled out, one text per reason.
     #[serde(rename = "unchecked")]
     pub outages_not_ruled_out: Vec<String>,
+    /// The distribution that the API server's version showed, if the configuration left it open.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "distribution")]
+    pub detected_distribution: Option<String>,
+    /// `sql` or `unmonitored`; absent for etcd.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub datastore: Option<String>,
     /// The node that responded at the VIP.
     pub vip_holder: Option<String>,
     /// The nodes whose API servers were ready, best first.

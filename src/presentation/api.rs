@@ -29,6 +29,7 @@ mod restore_plan;
 mod state;
 mod status_cell;
 mod text_context;
+mod topology;
 mod workers;
 
 pub use audit::{AdviceJson, IacSnippet, add_log_shipping_advice};
@@ -44,7 +45,7 @@ pub(crate) use headline::{
     UNKNOWN_IMPACT_TEXT, cause_heading_and_detail, is_within_debounce_delay, only_restates_cluster_state,
 };
 pub use health_level::HealthLevel;
-pub use missing_credentials::{MissingCredential, missing_credentials};
+pub use missing_credentials::{MissingCredential, describe_missing_access, missing_credentials};
 pub use node_metrics::NodeMetricsJson;
 pub use postmortem::{IncidentKeyFacts, IncidentReport, ReportStatement};
 pub use reason::{UnblockConditionJson, UnknownReasonJson};
@@ -58,6 +59,7 @@ pub use state::{
 pub(crate) use status_cell::{StatusCell, is_finding_in_layer};
 pub(crate) use text_context::ClusterWithOperatingMode;
 pub use text_context::MonitoredClusterInfo;
+pub use topology::ClusterTopologyJson;
 pub use workers::WorkersJson;
 
 /// The API version. Within a version, fields may be added, but never renamed or removed.

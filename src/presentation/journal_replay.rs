@@ -17,7 +17,7 @@ use defib_journal::record_body::{
 };
 use defib_journal::state_transfer_on_rename::ClusterRenameMapping;
 use defib_journal::{RecordBody, RecordRow, StepIntentOutcome, restore};
-pub(crate) use state::{RaisedFinding, causal_graph, empty_status, to_engine_finding};
+pub(crate) use state::{RaisedFinding, causal_graph, to_engine_finding};
 
 use crate::api::{FindingKeyJson, HealthLevel};
 
@@ -454,6 +454,25 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn detected_distribution_and_datastore_are_read_from_the_last_state() {
+        let mut history = JournalHistory::default();
+        let rows = [
+            ("finding", json!({"finding": "apiserver-down", "scope": "cp1", "change": "raised"})),
+            ("state", json!({"state": "outage", "distribution": "k3s", "datastore": "unmonitored"})),
+        ];
+        for (kind, body) in rows {
+            let body = RecordBody::from_columns(kind, &body);
+            history.apply_and_prune_finished(RecordSeqAndTime::default(), "prod", &body);
+        }
+        let watched = crate::api::MonitoredClusterInfo { nodes: vec!["cp1".to_owned()], ..Default::default() };
+        let state = history.cluster("prod").state_at(watched.context_for_output_text(Default::default()), false, 0);
+        assert_eq!((state.topology.distribution.as_str(), state.topology.has_etcd()), ("k3s", false));
+        assert!(state.per_node_stack_layers().iter().all(|layer| layer.name() != "etcd"));
+        let steps = state.open_findings[0].next_steps.join(" ");
+        assert!(steps.contains("journalctl -u k3s") && !steps.contains("crictl"), "{steps}");
+    }
 
     #[test]
     fn pruning_keeps_only_open_entries() {

@@ -105,7 +105,7 @@ impl KubeconfigWriter {
             kubeconfig: fallback.kubeconfig.clone()?,
             fallback_address: fallback.listen_address,
             vip: cluster.vip.clone(),
-            nodes: cluster.nodes.iter().map(node).collect(),
+            nodes: cluster.apiserver_nodes().map(node).collect(),
             ca_source: cluster.kubernetes_credential.clone(),
         })
     }

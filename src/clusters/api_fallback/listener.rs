@@ -55,7 +55,7 @@ impl FallbackListenerSettings {
             cluster: cluster.name.clone(),
             listen: fallback.listen_address?,
             max_connections: fallback.max_connections,
-            apiservers: cluster.nodes.iter().map(server).collect(),
+            apiservers: cluster.apiserver_nodes().map(server).collect(),
         })
     }
 }

@@ -46,15 +46,13 @@ impl FallbackFixture {
         let address = listeners.remove(0).local_addr().unwrap();
         let cluster = ClusterConfig {
             name: "prod".to_owned(),
+            distribution: None,
+            datastore: None,
             vip: None,
             nodes: addresses[1..]
                 .iter()
                 .enumerate()
-                .map(|(index, address)| NodeConfig {
-                    name: format!("n{}", index + 1),
-                    address: (*address).into(),
-                    vm_id: None,
-                })
+                .map(|(index, address)| NodeConfig::new(format!("n{}", index + 1), (*address).into()))
                 .collect(),
             ports: NodePorts { apiserver: port, etcd: 1, talos: 2 },
             kubernetes_credential: None,

@@ -41,9 +41,11 @@ impl IncidentSelector {
     pub(super) fn load_incident(&self, config: &Config) -> Result<LoadedIncident, CliExit> {
         let cluster = self.cluster.as_deref().map(|name| resolve_journal_cluster_name(name, config)).transpose()?;
         let reader = JournalReader::open(&config.journal_dir).map_err(|error| report_journal_error(&error))?;
-        let node_count =
-            |name: &str| config.clusters.iter().find(|entry| entry.name == name).map(|entry| entry.nodes.len());
-        let (journaled_incidents, unreadable_rows) = incidents::list_incidents(&reader, cluster.as_deref(), node_count)
+        let configured = |name: &str| {
+            let cluster = config.clusters.iter().find(|entry| entry.name == name)?;
+            Some(crate::engine_settings_from_config::to_watched_cluster(cluster, config.clusters.len() > 1))
+        };
+        let (journaled_incidents, unreadable_rows) = incidents::list_incidents(&reader, cluster.as_deref(), configured)
             .map_err(|error| report_journal_error(&error))?;
         let incident = self.select(&journaled_incidents, &unreadable_rows, config)?;
         let IncidentRecords { rows, unreadable_rows, is_truncated: truncated } =

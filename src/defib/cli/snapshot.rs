@@ -54,6 +54,19 @@ pub(super) fn main(args: &SnapshotArgs, config: &Config) -> CliExit {
     {
         return exit;
     }
+    if !cluster.has_etcd() {
+        print_error(&format!(
+            "defib: cluster {} has no etcd that defib can reach, so there is no snapshot",
+            cluster.name
+        ));
+        return CliExit::UsageError;
+    }
+    if let Some(node) =
+        cluster.nodes.iter().find(|node| Some(&node.name) == args.node.as_ref() && !cluster.runs_etcd(node))
+    {
+        print_error(&format!("defib: {} does not run etcd; choose a node with the role `etcd`", node.name));
+        return CliExit::UsageError;
+    }
     let Some(credential) = &cluster.etcd_credential else {
         print_error(&format!(
             "defib: a snapshot requires an etcd client certificate; add the `etcd` key to cluster {}",
@@ -70,7 +83,8 @@ pub(super) fn main(args: &SnapshotArgs, config: &Config) -> CliExit {
 
 async fn take_snapshot(args: &SnapshotArgs, cluster: &ClusterConfig, credential: &Arc<CredentialCache>) -> CliExit {
     let mut members = Vec::new();
-    for node in cluster.nodes.iter().filter(|node| args.node.as_ref().is_none_or(|name| *name == node.name)) {
+    let etcd_nodes = cluster.nodes.iter().filter(|node| cluster.runs_etcd(node));
+    for node in etcd_nodes.filter(|node| args.node.as_ref().is_none_or(|name| *name == node.name)) {
         let member = EtcdMemberClient::new(Arc::clone(credential), SocketAddr::new(node.address, cluster.ports.etcd));
         match member.status(STATUS_TIMEOUT).await {
             Ok(status) => members.push((&node.name, member, status)),

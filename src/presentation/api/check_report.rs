@@ -31,6 +31,9 @@ pub struct CheckReport {
     /// The configuration has other clusters: commands must name this one.
     #[serde(skip)]
     pub has_other_clusters: bool,
+    /// The command to suggest and what it does, if the usual ones do not apply.
+    #[serde(skip)]
+    pub next_command_override: Option<(&'static str, &'static str)>,
 }
 
 /// The result of one probe.
@@ -56,7 +59,7 @@ pub fn build_check_report(
     context: ClusterWithOperatingMode<'_>,
     status: &ClusterStatus,
     probes: &[&Observation],
-    missing: Vec<MissingCredential>,
+    mut missing: Vec<MissingCredential>,
 ) -> CheckReport {
     let state_context = ClusterStateContext {
         no_journal_reason: Some("a one-time check does not read the journal".to_owned()),
@@ -71,6 +74,7 @@ pub fn build_check_report(
     state.headline.next_steps.retain(|step| !step.starts_with(super::RECOVER_SUGGESTION_PREFIX));
     state.headline.current_activity_text = headline::describe_single_check_plan(context, status);
     state.headline.activity_sentences.clear();
+    missing.retain(|credential| credential.config_key != "etcd" || status.topology.has_etcd());
     CheckReport {
         state,
         at_ms: status.evaluated_at.wall.0,
@@ -79,6 +83,7 @@ pub fn build_check_report(
         advice: audit::build_advice(context, status),
         missing_credentials: missing,
         has_other_clusters: context.cluster.has_other_clusters,
+        next_command_override: None,
     }
 }
 

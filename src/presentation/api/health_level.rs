@@ -132,14 +132,17 @@ pub(super) fn working_apiserver_count(status: &ClusterStatus) -> Option<usize> {
     if nodes.is_empty() {
         return None;
     }
-    Some(status.node_metrics.len().saturating_sub(nodes.len()))
+    Some(status.apiserver_nodes().count().saturating_sub(nodes.len()))
 }
 
 /// Returns the nodes whose API server has failed.
 pub(super) fn failed_apiserver_nodes(status: &ClusterStatus) -> BTreeSet<&NodeName> {
     let failed =
         status.present_findings().filter(|finding| finding.severity == Severity::Degraded(NodeImpact::LosesApiServer));
-    failed.filter_map(|finding| finding.key.subject.node()).collect()
+    failed
+        .filter_map(|finding| finding.key.subject.node())
+        .filter(|node| status.topology.runs_apiserver(node))
+        .collect()
 }
 
 /// Whether an API server is in an unknown state, and may be lost.
@@ -149,7 +152,9 @@ pub(super) fn has_unknown_apiserver(status: &ClusterStatus) -> bool {
         .findings_with_unknown_state
         .iter()
         .filter(|finding| finding.severity == Severity::Degraded(NodeImpact::LosesApiServer));
-    unknown.filter_map(|finding| finding.key.subject.node()).any(|node| !failed.contains(node))
+    unknown
+        .filter_map(|finding| finding.key.subject.node())
+        .any(|node| status.topology.runs_apiserver(node) && !failed.contains(node))
 }
 
 impl fmt::Display for HealthLevel {

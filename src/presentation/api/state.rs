@@ -14,8 +14,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    API_VERSION, ClusterHeadline, ClusterWithOperatingMode, FindingKeyJson, HealthLevel, MonitoredClusterInfo,
-    NodeMetricsJson, PlaybookDecisionJson, RestorePlanJson, UnevaluatedFindingJson, build_headline, build_restore_plan,
+    API_VERSION, ClusterHeadline, ClusterTopologyJson, ClusterWithOperatingMode, FindingKeyJson, HealthLevel,
+    MonitoredClusterInfo, NodeMetricsJson, PlaybookDecisionJson, RestorePlanJson, UnevaluatedFindingJson,
+    build_headline, build_restore_plan,
 };
 
 /// The state of one cluster.
@@ -36,6 +37,9 @@ pub struct ClusterStateJson {
     pub simulated: bool,
     /// Its nodes, in the configuration's order.
     pub nodes: Vec<String>,
+    /// Its distribution, its datastore and the roles of its nodes.
+    #[serde(default)]
+    pub topology: ClusterTopologyJson,
     /// The state of the cluster, and what defib does about it.
     #[serde(flatten)]
     pub headline: ClusterHeadline,
@@ -324,6 +328,9 @@ pub struct ApiRouteJson {
     /// The address of the first of them, such as `https://192.0.2.1:6443`.
     #[serde(default)]
     pub server: Option<String>,
+    /// The flags that select the cluster in `kubectl`, each after a space.
+    #[serde(skip)]
+    pub kubectl_flags: String,
 }
 
 impl ApiRouteJson {
@@ -341,15 +348,17 @@ impl ApiRouteJson {
             vip_bypassed_since_ms: route.bypasses_vip_since.map(|since| since.0),
             ready_apiservers: route.ready_apiserver_nodes.clone(),
             server: route.ready_apiserver_nodes.first().and_then(server),
+            kubectl_flags: String::new(),
         }
     }
 
     /// Describes the first ready API server and how to use it.
     pub fn describe_apiserver_access(&self) -> Option<String> {
         let node = self.ready_apiservers.first()?;
+        let flags = &self.kubectl_flags;
         let server = match &self.server {
-            Some(server) if server.contains('[') => format!(" (`kubectl -s '{server}'`)"),
-            Some(server) => format!(" (`kubectl -s {server}`)"),
+            Some(server) if server.contains('[') => format!(" (`kubectl{flags} -s '{server}'`)"),
+            Some(server) => format!(" (`kubectl{flags} -s {server}`)"),
             None => String::new(),
         };
         Some(format!("{node}{server}"))
@@ -418,7 +427,7 @@ pub fn build_cluster_state(state_context: ClusterStateContext, status: Option<&C
     let evaluated = status.is_some();
     let context = state_context.cluster.context_for_output_text(state_context.mode);
     let mut headline = build_headline(context, status);
-    let empty_status = ClusterStatus::default();
+    let empty_status = ClusterStatus { topology: state_context.cluster.topology.clone(), ..ClusterStatus::default() };
     let status = status.unwrap_or(&empty_status);
     let stale = state_context.evaluation_age_ms > STALE_AFTER_MS;
     if stale && evaluated && headline.health_level != HealthLevel::Outage {
@@ -429,10 +438,8 @@ pub fn build_cluster_state(state_context: ClusterStateContext, status: Option<&C
     let findings = findings_to_json(context, status);
     let names = state_context.cluster.nodes.iter().map(String::as_str);
     let addresses = names.zip(state_context.cluster.node_addresses.iter().map(String::as_str)).collect();
-    let restore_plan = status
-        .etcd_restore_plan
-        .as_ref()
-        .map(|plan| build_restore_plan(plan, &addresses, state_context.cluster.platform));
+    let environment = state_context.cluster.environment_at(status);
+    let restore_plan = status.etcd_restore_plan.as_ref().map(|plan| build_restore_plan(plan, &addresses, environment));
     let proposal = proposal_to_json(context, status);
     let harm = harmful_repair_to_json(&state_context.cluster.name, status);
     let route = ApiRouteJson::from_route(context, &status.api_route);
@@ -445,6 +452,7 @@ pub fn build_cluster_state(state_context: ClusterStateContext, status: Option<&C
         headline,
         cluster: state_context.cluster.name,
         simulated: state_context.simulated,
+        topology: ClusterTopologyJson::new(environment.platform, &status.topology, &state_context.cluster.nodes),
         nodes: state_context.cluster.nodes,
         legacy_health_level: String::new(),
         evaluated_at_ms: state_context.evaluated_at_ms,

@@ -16,7 +16,9 @@ use super::{
 /// While one of these is open, no etcd member works: a working member would prove that there is quorum.
 const NO_LEADER_FINDINGS: [&str; 2] = [diagnosis::ETCD_QUORUM_LOST_FINDING, diagnosis::ETCD_NO_LEADER_FINDING];
 const NOT_MONITORED: &str = "not monitored";
-/// The same label in older journals.
+/// The label of a server that the node does not run.
+const NOT_APPLICABLE: &str = "n/a";
+/// [`NOT_MONITORED`] in older journals.
 const LEGACY_NOT_MONITORED: &str = "not watched";
 
 /// The state of one layer of one node or cluster, and the finding or the reason behind it.
@@ -34,9 +36,9 @@ impl StatusCell {
         StatusCell { level, label: label.to_owned(), text: text.to_owned() }
     }
 
-    /// Returns the status symbol. A layer that is not monitored gets `-` rather than a question mark.
+    /// Returns the status symbol. A layer that is absent or not monitored gets `-`.
     pub(crate) fn symbol(&self) -> &'static str {
-        if self.label == NOT_MONITORED { "-" } else { self.level.symbol() }
+        if self.label == NOT_MONITORED || self.label == NOT_APPLICABLE { "-" } else { self.level.symbol() }
     }
 }
 
@@ -56,6 +58,7 @@ impl ClusterStateJson {
                 || self.open_findings.iter().any(|finding| finding.layer == host)
                 || self.unknown_findings.iter().any(|unknown| unknown.layer == host);
         let mut layers = vec![StackLayer::Machine, StackLayer::Etcd, StackLayer::Apiserver];
+        layers.retain(|layer| self.topology.has_layer(*layer, "cluster"));
         if has_hypervisor {
             layers.insert(0, StackLayer::Host);
         }
@@ -64,6 +67,9 @@ impl ClusterStateJson {
 
     /// The state of a layer on a node, or for `cluster`.
     pub fn status_cell(&self, layer: StackLayer, scope: &str) -> StatusCell {
+        if !self.topology.has_layer(layer, scope) {
+            return StatusCell::new(HealthLevel::Healthy, NOT_APPLICABLE, "does not run on this node");
+        }
         if let Some((level, label)) = self
             .state_from_journal()
             .and_then(|recorded| recorded.health_by_layer_and_scope.get(layer.name())?.get(scope))

@@ -10,7 +10,9 @@ use defib_engine::diagnosis;
 use defib_engine::finding::FindingKey;
 use defib_engine::incident::{FindingGraph, Incident};
 use defib_engine::interface::record::IncidentState;
+use defib_engine::interface::settings::Datastore;
 use defib_engine::interface::status::{ClusterStatus, Finding, NodeMetrics};
+use defib_engine::platform::Platform;
 use defib_engine::safety::pause::{ClusterPause, PauseKind};
 use defib_engine::safety::post_repair_regression::{PostRepairRegression, RegressionKind};
 use defib_engine::state::apiserver_route::ApiRoute;
@@ -57,8 +59,20 @@ impl ClusterHistory {
             findings: open.iter().filter_map(|(key, raised)| to_engine_finding(key, raised, Vec::new())).collect(),
             currently_clear_flapping_findings: intermittent.collect(),
             is_own_network_down: has_network_checks && open.keys().any(|key| key.rule_name == DEFIB_ISOLATED_FINDING),
-            ..empty_status(context, at_ms)
+            ..self.status_without_findings(context, at_ms)
         }
+    }
+
+    /// Like [`empty_status`], with the distribution and the datastore that the daemon detected.
+    pub(crate) fn status_without_findings(&self, context: ClusterWithOperatingMode<'_>, at_ms: i64) -> ClusterStatus {
+        let mut status = empty_status(context, at_ms);
+        let Some((_, recorded)) = &self.last_recorded_state else { return status };
+        if status.topology.distribution.is_none() {
+            status.detected_platform = recorded.detected_distribution.as_deref().and_then(Platform::from_keyword);
+        }
+        let recorded_datastore = recorded.datastore.as_deref().and_then(Datastore::from_keyword);
+        status.topology.datastore = status.topology.datastore.or(recorded_datastore);
+        status
     }
 
     /// Returns the state at `at_ms` (Unix milliseconds), assuming that there is no further record before then.
@@ -210,7 +224,7 @@ pub(crate) fn causal_graph(
     let since = findings
         .iter()
         .map(|(key, raised)| (key.clone(), MonotonicTime(u64::try_from(raised.raised_at_ms).unwrap_or(0))));
-    FindingGraph::from_journal(&since.collect(), context.cluster.nodes.len())
+    FindingGraph::from_journal(&since.collect(), context.cluster.nodes.len(), &context.cluster.topology)
 }
 
 /// Converts a finding to the engine's type.
@@ -232,9 +246,10 @@ pub(crate) fn to_engine_finding(
 }
 
 /// The status of a cluster with these nodes and without findings.
-pub(crate) fn empty_status(context: ClusterWithOperatingMode<'_>, at_ms: i64) -> ClusterStatus {
+fn empty_status(context: ClusterWithOperatingMode<'_>, at_ms: i64) -> ClusterStatus {
     ClusterStatus {
         evaluated_at: ClockReading { wall: UnixMs(at_ms), ..ClockReading::default() },
+        topology: context.cluster.topology.clone(),
         node_metrics: context.cluster.nodes.iter().map(|node| (node.clone(), NodeMetrics::default())).collect(),
         ..ClusterStatus::default()
     }

@@ -202,6 +202,8 @@ fn state_record(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -
             .map(|key| named(&key.into()))
             .collect(),
         health_by_layer_and_scope: cells.map(|(layer, cells)| (layer.name().to_owned(), cells)).collect(),
+        detected_distribution: status.detected_platform.map(|platform| platform.keyword().to_owned()),
+        datastore: if state.topology.has_etcd() { None } else { Some(state.topology.datastore.clone()) },
         outages_not_ruled_out: state.outages_not_ruled_out(),
         workers_summary: state.lost_workers_summary(),
         summary: state.headline.state_description,

@@ -9,6 +9,7 @@ use defib_journal::record_body::FindingRef;
 use defib_journal::{JournalError, JournalReader, RecordFilter, RecordRow, UnreadableRows};
 
 use super::postmortem::CHANGE_LOOKBACK_MS;
+use crate::api::MonitoredClusterInfo;
 use crate::journal_replay::JournalHistory;
 
 /// Maximum number of incident records to search.
@@ -48,14 +49,14 @@ pub struct IncidentRecords {
     pub is_truncated: bool,
 }
 
-/// Lists all incidents, most recently updated first. `nodes` returns a cluster's node count.
+/// Lists all incidents, most recently updated first. `configured` returns a cluster's configuration.
 ///
 /// # Errors
 /// The journal cannot be read.
 pub fn list_incidents(
     reader: &JournalReader,
     cluster: Option<&str>,
-    nodes: impl Fn(&str) -> Option<usize>,
+    configured: impl Fn(&str) -> Option<MonitoredClusterInfo>,
 ) -> Result<(Vec<IncidentListEntry>, UnreadableRows), JournalError> {
     let mut page = reader.recent_records(MAX_INCIDENT_ROWS, cluster, &["incident"])?;
     let renames = reader.cluster_renames()?;
@@ -64,7 +65,7 @@ pub fn list_incidents(
     }
     let mut incidents: Vec<IncidentListEntry> = Vec::new();
     for (name, history) in JournalHistory::from_rows(page.rows.iter().rev()).clusters {
-        let nodes = nodes(&name).unwrap_or(usize::MAX);
+        let watched = configured(&name);
         let stored_names = renames.stored_names(&name);
         for (id, rows) in &history.incident_rows {
             let (Some((first, _)), Some((last, _))) = (rows.first(), rows.last()) else { continue };
@@ -78,7 +79,7 @@ pub fn list_incidents(
                 first_record_at_ms: first.at_ms,
                 last_record_at_ms: last.at_ms,
                 closed: !history.open_incidents.contains_key(id),
-                had_outage: rows.iter().any(|(_, record)| is_outage(&record.open_findings, nodes)),
+                had_outage: rows.iter().any(|(_, record)| is_outage(&record.open_findings, watched.as_ref())),
             });
         }
     }
@@ -86,14 +87,20 @@ pub fn list_incidents(
     Ok((incidents, page.unreadable_rows))
 }
 
-/// An outage is open, or all `nodes` nodes have lost their API server.
-fn is_outage(open: &[FindingRef], nodes: usize) -> bool {
+/// An outage is open, or all API servers of a configured cluster are lost.
+fn is_outage(open: &[FindingRef], watched: Option<&MonitoredClusterInfo>) -> bool {
     let scopes_of = |class: Severity| {
         let has_class =
             move |named: &&FindingRef| diagnosis::find_rule(&named.finding).is_some_and(|rule| rule.severity == class);
         open.iter().filter(has_class).map(|named| named.scope.as_str()).collect::<BTreeSet<_>>()
     };
-    !scopes_of(Severity::Outage).is_empty() || scopes_of(Severity::Degraded(NodeImpact::LosesApiServer)).len() >= nodes
+    let lost = scopes_of(Severity::Degraded(NodeImpact::LosesApiServer));
+    // A node may have been renamed since, so only the counts are compared.
+    let are_all_lost = |MonitoredClusterInfo { nodes, topology, .. }: &MonitoredClusterInfo| {
+        lost.iter().filter(|node| topology.runs_apiserver(node)).count()
+            >= nodes.iter().filter(|node| topology.runs_apiserver(node)).count()
+    };
+    !scopes_of(Severity::Outage).is_empty() || watched.is_some_and(are_all_lost)
 }
 
 /// Reads the rows of an incident.

@@ -37,7 +37,8 @@ pub fn layer(status: &ClusterStatus, layer: StackLayer) -> HealthLevel {
 /// Every layer's level as a record's body: `{"machine": "well", "etcd": "outage", …}`.
 pub fn layer_levels_record(status: &ClusterStatus) -> RecordBody {
     let pair = |row_layer: StackLayer| (row_layer.name().to_owned(), layer(status, row_layer).name().to_owned());
-    RecordBody::LayerHealthLevels(StackLayer::DISPLAYED_LAYERS.into_iter().map(pair).collect())
+    let exists = |row_layer: &StackLayer| *row_layer != StackLayer::Etcd || status.topology.has_etcd();
+    RecordBody::LayerHealthLevels(StackLayer::DISPLAYED_LAYERS.into_iter().filter(exists).map(pair).collect())
 }
 
 #[cfg(test)]

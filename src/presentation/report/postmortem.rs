@@ -411,7 +411,7 @@ impl<'a> PostmortemBuilder<'a> {
                 .map(|root| synthetic_incident(root, self.findings.keys().cloned().collect()))
                 .into_iter()
                 .collect(),
-            ..journal_replay::empty_status(self.input.context, self.incident_began_at_ms)
+            ..self.history.status_without_findings(self.input.context, self.incident_began_at_ms)
         };
         api::build_cluster_state(
             ClusterStateContext::without_daemon(self.input.context, status.evaluated_at),

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 pub(crate) use cause_tree::CauseTree;
-use check_footer::{next_command, probe_summary, push_unchecked_risks};
+use check_footer::{lacks_credential, next_command, probe_summary, push_missing_access, push_unchecked_risks};
 use defib_engine::diagnosis;
 use defib_engine::reason::join_with_and;
 use defib_engine::time::HumanDuration;
@@ -276,7 +276,8 @@ impl ClusterStateJson {
         if self.is_defib_isolated {
             return vec!["no checks can run while defib has no network connectivity".to_owned()];
         }
-        let unknowns = self.unknown_findings.iter().filter(|unknown| unknown.is_degraded_or_worse());
+        let unknowns =
+            self.unknown_findings.iter().filter(|unknown| unknown.is_degraded_or_worse() && !lacks_credential(unknown));
         let text = |(reason, group): (&str, Vec<&UnevaluatedFindingJson>)| {
             let scopes: BTreeSet<&str> = group.iter().map(|unknown| unknown.key.scope.as_str()).collect();
             let findings: BTreeSet<&str> = group.iter().map(|unknown| unknown.key.finding.as_str()).collect();
@@ -287,7 +288,8 @@ impl ClusterStateJson {
                 (count, _) => format!("{count} checks could not run ({scopes}): {reason}"),
             }
         };
-        group_by_key(unknowns.map(|unknown| (common_reason(unknown), unknown))).into_iter().map(text).collect()
+        let groups = group_by_key(unknowns.map(|unknown| (common_reason(unknown), unknown)));
+        groups.into_iter().map(text).chain(self.missing_access_hint()).collect()
     }
 
     fn playbook_list(&self) -> TitledList {
@@ -352,14 +354,12 @@ pub fn render_check_screen(report: &CheckReport, invocation: &str, daemon_runnin
     if !unhealthy {
         push_unchecked_risks(report, &mut page);
     }
-    for missing in &report.missing_credentials {
-        page.push_with_hanging_indent(
-            &format!("? Add `{}` to defib.yaml to enable {}.", missing.config_key, missing.features_it_would_enable),
-            TEXT_COLUMN,
-        );
-    }
+    push_missing_access(report, &mut page);
     page.push_line(&probe_summary(report));
-    let (command, takes_cluster, description) = next_command(report, daemon_running);
+    let (command, takes_cluster, description) = match report.next_command_override {
+        Some((command, description)) => (command, false, description),
+        None => next_command(report, daemon_running),
+    };
     let cluster = if takes_cluster && report.has_other_clusters {
         format!(" --cluster {}", state.cluster)
     } else {
@@ -495,9 +495,7 @@ impl ClusterStateJson {
 /// The reason why a condition is unknown, without the probe: a target that does not answer fails every probe alike.
 fn common_reason(unknown: &UnevaluatedFindingJson) -> &str {
     match unknown.reason.without_node_wrapper() {
-        UnknownReasonJson::ProbeNotConfigured { text, .. } => {
-            text.as_deref().unwrap_or("defib.yaml has no credentials for these checks")
-        }
+        UnknownReasonJson::ProbeNotConfigured { text: Some(text), .. } => text,
         // A fault on defib's side is the same for every probe.
         UnknownReasonJson::LocalError { text, .. } => text,
         // An older daemon sends no text.

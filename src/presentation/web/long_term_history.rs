@@ -33,7 +33,7 @@ pub(super) fn read_incidents(
     reader: &JournalReader,
     watched: &MonitoredClusterInfo,
 ) -> Result<Vec<IncidentListEntry>, JournalError> {
-    Ok(incidents::list_incidents(reader, Some(&watched.name), |_| Some(watched.nodes.len()))?.0)
+    Ok(incidents::list_incidents(reader, Some(&watched.name), |_| Some(watched.clone()))?.0)
 }
 
 /// Builds the report that `defib report` would write at `now_ms`.

@@ -46,8 +46,7 @@ impl KubeconfigFixture {
         std::fs::create_dir(path("pki")).unwrap();
         std::fs::write(path("pki/ca.crt"), "the authority").unwrap();
         std::fs::write(path("admin.conf"), ADMIN_KUBECONFIG).unwrap();
-        let node =
-            |number: u8| NodeConfig { name: format!("cp{number}"), address: [192, 0, 2, number].into(), vm_id: None };
+        let node = |number: u8| NodeConfig::new(format!("cp{number}"), [192, 0, 2, number].into());
         let kubeconfig = FallbackKubeconfigSettings {
             output_file: path("out"),
             source_file: Some(path("admin.conf")),
@@ -56,6 +55,8 @@ impl KubeconfigFixture {
         };
         let cluster = ClusterConfig {
             name: "prod".to_owned(),
+            distribution: None,
+            datastore: None,
             vip: Some("192.0.2.100:6443".parse::<SocketAddr>().unwrap().into()),
             nodes: vec![node(1), node(2)],
             ports: NodePorts { apiserver: 6443, etcd: 2379, talos: 50000 },

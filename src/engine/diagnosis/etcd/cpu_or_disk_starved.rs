@@ -21,7 +21,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     title: "etcd on {node} is starved of CPU or disk I/O",
     troubleshooting_steps: &["Find and limit the workloads with high CPU or disk usage on {node} and its host."],
     kubeadm_next_steps: &[
-        "Find the workloads with high CPU or disk usage on {node} and its host: `top`, `iostat -x 1 5`.",
+        "Find the workloads with high CPU or disk usage on {node} and its host: `top`, `iostat -x 1 5` (package \
+         sysstat).",
     ],
     component: Component::EtcdWal,
     failure_mode: FailureMode::Slow,

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use defib_engine::diagnosis::{self, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag, causal_map};
-use defib_engine::finding::{FindingKey, Severity};
+use defib_engine::finding::{FindingKey, Severity, StackLayer};
 use defib_engine::interface::status::{ClusterStatus, Finding, UnevaluableRule};
 use defib_engine::observation::ProbeConfigPrerequisite;
+use defib_engine::platform::Platform;
 use defib_engine::reason::{UnknownVerdictReason, join_with_and};
 use defib_engine::time::HumanDuration;
 use defib_journal::CauseParts;
@@ -182,16 +183,21 @@ fn unchecked_cause_hint(status: &ClusterStatus, root: &FindingKey, rule: &Diagno
         (Some(node), Some(root_node)) => node == root_node,
         _ => true,
     };
+    // A fault of etcd that stops the scheduler or the controller manager also stops an API server or the node leases.
+    let mut open_rules = status.findings.iter().filter_map(|finding| diagnosis::find_rule(finding.key.rule_name));
+    let rules_out_etcd = matches!(rule.component, Component::ControllerManager | Component::Scheduler)
+        && open_rules.all(|open| !matches!(open.component, Component::Apiserver | Component::NodeLeases));
     let could_explain = |unknown: &'_ UnevaluableRule| {
         let cause = diagnosis::find_rule(unknown.key.rule_name)?;
-        if cause.component == Component::DefibNetwork {
+        let is_ruled_out = rules_out_etcd && cause.layer() == StackLayer::Etcd && unknown.is_not_configured();
+        if cause.component == Component::DefibNetwork || is_ruled_out {
             return None;
         }
         causal_map::causal_link(cause, rule)?;
         Some((
             !is_within_debounce_delay(&unknown.reason),
             std::cmp::Reverse(cause.component),
-            how_to_check(unknown, cause)?,
+            how_to_check(unknown, cause, status.topology.distribution)?,
         ))
     };
     status.findings_with_unknown_state.iter().filter(in_scope).filter_map(could_explain).min().map(|(.., hint)| hint)
@@ -199,7 +205,7 @@ fn unchecked_cause_hint(status: &ClusterStatus, root: &FindingKey, rule: &Diagno
 
 /// Returns `None` for an unchecked risk and for a probe that fails because of the root cause. Neither lowers the
 /// confidence.
-fn how_to_check(unknown: &UnevaluableRule, rule: &DiagnosisRule) -> Option<String> {
+fn how_to_check(unknown: &UnevaluableRule, rule: &DiagnosisRule, distribution: Option<Platform>) -> Option<String> {
     let component = rule.component.spec().name;
     Some(match innermost_reason(&unknown.reason) {
         UnknownVerdictReason::PendingDebounce(_) => {
@@ -210,7 +216,17 @@ fn how_to_check(unknown: &UnevaluableRule, rule: &DiagnosisRule) -> Option<Strin
         UnknownVerdictReason::NotConfigured(probe)
             if probe.spec().config_requirement == ProbeConfigPrerequisite::TalosCredential =>
         {
-            format!("log in to the node. defib can check {component} only through Talos")
+            match distribution {
+                Some(Platform::Talos) => format!("add `talos` to defib.yaml so that defib can check {component}"),
+                _ => format!("log in to the node. defib cannot check {component} from outside"),
+            }
+        }
+        // A check from a kubeconfig has no defib.yaml.
+        UnknownVerdictReason::NotConfigured(probe)
+            if probe.spec().config_requirement == ProbeConfigPrerequisite::EtcdOrTalosCredential
+                && distribution != Some(Platform::Talos) =>
+        {
+            format!("add an `etcd` credential so that defib can check {component}")
         }
         UnknownVerdictReason::NotConfigured(probe) => {
             format!("add {} to defib.yaml so that defib can check {component}", probe.enabling_config_keys()?)
@@ -227,7 +243,7 @@ pub(crate) fn is_within_debounce_delay(reason: &UnknownVerdictReason) -> bool {
     matches!(innermost_reason(reason), UnknownVerdictReason::PendingDebounce(_))
 }
 
-fn innermost_reason(reason: &UnknownVerdictReason) -> &UnknownVerdictReason {
+pub(super) fn innermost_reason(reason: &UnknownVerdictReason) -> &UnknownVerdictReason {
     if let UnknownVerdictReason::OnNode(_, reason) = reason { innermost_reason(reason) } else { reason }
 }
 
@@ -272,7 +288,7 @@ fn describe_root(status: &ClusterStatus, root: &FindingKey) -> CauseParts {
     let title = match status.api_route.ready_apiserver_nodes.len() {
         // The rule's title is already the first sentence. Saying what still works narrows down the cause.
         ready @ 1.. if impact_of(root.rule_name) == Some(OutageImpact::VipUnreachable) => {
-            let ready_servers = match (ready, status.node_metrics.len()) {
+            let ready_servers = match (ready, status.apiserver_nodes().count()) {
                 (1, 1) => "the API server is".to_owned(),
                 (1, total) => format!("1 of {total} API servers is"),
                 (_, total) => format!("{ready} of {total} API servers are"),

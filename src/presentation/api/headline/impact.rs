@@ -69,7 +69,8 @@ fn pod_impact(status: &ClusterStatus, open: &[&DiagnosisRule]) -> Option<String>
     // Small clusters run applications on their control-plane nodes. In an outage, the outage matters more.
     let is_machine = |layer| matches!(layer, StackLayer::Host | StackLayer::Machine);
     let lost = status.present_findings().filter(|finding| finding.severity.is_failure() && is_machine(finding.layer));
-    let nodes: BTreeSet<&str> = lost.filter_map(|finding| finding.key.subject.node()).map(String::as_str).collect();
+    let nodes = lost.filter_map(|finding| finding.key.subject.node()).map(String::as_str);
+    let nodes: BTreeSet<&str> = nodes.filter(|node| status.topology.runs_apiserver(node)).collect();
     if nodes.is_empty() || control_plane_impact(status, open).is_some() {
         return None;
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use defib_engine::diagnosis::{self, DiagnosisRule, NODE_NOT_READY_FINDING, OutageImpact};
 use defib_engine::finding::{NodeImpact, Severity, StackLayer};
+use defib_engine::interface::settings::Datastore;
 use defib_engine::interface::status::{ClusterStatus, Finding, UnevaluableRule};
 use defib_engine::observation::{ProbeFailure, ProbeKind};
 use defib_engine::reason::{UnknownVerdictReason, join_with_and};
@@ -37,7 +38,14 @@ pub(super) fn describe_state(
             let unknown_outages =
                 status.findings_with_unknown_state.iter().filter(|unknown| unknown.severity == Severity::Outage);
             // A probe that ran and failed says more than a probe that is not configured.
-            let unknown = unknown_outages.min_by_key(|unknown| unknown.reason.unconfigured_probe().is_some());
+            // A failure on defib's side is what the operator must fix.
+            let unknown = unknown_outages.min_by_key(|unknown| {
+                let reason = super::cause::innermost_reason(&unknown.reason);
+                (
+                    reason.unconfigured_probe().is_some(),
+                    !matches!(reason, UnknownVerdictReason::DefibSideFailure { .. }),
+                )
+            });
             let mut parts = SentenceParts::of_statement("defib cannot tell whether the cluster is available");
             parts.reason = unknown.map(|unknown| unknown.reason.to_string());
             parts.first.extend(parts.reason.iter().map(|reason| format!(" ({reason})")));
@@ -73,7 +81,8 @@ fn monitoring_gaps(status: &ClusterStatus) -> Vec<String> {
     let hides_readiness =
         |unknown: &UnevaluableRule| unknown.key.rule_name == NODE_NOT_READY_FINDING && unknown.is_not_configured();
     let gaps = [
-        (!status.is_layer_monitored(StackLayer::Etcd), "etcd is not monitored directly."),
+        (status.topology.has_etcd() && !status.is_layer_monitored(StackLayer::Etcd), "etcd is not monitored directly."),
+        (status.topology.datastore == Some(Datastore::Unmonitored), "The datastore is not monitored directly."),
         (!status.is_layer_monitored(StackLayer::Apiserver), "The API servers are not monitored directly."),
         (
             status.findings_with_unknown_state.iter().any(hides_readiness),
@@ -90,7 +99,7 @@ fn monitoring_gaps(status: &ClusterStatus) -> Vec<String> {
 /// What one more failure would mean, as far as that is known.
 fn describe_redundancy(status: &ClusterStatus) -> Option<String> {
     let quorum_at_risk = status.findings.iter().any(|finding| finding.key.rule_name == "etcd-quorum-thin");
-    let total = status.node_metrics.len();
+    let total = status.apiserver_nodes().count();
     Some(match health_level::working_apiserver_count(status) {
         _ if quorum_at_risk => "etcd has no failure tolerance.".to_owned(),
         _ if !status.present_findings().any(|finding| finding.severity.is_failure())
@@ -105,7 +114,7 @@ fn describe_redundancy(status: &ClusterStatus) -> Option<String> {
         Some(remaining) if remaining > 1 => {
             let lost = health_level::failed_apiserver_nodes(status);
             let working: Vec<&str> =
-                status.node_metrics.keys().filter(|node| !lost.contains(node)).map(String::as_str).collect();
+                status.apiserver_nodes().filter(|node| !lost.contains(node)).map(String::as_str).collect();
             format!("Do not restart {} (the only healthy API servers).", working.join(" or "))
         }
         _ => "Control plane redundancy is reduced.".to_owned(),

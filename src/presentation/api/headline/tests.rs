@@ -5,7 +5,6 @@ use defib_engine::interface::record::IncidentState;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::{NodeMetrics, PlaybookDecision, ProposedRun, UnevaluableRule};
 use defib_engine::observation::{ClusterChange, ClusterChangeKind, ProbeKind};
-use defib_engine::platform::Platform;
 use defib_engine::reason::{ReasonMessage, UnknownVerdictReason};
 use defib_engine::safety::blocker::{Blocker, OPERATOR_PERMISSION_CHECK_NAME, SafetyCheckResults, UnblockCondition};
 use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
@@ -18,7 +17,7 @@ use crate::api::MonitoredClusterInfo;
 fn commands_name_the_cluster_if_several_are_configured() {
     let cluster_info = MonitoredClusterInfo {
         name: "prod".to_owned(),
-        platform: Platform::Talos,
+        environment: defib_engine::diagnosis::ClusterEnvironment::TALOS_ON_PROXMOX,
         has_other_clusters: true,
         ..MonitoredClusterInfo::default()
     };
@@ -445,8 +444,11 @@ fn recover_step_is_not_duplicated() {
     for root in ["etcd-no-space", "vip-lost"] {
         let status = ClusterStatus { playbook_decisions: decisions.clone(), ..incident_status(&[root]) };
         let next = build_headline(
-            MonitoredClusterInfo { platform: Platform::Talos, ..MonitoredClusterInfo::default() }
-                .context_for_output_text(OperatingMode::Observe),
+            MonitoredClusterInfo {
+                environment: defib_engine::diagnosis::ClusterEnvironment::TALOS_ON_PROXMOX,
+                ..MonitoredClusterInfo::default()
+            }
+            .context_for_output_text(OperatingMode::Observe),
             Some(&status),
         )
         .next_steps;

@@ -15,7 +15,8 @@ impl<'a> PostmortemBuilder<'a> {
     /// Lists what is still wrong, how to prevent a recurrence, and what defib is waiting for.
     pub(super) fn action_items(&self) -> Vec<ReportStatement> {
         let metrics = vm_metrics::vm_metrics_by_node(self.input.rows.iter().map(|row| &row.body));
-        let status = ClusterStatus { node_metrics: metrics, ..ClusterStatus::default() };
+        let recorded = self.history.status_without_findings(self.input.context, self.incident_began_at_ms);
+        let status = ClusterStatus { node_metrics: metrics, ..recorded };
         let mut lines: Vec<ReportStatement> = Vec::new();
         let mut push_item =
             |text: String, key: &FindingKey, rows: Vec<i64>| {

@@ -38,8 +38,9 @@ impl ClusterStateJson {
         if self.nodes.len() > MAX_NODE_COLUMNS || self.nodes.iter().any(|node| node.chars().count() >= MIN_COLUMN_WIDTH)
         {
             for node in &self.nodes {
+                let node_layers = layers().filter(|layer| self.topology.has_layer(*layer, node));
                 let row: Vec<_> =
-                    layers().map(|layer| format!("{} {}", layer.name(), self.status_cell(layer, node))).collect();
+                    node_layers.map(|layer| format!("{} {}", layer.name(), self.status_cell(layer, node))).collect();
                 rows.push((layers().all(|layer| is_healthy(layer, node)), format!("{node:<12} {}", row.join("  "))));
             }
         } else {

@@ -89,6 +89,7 @@ fn render_layer_timelines(ctx: &ClusterPageContext<'_>, rows: &[RecordRow]) -> M
     actions.drain(..actions.len().saturating_sub(MAX_MARKERS));
     let layers =
         StackLayer::DISPLAYED_LAYERS.into_iter().filter(|layer| *layer != StackLayer::Vip || ctx.cluster.vip.is_some());
+    let layers = layers.filter(|layer| ctx.state.topology.has_layer(*layer, "cluster"));
     let layers: Vec<_> =
         layers.map(|layer| (layer, layer_health_history::layer_periods(layer, rows, from_ms, now_ms))).collect();
     html! {
