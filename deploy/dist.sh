@@ -110,6 +110,8 @@ package() {
   rm -rf "$root"
   cp -r "$work/shared" "$root"
   install -D -m 0755 "$program" "$root/usr/bin/defib"
+  # kubectl finds a plugin by this name in the PATH.
+  ln -s defib "$root/usr/bin/kubectl-defib"
   install -d "$root/etc/defib" "$root/DEBIAN"
   install -m 0755 deploy/package/{postinst,prerm,postrm} "$root/DEBIAN"
   (cd "$root" && find usr -type f -print0 | sort -z | xargs -0 md5sum > DEBIAN/md5sums)

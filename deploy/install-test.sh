@@ -100,6 +100,8 @@ began=$SECONDS
 on_machine "$(commands_of docs/installation.md '## Debian package')" 2>&1 | tee "$work/printed"
 expect "HEALTHY"
 [ $((SECONDS - began)) -lt 300 ]
+on_machine 'kubectl-defib --help' > "$work/printed"
+expect "Usage: kubectl defib"
 
 step "a rehearsed outage sends a notification and produces a report"
 "$lab" exec ops -- python3 -c "$inbox" "$work/printed" 2> /dev/null &

@@ -6,6 +6,7 @@ mod config;
 mod credentials;
 mod daemon_client;
 mod daemon_commands;
+mod discovered_config;
 mod evidence;
 mod exit_code;
 mod explain;
@@ -13,6 +14,8 @@ mod help;
 mod history;
 mod incident_lookup;
 mod init;
+mod invocation;
+mod kubeconfig_args;
 mod logs;
 mod notify;
 mod output;
@@ -36,6 +39,8 @@ use defib_formats::yaml::{YamlErrors, suggest_or_list_candidates};
 use defib_journal::{JournalError, JournalReader};
 use defib_presentation::report::{TERMINAL_COLUMNS, wrap_words};
 pub use exit_code::CliExit;
+use invocation::program_name;
+use kubeconfig_args::KubeconfigArgs;
 use output::{print_error, print_line, print_styled_line, print_wrapped_text};
 pub use status::render_status;
 
@@ -55,7 +60,9 @@ const SLOW_READ_THRESHOLD: std::time::Duration = std::time::Duration::from_secs(
     name = "defib",
     version,
     max_term_width = 80,
-    after_help = "During an outage:\n  \
+    after_help = "With only a kubeconfig:\n  \
+                  defib check       Check the cluster of the current context\n  \
+                  defib init        Write defib.yaml for continuous monitoring\n\nDuring an outage:\n  \
                   defib top         Show the problem, root cause and next steps, live\n  \
                   defib check       Run the same diagnosis once, without a daemon\n  \
                   defib recover     Show a repair plan and run it after confirmation\n\nWithout a cluster:\n  \
@@ -87,10 +94,13 @@ enum CliCommand {
     ///
     /// This command is read-only and does not require the daemon. It takes up to about 5 seconds, or a few seconds more
     /// if Proxmox rejects a token.
+    ///
+    /// Without defib.yaml, or with --kubeconfig, --context or --node, defib checks the cluster that kubectl would use.
+    /// It discovers the control plane nodes, and remembers them for a later outage.
     Check(check::CheckArgs),
     /// Check all clusters once and recommend specific improvements
     ///
-    /// This command is read-only, like `check`.
+    /// Like `check`, this command is read-only and works with only a kubeconfig.
     Audit(audit::AuditArgs),
     /// Start the daemon, which monitors the clusters, keeps a journal and runs allowed repairs
     ///
@@ -144,8 +154,11 @@ enum CliCommand {
     Status(status::StatusArgs),
     /// Show a live view of the root cause, next steps, nodes and metrics
     ///
-    /// This command is read-only. It queries the daemon once per second and never contacts a cluster. The view fits an
-    /// 80x24 terminal; larger terminals also show graphs and events.
+    /// This command is read-only. It queries the daemon once per second. The view fits an 80x24 terminal; larger
+    /// terminals also show graphs and events.
+    ///
+    /// Without defib.yaml, or with --kubeconfig, --context or --node, it needs no daemon. It then probes the cluster
+    /// that kubectl would use, and records nothing.
     Top(top::TopArgs),
     /// Show past findings, decisions and actions from the journal
     History(history::HistoryArgs),
@@ -167,9 +180,9 @@ enum CliCommand {
     Config(config::ConfigArgs),
     /// Test notification delivery
     Notify(notify::NotifyArgs),
-    /// Generate an initial configuration from a talosconfig
+    /// Generate defib.yaml from a kubeconfig or a talosconfig
     Init(init::InitArgs),
-    /// Create client certificates and Proxmox API tokens for defib
+    /// Create and renew defib's certificates and Proxmox API tokens
     Credentials(credentials::CredentialsArgs),
     /// Save an etcd snapshot to a file and verify its hash
     ///
@@ -206,12 +219,13 @@ enum OutputFormat {
 
 /// Runs the command in the arguments. If the output cannot be written, the result is an error.
 pub fn main() -> CliExit {
-    let matches = help::with_grouped_help(CliArgs::command()).try_get_matches();
+    let arguments = invocation::move_selection_flags_to_command(std::env::args_os());
+    let matches = help::with_grouped_help(CliArgs::command().bin_name("defib")).try_get_matches_from(arguments);
     let cli = match matches.and_then(|matches| CliArgs::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(error) => {
-            // Help and version are not errors. clap writes each to the right stream.
-            output::record_stdout_write_result(error.print());
+            // Help and version are not errors.
+            help::print_help_or_usage_error(&error, &CliArgs::command());
             return if error.use_stderr() { CliExit::UsageError } else { output::final_exit_code(CliExit::Success) };
         }
     };
@@ -224,8 +238,21 @@ pub fn main() -> CliExit {
 fn dispatch(cli: CliArgs) -> CliExit {
     let CliArgs { config, color, command } = cli;
     output::init_color(color);
-    let file = &config.or_else(config_from_env).unwrap_or_else(default_config_path);
-    let Some(command) = command else { return help::print_getting_started(file) };
+    let named_file = config.or_else(config_from_env);
+    let is_named = named_file.is_some();
+    let file = &named_file.unwrap_or_else(default_config_path);
+    let has_config = is_named || !matches!(file.try_exists(), Ok(false));
+    let uses_kubeconfig = |args: &KubeconfigArgs| args.is_given() || !has_config && args.has_kubeconfig_file();
+    match command {
+        None => help::print_getting_started(file, uses_kubeconfig(&KubeconfigArgs::default())),
+        Some(CliCommand::Check(args)) if uses_kubeconfig(&args.kubeconfig_args) => check::main_with_kubeconfig(&args),
+        Some(CliCommand::Audit(args)) if uses_kubeconfig(&args.kubeconfig_args) => audit::main_with_kubeconfig(&args),
+        Some(CliCommand::Top(args)) if uses_kubeconfig(&args.kubeconfig_args) => top::main_with_kubeconfig(&args),
+        Some(command) => dispatch_with_config_file(command, file),
+    }
+}
+
+fn dispatch_with_config_file(command: CliCommand, file: &Path) -> CliExit {
     match command {
         CliCommand::Completions { shell } => help::print_completions(CliArgs::command(), shell),
         CliCommand::Check(args) => {
@@ -309,8 +336,9 @@ fn with_lenient_config(file: &Path, command: impl FnOnce(Config, Vec<Playbook>) 
     };
     let file = shell_quote(file);
     print_error(&format!(
-        "defib: {file} is invalid. A running daemon keeps its current configuration. To see the errors, run: defib \
-         --config {file} config check"
+        "defib: {file} is invalid. A running daemon keeps its current configuration. To see the errors, run: {} \
+         --config {file} config check",
+        program_name()
     ));
     command(config, playbooks)
 }
@@ -329,6 +357,8 @@ fn report_config_problems(file: &Path, problems: &YamlErrors) -> CliExit {
     if file == Path::new(DEFAULT_CONFIG_FILE) && matches!(file.try_exists(), Ok(false)) {
         print_error(&format!("defib: no configuration found (tried ./{DEFAULT_CONFIG_FILE} and {SYSTEM_CONFIG})."));
         print_error("To create one, see `defib init --help`.");
+        print_error("`defib check`, `defib audit` and `defib top` also work with only a kubeconfig.");
+        print_error("They read it from --kubeconfig, KUBECONFIG or ~/.kube/config.");
         print_error(&format!("To use another file, pass --config FILE or set {CONFIG_ENV_VAR}."));
         print_error("If defib runs on another host, run this command there.");
     } else {
@@ -380,9 +410,9 @@ fn print_wrapped(lines: impl Iterator<Item = String>) {
 /// Returns the command line that invokes defib with the same configuration.
 fn defib_command_prefix(config: &Config) -> String {
     if config.file == default_config_path() {
-        "defib".to_owned()
+        program_name().to_owned()
     } else {
-        format!("defib --config {}", shell_quote(&config.file))
+        format!("{} --config {}", program_name(), shell_quote(&config.file))
     }
 }
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::{CliTestEnv, DEFIB_BIN, exit_code_stdout_stderr, read_file};
+use crate::{CliTestEnv, exit_code_stdout_stderr, isolated_defib_command, read_file};
 
 #[test]
 fn config_check_reports_every_error_or_a_summary() {
@@ -37,7 +37,7 @@ fn config_path_precedence_is_flag_then_env_then_current_dir() {
     let env = CliTestEnv::new();
     let dir = env.path_in_temp_dir("");
     let check = |extra_args: &[&str], variable: &str| {
-        let mut command = Command::new(DEFIB_BIN);
+        let mut command = isolated_defib_command();
         command.args(["config", "check"]).args(extra_args).current_dir(&dir).env("DEFIB_CONFIG", variable);
         exit_code_stdout_stderr(command.stdin(Stdio::null()).output().unwrap())
     };

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 
 use super::{
-    ChildGuard, CliTestEnv, DEFIB_BIN, exit_code_stdout_stderr, has_root_or_skip, reserve_port, send_raw_http,
-    send_raw_http_to_port, wait_until,
+    ChildGuard, CliTestEnv, DEFIB_BIN, exit_code_stdout_stderr, has_root_or_skip, isolated_defib_command, reserve_port,
+    send_raw_http, send_raw_http_to_port, wait_until,
 };
 
 /// A right-to-left override: it makes a terminal show what follows backwards.
@@ -191,14 +191,14 @@ fn closed_incident_has_a_url_with_the_cli_report() {
     let dir = tempfile::tempdir().unwrap();
     let port = reserve_port();
     let journal_dir = dir.path().join("kept");
-    let mut command = Command::new(DEFIB_BIN);
+    let mut command = isolated_defib_command();
     command.args(["rehearse", "vip-lost", "--speed", "max", "--keep", "--listen", &format!("127.0.0.1:{port}")]);
     let command = command.arg("--journal").arg(&journal_dir).stdin(Stdio::null()).stdout(Stdio::piped());
     let mut daemon = ChildGuard(command.spawn().unwrap());
     let mut lines = BufReader::new(daemon.0.stdout.take().unwrap()).lines();
     assert!(lines.any(|line| line.unwrap().contains("The simulation continues")));
     let defib = |args: &[&str]| {
-        exit_code_stdout_stderr(Command::new(DEFIB_BIN).args(args).current_dir(&journal_dir).output().unwrap())
+        exit_code_stdout_stderr(isolated_defib_command().args(args).current_dir(&journal_dir).output().unwrap())
     };
     let get = |path: &str| send_raw_http_to_port(port, &format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n"));
     let address = "/clusters/model/incidents/I-1";

@@ -21,8 +21,11 @@ mod command_routing;
 mod config;
 mod daemon_interfaces;
 mod fake_apiserver;
+mod fake_cluster;
 mod first_run;
+mod init_from_kubeconfig;
 mod journal;
+mod kubeconfig_only;
 mod logs;
 mod notify;
 mod outage;
@@ -33,7 +36,9 @@ mod rehearse;
 mod reload;
 mod replay;
 mod report;
+mod signing_apiserver;
 mod top;
+mod topology;
 mod watch_and_wait;
 
 /// Joins wrapped lines, so that a test does not depend on where a line breaks.
@@ -42,6 +47,13 @@ fn collapse_whitespace(text: &str) -> String {
 }
 
 const DEFIB_BIN: &str = env!("CARGO_BIN_EXE_defib");
+
+/// Returns a command that finds neither the kubeconfig nor the cache of the user who runs the tests.
+fn isolated_defib_command() -> Command {
+    let mut command = Command::new(DEFIB_BIN);
+    command.env("KUBECONFIG", "/nonexistent/kubeconfig").env("XDG_CACHE_HOME", "/dev/null");
+    command
+}
 
 struct CliTestEnv {
     temp_dir: tempfile::TempDir,
@@ -94,7 +106,7 @@ impl CliTestEnv {
         command.arg("--config").arg(self.path_in_temp_dir("defib.yaml")).args(args).stdin(Stdio::null());
         // Isolate the command from the files and environment of the user who runs the tests.
         command.env("HOME", self.temp_dir.path()).env_remove("TALOSCONFIG").env_remove("KUBECONFIG");
-        command.env_remove("CLICOLOR_FORCE");
+        command.env_remove("CLICOLOR_FORCE").env_remove("XDG_CACHE_HOME");
         command
     }
 

@@ -1,21 +1,21 @@
 //! What the report says about an outage agrees with what `status` showed, and with what mode `act` does.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use serde_json::Value;
 
-use super::{DEFIB_BIN, exit_code_stdout_stderr};
+use super::{exit_code_stdout_stderr, isolated_defib_command};
 
 fn run_simulated_outage(journal: &Path, arguments: &[&str]) {
-    let mut command = Command::new(DEFIB_BIN);
+    let mut command = isolated_defib_command();
     command.arg("rehearse").args(arguments).args(["--speed", "max", "--journal"]).arg(journal);
     let (_, output, errors) = exit_code_stdout_stderr(command.stdin(Stdio::null()).output().unwrap());
     assert!(output.contains(" report\n"), "{output}{errors}");
 }
 
 fn run_json(journal: &Path, arguments: &[&str]) -> Value {
-    let output = Command::new(DEFIB_BIN).args(arguments).args(["-o", "json"]).current_dir(journal).output().unwrap();
+    let output = isolated_defib_command().args(arguments).args(["-o", "json"]).current_dir(journal).output().unwrap();
     let (code, output, errors) = exit_code_stdout_stderr(output);
     assert_eq!(code, 0, "{errors}");
     serde_json::from_str(&output).unwrap()

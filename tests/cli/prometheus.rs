@@ -7,7 +7,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::Value;
 
-use super::{ChildGuard, CliTestEnv, DEFIB_BIN, read_file, reserve_port, send_raw_http_to_port, wait_until};
+use super::{
+    ChildGuard, CliTestEnv, isolated_defib_command, read_file, reserve_port, send_raw_http_to_port, wait_until,
+};
 
 /// The size limit of /metrics for one cluster of three nodes.
 const MAX_METRICS_BYTES: usize = 10_000;
@@ -49,7 +51,7 @@ struct ScrapedOutageSimulation {
 impl ScrapedOutageSimulation {
     fn start(scenario_name: &str) -> ScrapedOutageSimulation {
         let port = reserve_port();
-        let mut command = Command::new(DEFIB_BIN);
+        let mut command = isolated_defib_command();
         command.args(["rehearse", scenario_name, "--speed", "40", "--keep", "--listen", &format!("127.0.0.1:{port}")]);
         let mut daemon = ChildGuard(command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap());
         let lines = BufReader::new(daemon.0.stdout.take().unwrap()).lines();

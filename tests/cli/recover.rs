@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 
 use serde_json::{Value, json};
 
-use super::{ChildGuard, DEFIB_BIN, exit_code_stdout_stderr, wait_until};
+use super::{ChildGuard, DEFIB_BIN, exit_code_stdout_stderr, isolated_defib_command, wait_until};
 use crate::collapse_whitespace;
 
 /// A playbook for a lost VIP that can run on every node, and always counts as a success: the finding that it
@@ -33,7 +33,7 @@ struct SimulatedOutageDaemon {
 impl SimulatedOutageDaemon {
     fn start(outage_scenario: &str, speed: &str, playbook: Option<&str>) -> SimulatedOutageDaemon {
         let dir = tempfile::tempdir().unwrap();
-        let mut command = Command::new(DEFIB_BIN);
+        let mut command = isolated_defib_command();
         command.args([
             "rehearse",
             outage_scenario,

@@ -8,12 +8,12 @@ use std::sync::Mutex;
 
 use serde_json::Value;
 
-use super::{ChildGuard, DEFIB_BIN, exit_code_stdout_stderr};
+use super::{ChildGuard, DEFIB_BIN, exit_code_stdout_stderr, isolated_defib_command};
 use crate::collapse_whitespace;
 
 /// Runs a rehearsal at maximum speed, and returns the exit code and the JSON output.
 fn rehearse(arguments: &[&str]) -> (i32, Value) {
-    let mut command = Command::new(DEFIB_BIN);
+    let mut command = isolated_defib_command();
     command.arg("rehearse").args(arguments).args(["--speed", "max", "--output", "json"]).stdin(Stdio::null());
     let (code, stdout, stderr) = exit_code_stdout_stderr(command.output().unwrap());
     let value = serde_json::from_str(&stdout).unwrap_or_else(|error| panic!("{error}: {stdout}{stderr}"));
@@ -104,7 +104,7 @@ fn incident_b_is_diagnosed_and_left_to_the_operator() {
 fn broken_playbook_is_reported_with_its_location() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("mine.yaml"), "name: mine\nwhen: { finding: apiserver-gone, for: 20s }\n").unwrap();
-    let mut command = Command::new(DEFIB_BIN);
+    let mut command = isolated_defib_command();
     command.args(["rehearse", "incident-a", "--speed", "max", "--playbooks"]).arg(dir.path());
     let (code, stdout, stderr) = exit_code_stdout_stderr(command.output().unwrap());
     assert_eq!((code, stdout.as_str()), (2, ""));
@@ -120,7 +120,7 @@ fn rehearsal_journal_is_marked_as_a_model_and_refuses_probes_and_actions() {
     assert_eq!((code, report["journal"].as_str()), (0, Some(name)), "{report:#}");
     let config = journal.join("defib.yaml");
     let defib = |arguments: &[&str]| {
-        let mut command = Command::new(DEFIB_BIN);
+        let mut command = isolated_defib_command();
         exit_code_stdout_stderr(
             command.arg("--config").arg(&config).args(arguments).stdin(Stdio::null()).output().unwrap(),
         )
@@ -156,7 +156,7 @@ fn rehearsal_journal_is_marked_as_a_model_and_refuses_probes_and_actions() {
     let (code, _, stderr) = defib(&["run"]);
     assert!(code == 2 && stderr.contains("belongs to a rehearsal"), "{code}: {stderr}");
     let (code, _, stderr) = exit_code_stdout_stderr(
-        Command::new(DEFIB_BIN)
+        isolated_defib_command()
             .args(["rehearse", "kill-kubelet", "--journal", name])
             .stdin(Stdio::null())
             .output()
@@ -168,7 +168,7 @@ fn rehearsal_journal_is_marked_as_a_model_and_refuses_probes_and_actions() {
 #[test]
 fn scenario_list_is_marked_simulated() {
     let (code, text, _) =
-        exit_code_stdout_stderr(Command::new(DEFIB_BIN).args(["rehearse", "--list"]).output().unwrap());
+        exit_code_stdout_stderr(isolated_defib_command().args(["rehearse", "--list"]).output().unwrap());
     assert!(code == 0 && text.starts_with("SIMULATION: ") && text.contains("\nincident-a "), "{text}");
     let (code, listed) = rehearse(&["--list"]);
     assert_eq!((code, &listed["model"]), (0, &Value::Bool(true)));
@@ -179,7 +179,7 @@ fn kept_rehearsal_serves_like_a_daemon_and_is_marked_as_a_model() {
     let dir = tempfile::tempdir().unwrap();
     let journal = dir.path().join("rehearsed");
     let listen = format!("127.0.0.1:{}", crate::reserve_port());
-    let mut child = Command::new(DEFIB_BIN)
+    let mut child = isolated_defib_command()
         .args(["rehearse", "vip-lost", "--speed", "max", "--keep", "--listen", &listen, "--journal"])
         .arg(&journal)
         .stdin(Stdio::null())
@@ -202,12 +202,12 @@ fn kept_rehearsal_serves_like_a_daemon_and_is_marked_as_a_model() {
     );
     let config = journal.join("defib.yaml");
     for command in ["status", "explain"] {
-        let mut client = Command::new(DEFIB_BIN);
+        let mut client = isolated_defib_command();
         let (code, stdout, stderr) =
             exit_code_stdout_stderr(client.arg("--config").arg(&config).arg(command).output().unwrap());
         assert!(code == 0 && stdout.contains("SIMULATION"), "{command} {code}: {stdout}{stderr}");
     }
-    let mut pause = Command::new(DEFIB_BIN);
+    let mut pause = isolated_defib_command();
     pause.arg("--config").arg(&config).args(["pause", "--reason", "a word", "--for", "1h", "--output", "json"]);
     let paused: Value = serde_json::from_str(&exit_code_stdout_stderr(pause.output().unwrap()).1).unwrap();
     assert_eq!((&paused["model"], &paused["answer"]), (&Value::Bool(true), &Value::from("done")), "{paused:#}");
@@ -229,14 +229,14 @@ fn status_looks_the_same_with_and_without_a_daemon() {
     // A node stays frozen, and a cluster is healthy again.
     for (story, first) in [("back-off", "▼ DEGRADED model"), ("vip-lost", "✓ HEALTHY model")] {
         let dir = tempfile::tempdir().unwrap();
-        let mut command = Command::new(DEFIB_BIN);
+        let mut command = isolated_defib_command();
         command.args(["rehearse", story, "--speed", "max", "--keep", "--journal"]).arg(dir.path().join("kept"));
         let mut daemon = ChildGuard(command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap());
         let mut lines = std::io::BufRead::lines(std::io::BufReader::new(daemon.0.stdout.take().unwrap()));
         assert!(lines.any(|line| line.unwrap().contains("The simulation continues")));
         let defib = |arguments: &[&str]| {
             exit_code_stdout_stderr(
-                Command::new(DEFIB_BIN).args(arguments).current_dir(dir.path().join("kept")).output().unwrap(),
+                isolated_defib_command().args(arguments).current_dir(dir.path().join("kept")).output().unwrap(),
             )
         };
         // The reply arrives after all earlier rows are on disk.
@@ -291,7 +291,7 @@ fn an_outage_fits_on_a_terminal() {
 fn assert_fits_on_terminal(arguments: &[&str], commands: &[&str]) {
     let dir = tempfile::tempdir().unwrap();
     let journal = dir.path().join("rehearsed");
-    let mut child = Command::new(DEFIB_BIN)
+    let mut child = isolated_defib_command()
         .arg("rehearse")
         .args(arguments)
         .args(["--speed", "30", "--journal"])
@@ -318,7 +318,7 @@ fn assert_fits_on_terminal(arguments: &[&str], commands: &[&str]) {
             "explain" => (None, 1, 100),
             _ => (None, 1, 24),
         };
-        let mut client = Command::new(DEFIB_BIN);
+        let mut client = isolated_defib_command();
         let output = client.arg("--config").arg(&config).arg(command).args(flag).output();
         let (code, stdout, stderr) = exit_code_stdout_stderr(output.unwrap());
         assert_eq!(code, expected, "{command}: {stdout}{stderr}");
@@ -387,7 +387,7 @@ fn every_scenario_gets_expected_repairs() {
 fn dashboard_streams_updates_during_outage() {
     let listen = format!("127.0.0.1:{}", crate::reserve_port());
     // At 40x speed, more changes between two heartbeats than in a real outage.
-    let mut command = Command::new(DEFIB_BIN);
+    let mut command = isolated_defib_command();
     command.args(["rehearse", "incident-b", "--speed", "40", "--listen", &listen]);
     let mut child = ChildGuard(command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap());
     let mut lines = std::io::BufRead::lines(std::io::BufReader::new(child.0.stdout.take().unwrap()));
@@ -426,7 +426,7 @@ fn without_a_story_it_is_incident_a_and_in_mode_ask_nothing_runs_unless_it_is_ap
 #[test]
 fn printed_approve_command_works_verbatim() {
     // At this speed the whole story would be over before the command is typed.
-    let mut command = Command::new(DEFIB_BIN);
+    let mut command = isolated_defib_command();
     command.args(["rehearse", "vip-lost", "--mode", "ask", "--speed", "100000"]);
     let mut child = ChildGuard(command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap());
     let mut lines =
@@ -471,7 +471,7 @@ fn a_summary_names_what_defib_saw_or_could_not_check_even_without_an_incident() 
         [("wrong-clock", "root cause the clock on cp1"), ("hypervisor-hung", "defib could not run the host-busy check")]
     {
         let (_, text, _) = exit_code_stdout_stderr(
-            Command::new(DEFIB_BIN).args(["rehearse", story, "--speed", "max"]).output().unwrap(),
+            isolated_defib_command().args(["rehearse", story, "--speed", "max"]).output().unwrap(),
         );
         assert!(collapse_whitespace(&text).contains(cause), "{text}");
     }

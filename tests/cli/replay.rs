@@ -1,15 +1,15 @@
 //! Replays flight recordings that the binary wrote through the engine.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use serde_json::Value;
 
-use super::{DEFIB_BIN, exit_code_stdout_stderr};
+use super::{exit_code_stdout_stderr, isolated_defib_command};
 use crate::collapse_whitespace;
 
 fn run(arguments: &[&str]) -> (i32, String, String) {
-    exit_code_stdout_stderr(Command::new(DEFIB_BIN).args(arguments).stdin(Stdio::null()).output().unwrap())
+    exit_code_stdout_stderr(isolated_defib_command().args(arguments).stdin(Stdio::null()).output().unwrap())
 }
 
 /// Returns the recordings of a rehearsal, ordered by incident.

@@ -2,19 +2,19 @@
 //! errors for a journal without the incident.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::mpsc;
 
 use defib_engine::time::UnixMs;
 use defib_journal::{Journal, RecordBody, UnsavedRecord, WriteBatch};
 use serde_json::{Value, json};
 
-use super::{DEFIB_BIN, exit_code_stdout_stderr};
+use super::{exit_code_stdout_stderr, isolated_defib_command};
 
 /// Runs a rehearsal, and returns its journal in a new directory.
 fn journal_of_simulated_outage(dir: &Path, arguments: &[&str]) -> PathBuf {
     let journal = dir.join(arguments.join(""));
-    let mut command = Command::new(DEFIB_BIN);
+    let mut command = isolated_defib_command();
     command.arg("rehearse").args(arguments).args(["--speed", "max", "--journal"]).arg(&journal);
     let (code, stdout, stderr) = exit_code_stdout_stderr(command.stdin(Stdio::null()).output().unwrap());
     assert!(code == 0 && stdout.contains(" report\n"), "{code}: {stdout}{stderr}");
@@ -24,7 +24,7 @@ fn journal_of_simulated_outage(dir: &Path, arguments: &[&str]) -> PathBuf {
 /// Runs defib in the journal directory, so that no command needs `--config`.
 fn defib(journal: &Path, arguments: &[&str]) -> (i32, String, String) {
     exit_code_stdout_stderr(
-        Command::new(DEFIB_BIN).args(arguments).current_dir(journal).stdin(Stdio::null()).output().unwrap(),
+        isolated_defib_command().args(arguments).current_dir(journal).stdin(Stdio::null()).output().unwrap(),
     )
 }
 

@@ -1,12 +1,15 @@
-//! `defib top` on a real pseudo-terminal, which util-linux's `script` provides, beside a real daemon.
+//! `defib top` on a real pseudo-terminal, which util-linux's `script` provides, beside a real daemon or with
+//! only a kubeconfig.
 
 use std::io::{Read, Write};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use super::fake_cluster::{FakeCluster, NODE_HOSTS};
 use super::{ChildGuard, CliTestEnv, DEFIB_BIN, read_file, wait_until};
 
 /// Runs `defib top`, and saves the terminal's settings before and after.
@@ -14,15 +17,21 @@ const SESSION: &str = "stty cols 80 rows 24; tty > tty; stty -g > before; \
     sh -c 'echo $$ > pid; exec \"$DEFIB\" top'; echo $? > code; stty -g > after";
 
 struct Pty<'a> {
-    env: &'a CliTestEnv,
+    dir: &'a Path,
     script: ChildGuard,
     received: Arc<Mutex<Vec<u8>>>,
 }
 
 impl Pty<'_> {
     fn open<'a>(stage: &'a CliTestEnv, no_color: &str) -> Pty<'a> {
+        Pty::open_in(stage.temp_dir.path(), no_color)
+    }
+
+    /// `dir` is the working directory and the home directory.
+    fn open_in<'a>(dir: &'a Path, no_color: &str) -> Pty<'a> {
         let mut command = Command::new("script");
-        command.args(["--quiet", "--command", SESSION, "/dev/null"]).current_dir(stage.path_in_temp_dir(""));
+        command.args(["--quiet", "--command", SESSION, "/dev/null"]).current_dir(dir);
+        command.env("HOME", dir).env_remove("KUBECONFIG").env_remove("XDG_CACHE_HOME");
         command.envs([("DEFIB", DEFIB_BIN), ("SHELL", "/bin/sh"), ("TERM", "xterm"), ("NO_COLOR", no_color)]);
         let mut script = ChildGuard(
             command.env_remove("DEFIB_CONFIG").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap(),
@@ -36,7 +45,7 @@ impl Pty<'_> {
                 buffer.lock().unwrap().extend(&bytes[..count]);
             }
         });
-        Pty { env: stage, script, received }
+        Pty { dir, script, received }
     }
 
     fn received(&self) -> String {
@@ -79,7 +88,7 @@ impl Pty<'_> {
     /// Asserts exit code 0 and restored terminal settings. Returns all output.
     fn assert_clean_exit(mut self) -> String {
         wait_until("it ends", || self.script.0.try_wait().unwrap().is_some());
-        let file = |name: &str| read_file(&self.env.path_in_temp_dir(name));
+        let file = |name: &str| read_file(&self.dir.join(name));
         assert_eq!((file("code").trim(), file("after")), ("0", file("before")));
         wait_until("the cursor and the first screen are back", || self.received().ends_with("\x1b[?25h\x1b[?1049l"));
         self.received()
@@ -129,6 +138,26 @@ fn top_restores_the_terminal_after_ctrl_c_and_signals_and_honours_no_color() {
         let received = pty.assert_clean_exit();
         assert!(!(31..=36).any(|colour| received.contains(&format!(";{colour}m"))), "{received:?}");
     }
+}
+
+#[test]
+fn top_with_only_a_kubeconfig_monitors_the_cluster_itself() {
+    if !defib_harness::has_program_or_skip("script") {
+        return;
+    }
+    let mut cluster = FakeCluster::start();
+    let home = cluster.home.path().to_owned();
+    let mut pty = Pty::open_in(&home, "");
+    pty.await_text("✓ HEALTHY  prod");
+    cluster.stop_apiservers(&[NODE_HOSTS[2]]);
+    pty.await_text("DEGRADED  prod");
+    pty.send_keys("3");
+    pty.await_text("Z finding ");
+    pty.send_keys("?");
+    pty.await_text("monitoring stops when you quit");
+    pty.send_keys("q");
+    pty.assert_clean_exit();
+    assert!(!home.join("journal").exists());
 }
 
 #[test]

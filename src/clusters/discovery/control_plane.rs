@@ -19,7 +19,7 @@ const MAX_OBJECTS: usize = 64;
 /// a day.
 const MISSING_NODE_RETENTION_MS: i64 = 24 * 3600 * 1000;
 /// kubeadm puts the API server's address and port into this annotation of its static pod.
-const ADVERTISE_ANNOTATION: &str = "kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint";
+pub(super) const ADVERTISE_ANNOTATION: &str = "kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint";
 
 /// Completes `cluster`, which has no nodes yet.
 pub(super) fn interpret_objects(

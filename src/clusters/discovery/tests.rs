@@ -21,7 +21,7 @@ fn node(name: &str, host: u8, labels: &[&str]) -> Value {
 
 fn kubeadm_pod(node: &str, advertised: &str, etcd_servers: &str) -> Value {
     json!({
-        "metadata": { "annotations": { "kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint": advertised } },
+        "metadata": { "annotations": { control_plane::ADVERTISE_ANNOTATION: advertised } },
         "spec": { "nodeName": node, "containers": [{ "command": [format!("--etcd-servers={etcd_servers}")] }] },
     })
 }

@@ -10,6 +10,8 @@ use defib_node_logs::ReceivedLogsRoot;
 use defib_presentation::api::{AdviceJson, CheckReport, HealthLevel, OpenFindingJson, add_log_shipping_advice};
 use defib_presentation::report::{TERMINAL_COLUMNS, finding_title, substitute_cli_invocation, wrap_words};
 
+use super::discovered_config::DiscoveredConfig;
+use super::kubeconfig_args::KubeconfigArgs;
 use super::{
     CliExit, OutputFormat, build_tokio_runtime, check, defib_command_prefix, print_json, print_styled_line,
     reject_simulation_journal,
@@ -18,6 +20,7 @@ use super::{
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
                   defib audit\n  \
+                  defib audit --context prod\n  \
                   defib audit --output json | jq '.[0].advice[].next'\n\nExit codes: 0 audit completed, 2 usage \
                   error, 4 cluster state unknown")]
 pub(super) struct AuditArgs {
@@ -27,6 +30,8 @@ pub(super) struct AuditArgs {
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: OutputFormat,
+    #[command(flatten)]
+    pub(super) kubeconfig_args: KubeconfigArgs,
 }
 
 pub(super) fn main(args: &AuditArgs, mut config: Config, playbooks: Vec<Playbook>) -> CliExit {
@@ -39,17 +44,9 @@ pub(super) fn main(args: &AuditArgs, mut config: Config, playbooks: Vec<Playbook
         Err(exit) => return exit,
     };
     reports.iter_mut().for_each(|report| add_log_shipping_patch(report, &config));
-    let unknown = reports.iter().any(|report| report.state.headline.health_level == HealthLevel::Unknown);
-    let exit = if unknown { CliExit::StateUnknown } else { CliExit::Success };
+    let exit = print_reports(&reports, args.output, &defib_command_prefix(&config));
     if args.output == OutputFormat::Json {
-        return print_json(&reports).max(exit);
-    }
-    let command_prefix = defib_command_prefix(&config);
-    for (index, report) in reports.iter().enumerate() {
-        if index > 0 {
-            print_styled_line("");
-        }
-        render_audit(report, &command_prefix).iter().for_each(|line| print_styled_line(line));
+        return exit;
     }
     if config.clusters.iter().all(|cluster| cluster.hypervisor.is_none()) {
         print_styled_line("");
@@ -61,6 +58,41 @@ pub(super) fn main(args: &AuditArgs, mut config: Config, playbooks: Vec<Playbook
         let text = "To keep the last log lines of a failed node, add `logs: { listen: ADDRESS:6050 }` to defib.yaml. \
                     Then run this command again to get the Talos patch.";
         wrap_words(text, 0, TERMINAL_COLUMNS).iter().for_each(|line| print_styled_line(line));
+    }
+    exit
+}
+
+/// Audits the cluster that `kubectl` would use.
+pub(super) fn main_with_kubeconfig(args: &AuditArgs) -> CliExit {
+    let result = DiscoveredConfig::discover(&args.kubeconfig_args, args.cluster.as_deref()).and_then(|discovered| {
+        let runtime = build_tokio_runtime()?;
+        let mut reports = runtime.block_on(check::probe_and_diagnose_once(&discovered.config, false, Vec::new()));
+        runtime.shutdown_background();
+        reports.iter_mut().for_each(|report| discovered.adapt_report(report));
+        let exit = print_reports(&reports, args.output, &discovered.command_prefix);
+        if args.output == OutputFormat::Text && !discovered.is_endpoint_only() {
+            let text = "With more credentials in defib.yaml, defib also audits etcd and the nodes. See `defib init`.";
+            print_styled_line("");
+            let text = substitute_cli_invocation(text, &discovered.command_prefix);
+            wrap_words(&text, 0, TERMINAL_COLUMNS).iter().for_each(|line| print_styled_line(line));
+        }
+        Ok(exit)
+    });
+    result.unwrap_or_else(|exit| exit)
+}
+
+/// Prints the reports and returns the exit code.
+fn print_reports(reports: &[CheckReport], output: OutputFormat, command_prefix: &str) -> CliExit {
+    let unknown = reports.iter().any(|report| report.state.headline.health_level == HealthLevel::Unknown);
+    let exit = if unknown { CliExit::StateUnknown } else { CliExit::Success };
+    if output == OutputFormat::Json {
+        return print_json(&reports).max(exit);
+    }
+    for (index, report) in reports.iter().enumerate() {
+        if index > 0 {
+            print_styled_line("");
+        }
+        render_audit(report, command_prefix).iter().for_each(|line| print_styled_line(line));
     }
     exit
 }

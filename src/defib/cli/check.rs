@@ -14,7 +14,9 @@ use defib_engine::interface::event::{EngineEvent, StepExecutionPermit};
 use defib_engine::interface::record::JournalBatch;
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::status::ClusterStatus;
-use defib_engine::observation::{ClusterId, Observation, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget};
+use defib_engine::observation::{
+    ClusterId, Observation, ProbeConfigPrerequisite, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget,
+};
 use defib_engine::playbook::Playbook;
 use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::HumanDuration;
@@ -28,6 +30,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::credentials::privileges;
 use super::daemon_client::DaemonClient;
+use super::discovered_config::DiscoveredConfig;
+use super::kubeconfig_args::KubeconfigArgs;
 use super::{
     CliExit, OutputFormat, build_tokio_runtime, defib_command_prefix, has_simulation_journal, print_error, print_json,
     print_styled_line, reject_simulation_journal, require_configured_cluster, status,
@@ -44,6 +48,8 @@ const WAIT_INTERVAL_RANGE: (Duration, Duration) = (Duration::from_secs(3), Durat
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
                   defib check\n  \
+                  defib check --context prod\n  \
+                  defib check --kubeconfig admin.conf --node 192.0.2.1 --node 192.0.2.2\n  \
                   defib check --wait healthy --timeout 5m && echo 'continue with the next node'\n  \
                   defib check --cluster prod --output json | jq '.[0].root'\n\nExit codes: 0 healthy or at risk, 1 \
                   outage, 2 usage error, 4 unknown, 5 degraded (or at risk with --strict). With --wait, the exit \
@@ -64,6 +70,8 @@ pub(super) struct CheckArgs {
     /// Timeout for --wait, such as 90s or 1h (default: 10m)
     #[arg(long, value_name = "DURATION", requires = "wait", value_parser = super::parse_duration)]
     timeout: Option<Duration>,
+    #[command(flatten)]
+    pub(super) kubeconfig_args: KubeconfigArgs,
 }
 
 /// What `--wait` waits for.
@@ -77,7 +85,7 @@ enum WaitCondition {
 
 impl CheckArgs {
     pub(super) fn new(cluster: Option<String>, output: OutputFormat, strict: bool) -> CheckArgs {
-        CheckArgs { cluster, output, strict, wait: None, timeout: None }
+        CheckArgs { cluster, output, strict, wait: None, timeout: None, kubeconfig_args: KubeconfigArgs::default() }
     }
 
     /// The exit code for one cluster.
@@ -111,16 +119,32 @@ pub(super) fn main(args: &CheckArgs, mut config: Config, playbooks: Vec<Playbook
         bind_warnings(&config).for_each(|text| print_error(&format!("warning: {text}")));
     }
     let reports = runtime.block_on(check_until_condition(args, &config, multi_cluster, playbooks));
+    print_reports(args, &reports, &defib_command_prefix(&config), daemon_running)
+}
+
+/// Checks the cluster that `kubectl` would use.
+pub(super) fn main_with_kubeconfig(args: &CheckArgs) -> CliExit {
+    let result = DiscoveredConfig::discover(&args.kubeconfig_args, args.cluster.as_deref()).and_then(|discovered| {
+        let runtime = build_tokio_runtime()?;
+        let mut reports = runtime.block_on(check_until_condition(args, &discovered.config, false, Vec::new()));
+        runtime.shutdown_background();
+        reports.iter_mut().for_each(|report| discovered.adapt_report(report));
+        Ok(print_reports(args, &reports, &discovered.command_prefix, false))
+    });
+    result.unwrap_or_else(|exit| exit)
+}
+
+/// Prints the reports and returns the exit code.
+fn print_reports(args: &CheckArgs, reports: &[CheckReport], command_prefix: &str, daemon_running: bool) -> CliExit {
     let worst = reports.iter().map(|report| args.exit_code(report)).max().unwrap_or(CliExit::Success);
     if args.output == OutputFormat::Json {
         return worst.max(print_json(&reports));
     }
-    let command_prefix = defib_command_prefix(&config);
     for (index, report) in reports.iter().enumerate() {
         if index > 0 {
             print_styled_line("");
         }
-        status_screen::render_check_screen(report, &command_prefix, daemon_running)
+        status_screen::render_check_screen(report, command_prefix, daemon_running)
             .iter()
             .for_each(|line| print_styled_line(line));
     }
@@ -313,7 +337,10 @@ impl ClusterChecker<'_> {
                 .filter(|observation| observation.target.cluster().is_none_or(|id| *id == cluster.name))
                 .collect();
             let status = driver.cluster_status(&cluster.name)?;
-            let missing = api::missing_credentials(|needs| cluster.meets_probe_requirement(needs));
+            let missing = api::missing_credentials(|needs| {
+                let has_no_use = needs == ProbeConfigPrerequisite::EtcdCredential && !cluster.has_etcd();
+                has_no_use || cluster.meets_probe_requirement(needs)
+            });
             let allowed = settings.clusters.get(&cluster.name)?.allowed_playbooks.iter().cloned().collect();
             let watched = MonitoredClusterInfo {
                 allowed_playbooks: allowed,

@@ -8,7 +8,8 @@ use defib_config::load_config_lenient;
 use defib_presentation::report::wrap_words;
 use defib_simulator::scenario;
 
-use super::{CliExit, defib_command_prefix, print_line, print_styled_line};
+use super::invocation::{is_kubectl_plugin, program_name, with_plugin_commands};
+use super::{CliExit, defib_command_prefix, output, print_error, print_line, print_styled_line};
 
 /// Commands grouped by purpose, most common first. An unlisted command goes into the last group.
 const COMMAND_GROUPS: [(&str, &[&str]); 3] = [
@@ -59,13 +60,23 @@ fn help_position(name: &str) -> (usize, usize) {
     (COMMAND_GROUPS.len() - 1, usize::MAX)
 }
 
+/// Prints clap's help or version to stdout, or its usage error to stderr.
+pub(super) fn print_help_or_usage_error(error: &clap::Error, command: &clap::Command) {
+    if !is_kubectl_plugin() {
+        return output::record_stdout_write_result(error.print());
+    }
+    let names = command.get_subcommands().map(clap::Command::get_name).chain(["help"]);
+    let text = with_plugin_commands(&error.render().to_string(), &names.map(str::to_owned).collect::<Vec<_>>());
+    if error.use_stderr() { print_error(text.trim_end()) } else { print_line(text.trim_end()) }
+}
+
 /// Suggests next steps for the setup state of this host. Exits with a usage error, so that a script that omits the
 /// subcommand does not read the result as "healthy".
-pub(super) fn print_getting_started(file: &Path) -> CliExit {
+pub(super) fn print_getting_started(file: &Path, has_only_kubeconfig: bool) -> CliExit {
     let config = load_config_lenient(file);
     let command_prefix = match &config {
         Some(config) => defib_command_prefix(config),
-        None => "defib".to_owned(),
+        None => program_name().to_owned(),
     };
     let (situation, commands): (String, &[(&str, &str)]) = match &config {
         Some(config) if defib_journal::writer_pid(&config.journal_dir).is_some() => (
@@ -80,12 +91,21 @@ pub(super) fn print_getting_started(file: &Path) -> CliExit {
             format!("The configuration is in {}, but the daemon is not running.", file.display()),
             &[("check", "Check your cluster once (read-only)"), ("run", "Monitor your cluster until stopped")],
         ),
+        None if has_only_kubeconfig => (
+            format!("There is no {}, so defib uses your kubeconfig's current context.", file.display()),
+            &[
+                ("check", "Check your cluster once (read-only)"),
+                ("top", "Show live status (read-only)"),
+                ("init", "Write defib.yaml for continuous monitoring"),
+                ("rehearse", "Simulate an outage (no cluster needed)"),
+            ],
+        ),
         None if matches!(file.try_exists(), Ok(false)) => (
             format!("No configuration was found ({} does not exist).", file.display()),
             &[
                 ("rehearse", "Simulate an outage in ten seconds (no cluster needed)"),
+                ("check --kubeconfig FILE", "Check your cluster once (read-only)"),
                 ("init", "Generate defib.yaml for your cluster"),
-                ("check", "Check your cluster once (read-only)"),
             ],
         ),
         None => (
@@ -99,7 +119,7 @@ pub(super) fn print_getting_started(file: &Path) -> CliExit {
     print_styled_line("defib monitors Kubernetes control planes from outside and diagnoses outages.");
     print_styled_line(&format!("{situation}\n"));
     for (command, description) in commands.iter().chain([&("help", "List all commands")]) {
-        print_styled_line(&format!("  {command_prefix} {command:<14}# {description}"));
+        print_styled_line(&format!("  {command_prefix} {command:<13} # {description}"));
     }
     CliExit::UsageError
 }

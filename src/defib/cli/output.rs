@@ -9,9 +9,10 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use defib_formats::sanitize::escape_invisible_chars;
-use defib_presentation::report::{TERMINAL_COLUMNS, wrap_words};
+use defib_presentation::report::{TERMINAL_COLUMNS, substitute_cli_invocation, wrap_words};
 
 use super::CliExit;
+use super::invocation::program_name;
 
 /// Some output could not be written to stdout.
 static WRITE_FAILED: AtomicBool = AtomicBool::new(false);
@@ -66,6 +67,7 @@ pub(super) fn print_line(text: &str) {
 
 /// Prints text wrapped to the terminal width.
 pub(super) fn print_wrapped_text(text: &str) {
+    let text = &substitute_cli_invocation(text, program_name());
     let indent = text.len() - text.trim_start().len() + 4;
     wrap_words(text, indent, TERMINAL_COLUMNS).iter().for_each(|line| print_line(line));
 }
@@ -109,6 +111,7 @@ fn colorize(line: &str) -> String {
 
 /// Prints a diagnostic to stderr.
 pub(super) fn print_error(text: &str) {
+    let text = &substitute_cli_invocation(text, program_name());
     let mut stderr = io::stderr().lock();
     // Wrap only on a terminal, so that other programs read whole lines.
     let lines = if stderr.is_terminal() && !text.contains('\n') {

@@ -1,4 +1,5 @@
-//! `defib top`: a live terminal UI. It is read-only, and queries only the daemon's socket, never a cluster.
+//! `defib top`: a live terminal UI. It is read-only. With `defib.yaml` it queries only the daemon's socket. With only a
+//! kubeconfig it runs the probes and the engine itself.
 //!
 //! [`daemon_data`] stores the daemon's responses, [`screen`] renders them to lines, and [`terminal`] writes the
 //! changes.
@@ -17,6 +18,7 @@ use std::time::{Duration, Instant};
 use daemon_data::TopDaemonData;
 use defib_config::Config;
 use defib_presentation::api::{ClusterStateJson, EventRecordJson};
+use defib_presentation::report::substitute_cli_invocation;
 use key_bindings::KeyAction;
 use ratatui_core::terminal::Terminal;
 use screen::TopScreen;
@@ -25,8 +27,13 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
 use super::daemon_client::{DaemonClient, DaemonClientError};
-use super::{CliExit, build_tokio_runtime, defib_command_prefix, output, print_error, require_configured_cluster};
-use crate::daemon::listen_for_signals;
+use super::discovered_config::DiscoveredConfig;
+use super::kubeconfig_args::KubeconfigArgs;
+use super::{
+    CliExit, build_tokio_runtime, defib_command_prefix, output, print_error, print_error_chain,
+    require_configured_cluster,
+};
+use crate::daemon::{InProcessMonitor, listen_for_signals};
 
 /// Minimum interval between two requests.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -39,12 +46,15 @@ const REDRAW_INTERVAL: Duration = Duration::from_millis(250);
 #[command(after_help = "Examples:\n  \
                   defib top\n  \
                   defib top --cluster prod\n  \
+                  defib top --context prod\n  \
                   ssh -t HOST sudo defib top\n\nPress ? for help and q to quit. Without a terminal, use `defib \
                   status --watch`.\n\nExit codes: 0 normal exit, 2 usage error or no terminal, 4 terminal error")]
 pub(super) struct TopArgs {
     /// Cluster to show first (default: the cluster in the worst state)
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
+    #[command(flatten)]
+    pub(super) kubeconfig_args: KubeconfigArgs,
 }
 
 pub(super) fn main(args: &TopArgs, config: &Config) -> CliExit {
@@ -54,17 +64,50 @@ pub(super) fn main(args: &TopArgs, config: &Config) -> CliExit {
         return exit;
     }
     let command_prefix = defib_command_prefix(config);
-    if !io::stdin().is_terminal() || !output::is_ansi_terminal() {
-        print_error(&format!(
-            "defib: top requires a terminal. Over SSH, use `ssh -t`. Otherwise, run `{command_prefix} status --watch`"
-        ));
-        return CliExit::UsageError;
+    if let Err(exit) = require_terminal("`defib status --watch`", &command_prefix) {
+        return exit;
     }
+    let (update_tx, updates) = mpsc::channel(1);
+    show_screen(TopScreen::new(command_prefix, args.cluster.clone()), poll_daemon(config, update_tx), updates)
+}
+
+/// Monitors the cluster that `kubectl` would use, without a daemon.
+pub(super) fn main_with_kubeconfig(args: &TopArgs) -> CliExit {
+    let result = require_terminal("`defib check`", &args.kubeconfig_args.command_prefix()).and_then(|()| {
+        let discovered = DiscoveredConfig::discover(&args.kubeconfig_args, args.cluster.as_deref())?;
+        let monitor = InProcessMonitor::start(&discovered.config).map_err(|error| {
+            print_error_chain(&error);
+            CliExit::StateUnknown
+        })?;
+        let screen = TopScreen::without_daemon(discovered.command_prefix.clone(), discovered.notes.clone());
+        let (update_tx, updates) = mpsc::channel(1);
+        Ok(show_screen(screen, poll_monitor(&monitor, &discovered, update_tx), updates))
+    });
+    result.unwrap_or_else(|exit| exit)
+}
+
+fn require_terminal(alternative: &str, command_prefix: &str) -> Result<(), CliExit> {
+    if io::stdin().is_terminal() && output::is_ansi_terminal() {
+        return Ok(());
+    }
+    let alternative = substitute_cli_invocation(alternative, command_prefix);
+    print_error(&format!("defib: top requires a terminal. Over SSH, use `ssh -t`. Otherwise, run {alternative}"));
+    Err(CliExit::UsageError)
+}
+
+/// Shows the `updates` that `poll` sends.
+fn show_screen(screen: TopScreen, poll: impl Future<Output = ()>, updates: mpsc::Receiver<TopUpdate>) -> CliExit {
     let runtime = match build_tokio_runtime() {
         Ok(runtime) => runtime,
         Err(exit) => return exit,
     };
-    match runtime.block_on(run_event_loop(TopScreen::new(command_prefix, args.cluster.clone()), config)) {
+    let result = runtime.block_on(async {
+        tokio::select! {
+            result = run_event_loop(screen, updates) => result,
+            () = poll => Ok(()),
+        }
+    });
+    match result {
         Ok(()) => CliExit::Success,
         Err(error) => {
             print_error(&format!("defib: cannot use the terminal ({error})"));
@@ -74,7 +117,7 @@ pub(super) fn main(args: &TopArgs, config: &Config) -> CliExit {
 }
 
 /// Shows the screen until a key, a signal or a hangup ends it.
-async fn run_event_loop(mut screen: TopScreen, config: &Config) -> io::Result<()> {
+async fn run_event_loop(mut screen: TopScreen, mut updates: mpsc::Receiver<TopUpdate>) -> io::Result<()> {
     // Install the handlers first: an unhandled signal would leave the terminal in raw mode.
     let mut shutdown = listen_for_signals().map_err(io::Error::other)?;
     let mut sigquit = signal(SignalKind::quit())?;
@@ -83,8 +126,6 @@ async fn run_event_loop(mut screen: TopScreen, config: &Config) -> io::Result<()
     let mut terminal = Terminal::new(AnsiBackend::new(output::uses_color()))?;
     let mut keys = key_bindings::spawn_key_reader();
     let mut daemon_data = TopDaemonData::default();
-    let (response_tx, mut responses) = mpsc::channel(1);
-    tokio::spawn(poll_daemon(DaemonClient::new(&config.journal_dir).without_slow_response_notice(), response_tx));
     // After a hangup, stdin is no longer a terminal. The key reader does not report that.
     while io::stdin().is_terminal() {
         terminal.draw(|frame| screen.draw(&daemon_data, Instant::now(), frame.buffer_mut()))?;
@@ -97,9 +138,9 @@ async fn run_event_loop(mut screen: TopScreen, config: &Config) -> io::Result<()
                 Some(KeyAction::Redraw) => terminal.clear()?,
                 Some(key) => screen.handle_key(key, &daemon_data),
             },
-            Some(response) = responses.recv() => match response {
+            Some(update) = updates.recv() => match update {
                 Ok((states, records)) => daemon_data.apply_response(states, &records, Instant::now()),
-                Err(error) => daemon_data.set_fetch_error(error_hint(&error, config)),
+                Err(hint) => daemon_data.set_fetch_error(hint),
             },
             _ = resized.recv() => terminal.clear()?,
             () = tokio::time::sleep(REDRAW_INTERVAL) => {}
@@ -108,11 +149,26 @@ async fn run_event_loop(mut screen: TopScreen, config: &Config) -> io::Result<()
     Ok(())
 }
 
-/// The daemon's states, and its records since the last answer.
-type DaemonUpdate = Result<(Vec<ClusterStateJson>, Vec<EventRecordJson>), DaemonClientError>;
+/// The current states and the records since the last update, or why there are none.
+type TopUpdate = Result<(Vec<ClusterStateJson>, Vec<EventRecordJson>), String>;
+
+async fn poll_monitor(monitor: &InProcessMonitor, discovered: &DiscoveredConfig, update_tx: mpsc::Sender<TopUpdate>) {
+    let mut last_seen_revision = 0;
+    loop {
+        let mut states = monitor.cluster_states();
+        states.iter_mut().for_each(|state| discovered.adapt_state(state));
+        let records = monitor.records_after(last_seen_revision);
+        last_seen_revision = records.last().map_or(last_seen_revision, |last| last.revision);
+        if update_tx.send(Ok((states, records))).await.is_err() {
+            return;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
 
 /// Polls the daemon for its states and new records, one request at a time.
-async fn poll_daemon(client: DaemonClient, response_tx: mpsc::Sender<DaemonUpdate>) {
+async fn poll_daemon(config: &Config, update_tx: mpsc::Sender<TopUpdate>) {
+    let client = DaemonClient::new(&config.journal_dir).without_slow_response_notice();
     let mut process = String::new();
     let mut last_seen_revision = 0;
     loop {
@@ -133,7 +189,7 @@ async fn poll_daemon(client: DaemonClient, response_tx: mpsc::Sender<DaemonUpdat
             last_seen_revision = records.last().map_or(last_seen_revision, |last| last.revision);
         }
         let elapsed = started.elapsed();
-        if response_tx.send(response).await.is_err() {
+        if update_tx.send(response.map_err(|error| error_hint(&error, config))).await.is_err() {
             return;
         }
         tokio::time::sleep(POLL_INTERVAL.saturating_sub(elapsed).max(elapsed * 2).min(MAX_POLL_DELAY)).await;

@@ -25,7 +25,7 @@ pub(super) struct PlottedMetric {
     pub(super) short_title: &'static str,
     pub(super) title: &'static str,
     /// The layer whose status colors the samples.
-    layer: StackLayer,
+    pub(super) layer: StackLayer,
     read_ms: fn(&NodeMetricsJson) -> Option<f64>,
 }
 

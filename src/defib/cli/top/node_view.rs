@@ -23,13 +23,17 @@ const MAX_NAME_WIDTH: usize = 16;
 type MetricFormatter = fn(&NodeMetricsJson) -> Option<String>;
 
 /// Metrics shown after the layers, as far as there is room.
-const METRIC_COLUMNS: [(&str, MetricFormatter); 6] = [
-    ("steal", |metrics| metrics.cpu_steal_percent.map(|percent| format!("{percent:.0}%"))),
-    ("mem free", |metrics| metrics.memory_available_percent.map(|percent| format!("{percent:.0}%"))),
-    ("load", |metrics| metrics.load1.map(|load| format!("{load:.1}"))),
-    ("commit p99", |metrics| metrics.commit_p99_ms.map(|ms| format_latency(Some(ms)))),
-    ("etcd db", |metrics| metrics.db_size_bytes.map(|bytes| format!("{:.0} MiB", bytes / 1_048_576.0))),
-    ("elections", |metrics| metrics.recent_etcd_elections.map(|count| count.to_string())),
+const METRIC_COLUMNS: [(&str, StackLayer, MetricFormatter); 6] = [
+    ("steal", StackLayer::Machine, |metrics| metrics.cpu_steal_percent.map(|percent| format!("{percent:.0}%"))),
+    ("mem free", StackLayer::Machine, |metrics| {
+        metrics.memory_available_percent.map(|percent| format!("{percent:.0}%"))
+    }),
+    ("load", StackLayer::Machine, |metrics| metrics.load1.map(|load| format!("{load:.1}"))),
+    ("commit p99", StackLayer::Etcd, |metrics| metrics.commit_p99_ms.map(|ms| format_latency(Some(ms)))),
+    ("etcd db", StackLayer::Etcd, |metrics| {
+        metrics.db_size_bytes.map(|bytes| format!("{:.0} MiB", bytes / 1_048_576.0))
+    }),
+    ("elections", StackLayer::Etcd, |metrics| metrics.recent_etcd_elections.map(|count| count.to_string())),
 ];
 
 struct TopTableColumn {
@@ -86,15 +90,22 @@ pub(super) fn render_node_table(
     if with_sparklines {
         let cell_width = (inner - total_width(&columns)) / PLOTTED_LATENCY_METRICS.len() - 1;
         for (index, plotted) in PLOTTED_LATENCY_METRICS.iter().enumerate() {
+            if !state.topology.has_layer(plotted.layer, "cluster") {
+                continue;
+            }
             let cell = |node: &str| concat_lines(metric_sparkline(daemon_data, (state, node), index, cell_width, 1));
             columns.push(TopTableColumn::new(state, plotted.short_title, 0, cell));
         }
     }
-    for (title, formatter) in METRIC_COLUMNS {
+    for (title, layer, formatter) in METRIC_COLUMNS {
         if state.node_metrics.values().all(|metrics| formatter(metrics).is_none()) {
             continue;
         }
-        let value = |node: &str| state.node_metrics.get(node).and_then(formatter).unwrap_or_else(|| "?".to_owned());
+        let value = |node: &str| match state.node_metrics.get(node).and_then(formatter) {
+            Some(value) => value,
+            None if state.topology.has_layer(layer, node) => "?".to_owned(),
+            None => "n/a".to_owned(),
+        };
         let column = TopTableColumn::new(state, title, title.len() + 1, |node| styled_line(value(node), PLAIN_STYLE));
         if total_width(&columns) + column.width < inner {
             columns.push(column);
@@ -139,6 +150,9 @@ fn metric_sparkline(
     width: usize,
     rows: usize,
 ) -> Vec<StyledLine> {
+    if !state.topology.has_layer(PLOTTED_LATENCY_METRICS[index].layer, node) {
+        return align_bottom(styled_line(format!("{:>width$}", "n/a"), DIM), rows);
+    }
     let Some(samples) = daemon_data.node_metric_series(state, node).map(|series| &series[index]) else {
         return Vec::new();
     };
@@ -182,5 +196,8 @@ pub(super) fn render_metric_graphs(
             width,
         )
     };
+    if !state.topology.has_etcd() {
+        return graph(1, width);
+    }
     side_by_side(graph(0, width / 2), width / 2, graph(1, width - width / 2))
 }

@@ -40,7 +40,7 @@ const VIEWS: [(TopView, &str, &str); 5] = [
     (TopView::Help, "?", "help"),
 ];
 
-const HELP: [(&str, &str); 16] = [
+const HELP: [(&str, &str); 12] = [
     ("1  Esc", "status: root cause, next steps, defib's plan and nodes"),
     ("2", "all findings with their causes, and rate limit usage"),
     ("3", "events (findings, decisions and actions), newest first"),
@@ -48,21 +48,33 @@ const HELP: [(&str, &str); 16] = [
     ("Tab", "next view"),
     ("↑ ↓  k j", "scroll (also PgUp, PgDn, Home and End)"),
     ("← →  h l", "switch cluster (default: the cluster in the worst state)"),
-    ("q  Ctrl-C", "quit; the daemon keeps running"),
+    ("q  Ctrl-C", "quit; a daemon keeps running"),
     ("", ""),
     ("symbols", "✗ outage   ▼ degraded   ! at risk   ? unknown   ✓ healthy"),
     ("▁▂▄▆█", "one bar per sample since top started; · means no data"),
     ("", ""),
+];
+
+const DAEMON_HELP: [(&str, &str); 4] = [
     ("actions", "This screen is read-only. Use another terminal:"),
     ("", "`defib recover` shows a plan and asks for confirmation"),
     ("", "`defib pause --reason \"manual repair\"` pauses automatic repairs"),
     ("", "`defib explain` shows what blocks each playbook"),
 ];
 
+const NO_DAEMON_HELP: [(&str, &str); 2] = [
+    ("no daemon", "This screen is read-only, and monitoring stops when you quit."),
+    ("", "`defib init` writes defib.yaml for continuous monitoring"),
+];
+
 /// UI state: the selected view, cluster and scroll position.
 pub(super) struct TopScreen {
     /// The prefix for suggested `defib` commands.
     command_prefix: String,
+    /// The end of the help view.
+    command_help: &'static [(&'static str, &'static str)],
+    /// Sentences below the header.
+    notes: Vec<String>,
     view: TopView,
     /// `None` follows the cluster in the worst state.
     cluster: Option<String>,
@@ -71,7 +83,19 @@ pub(super) struct TopScreen {
 
 impl TopScreen {
     pub(super) fn new(command_prefix: String, cluster: Option<String>) -> TopScreen {
-        TopScreen { command_prefix, view: TopView::Overview, cluster, scroll_offset: 0 }
+        TopScreen {
+            command_prefix,
+            command_help: &DAEMON_HELP,
+            notes: Vec::new(),
+            view: TopView::Overview,
+            cluster,
+            scroll_offset: 0,
+        }
+    }
+
+    /// Creates the screen for a discovered cluster. `notes` say what defib cannot see.
+    pub(super) fn without_daemon(command_prefix: String, notes: Vec<String>) -> TopScreen {
+        TopScreen { command_help: &NO_DAEMON_HELP, notes, ..TopScreen::new(command_prefix, None) }
     }
 
     pub(super) fn handle_key(&mut self, key: KeyAction, daemon_data: &TopDaemonData) {
@@ -141,6 +165,8 @@ impl TopScreen {
                 wrap_paragraph(&substitute_cli_invocation(reason, &self.command_prefix), BOLD, width - 1),
             ));
         }
+        let notes = self.notes.iter().flat_map(|note| wrap_paragraph(note, DIM, width - 1));
+        lines.extend(side_by_side(Vec::new(), 1, notes.take(height / 6).collect()));
         let rows = (height - 1).saturating_sub(lines.len());
         let sections = self.view_sections(daemon_data, state, now, (width, rows));
         let mut view = self.scroll(sections, rows, width);
@@ -177,7 +203,7 @@ impl TopScreen {
                         wrap_paragraph(&substitute_cli_invocation(text, &self.command_prefix), PLAIN_STYLE, width - 12),
                     )
                 };
-                HELP.iter().flat_map(row).collect()
+                HELP.iter().chain(self.command_help).flat_map(row).collect()
             }
             (_, None) => Vec::new(),
             (TopView::Overview, Some(renderer)) => return renderer.render_overview(rows),

@@ -1,0 +1,134 @@
+//! The configuration of `check`, `audit` and `top` if there is only a kubeconfig.
+//!
+//! The discovered cluster is rendered as YAML and parsed, so it is validated like `defib.yaml`. It has no journal and
+//! no playbooks.
+
+mod suggested_steps;
+
+use std::path::Path;
+
+use defib_clusters::discovery::{DiscoveredCluster, ENDPOINT_NODE_NAME, EndpointOnlyReason, render_cluster_entry};
+use defib_config::{Config, KubectlSelection, KubernetesCredential, UnvalidatedConfig};
+use defib_presentation::api::{CheckReport, ClusterStateJson, HealthLevel};
+use suggested_steps::adapt_steps;
+
+use super::kubeconfig_args::KubeconfigArgs;
+use super::{CliExit, build_tokio_runtime, print_error};
+
+/// No journal can exist below `/dev/null`, so none is read or created.
+const CONFIG_HEADER: &str = "mode: observe\njournal: /dev/null\nclusters:\n";
+
+#[derive(Clone, Debug)]
+pub(super) struct DiscoveredConfig {
+    pub(super) config: Config,
+    /// The command line that invokes defib for the same cluster.
+    pub(super) command_prefix: String,
+    /// What defib cannot see, and why.
+    pub(super) notes: Vec<String>,
+    kubectl_flags: String,
+    endpoint_only: Option<EndpointOnlyReason>,
+}
+
+impl DiscoveredConfig {
+    /// Discovers the cluster, and prints what was found to stderr. `cluster_flag` is the value of `--cluster`.
+    pub(super) fn discover(args: &KubeconfigArgs, cluster_flag: Option<&str>) -> Result<DiscoveredConfig, CliExit> {
+        if cluster_flag.is_some() {
+            print_error("defib: --cluster selects a cluster in defib.yaml; with a kubeconfig, use --context");
+            return Err(CliExit::UsageError);
+        }
+        let runtime = build_tokio_runtime()?;
+        let result = runtime.block_on(args.discover_cluster());
+        // Does not wait for a DNS lookup that has timed out.
+        runtime.shutdown_background();
+        let (client, cluster) = result?;
+        let notes = cluster.notes();
+        print_error(&format!("defib: using context {} ({})", client.context_name(), cluster.summary()));
+        notes.iter().for_each(|note| print_error(&format!("note: {note}")));
+        Ok(DiscoveredConfig {
+            config: build_config(&cluster, args.selection())?,
+            command_prefix: args.command_prefix(),
+            notes,
+            kubectl_flags: args.kubectl_flags(),
+            endpoint_only: cluster.endpoint_only,
+        })
+    }
+
+    pub(super) fn is_endpoint_only(&self) -> bool {
+        self.endpoint_only.is_some()
+    }
+
+    /// Makes the suggestions of a report work without `defib.yaml`.
+    pub(super) fn adapt_report(&self, report: &mut CheckReport) {
+        self.adapt_state(&mut report.state);
+        report.advice.iter_mut().for_each(|advice| adapt_steps(&mut advice.next_steps, &self.kubectl_flags));
+        let is_healthy = matches!(report.state.headline.health_level, HealthLevel::Healthy | HealthLevel::Risk);
+        report.next_command_override = Some(if is_healthy && !self.is_endpoint_only() {
+            ("init", "writes defib.yaml, for continuous monitoring and notifications")
+        } else {
+            ("top", "monitors the cluster live until you quit")
+        });
+        if self.is_endpoint_only() {
+            report.missing_credentials.clear();
+        }
+    }
+
+    /// Makes the suggestions of a state work without `defib.yaml`.
+    pub(super) fn adapt_state(&self, state: &mut ClusterStateJson) {
+        if let Some(reason) = self.endpoint_only {
+            replace_steps_for_endpoint(state, reason);
+        }
+        adapt_steps(&mut state.headline.next_steps, &self.kubectl_flags);
+        for finding in &mut state.open_findings {
+            adapt_steps(&mut finding.next_steps, &self.kubectl_flags);
+        }
+        state.api_route.kubectl_flags.clone_from(&self.kubectl_flags);
+        // A restore plan compares the members' data, which requires an etcd credential.
+        state.etcd_restore_plan = None;
+    }
+}
+
+fn build_config(cluster: &DiscoveredCluster, selection: KubectlSelection) -> Result<Config, CliExit> {
+    let text = format!("{CONFIG_HEADER}{}", render_cluster_entry(cluster));
+    let mut config = UnvalidatedConfig::new(Path::new("discovered"), &text).into_validated().map_err(|problems| {
+        print_error(&format!("defib: the discovered cluster is not a valid configuration\n{text}{problems}"));
+        CliExit::StateUnknown
+    })?;
+    let selection = KubectlSelection { is_endpoint_only: cluster.endpoint_only.is_some(), ..selection };
+    for entry in &mut config.clusters {
+        entry.kubernetes_credential = Some(KubernetesCredential::Kubectl(selection.clone()));
+        // The YAML has short names, but leases, pods and printed commands need the Node's full name.
+        for (node, discovered) in entry.nodes.iter_mut().zip(cluster.probed_nodes()) {
+            node.name.clone_from(&discovered.name);
+        }
+    }
+    Ok(config)
+}
+
+/// Replaces the cause and the steps that treat the kubeconfig's server as a node that one can log in to.
+fn replace_steps_for_endpoint(state: &mut ClusterStateJson, reason: EndpointOnlyReason) {
+    for finding in state.open_findings.iter_mut().filter(|finding| finding.key.scope == ENDPOINT_NODE_NAME) {
+        finding.next_steps.clear();
+    }
+    let Some(root) = state.root_cause.as_ref().filter(|root| root.scope == ENDPOINT_NODE_NAME) else { return };
+    if let Some(finding) = state.open_findings.iter().find(|finding| finding.key == *root) {
+        state.headline.cause_description = Some(format!("not visible behind the API endpoint ({})", finding.evidence));
+        state.headline.cause_parts = None;
+        state.headline.cause_confidence = None;
+    }
+    let step = match reason {
+        EndpointOnlyReason::ManagedCluster(_) | EndpointOnlyReason::HostedControlPlane => {
+            "Check the cluster in your provider's console, and that this host is allowed to reach its endpoint."
+        }
+        EndpointOnlyReason::Proxy(_) => {
+            "Check the proxy, or bypass it with a kubeconfig that points to the cluster directly."
+        }
+        EndpointOnlyReason::NodesUnreachable => {
+            "Run defib on a host that reaches the control plane nodes, or name a reachable address of each node: \
+             `defib check --node ADDRESS`."
+        }
+        EndpointOnlyReason::NodeListForbidden | EndpointOnlyReason::ApiUnavailable => {
+            "Probe the control plane nodes directly, with one --node for each: `defib check --node ADDRESS`."
+        }
+    };
+    state.headline.next_steps = vec![step.to_owned()];
+}

@@ -1,0 +1,216 @@
+//! A control plane of fake API servers on 127.0.0.x, with a kubeconfig, for commands that run without `defib.yaml`.
+
+use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
+
+use defib_harness::reserve_port;
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+use serde_json::{Value, json};
+
+use super::{collapse_whitespace, exit_code_stdout_stderr, isolated_defib_command};
+
+/// The last byte of the address of each node, and of the VIP.
+pub(super) const NODE_HOSTS: [u8; 3] = [11, 12, 13];
+pub(super) const VIP_HOST: u8 = 100;
+pub(super) const TOKEN: &str = "token-of-the-test";
+pub(super) const NODES_PATH: &str =
+    "/api/v1/nodes?resourceVersion=0&labelSelector=node-role.kubernetes.io/control-plane";
+const PODS_PATH: &str =
+    "/api/v1/namespaces/kube-system/pods?resourceVersion=0&labelSelector=component%3Dkube-apiserver";
+
+/// The body for each path. All other paths are forbidden.
+type Routes = Arc<Mutex<BTreeMap<String, String>>>;
+
+/// Closes its port on drop.
+struct StoppableListener {
+    address: SocketAddr,
+    is_stopping: Arc<AtomicBool>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl StoppableListener {
+    fn start(address: SocketAddr, mut on_connection: impl FnMut(TcpStream) + Send + 'static) -> StoppableListener {
+        let listener = TcpListener::bind(address).unwrap();
+        let is_stopping = Arc::new(AtomicBool::new(false));
+        let flag = Arc::clone(&is_stopping);
+        let thread = std::thread::spawn(move || {
+            let mut accepted = Vec::new();
+            for stream in listener.incoming().flatten().take_while(|_| !flag.load(Ordering::SeqCst)) {
+                accepted.extend(stream.try_clone());
+                on_connection(stream);
+            }
+            accepted.iter().for_each(|stream| drop(stream.shutdown(std::net::Shutdown::Both)));
+        });
+        StoppableListener { address, is_stopping, thread: Some(thread) }
+    }
+}
+
+impl Drop for StoppableListener {
+    fn drop(&mut self) {
+        self.is_stopping.store(true, Ordering::SeqCst);
+        drop(TcpStream::connect(self.address));
+        drop(self.thread.take().map(JoinHandle::join));
+    }
+}
+
+/// Three kubeadm nodes with stacked etcd, and a VIP on the first. The kubeconfig's current context is `admin@prod`.
+pub(super) struct FakeCluster {
+    /// The home directory and the working directory of each command.
+    pub(super) home: tempfile::TempDir,
+    pub(super) port: u16,
+    etcd_port: u16,
+    routes: Routes,
+    apiservers: BTreeMap<u8, StoppableListener>,
+    etcd_members: Vec<StoppableListener>,
+}
+
+impl FakeCluster {
+    pub(super) fn start() -> FakeCluster {
+        let mut cluster = FakeCluster {
+            home: tempfile::tempdir().unwrap(),
+            port: reserve_port(),
+            etcd_port: reserve_port(),
+            routes: Routes::default(),
+            apiservers: BTreeMap::new(),
+            etcd_members: Vec::new(),
+        };
+        let mut ca = CertificateParams::default();
+        ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        ca.distinguished_name.push(rcgen::DnType::CommonName, "kubernetes");
+        let ca = CertifiedIssuer::self_signed(ca, KeyPair::generate().unwrap()).unwrap();
+        std::fs::write(cluster.home.path().join("ca.crt"), ca.pem()).unwrap();
+        for host in NODE_HOSTS {
+            let key = KeyPair::generate().unwrap();
+            let names = [host, VIP_HOST].map(|host| loopback(host).to_string());
+            let chain = vec![CertificateParams::new(names).unwrap().signed_by(&key, &ca).unwrap().der().clone()];
+            let key = rustls::pki_types::PrivateKeyDer::Pkcs8(key.serialize_der().into());
+            let tls =
+                Arc::new(rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key).unwrap());
+            if host == NODE_HOSTS[0] {
+                cluster.start_apiserver(VIP_HOST, Arc::clone(&tls));
+            }
+            cluster.start_apiserver(host, tls);
+            let close = |stream: TcpStream| drop(stream.shutdown(std::net::Shutdown::Both));
+            cluster.etcd_members.push(StoppableListener::start((loopback(host), cluster.etcd_port).into(), close));
+        }
+        cluster.set_version("v1.34.3");
+        cluster.set_node_names(["cp1", "cp2", "cp3"]);
+        cluster.write_kubeconfig("");
+        cluster
+    }
+
+    fn start_apiserver(&mut self, host: u8, tls: Arc<rustls::ServerConfig>) {
+        let routes = Arc::clone(&self.routes);
+        let listener = StoppableListener::start((loopback(host), self.port).into(), move |stream| {
+            let stream = rustls::StreamOwned::new(rustls::ServerConnection::new(Arc::clone(&tls)).unwrap(), stream);
+            let routes = Arc::clone(&routes);
+            std::thread::spawn(move || serve_requests(BufReader::new(stream), &routes));
+        });
+        self.apiservers.insert(host, listener);
+    }
+
+    /// Writes `~/.kube/config`. `path` follows the VIP in the server URL.
+    pub(super) fn write_kubeconfig(&self, path: &str) {
+        let server = format!("https://{}:{}{path}", loopback(VIP_HOST), self.port);
+        let text = format!(
+            "current-context: admin@prod\n\
+             contexts:\n\
+             - {{ name: admin@prod, context: {{ cluster: prod, user: admin }} }}\n\
+             - {{ name: my lab, context: {{ cluster: prod, user: admin }} }}\n\
+             - {{ name: expired, context: {{ cluster: prod, user: expired }} }}\n\
+             clusters: [{{ name: prod, cluster: {{ server: \"{server}\", certificate-authority: ../ca.crt }} }}]\n\
+             users: [{{ name: admin, user: {{ token: {TOKEN} }} }}, {{ name: expired, user: {{ token: old }} }}]\n"
+        );
+        std::fs::create_dir_all(self.home.path().join(".kube")).unwrap();
+        std::fs::write(self.home.path().join(".kube/config"), text).unwrap();
+    }
+
+    pub(super) fn set_object(&self, path: &str, object: &Value) {
+        self.routes.lock().unwrap().insert(path.to_owned(), object.to_string());
+    }
+
+    pub(super) fn forbid(&self, path: &str) {
+        self.routes.lock().unwrap().remove(path);
+    }
+
+    pub(super) fn set_version(&self, version: &str) {
+        self.set_object("/version", &json!({ "gitVersion": version }));
+    }
+
+    pub(super) fn set_node_names(&self, names: [&str; 3]) {
+        let mut nodes = Vec::new();
+        let mut pods = Vec::new();
+        for (name, address) in names.into_iter().zip(NODE_HOSTS.map(loopback)) {
+            nodes.push(json!({
+                "metadata": { "name": name, "labels": { "node-role.kubernetes.io/control-plane": "" } },
+                "status": { "addresses": [{ "type": "InternalIP", "address": address.to_string() }] },
+            }));
+            let annotation = "kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint";
+            let command = ["kube-apiserver".to_owned(), format!("--etcd-servers=https://127.0.0.1:{}", self.etcd_port)];
+            pods.push(json!({
+                "metadata": { "annotations": { annotation: format!("{address}:{}", self.port) } },
+                "spec": { "nodeName": name, "containers": [{ "command": command }] },
+            }));
+        }
+        self.set_object(NODES_PATH, &json!({ "items": nodes }));
+        self.set_object(PODS_PATH, &json!({ "items": pods }));
+    }
+
+    /// Removes the Nodes and the static pods, as in a managed cluster.
+    pub(super) fn hide_control_plane(&self) {
+        self.set_object(NODES_PATH, &json!({ "items": [] }));
+        self.set_object(PODS_PATH, &json!({ "items": [] }));
+    }
+
+    pub(super) fn stop_apiservers(&mut self, hosts: &[u8]) {
+        self.apiservers.retain(|host, _| !hosts.contains(host));
+    }
+
+    pub(super) fn close_etcd_ports(&mut self) {
+        self.etcd_members.clear();
+    }
+
+    /// Makes `command` use this cluster's kubeconfig and cache.
+    pub(super) fn apply_environment(&self, command: &mut Command) {
+        command.current_dir(self.home.path()).env("HOME", self.home.path());
+        for variable in ["KUBECONFIG", "XDG_CACHE_HOME", "DEFIB_CONFIG", "HTTPS_PROXY", "https_proxy"] {
+            command.env_remove(variable);
+        }
+    }
+
+    /// Runs defib. Returns its exit code, and its stdout and stderr without line breaks.
+    pub(super) fn run_defib(&self, args: &[&str]) -> (i32, String, String) {
+        let mut command = isolated_defib_command();
+        self.apply_environment(&mut command);
+        let (code, stdout, stderr) = exit_code_stdout_stderr(command.args(args).output().unwrap());
+        (code, collapse_whitespace(&stdout), collapse_whitespace(&stderr))
+    }
+}
+
+pub(super) fn loopback(host: u8) -> Ipv4Addr {
+    Ipv4Addr::new(127, 0, 0, host)
+}
+
+fn serve_requests(mut stream: BufReader<impl std::io::Read + Write>, routes: &Routes) {
+    let mut head = String::new();
+    while stream.read_line(&mut head).is_ok_and(|read| read > 0) {
+        if !head.ends_with("\r\n\r\n") {
+            continue;
+        }
+        let path = head.split(' ').nth(1).unwrap().trim_start_matches("/k8s/clusters/c-m-1");
+        let (status, body) = match routes.lock().unwrap().get(path) {
+            _ if !head.contains(TOKEN) => (401, String::new()),
+            Some(body) => (200, body.clone()),
+            None if path.starts_with("/readyz") || path.starts_with("/livez") => (200, "ok".to_owned()),
+            None => (403, String::new()),
+        };
+        let response = format!("HTTP/1.1 {status} Status\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+        let _ = stream.get_mut().write_all(response.as_bytes());
+        head.clear();
+    }
+}

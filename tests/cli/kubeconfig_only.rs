@@ -1,0 +1,190 @@
+//! Tests `check` and `audit` with a kubeconfig and no `defib.yaml`, and the kubectl plugin.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use super::fake_cluster::{FakeCluster, NODE_HOSTS, NODES_PATH, TOKEN, VIP_HOST, loopback};
+use super::{DEFIB_BIN, exit_code_stdout_stderr, read_file};
+
+/// Runs `check`. Returns its exit code, its only report and its stderr.
+fn check(cluster: &FakeCluster, flags: &[&str]) -> (i32, Value, String) {
+    let (code, stdout, stderr) = cluster.run_defib(&[&["check", "--output", "json"], flags].concat());
+    let [report]: [Value; 1] =
+        serde_json::from_str(&stdout).unwrap_or_else(|error| panic!("{error}: {stdout}{stderr}"));
+    (code, report, stderr)
+}
+
+fn cache_file(cluster: &FakeCluster) -> PathBuf {
+    let mut entries = std::fs::read_dir(cluster.home.path().join(".cache/defib")).unwrap();
+    let file = entries.next().unwrap().unwrap().path();
+    assert!(entries.next().is_none());
+    file
+}
+
+/// Asserts a healthy cluster of which only the endpoint was probed.
+fn assert_endpoint_only(cluster: &FakeCluster, explanation: &str) {
+    let (code, report, stderr) = check(cluster, &[]);
+    assert_eq!((code, &report["state"]), (0, &json!("well")), "{stderr} {report:#}");
+    assert_eq!((&report["nodes"], &report["vip"]), (&json!(["endpoint"]), &Value::Null));
+    assert!(stderr.contains(explanation) && stderr.contains("checks only the API endpoint"), "{stderr}");
+}
+
+#[test]
+fn a_healthy_cluster_needs_only_a_kubeconfig_and_leaves_only_a_cache_file() {
+    let cluster = FakeCluster::start();
+    let (code, stdout, stderr) = cluster.run_defib(&["check"]);
+    assert!(code == 0 && stdout.starts_with("✓ HEALTHY prod") && stdout.contains("NEXT defib init "), "{stdout}");
+    let found = format!("kubeadm, 3 control plane nodes, stacked etcd, VIP 127.0.0.100:{}", cluster.port);
+    assert_eq!(stderr, format!("defib: using context admin@prod ({found})"));
+    let (code, stdout, _) = cluster.run_defib(&["audit"]);
+    assert!(code == 0 && stdout.starts_with("prod: ") && stdout.contains("`defib init`"), "{stdout}");
+    let (_, stdout, _) = cluster.run_defib(&[]);
+    assert!(stdout.contains("uses your kubeconfig") && stdout.contains("defib top "), "{stdout}");
+
+    let entries = std::fs::read_dir(cluster.home.path()).unwrap();
+    let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name()).collect();
+    names.sort();
+    assert_eq!(names, [".cache", ".kube", "ca.crt"]);
+    assert!(!read_file(&cache_file(&cluster)).contains(TOKEN));
+}
+
+#[test]
+fn defib_yaml_wins_unless_a_kubeconfig_flag_is_given() {
+    let cluster = FakeCluster::start();
+    let (code, _, stderr) = cluster.run_defib(&["check", "--config", "missing.yaml"]);
+    assert!(code == 2 && stderr.starts_with("missing.yaml: cannot read"), "{stderr}");
+    let (code, _, stderr) = cluster.run_defib(&["status"]);
+    assert!(code == 2 && stderr.contains("also work with only a kubeconfig"), "{stderr}");
+    std::fs::write(cluster.home.path().join("defib.yaml"), "clusters: 1\n").unwrap();
+    let (code, _, stderr) = cluster.run_defib(&["check"]);
+    assert!(code == 2 && stderr.starts_with("defib.yaml:1:"), "{stderr}");
+    for flags in [["--kubeconfig", ".kube/config"], ["--context", "my lab"], ["--node", "127.0.0.12"]] {
+        let (code, report, stderr) = check(&cluster, &flags);
+        assert_eq!((code, &report["nodes"]), (0, &json!(["cp1", "cp2", "cp3"])), "{flags:?}: {stderr}");
+    }
+    for (flags, hint) in [
+        (&["--kubeconfig", "missing"][..], "missing"),
+        (&["--context", "prod"], "admin@prod"),
+        (&["--context", "my lab", "--cluster", "prod"], "use --context"),
+        (&["--node", "127.0.0"], "expected an address"),
+        (&["--node", "127.0.0.11:1", "--node", "127.0.0.12:2"], "the same port"),
+    ] {
+        let (code, stdout, stderr) = cluster.run_defib(&[&["check"], flags].concat());
+        assert!(code == 2 && stdout.is_empty() && stderr.contains(hint), "{flags:?}: {stderr}");
+    }
+}
+
+#[test]
+fn a_dead_node_among_reachable_ones_is_a_finding_under_its_full_name() {
+    let mut cluster = FakeCluster::start();
+    let name = format!("cp2.{}example.org", "long-label.".repeat(6));
+    cluster.set_node_names(["cp1", &name, "cp3"]);
+    cluster.stop_apiservers(&[NODE_HOSTS[1]]);
+    let (code, report, _) = check(&cluster, &[]);
+    assert_eq!((code, &report["root"]), (5, &json!({ "finding": "apiserver-down", "scope": name })), "{report:#}");
+}
+
+#[test]
+fn remembered_nodes_are_probed_while_the_endpoint_is_down() {
+    let mut cluster = FakeCluster::start();
+    assert_eq!(check(&cluster, &[]).0, 0);
+    cluster.stop_apiservers(&[VIP_HOST]);
+    let (code, report, stderr) = check(&cluster, &[]);
+    assert!(code == 1 && report["root"]["finding"].as_str().unwrap().starts_with("vip-"), "{report:#}");
+    assert!(stderr.contains("read the list from a node directly"), "{stderr}");
+
+    cluster.stop_apiservers(&NODE_HOSTS);
+    let (code, report, stderr) = check(&cluster, &[]);
+    assert_eq!((code, &report["nodes"]), (1, &json!(["cp1", "cp2", "cp3"])));
+    assert!(stderr.contains("(kubeadm, ") && stderr.contains("uses the nodes that it found at "), "{stderr}");
+
+    let file = cache_file(&cluster);
+    let valid = read_file(&file);
+    for (text, reason) in [
+        (valid[..valid.len() / 2].to_owned(), "the file is corrupt"),
+        (valid.replace("cp1", "$(cp1)"), "the file is corrupt"),
+        (valid.replace("\"version\": 1", "\"version\": 2"), "format version 2"),
+    ] {
+        std::fs::write(&file, text).unwrap();
+        let (code, report, stderr) = check(&cluster, &[]);
+        assert_eq!((code, &report["nodes"]), (1, &json!(["endpoint"])));
+        assert!(stderr.contains("ignoring the nodes saved in") && stderr.contains(reason), "{stderr}");
+    }
+}
+
+#[test]
+fn a_first_run_during_an_outage_suggests_a_node_flag_that_works() {
+    let mut cluster = FakeCluster::start();
+    cluster.stop_apiservers(&[VIP_HOST, NODE_HOSTS[0]]);
+    let (code, stdout, _) = cluster.run_defib(&["check", "--context", "my lab"]);
+    assert!(code == 1 && stdout.starts_with("✗ OUTAGE my-lab"), "{stdout}");
+    assert!(stdout.contains("`defib --context 'my lab' check --node ADDRESS`"), "{stdout}");
+    assert!(stdout.contains("why not visible behind the API endpoint (the port is closed)"), "{stdout}");
+    let node = format!("{}:{}", loopback(NODE_HOSTS[1]), cluster.port);
+    let (code, stdout, stderr) = cluster.run_defib(&["--context", "my lab", "check", "--node", &node]);
+    assert!(code == 1 && stdout.contains("cp1") && stderr.contains("3 control plane nodes"), "{stdout} {stderr}");
+    assert!(stdout.contains("`kubectl --context 'my lab' -s ") && !stdout.contains("`kubectl -s "), "{stdout}");
+    for command in ["explain", "status", "recover", "run", "history"] {
+        assert!(!stdout.contains(&format!("{node} {command}")), "{command} needs defib.yaml: {stdout}");
+    }
+
+    cluster.stop_apiservers(&NODE_HOSTS);
+    let (code, report, stderr) = check(&cluster, &["--node", &node]);
+    assert_eq!((code, &report["nodes"]), (1, &json!(["node-127-0-0-12"])), "{stderr}");
+}
+
+#[test]
+fn ports_that_are_unreachable_while_the_api_works_are_no_outage() {
+    let mut cluster = FakeCluster::start();
+    cluster.close_etcd_ports();
+    let (code, report, stderr) = check(&cluster, &[]);
+    assert_eq!((code, &report["nodes"]), (0, &json!(["cp1", "cp2", "cp3"])), "{report:#}");
+    assert!(stderr.contains("sees etcd only through the API servers"), "{stderr}");
+    cluster.stop_apiservers(&NODE_HOSTS);
+    assert_endpoint_only(&cluster, "nodes are not reachable from this host");
+    cluster.stop_apiservers(&[VIP_HOST]);
+    let (code, report, _) = check(&cluster, &[]);
+    assert_eq!((code, &report["nodes"]), (1, &json!(["endpoint"])), "the nodes were never reachable");
+}
+
+#[test]
+fn restricted_managed_and_proxied_clusters_are_explained() {
+    let cluster = FakeCluster::start();
+    let (code, report, _) = check(&cluster, &["--context", "expired"]);
+    assert_eq!(code, 4, "a rejected credential is no outage: {report:#}");
+    cluster.forbid(NODES_PATH);
+    assert_endpoint_only(&cluster, "not allowed to list nodes");
+    cluster.hide_control_plane();
+    assert_endpoint_only(&cluster, "hosted and has no visible nodes");
+    cluster.set_version("v1.33.5-eks-113cf36");
+    assert_endpoint_only(&cluster, "Amazon EKS manages this control plane");
+    cluster.write_kubeconfig("/k8s/clusters/c-m-1");
+    assert_endpoint_only(&cluster, "Rancher proxy");
+}
+
+#[test]
+fn the_kubectl_plugin_prints_kubectl_commands() {
+    let cluster = FakeCluster::start();
+    let plugin = cluster.home.path().join("kubectl-defib");
+    std::os::unix::fs::symlink(DEFIB_BIN, &plugin).unwrap();
+    let run = |args: &[&str]| {
+        let mut command = Command::new(&plugin);
+        cluster.apply_environment(&mut command);
+        let (_, stdout, stderr) = exit_code_stdout_stderr(command.args(args).output().unwrap());
+        stdout + &stderr
+    };
+    for (args, expected) in [
+        (&["--help"][..], "Usage: kubectl defib [OPTIONS]"),
+        (&["check", "--help"], "\n  kubectl defib check --context prod\n"),
+        (&["check", "--nod"], "Usage: kubectl defib check"),
+        (&[], "\n  kubectl defib top "),
+        (&["status"], "`kubectl defib init --help`"),
+        (&["top"], "`kubectl defib check`"),
+        (&["--kubeconfig=.kube/config", "check"], "NEXT  kubectl defib --kubeconfig .kube/config init\n"),
+    ] {
+        let text = run(args);
+        assert!(text.contains(expected), "{args:?}: {text}");
+    }
+}
