@@ -62,6 +62,9 @@ struct DistributionSteps {
 const CHECK_SQL_DATASTORE: &str = "Check the SQL datastore. For SQLite or dqlite, check free space and disk latency \
     on the control plane nodes. For an external database, check that it is running and that the nodes can reach it.";
 
+const CHECK_EXTERNAL_DATASTORE: &str =
+    "If the `etcd` check fails, check that the datastore is running and that {node} can reach it.";
+
 impl ClusterEnvironment {
     /// The environment that the rules' Talos steps assume, and that of the simulator.
     pub const TALOS_ON_PROXMOX: ClusterEnvironment = ClusterEnvironment {
@@ -182,6 +185,14 @@ impl DiagnosisRule {
                 && !steps.contains(&step)
             {
                 steps.push(step);
+            }
+        }
+        // Without etcd findings, this is the only sign of a failed datastore.
+        if self.name == super::apiserver::not_ready::RULE.name {
+            match environment.datastore_location {
+                DatastoreLocation::Stacked => {}
+                DatastoreLocation::External => steps.push(CHECK_EXTERNAL_DATASTORE),
+                DatastoreLocation::Sql => steps.push(CHECK_SQL_DATASTORE),
             }
         }
         steps

@@ -37,14 +37,15 @@ pub(super) static STEPS: DistributionSteps = DistributionSteps {
         (StepTopic::RestartEtcd, RESTART_K3S),
         (
             StepTopic::VipLog,
-            "If no node holds the VIP, check the kube-vip or keepalived logs: `k3s crictl logs --tail 50 $(k3s \
-             crictl ps -l -q --name '^kube-vip$')` or `journalctl -u keepalived -n 50`.",
+            "If no node holds the VIP, check the logs of the program that moves it. For keepalived, run `journalctl \
+             -u keepalived -n 50`. For kube-vip, run `k3s crictl logs --tail 50 $(k3s crictl ps -l -q --name \
+             '^kube-vip$')`.",
         ),
         (
             StepTopic::FailOverVip,
-            "On that node, force a VIP failover: `k3s crictl stop --timeout 10 $(k3s crictl ps -q --name \
-             '^kube-vip$')` or `systemctl stop keepalived`. Start keepalived again once the node's API server is \
-             ready.",
+            "On that node, force a VIP failover. For keepalived, run `systemctl stop keepalived`, and start it again \
+             once the node's API server is ready. For kube-vip, run `k3s crictl stop --timeout 10 $(k3s crictl ps -q \
+             --name '^kube-vip$')`.",
         ),
         (
             StepTopic::SetUpEtcdctl,

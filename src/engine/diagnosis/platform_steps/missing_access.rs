@@ -68,9 +68,6 @@ pub(super) static WITH_KUBECTL_CREDENTIAL: &[StepReplacement] = &[
     ("Issue a new Kubernetes certificate", "Create a credential for defib: `defib init`."),
     ("defib credentials issue", OMITTED),
     ("`sudo systemctl restart defib`", OMITTED),
-    // There is no defib.yaml and no journal.
-    ("`defib explain` shows why it is unavailable", "Repair the unavailable etcd member before restarting any node."),
-    ("flapping API servers: `defib history`", "Check the API server logs for restarts."),
 ];
 
 /// Returns the step that applies in place of `step`, or `None` if no step is needed.

@@ -57,15 +57,16 @@ pub(super) static STEPS: DistributionSteps = DistributionSteps {
         ),
         (
             StepTopic::VipLog,
-            "If no node holds the VIP, check the kube-vip or keepalived logs: `tail -n 50 \
-             /var/log/pods/kube-system_kube-vip-*/kube-vip/*.log` or `journalctl -u keepalived -n 50`.",
+            "If no node holds the VIP, check the logs of the program that moves it. For keepalived, run `journalctl \
+             -u keepalived -n 50`. For kube-vip, run `tail -n 50 \
+             /var/log/pods/kube-system_kube-vip-*/kube-vip/*.log`.",
         ),
         (
             StepTopic::FailOverVip,
-            "On that node, force a VIP failover: `export PATH=$PATH:/var/lib/rancher/rke2/bin \
+            "On that node, force a VIP failover. For keepalived, run `systemctl stop keepalived`, and start it again \
+             once the node's API server is ready. For kube-vip, run `export PATH=$PATH:/var/lib/rancher/rke2/bin \
              CRI_CONFIG_FILE=/var/lib/rancher/rke2/agent/etc/crictl.yaml; crictl stop --timeout 10 $(crictl ps -q \
-             --name '^kube-vip$')` or `systemctl stop keepalived`. Start keepalived again once the node's API server \
-             is ready.",
+             --name '^kube-vip$')`.",
         ),
         // The container mounts only the server's certificate, which is also valid for clients.
         (

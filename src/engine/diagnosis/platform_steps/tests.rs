@@ -135,6 +135,16 @@ fn no_step_looks_for_a_local_etcd_that_does_not_exist() {
 }
 
 #[test]
+fn an_unready_apiserver_points_to_a_datastore_that_defib_cannot_see() {
+    let steps_with = |datastore_location| {
+        steps_of("apiserver-not-ready", ClusterEnvironment { datastore_location, ..environment_on(Platform::K3s) })
+    };
+    assert!(steps_with(DatastoreLocation::Sql).ends_with(CHECK_SQL_DATASTORE));
+    assert!(steps_with(DatastoreLocation::External).ends_with(CHECK_EXTERNAL_DATASTORE));
+    assert!(!steps_with(DatastoreLocation::Stacked).contains("datastore"));
+}
+
+#[test]
 fn every_rule_has_one_to_three_steps() {
     for environment in ClusterEnvironment::all() {
         for rule in ALL_RULES.iter().filter(|rule| environment.has_talos_credential || !rule.needs_talos_credential()) {
