@@ -36,6 +36,9 @@ for file in /var/lib/rancher/{k3s,rke2}/agent/client-kubelet.crt \
   /var/lib/k0s/{pki/ca.crt,kubelet/pki/kubelet-client-current.pem}; do
   install -D /etc/kubernetes/pki/apiserver.crt "$file"
 done
+install -D /etc/kubernetes/pki/etcd/ca.crt /var/lib/rancher/rke2/server/tls/etcd/server-ca.crt
+cp /etc/kubernetes/pki/etcd/server.crt /var/lib/rancher/rke2/server/tls/etcd/server-client.crt
+cp /etc/kubernetes/pki/etcd/server.key /var/lib/rancher/rke2/server/tls/etcd/server-client.key
 install -D /etc/hosts /var/lib/rancher/rke2/agent/logs/kubelet.log
 for pod in etcd kube-{apiserver,controller-manager,scheduler,vip}; do
   install -D /etc/hosts "/var/log/pods/kube-system_$pod-0/$pod/0.log"

@@ -39,7 +39,10 @@ pub(crate) const RECOGNIZED_PROGRAMS: [&str; 29] = [
 ];
 
 /// Texts that only name a command, are the beginning of one, or are a message.
-const IGNORED_NON_COMMANDS: [&str; 5] = [
+const IGNORED_NON_COMMANDS: [&str; 7] = [
+    "kubectl defib",
+    // From `"kubectl {} {}"`, whose arguments are computed.
+    "kubectl cp1 cp1",
     "defib is only observing ({reason})",
     "talosctl config new",
     "pveum acl",
@@ -150,7 +153,7 @@ fn extract_from_source(source: &str) -> Vec<String> {
     let source = source.rsplit("\n    component: Component::").next().unwrap_or_default().replace("\\\"", "'");
     let code = source.lines().filter(|line| !line.trim_start().starts_with("//"));
     // Many sentences begin with defib's name.
-    let literals = |line| quoted_spans(line, '"').filter(|text| !text.starts_with("defib "));
+    let literals = |line| quoted_spans(line, '"').filter(|text| !text.trim_start().starts_with("defib "));
     let backticked =
         |line| quoted_spans(line, '`').take(str::matches(line, '`').count() / 2).filter(|text| !text.contains('"'));
     code.flat_map(|line| backticked(line).chain(literals(line))).map(str::to_owned).collect()
@@ -171,6 +174,8 @@ fn fill_placeholders(text: &str, address: &str) -> String {
     // The file to merge and the context to select must exist in the sandbox.
     let text = text.replace("config merge FILE", "config merge talosconfig");
     let text = text.replace("config context {}", "config context room");
+    // The sandbox pipes nothing into a command.
+    let text = text.replace("apply -f -", "apply -f deploy/kubernetes.yaml");
     // The parser's shell has no pod logs to match. The sandbox has these.
     let text = if text.contains("/var/log/pods/") { text.replace('*', "0") } else { text };
     let placeholders = PLACEHOLDER_SAMPLE_VALUES

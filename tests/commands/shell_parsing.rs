@@ -22,8 +22,8 @@ pub(crate) fn parse_program_invocations(line: &str) -> Vec<Vec<String>> {
     let output = String::from_utf8_lossy(&result.stderr);
     assert!(result.status.success(), "{line}: {output}");
     let split_args = |call: &str| call.split('\x1f').skip_while(|arg| *arg == "sudo").map(str::to_owned).collect();
-    // `k3s crictl` passes its arguments to crictl.
-    let output = output.replace("k3s\x1fcrictl\x1f", "crictl\x1f");
+    // `k3s crictl` passes its arguments to crictl, and kubectl to its plugin.
+    let output = output.replace("k3s\x1fcrictl\x1f", "crictl\x1f").replace("kubectl\x1fdefib\x1f", "defib\x1f");
     let mut calls: Vec<Vec<String>> = output.lines().map(split_args).collect();
     let in_containers: Vec<_> =
         calls.iter().filter(|call| call.join(" ").starts_with("crictl exec ")).map(|call| call[3..].to_vec()).collect();
