@@ -27,7 +27,9 @@ impl TestCluster {
         let requests = Arc::new(std::sync::Mutex::new(Vec::new()));
         let log = Arc::clone(&requests);
         let server = LoopbackServer::start_tls(ca.mtls_acceptor(LOOPBACK, 2100), move |stream| {
-            serve_requests(BufReader::new(stream), respond, Arc::clone(&log))
+            // The readiness probe keeps its connection, so connections are served concurrently.
+            tokio::spawn(serve_requests(BufReader::new(stream), respond, Arc::clone(&log)));
+            std::future::ready(())
         })
         .await;
         let cluster = ClusterConfig {
