@@ -42,7 +42,7 @@ pub fn describe_missing_access(is_missing: impl Fn(&str) -> bool) -> Option<&'st
         (false, true, false) => "An `etcd` credential adds direct quorum checks, disk metrics and snapshots.",
         (false, true, true) => "An `etcd` credential adds quorum checks; node access (Talos only) adds logs.",
         (true, false, false) => "A `kubernetes` credential adds API server readiness checks.",
-        (true, false, true) => "A `kubernetes` credential adds readiness; node access (Talos only) adds logs.",
+        (true, false, true) => "A `kubernetes` credential adds API checks; node access (Talos only), logs.",
         (true, true, _) => "`kubernetes` and `etcd` credentials add readiness and direct quorum checks.",
     })
 }
@@ -50,4 +50,21 @@ pub fn describe_missing_access(is_missing: impl Fn(&str) -> bool) -> Option<&'st
 /// The credentials that are not configured, the most useful first.
 pub fn missing_credentials(is_configured: impl Fn(ProbeConfigPrerequisite) -> bool) -> Vec<MissingCredential> {
     OPTIONAL_CREDENTIALS.into_iter().filter(|(needs, _)| !is_configured(*needs)).map(|(_, missing)| missing).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_access_fits_one_line_and_names_no_credential_that_exists() {
+        assert_eq!(describe_missing_access(|_| false), None);
+        let keys = ["kubernetes", "etcd", "talos"];
+        for bits in 1..8 {
+            let is_missing = |key: &str| (0..3).any(|index| (bits >> index) & 1 == 1 && keys[index] == key);
+            let text = describe_missing_access(is_missing).unwrap();
+            assert!(format!("  ? {text}").len() <= 80, "{text}");
+            assert!(keys.iter().all(|key| is_missing(key) || !text.to_lowercase().contains(key)), "{text}");
+        }
+    }
 }

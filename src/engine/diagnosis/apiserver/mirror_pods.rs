@@ -80,8 +80,8 @@ pub(super) fn describe_pod(pod: &MirrorPod) -> String {
     };
     let restarts = match pod.restart_count {
         0 => String::new(),
-        1 => " after 1 restart".to_owned(),
-        count => format!(" after {count} restarts"),
+        1 => " (1 restart)".to_owned(),
+        count => format!(" ({count} restarts)"),
     };
     let mut text = format!("{} {state}{restarts}", pod.name);
     if let Some(exit) = &pod.last_exit {

@@ -3,6 +3,7 @@
 use super::down::reports_cause_besides_cpu_memory;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
+use crate::interface::settings::Datastore;
 use crate::observation::{ApiserverStatus, NodeName, ProbeKind};
 use crate::platform::Platform;
 use crate::reason::UnknownVerdictReason;
@@ -43,6 +44,11 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
     match view.node_probe_data::<ApiserverStatus>(node) {
         Ok(facts) if facts.is_ready => RuleVerdict::ConditionAbsent,
         Ok(facts) if facts.failing_checks.is_empty() => RuleVerdict::raised("/readyz is failing".to_owned()),
+        // The check has this name with every datastore.
+        Ok(facts) if has_failing_etcd_check(facts) && view.datastore() != Datastore::Etcd => {
+            let checks = facts.failing_checks.join(", ");
+            RuleVerdict::raised(format!("/readyz is failing ({checks}), so the API server cannot use its datastore"))
+        }
         Ok(facts) if has_failing_etcd_check(facts) && is_only_sign_of_local_etcd(view, node) => {
             let checks = facts.failing_checks.join(", ");
             RuleVerdict::raised(format!(

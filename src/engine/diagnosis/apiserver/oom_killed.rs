@@ -17,6 +17,9 @@ use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
 
+/// The container runtime's code for such an exit.
+const OOM_KILLED_REASON: &str = "OOMKilled";
+
 /// The first next step for every memory shortage.
 pub(crate) const ADD_MEMORY_ADVICE: &str = "Give {node} more memory{memory-figures}. On {own-host}, run `qm set {vm} \
     --memory {mib}`, then `qm reboot {vm}`. Resize one node at a time, failed nodes first. Continue when `defib \
@@ -84,7 +87,7 @@ pub(crate) fn assess_oom_kills(
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     if let Some(pods) = current_mirror_pods(view, node) {
         let last_exit = pods.iter().find(|pod| pod.name == process).and_then(|pod| pod.last_exit.as_ref());
-        return match last_exit.filter(|exit| exit.reason == "OOMKilled" && exit.age < within) {
+        return match last_exit.filter(|exit| exit.reason == OOM_KILLED_REASON && exit.age < within) {
             Some(exit) => {
                 RuleVerdict::raised(format!("the container exited as OOMKilled {} ago", HumanDuration(exit.age)))
                     .with_last_occurrence_age(exit.age)

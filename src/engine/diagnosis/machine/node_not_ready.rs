@@ -2,8 +2,8 @@
 //!
 //! A kubelet that cannot reach the API becomes NotReady, too. That is an effect of another finding, so this one opens
 //! only after the node's API server and the VIP have worked for long enough for the kubelet to report, or if the API
-//! shows that the kubelet or its runtime failed first. The lease counts as well as the Ready condition, which stays True
-//! while the controller manager is down.
+//! shows that the kubelet or its runtime failed first. The lease counts as well as the Ready condition, which stays
+//! True while the controller manager is down.
 
 use std::time::Duration;
 

@@ -26,8 +26,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_next_steps: &[
         USE_NODE_ADDRESS_STEP,
         FIND_VIP_HOLDER,
-        "On that node, force a VIP failover: `crictl stop --timeout 10 $(crictl ps -q --name '^kube-vip$')` or \
-         `systemctl stop keepalived`. Start keepalived again once the node's API server is ready.",
+        "On that node, force a VIP failover. For keepalived, run `systemctl stop keepalived`, and start it again \
+         once the node's API server is ready. For kube-vip, run `crictl stop --timeout 10 $(crictl ps -q --name \
+         '^kube-vip$')`.",
     ],
     component: Component::Vip,
     failure_mode: FailureMode::Unavailable,

@@ -21,8 +21,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_next_steps: &[
         USE_NODE_ADDRESS_STEP,
         FIND_VIP_HOLDER,
-        "If no node holds the VIP, check the kube-vip or keepalived logs: `crictl logs --tail 50 $(crictl ps -l -q \
-         --name '^kube-vip$')` or `journalctl -u keepalived -n 50`.",
+        "If no node holds the VIP, check the logs of the program that moves it. For keepalived, run `journalctl -u \
+         keepalived -n 50`. For kube-vip, run `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-vip$')`.",
     ],
     component: Component::Vip,
     failure_mode: FailureMode::Unresponsive,

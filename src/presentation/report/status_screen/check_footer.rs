@@ -99,12 +99,13 @@ pub(super) fn probe_summary(report: &CheckReport) -> String {
 }
 
 /// Adds a line for the risks that a one-shot check could not evaluate, so that they are not mistaken for healthy.
+/// Those that need another credential are covered by [`push_missing_access`].
 pub(super) fn push_unchecked_risks(report: &CheckReport, page: &mut TerminalPage) {
     let unchecked: BTreeSet<_> = report
         .state
         .unknown_findings
         .iter()
-        .filter(|unknown| !unknown.is_degraded_or_worse())
+        .filter(|unknown| !unknown.is_degraded_or_worse() && !lacks_credential(unknown))
         .map(|unknown| unknown.key.finding.as_str())
         .collect();
     let verb = match unchecked.len() {
