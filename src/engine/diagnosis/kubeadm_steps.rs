@@ -7,10 +7,10 @@ pub(super) const DEFINE_ETCDCTL_FUNCTION: &str = "On a control plane node, as ro
     function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert \
     /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key \
     /etc/kubernetes/pki/etcd/server.key \"$@\"; }`.";
-pub(super) const READ_ETCD_LOG_STEP: &str =
-    "Check the etcd logs on {node}, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`.";
+pub(super) const READ_ETCD_LOG_STEP: &str = "Check the etcd logs on {node}, as root: `crictl logs --tail 50 $(crictl \
+    ps -l -q --name '^etcd$')`. \"ID cannot be empty\" means that there is no container.";
 pub(super) const READ_APISERVER_LOG_STEP: &str = "Check the API server logs on {node}, as root: `crictl logs --tail 50 \
-    $(crictl ps -l -q --name '^kube-apiserver$')`.";
+    $(crictl ps -l -q --name '^kube-apiserver$')`. \"ID cannot be empty\" means that there is no container.";
 pub(super) const READ_KUBELET_LOG: &str = "If there is no container or the logs show no cause, check that the kubelet \
     and containerd are running: `systemctl is-active kubelet containerd`. Then check their logs: `journalctl -u \
     kubelet -u containerd -n 100 --no-pager`.";
