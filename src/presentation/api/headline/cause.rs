@@ -218,7 +218,7 @@ fn how_to_check(unknown: &UnevaluableRule, rule: &DiagnosisRule, distribution: O
         {
             match distribution {
                 Some(Platform::Talos) => format!("add `talos` to defib.yaml so that defib can check {component}"),
-                _ => format!("log in to the node. defib cannot check {component} from outside"),
+                _ => format!("log in to the node. defib cannot inspect {component} without node access"),
             }
         }
         // A check from a kubeconfig has no defib.yaml.

@@ -255,7 +255,7 @@ fn unchecked_possible_cause_lowers_confidence_and_adds_hint() {
     };
     let (confidence, hint) =
         cause_with("etcd-member-down cp1", UnknownVerdictReason::NotConfigured(ProbeKind::EtcdStatus));
-    assert!(confidence == CauseConfidence::Unsure && hint.starts_with("add `etcd` or `talos` to defib.yaml"), "{hint}");
+    assert!(confidence == CauseConfidence::Unsure && hint.starts_with("add an `etcd` credential so that"), "{hint}");
     let (confidence, hint) =
         cause_with("machine-memory-short cp1", UnknownVerdictReason::PendingDebounce(String::new()));
     assert!(confidence == CauseConfidence::Unsure && hint.ends_with("confirms that cp1 is low on memory"), "{hint}");
