@@ -21,7 +21,7 @@ RUN_TESTS := target/debug/defib-test
 
 .PHONY: help setup build-tools build demo demo-programs demo-down rehearse play diagnose check policy lint doc \
   test-programs test test-lab nightly fresh-seeds time-limits msrv dist release install-test lab-up lab-down \
-  drill drill-ten drill-lost-caller starved healthy kills bench simulate fuzz mutants clean
+  drill drill-ten drill-lost-caller starved healthy kubeadm kills bench simulate fuzz mutants clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -78,6 +78,7 @@ test-lab: ## run all tests on real components; requires root and Go (ONLY=TEXT a
 	@deploy/lab-possible.sh
 	@$(MAKE) setup test-programs
 	@deploy/setup.sh judges
+	@deploy/setup.sh kubeadm
 	@target/debug/defib-lab build --judges
 	@$(SUDO) $(RUN_TESTS) lab $(TEST_MESSAGES) "$${ONLY:-}"
 
@@ -92,6 +93,7 @@ nightly: ## run the slow checks manually (MSRV, package, fresh seeds, time limit
 	$(MAKE) drill-ten
 	$(MAKE) healthy
 	CHECK_TIME_LIMITS=1 $(MAKE) starved LONG=
+	CHECK_TIME_LIMITS=1 $(MAKE) kubeadm
 	$(MAKE) bench
 
 fresh-seeds: SEED ?= $(shell date +%s)
@@ -161,12 +163,18 @@ LONG ?= defib_cpu_starvation::
 starved: build ## limit defib to 5% of a CPU on a healthy control plane and check for false findings (MINUTES=10)
 	@$(BIN)/defib-lab build
 	STARVED_MINUTES=$(MINUTES) cargo test --release --locked -p defib --test e2e \
-	  $(if $(SUDO),--config 'target."cfg(unix)".runner = "sudo -E"') -- --ignored $(LONG)
+	  $(if $(SUDO),--config 'target."cfg(unix)".runner = "sudo -E"') -- --ignored --skip kubeadm:: $(LONG)
 
 healthy: build ## monitor a healthy cluster with and without Talos and check that there are no findings (MINUTES=10)
 	@$(BIN)/defib-lab build
 	HEALTHY_MINUTES=$(MINUTES) cargo test --release --locked -p defib --test e2e \
 	  $(if $(SUDO),--config 'target."cfg(unix)".runner = "sudo -E"') -- healthy
+
+kubeadm: build ## run all faults on a real kubeadm cluster, and check a healthy one with the oldest Kubernetes (requires micromamba)
+	@deploy/setup.sh kubeadm
+	@$(BIN)/defib-lab build --judges
+	cargo test --release --locked -p defib --test e2e \
+	  $(if $(SUDO),--config 'target."cfg(unix)".runner = "sudo -E"') -- --include-ignored --test-threads 1 kubeadm::
 
 KILLS ?= 1000
 kills: build-tools ## kill the journal writer and the notifier 1000 times each and check that nothing is lost (KILLS=1000); takes a few minutes

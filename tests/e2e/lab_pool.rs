@@ -34,6 +34,8 @@ pub(crate) enum CaseKind {
     NeedsTalos,
     /// Destructive, with two workers.
     NeedsWorkers,
+    /// The case starts a lab under the name that it is given, so none may be up.
+    StartsOwnLab,
 }
 
 impl CaseKind {
@@ -42,6 +44,7 @@ impl CaseKind {
             CaseKind::NeedsDisk => LabKind::OnDisk,
             CaseKind::NeedsTalos => LabKind::RealTalos,
             CaseKind::NeedsWorkers => LabKind::WithWorkers,
+            CaseKind::StartsOwnLab => LabKind::StartedByCase,
             CaseKind::ReadOnly | CaseKind::Destructive | CaseKind::Exclusive => LabKind::InMemory,
         }
     }
@@ -58,6 +61,8 @@ enum LabKind {
     RealTalos,
     /// The lab has two workers.
     WithWorkers,
+    /// The pool only takes it down.
+    StartedByCase,
 }
 
 impl LabKind {
@@ -67,6 +72,7 @@ impl LabKind {
             LabKind::OnDisk => &["up"],
             LabKind::RealTalos => &["up", "--in-memory", "--talos"],
             LabKind::WithWorkers => &["up", "--in-memory", "--workers"],
+            LabKind::StartedByCase => &["down"],
         }
     }
 }
@@ -163,11 +169,11 @@ impl LabPool {
 
 impl PooledLab {
     fn prepare(&mut self, kind: LabKind) -> Result<(), Failed> {
-        // A real Talos lab is recreated rather than healed.
-        if (kind != self.kind || kind == LabKind::RealTalos)
-            && !self.preexisting
-            && self.state != PooledLabState::Unknown
-        {
+        let cannot_heal = matches!(kind, LabKind::RealTalos | LabKind::StartedByCase);
+        if self.preexisting && cannot_heal {
+            return Err("a lab is up, and this case starts its own: `defib-lab down` takes it down".into());
+        }
+        if (kind != self.kind || cannot_heal) && !self.preexisting && self.state != PooledLabState::Unknown {
             self.run_lab_cli(&["down"])?;
             self.state = PooledLabState::Unknown;
         }
@@ -177,10 +183,8 @@ impl PooledLab {
             PooledLabState::Failed => Err("the lab does not come up".into()),
             PooledLabState::Unknown if self.run_lab_cli(&["status"]).is_ok() => {
                 self.preexisting = true;
-                if kind == LabKind::RealTalos {
-                    return Err("a lab is up, and this case raises one of Talos: `defib-lab down` takes it down".into());
-                }
-                self.run_lab_cli(&["heal"])
+                self.state = PooledLabState::Dirty;
+                self.prepare(kind)
             }
             PooledLabState::Unknown => {
                 let started = self.run_lab_cli(kind.up_args());

@@ -21,6 +21,7 @@ mod etcd_snapshot;
 mod fault_detection;
 mod grafana;
 mod healthy_cluster;
+mod kubeadm;
 mod lab_pool;
 mod load_balancer;
 mod metrics;
@@ -124,6 +125,8 @@ const NIGHTLY: &[&str] = &[
     "drill::cpu_starvation_and_frozen_machine",
     "defib_cpu_starvation::raises_no_false_findings",
     "talos::run_long_outage_tests",
+    "kubeadm::diagnoses_slow_faults",
+    "kubeadm::oldest_kubernetes_is_healthy",
 ];
 
 /// On a lab whose etcd members write to the machine's disk. The other labs keep everything in memory, so that a busy
@@ -140,6 +143,13 @@ const ON_TALOS: &[TestCase] = &[
     ("talos::run_long_outage_tests", talos::run_long_outage_tests),
 ];
 
+/// Each starts and removes its own kubeadm cluster, and compares the host before and after.
+const ON_KUBEADM: &[(&str, fn())] = &[
+    ("kubeadm::sets_up_and_diagnoses", kubeadm::sets_up_and_diagnoses),
+    ("kubeadm::diagnoses_slow_faults", kubeadm::diagnoses_slow_faults),
+    ("kubeadm::oldest_kubernetes_is_healthy", kubeadm::oldest_kubernetes_is_healthy),
+];
+
 /// Names the case that this process runs on the lab in `DEFIB_LAB`. If unset, the process runs all cases in child
 /// processes.
 const CASE_NAME_VAR: &str = "E2E_CASE";
@@ -151,6 +161,9 @@ fn main() {
     let cases =
         || [READ_ONLY, ON_TALOS, MOSTLY_IDLE, DESTRUCTIVE, EXCLUSIVE, ON_DISK, WITH_WORKERS].into_iter().flatten();
     if let Ok(wanted) = std::env::var(CASE_NAME_VAR) {
+        if let Some((_, case)) = ON_KUBEADM.iter().find(|(name, _)| *name == wanted) {
+            return case();
+        }
         let (_, case) = cases().find(|(name, _)| *name == wanted).expect("the case exists");
         return case(&E2eContext { lab: Lab::attach().expect("its lab is up") });
     }
@@ -172,7 +185,11 @@ fn main() {
         (EXCLUSIVE, CaseKind::Exclusive),
     ];
     let trials = trials.into_iter().flat_map(|(cases, kind)| cases.iter().map(move |(name, _)| (*name, kind)));
-    let trials = trials.map(|(name, kind)| {
+    let mut trials: Vec<_> = trials.collect();
+    // After real Talos has booted, and early enough not to be the last case that runs.
+    let middle = trials.len() / 2;
+    trials.splice(middle..middle, ON_KUBEADM.iter().map(|(name, _)| (*name, CaseKind::StartsOwnLab)));
+    let trials = trials.into_iter().map(|(name, kind)| {
         let labs = labs.clone();
         Trial::test(name, move || labs.run_case(name, kind)).with_ignored_flag(is_skipped || NIGHTLY.contains(&name))
     });

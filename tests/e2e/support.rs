@@ -100,7 +100,7 @@ pub(crate) struct TestConfig {
 /// A daemon; killed when dropped, so that a failed test leaves none.
 pub(crate) struct DaemonProcess {
     pub(crate) child: Child,
-    journal: PathBuf,
+    pub(crate) journal: PathBuf,
 }
 
 impl DaemonProcess {

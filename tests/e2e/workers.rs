@@ -105,7 +105,7 @@ pub(crate) fn detects_half_of_workers_lost(stage: &E2eContext) {
     assert_eq!(daemon.journaled_action_count(), 0);
     assert!(daemon.terminate().success());
 
-    // A one-shot check cannot see leases being renewed. It needs the role that `credentials issue` prints.
+    // A one-shot check cannot see leases being renewed. It needs permission to list nodes.
     assert_eq!(stage.run_check_json(&config).1["workers"], Value::Null);
     workers.run("create clusterrole defib --verb=list --resource=nodes");
     workers.run("create clusterrolebinding defib --clusterrole=defib --user=defib");

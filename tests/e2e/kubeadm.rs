@@ -1,0 +1,53 @@
+//! Runs defib against three nodes that kubeadm has set up, as a new user would: first with `admin.conf` alone, then
+//! with the credential from `defib init`. Each case starts its own cluster.
+
+mod cluster;
+mod faults;
+mod host_state;
+mod setup;
+mod slow_faults;
+
+use cluster::KubeadmCluster;
+
+/// The oldest version that README.md names.
+const OLDEST_KUBERNETES: &str = "1.29.4";
+
+pub(crate) fn sets_up_and_diagnoses() {
+    KubeadmCluster::run_with(None, |cluster| {
+        setup::check_with_admin_kubeconfig(cluster);
+        setup::init_creates_read_only_credential(cluster);
+        let mut daemon = setup::start_healthy_daemon(cluster);
+        setup::renew_credential(cluster);
+        faults::kubelet_and_containerd_stopped(cluster);
+        faults::controller_managers_crash(cluster);
+        faults::endpoint_services_stopped(cluster);
+        faults::two_nodes_powered_off(cluster);
+        assert!(daemon.terminate().success());
+    });
+}
+
+pub(crate) fn diagnoses_slow_faults() {
+    KubeadmCluster::run_with(None, |cluster| {
+        setup::init_creates_read_only_credential(cluster);
+        let mut daemon = setup::start_healthy_daemon(cluster);
+        slow_faults::vip_holder_fails(cluster);
+        slow_faults::kubelets_fail_to_start(cluster);
+        slow_faults::apiserver_dies_without_containerd(cluster);
+        slow_faults::manifests_have_typos(cluster);
+        slow_faults::etcd_disk_fills_up(cluster);
+        slow_faults::etcd_data_is_removed(cluster);
+        slow_faults::back_off_outlives_cause(cluster);
+        assert!(daemon.terminate().success());
+        slow_faults::certificates_expire(cluster);
+    });
+}
+
+pub(crate) fn oldest_kubernetes_is_healthy() {
+    KubeadmCluster::run_with(Some(OLDEST_KUBERNETES), |cluster| {
+        let version = cluster.run_on_node(defib_lab::LabNode::Cp1, "kubectl get --raw /version");
+        assert!(version.contains(&format!("\"v{OLDEST_KUBERNETES}")), "{version}");
+        setup::check_with_admin_kubeconfig(cluster);
+        setup::init_creates_read_only_credential(cluster);
+        assert!(setup::start_healthy_daemon(cluster).terminate().success());
+    });
+}

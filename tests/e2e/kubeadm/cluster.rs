@@ -1,0 +1,227 @@
+//! A kubeadm lab as its operator sees it: a shell on each node, and defib in a home directory on the defib host.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
+use std::time::{Duration, Instant};
+
+use defib_lab::layout::LAB_NAME_VAR;
+use defib_lab::{Lab, LabNode};
+use serde_json::Value;
+
+use super::host_state::HostState;
+use crate::support::{DEFIB_BIN, DaemonProcess, wait_until};
+use crate::teardown::leftover_lab_resources;
+
+/// Longer than a node's grace period or a container's backoff in these tests, on a busy machine.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(240);
+/// Each `check` opens new connections to every server, which a busy cluster should not get all the time.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A command with one of these changes a node, so it is run only as a repair.
+const REPAIR_FRAGMENTS: [&str; 4] = ["systemctl restart", "systemctl start", "crictl stop", "certs renew"];
+
+/// The error of `crictl logs` without a container. It is a result only if the steps say what it means.
+const NO_CONTAINER_ERROR: &str = "ID cannot be empty";
+
+pub(super) struct KubeadmCluster {
+    pub(super) lab: Lab,
+    /// The home and working directory of defib's user.
+    pub(super) home: PathBuf,
+    started: Instant,
+}
+
+impl KubeadmCluster {
+    /// Starts a cluster, runs the test and removes the cluster. Checks that the host stays unchanged.
+    pub(super) fn run_with(kubernetes_version: Option<&str>, test: impl FnOnce(&KubeadmCluster)) {
+        let host = HostState::read();
+        let started = Instant::now();
+        let lab = Lab::up_with_kubeadm(kubernetes_version, |line| println!("{line}")).expect("the lab comes up");
+        let cluster = KubeadmCluster { home: lab.layout().run_dir().join("home"), lab, started };
+        std::fs::create_dir(&cluster.home).unwrap();
+        cluster.assert_nodes_cannot_change_host();
+        test(&cluster);
+        host.assert_unchanged();
+        cluster.lab.tear_down_self().unwrap();
+        host.assert_unchanged();
+        assert_eq!(leftover_lab_resources(&std::env::var(LAB_NAME_VAR).unwrap_or_default()), [""; 0]);
+    }
+
+    fn assert_nodes_cannot_change_host(&self) {
+        let writable = "find /proc/sys /sys/kernel /sys/module -path /proc/sys/net -prune -o -type f -writable \
+                        ! -fstype tmpfs -print";
+        assert_eq!(self.run_on_node(LabNode::Cp1, writable), "");
+        // CAP_SYS_MODULE, CAP_SYS_BOOT and CAP_SYS_TIME.
+        let forbidden = 1 << 16 | 1 << 22 | 1 << 25;
+        for process in ["1", "self"] {
+            let line = self.run_on_node(LabNode::Cp1, &format!("grep CapBnd /proc/{process}/status | cut -f 2"));
+            assert_eq!(u64::from_str_radix(line.trim(), 16).unwrap() & forbidden, 0, "{line}");
+        }
+    }
+
+    /// Prints a line of the test's transcript.
+    pub(super) fn log(&self, text: &str) {
+        println!("[{:3} s] {}", self.started.elapsed().as_secs(), text.trim_end());
+    }
+
+    fn node_shell(&self, node: LabNode, line: &str) -> Output {
+        self.lab.command_on_node(node, "bash").args(["-c", line]).output().unwrap()
+    }
+
+    /// Runs a shell command as root on a node, and returns its stdout. It must succeed.
+    pub(super) fn run_on_node(&self, node: LabNode, line: &str) -> String {
+        let output = self.node_shell(node, &format!("set -e; {line}"));
+        assert!(output.status.success(), "{node}# {line}\n{}", combined_text(&output));
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
+    pub(super) fn run_on_all_nodes(&self, line: &str) {
+        for node in LabNode::CONTROL_PLANES {
+            self.run_on_node(node, line);
+        }
+    }
+
+    /// Repeats a shell command on a node until it succeeds.
+    pub(super) fn await_on_node(&self, node: LabNode, line: &str) {
+        wait_until(&format!("{node}# {line}"), TIMEOUT, || {
+            let succeeded = self.node_shell(node, line).status.success();
+            std::thread::sleep(if succeeded { Duration::ZERO } else { POLL_INTERVAL });
+            succeeded
+        });
+    }
+
+    /// Returns a command for the defib host that sees none of the developer's environment.
+    pub(super) fn user_command(&self, program: &Path) -> Command {
+        let mut command = self.lab.command_on_defib_host(program).unwrap();
+        let defib_dir = Path::new(DEFIB_BIN).with_file_name("");
+        let programs_dir = self.lab.layout().binary_symlink("");
+        command.env_clear().envs(std::env::var(LAB_NAME_VAR).map(|name| (LAB_NAME_VAR, name)));
+        command.env("PATH", format!("{}:{}:/usr/bin:/bin", defib_dir.display(), programs_dir.display()));
+        command.env("HOME", &self.home).env("LANG", "C.UTF-8").current_dir(&self.home);
+        command
+    }
+
+    /// Returns a defib command that finds `defib.yaml` but no kubeconfig.
+    pub(super) fn defib(&self, arguments: &[&str]) -> Command {
+        let mut command = self.user_command(Path::new(DEFIB_BIN));
+        command.args(arguments);
+        command
+    }
+
+    /// Returns a defib command that finds `admin.conf` in `KUBECONFIG`, but no `defib.yaml`.
+    pub(super) fn defib_with_admin_kubeconfig(&self, arguments: &[&str]) -> Command {
+        let mut command = self.defib(arguments);
+        command.env("KUBECONFIG", self.lab.layout().kubeconfig_file()).current_dir("/");
+        command
+    }
+
+    pub(super) fn spawn_daemon(&self) -> DaemonProcess {
+        let child = self.defib(&["run"]).stdout(Stdio::null()).spawn().unwrap();
+        DaemonProcess { child, journal: self.home.join("journal") }
+    }
+
+    /// Polls `check` or `status` until the report on the cluster satisfies the condition, and returns that report.
+    pub(super) fn await_report(&self, mut command: Command, goal: &str, condition: impl Fn(&Value) -> bool) -> Value {
+        command.args(["--output", "json"]);
+        let started = Instant::now();
+        loop {
+            let output = command.output().unwrap();
+            let json: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+            let report = &json.get("clusters").unwrap_or(&json)[0];
+            if condition(report) {
+                return report.clone();
+            }
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            assert!(started.elapsed() < TIMEOUT, "timed out: {goal}\n{command:?}\n{stderr}{report:#}");
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    /// Waits until the daemon and `check` both report every expected finding, given as name and scope. `check` must
+    /// name one of them as the root cause. Returns the report of `check`.
+    pub(super) fn await_diagnosis(&self, state: &str, expected: &[(&str, &str)]) -> Value {
+        let goal = format!("{state} with {expected:?}");
+        let has_findings = |report: &Value| {
+            report["state"] == state && expected.iter().all(|(name, scope)| find_finding(report, name, scope).is_some())
+        };
+        self.await_report(self.defib(&["status"]), &goal, has_findings);
+        let report = self.await_report(self.defib(&["check"]), &goal, |report| {
+            has_findings(report) && expected.iter().any(|(name, scope)| is_finding(&report["root"], name, scope))
+        });
+        self.log(&format!("{goal}, root {}\n  {}\n  {}", report["root"], report["sentence"], report["cause"]));
+        report
+    }
+
+    /// Waits until the daemon and `check` both find nothing worse than a risk.
+    pub(super) fn await_recovery(&self) {
+        let is_recovered = |report: &Value| report["state"] == "well" || report["state"] == "risk";
+        for command in ["status", "check"] {
+            self.await_report(self.defib(&[command]), "the cluster has recovered", is_recovered);
+        }
+        self.log("recovered");
+    }
+
+    /// Runs the read-only commands in a finding's steps on `node`, or on the defib host if they belong there. Each must
+    /// work, and together their output must show `cause`.
+    pub(super) fn run_printed_commands(&self, report: &Value, finding: (&str, &str), node: LabNode, cause: &str) {
+        let steps = &find_finding(report, finding.0, finding.1).unwrap()["next"];
+        let mut transcript = String::new();
+        for line in printed_commands(report, finding) {
+            if REPAIR_FRAGMENTS.iter().any(|fragment| line.contains(fragment)) {
+                continue;
+            }
+            let output = if line.starts_with("defib ") || line.starts_with("ping ") {
+                self.user_command(Path::new("timeout")).args(["2", "sh", "-c", &line]).output().unwrap()
+            } else {
+                self.node_shell(node, &line)
+            };
+            self.log(&format!("{node}# {line} ({})", output.status));
+            let text = combined_text(&output);
+            let is_explained = text.contains(NO_CONTAINER_ERROR) && steps.to_string().contains(NO_CONTAINER_ERROR);
+            assert!(has_worked(&line, &output) || is_explained, "{node}# {line}\n{text}");
+            transcript += &text;
+        }
+        assert!(transcript.contains(cause), "the steps of {finding:?} do not show {cause:?}:\n{transcript}");
+    }
+
+    /// Runs the command in a finding's steps that contains `fragment`.
+    pub(super) fn run_printed_repair(&self, report: &Value, finding: (&str, &str), node: LabNode, fragment: &str) {
+        let commands = printed_commands(report, finding);
+        let line = commands.iter().find(|line| line.contains(fragment));
+        let line = line.unwrap_or_else(|| panic!("{finding:?} does not suggest {fragment:?}: {commands:#?}"));
+        self.log(&format!("{node}# {line}"));
+        self.run_on_node(node, line);
+    }
+}
+
+pub(super) fn combined_text(output: &Output) -> String {
+    [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes)).concat()
+}
+
+fn is_finding(finding: &Value, name: &str, scope: &str) -> bool {
+    finding["finding"] == name && finding["scope"] == scope
+}
+
+fn find_finding<'a>(report: &'a Value, name: &str, scope: &str) -> Option<&'a Value> {
+    report["findings"].as_array()?.iter().find(|finding| is_finding(finding, name, scope))
+}
+
+/// Returns the commands in a finding's steps. Other text in backticks is a single word, such as a path.
+fn printed_commands(report: &Value, (name, scope): (&str, &str)) -> Vec<String> {
+    let finding = find_finding(report, name, scope).unwrap_or_else(|| panic!("no {name} on {scope}: {report:#}"));
+    let steps = finding["next"].as_array().unwrap().iter().filter_map(Value::as_str);
+    let quoted = steps.flat_map(|step| step.split('`').skip(1).step_by(2));
+    quoted.filter(|text| text.contains(' ')).map(str::to_owned).collect()
+}
+
+/// Some commands report what they found by their exit code.
+fn has_worked(line: &str, output: &Output) -> bool {
+    match output.status.code() {
+        Some(0) => true,
+        // No line matches, or no reply came.
+        Some(1) => (line.contains("| grep ") || line.starts_with("ping ")) && output.stderr.is_empty(),
+        // A unit is not active.
+        Some(3) => line.starts_with("systemctl "),
+        // ping runs until it is stopped.
+        Some(124) => line.starts_with("ping "),
+        _ => false,
+    }
+}
