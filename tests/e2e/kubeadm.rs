@@ -19,6 +19,7 @@ pub(crate) fn sets_up_and_diagnoses() {
         let mut daemon = setup::start_healthy_daemon(cluster);
         setup::renew_credential(cluster);
         faults::kubelet_and_containerd_stopped(cluster);
+        faults::pod_commands_work(cluster);
         faults::controller_managers_crash(cluster);
         faults::endpoint_services_stopped(cluster);
         faults::two_nodes_powered_off(cluster);
@@ -26,7 +27,7 @@ pub(crate) fn sets_up_and_diagnoses() {
     });
 }
 
-pub(crate) fn diagnoses_slow_faults() {
+pub(crate) fn diagnoses_slow_node_faults() {
     KubeadmCluster::run_with(None, |cluster| {
         setup::init_creates_read_only_credential(cluster);
         let mut daemon = setup::start_healthy_daemon(cluster);
@@ -34,9 +35,17 @@ pub(crate) fn diagnoses_slow_faults() {
         slow_faults::kubelets_fail_to_start(cluster);
         slow_faults::apiserver_dies_without_containerd(cluster);
         slow_faults::manifests_have_typos(cluster);
+        slow_faults::back_off_outlives_cause(cluster);
+        assert!(daemon.terminate().success());
+    });
+}
+
+pub(crate) fn diagnoses_etcd_and_certificate_faults() {
+    KubeadmCluster::run_with(None, |cluster| {
+        setup::init_creates_read_only_credential(cluster);
+        let mut daemon = setup::start_healthy_daemon(cluster);
         slow_faults::etcd_disk_fills_up(cluster);
         slow_faults::etcd_data_is_removed(cluster);
-        slow_faults::back_off_outlives_cause(cluster);
         assert!(daemon.terminate().success());
         slow_faults::certificates_expire(cluster);
     });

@@ -125,7 +125,8 @@ const NIGHTLY: &[&str] = &[
     "drill::cpu_starvation_and_frozen_machine",
     "defib_cpu_starvation::raises_no_false_findings",
     "talos::run_long_outage_tests",
-    "kubeadm::diagnoses_slow_faults",
+    "kubeadm::diagnoses_slow_node_faults",
+    "kubeadm::diagnoses_etcd_and_certificate_faults",
     "kubeadm::oldest_kubernetes_is_healthy",
 ];
 
@@ -146,7 +147,8 @@ const ON_TALOS: &[TestCase] = &[
 /// Each starts and removes its own kubeadm cluster, and compares the host before and after.
 const ON_KUBEADM: &[(&str, fn())] = &[
     ("kubeadm::sets_up_and_diagnoses", kubeadm::sets_up_and_diagnoses),
-    ("kubeadm::diagnoses_slow_faults", kubeadm::diagnoses_slow_faults),
+    ("kubeadm::diagnoses_slow_node_faults", kubeadm::diagnoses_slow_node_faults),
+    ("kubeadm::diagnoses_etcd_and_certificate_faults", kubeadm::diagnoses_etcd_and_certificate_faults),
     ("kubeadm::oldest_kubernetes_is_healthy", kubeadm::oldest_kubernetes_is_healthy),
 ];
 

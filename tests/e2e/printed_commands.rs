@@ -44,6 +44,11 @@ pub(crate) fn run_without_talos(e2e: &E2eContext) {
     run_commands(e2e, |rule| rule.kubeadm_next_steps, wanted);
 }
 
+/// Whether a command needs etcd's pod or a container that has exited. [`crate::kubeadm`] runs those.
+pub(crate) fn needs_kubeadm_pods(line: &str) -> bool {
+    line.starts_with("kubectl ") && (line.contains(" pod etcd-") || line.ends_with(" --previous POD"))
+}
+
 fn run_commands(e2e: &E2eContext, steps: fn(&DiagnosisRule) -> &'static [&'static str], wanted: impl Fn(&str) -> bool) {
     let layout = e2e.lab.layout();
     let node_addresses = LabNode::CONTROL_PLANES.map(|node| node.address().to_string());
@@ -72,8 +77,11 @@ fn run_commands(e2e: &E2eContext, steps: fn(&DiagnosisRule) -> &'static [&'stati
             .replace("-k ID", &id)
     };
     let steps: Vec<String> = diagnosis::ALL_RULES.iter().flat_map(|rule| steps(rule)).map(filled).collect();
-    let lines: BTreeSet<&str> =
-        steps.iter().flat_map(|step| step.split('`').skip(1).step_by(2)).filter(|line| wanted(line)).collect();
+    let lines: BTreeSet<&str> = steps
+        .iter()
+        .flat_map(|step| step.split('`').skip(1).step_by(2))
+        .filter(|line| wanted(line) && !needs_kubeadm_pods(line))
+        .collect();
     assert!(lines.len() > 5, "{lines:?}");
     let clients = defib_lab::provide_kubernetes_and_etcd_clis(&|_| {}).unwrap();
     let dirs: Vec<_> = clients.iter().map(|client| client.path.with_file_name("").display().to_string()).collect();

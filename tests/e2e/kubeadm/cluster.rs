@@ -14,6 +14,8 @@ use crate::teardown::leftover_lab_resources;
 
 /// Longer than a node's grace period or a container's backoff in these tests, on a busy machine.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(240);
+/// The time for a container that has just started to log why it exits, on a busy machine.
+const LOG_TIMEOUT: Duration = Duration::from_secs(30);
 /// Each `check` opens new connections to every server, which a busy cluster should not get all the time.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A command with one of these changes a node, so it is run only as a repair.
@@ -160,26 +162,42 @@ impl KubeadmCluster {
     }
 
     /// Runs the read-only commands in a finding's steps on `node`, or on the defib host if they belong there. Each must
-    /// work, and together their output must show `cause`.
+    /// work, and together their output must show `cause`. A crash-looping container has no log at the moment when it
+    /// starts, so this waits for that condition.
     pub(super) fn run_printed_commands(&self, report: &Value, finding: (&str, &str), node: LabNode, cause: &str) {
-        let steps = &find_finding(report, finding.0, finding.1).unwrap()["next"];
-        let mut transcript = String::new();
-        for line in printed_commands(report, finding) {
-            if REPAIR_FRAGMENTS.iter().any(|fragment| line.contains(fragment)) {
-                continue;
+        let mut lines = printed_commands(report, finding);
+        lines.retain(|line| !REPAIR_FRAGMENTS.iter().any(|fragment| line.contains(fragment)));
+        let steps = find_finding(report, finding.0, finding.1).unwrap()["next"].to_string();
+        let started = Instant::now();
+        loop {
+            let mut transcript = String::new();
+            let mut failures = Vec::new();
+            for line in &lines {
+                let output = self.run_where_it_belongs(node, line);
+                self.log(&format!("{node}# {line} ({})", output.status));
+                let text = combined_text(&output);
+                let is_explained = text.contains(NO_CONTAINER_ERROR) && steps.contains(NO_CONTAINER_ERROR);
+                if !has_worked(line, &output) && !is_explained {
+                    failures.push(line);
+                }
+                transcript += &text;
             }
-            let output = if line.starts_with("defib ") || line.starts_with("ping ") {
-                self.user_command(Path::new("timeout")).args(["2", "sh", "-c", &line]).output().unwrap()
-            } else {
-                self.node_shell(node, &line)
-            };
-            self.log(&format!("{node}# {line} ({})", output.status));
-            let text = combined_text(&output);
-            let is_explained = text.contains(NO_CONTAINER_ERROR) && steps.to_string().contains(NO_CONTAINER_ERROR);
-            assert!(has_worked(&line, &output) || is_explained, "{node}# {line}\n{text}");
-            transcript += &text;
+            if failures.is_empty() && transcript.contains(cause) {
+                return;
+            }
+            assert!(
+                started.elapsed() < LOG_TIMEOUT,
+                "{finding:?} must show {cause:?}; failed: {failures:?}\n{transcript}"
+            );
+            std::thread::sleep(POLL_INTERVAL);
         }
-        assert!(transcript.contains(cause), "the steps of {finding:?} do not show {cause:?}:\n{transcript}");
+    }
+
+    fn run_where_it_belongs(&self, node: LabNode, line: &str) -> Output {
+        if line.starts_with("defib ") || line.starts_with("ping ") {
+            return self.user_command(Path::new("timeout")).args(["2", "sh", "-c", line]).output().unwrap();
+        }
+        self.node_shell(node, line)
     }
 
     /// Runs the command in a finding's steps that contains `fragment`.

@@ -1,9 +1,12 @@
 //! The faults that take about a minute or less. Each begins and ends with a working cluster, except the last.
 
+use std::collections::BTreeSet;
+
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 use serde_json::json;
 
 use super::cluster::{KubeadmCluster, combined_text};
+use crate::printed_commands::needs_kubeadm_pods;
 
 /// Returns the shell expression for the ID of a static pod's process.
 pub(super) fn container_pid(name: &str) -> String {
@@ -38,6 +41,20 @@ pub(super) fn kubelet_and_containerd_stopped(cluster: &KubeadmCluster) {
     cluster.run_printed_commands(&report, down, Cp2, "inactive\nactive");
     cluster.run_printed_repair(&report, down, Cp2, "systemctl restart kubelet");
     cluster.await_recovery();
+}
+
+/// Runs the rules' commands that need a mirror pod or an exited container, which the other labs lack. The API server on
+/// cp2 must have been restarted.
+pub(super) fn pod_commands_work(cluster: &KubeadmCluster) {
+    let rules = defib_engine::diagnosis::ALL_RULES.iter();
+    let steps = rules.flat_map(|rule| rule.troubleshooting_steps.iter().chain(rule.kubeadm_next_steps));
+    let quoted = steps.flat_map(|step| step.split('`').skip(1).step_by(2));
+    let lines: BTreeSet<&str> = quoted.filter(|line| needs_kubeadm_pods(line)).collect();
+    assert!(lines.len() >= 2, "{lines:?}");
+    for line in lines {
+        // The kubelet reports the restart a few seconds later.
+        cluster.await_on_node(Cp1, &line.replace("{node}", "cp2").replace(" POD", " kube-apiserver-cp2"));
+    }
 }
 
 pub(super) fn controller_managers_crash(cluster: &KubeadmCluster) {
@@ -78,7 +95,7 @@ pub(super) fn two_nodes_powered_off(cluster: &KubeadmCluster) {
     cluster.lab.power_off(Cp3).unwrap();
     let unreachable = [("machine-unreachable", "cp2"), ("machine-unreachable", "cp3")];
     let report = cluster.await_diagnosis("outage", &unreachable);
-    cluster.run_printed_commands(&report, unreachable[0], Cp1, "");
+    cluster.run_printed_commands(&report, unreachable[0], Cp1, "PING 192.0.2.2");
 
     // The API cannot list the nodes, so this check depends on those that an earlier one remembered.
     cluster.await_on_node(Cp1, "! kubectl get nodes --request-timeout=2s");

@@ -38,6 +38,9 @@ impl HostState {
     pub(super) fn assert_unchanged(&self) {
         let now = HostState::read();
         let mut changes: Vec<&String> = self.lines.symmetric_difference(&now.lines).collect();
+        // The kernel adds sysctls when it loads a module on demand.
+        let existed = |name: &str| self.lines.iter().any(|line| line.starts_with(&format!("{name}=")));
+        changes.retain(|line| !line.starts_with("/proc/sys/") || line.split('=').next().is_some_and(existed));
         if self.has_other_labs || now.has_other_labs {
             changes.retain(|line| !SYSCTLS_OF_OTHER_LABS.iter().any(|name| line.contains(name)));
         }

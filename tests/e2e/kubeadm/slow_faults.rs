@@ -130,11 +130,11 @@ pub(super) fn back_off_outlives_cause(cluster: &KubeadmCluster) {
 /// The API servers and etcd load new certificates without a restart. This starts its own daemon, whose connections
 /// must be opened with the certificates that expire.
 pub(super) fn certificates_expire(cluster: &KubeadmCluster) {
-    let config = "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\ncertificateValidityPeriod: 60s\n\
+    let config = "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\ncertificateValidityPeriod: 120s\n\
                   kubernetesVersion: $(kubeadm version -o short)";
     cluster.run_on_all_nodes(&format!("echo \"{config}\" > short.yaml; kubeadm certs renew all --config short.yaml"));
     let serves_new_certificate =
-        "openssl s_client -connect 127.0.0.1:6443 | openssl x509 -checkend 99 | grep 'will expire'";
+        "openssl s_client -connect 127.0.0.1:6443 | openssl x509 -checkend 999 | grep 'will expire'";
     for node in LabNode::CONTROL_PLANES {
         cluster.await_on_node(node, serves_new_certificate);
     }
