@@ -23,8 +23,7 @@ pub use config_entry::{ENDPOINT_NODE_NAME, render_cluster_entry};
 use defib_engine::platform::Platform;
 use defib_system::stall_free_time::StallExcludingInstant;
 use defib_transport::ProbeError;
-use defib_transport::dns::dial_first_reachable;
-pub use endpoint::{DiscoveredEndpoint, EndpointKind, ManagedProvider, ProxyKind};
+pub use endpoint::{DiscoveredEndpoint, EndpointKind, ManagedProvider, ProxyKind, detect_indirect_access};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
@@ -47,6 +46,9 @@ pub struct DiscoveredCluster {
     pub nodes: Vec<DiscoveredNode>,
     /// The nodes that a configuration cannot express: too many, no address of their own, or another port.
     pub omitted_nodes: Vec<String>,
+    /// `omitted_nodes` also has the nodes that the operator did not name.
+    #[serde(skip)]
+    pub is_limited_to_given_nodes: bool,
     pub apiserver_port: u16,
     pub etcd_port: u16,
     #[serde(skip)]
@@ -104,6 +106,8 @@ pub enum EndpointOnlyReason {
     /// The API shows no control plane nodes.
     HostedControlPlane,
     Proxy(ProxyKind),
+    /// Without TLS verification, the credential goes only to addresses that the operator named.
+    UnverifiedTls,
     NodeListForbidden,
     /// No node responds at its own address, although the endpoint did.
     NodesUnreachable,
@@ -140,18 +144,24 @@ pub async fn discover(
 ) -> DiscoveredCluster {
     let mut blank = DiscoveredCluster::without_nodes(client, now_ms);
     if given.is_empty()
-        && let Some(reason) = endpoint::detect_proxy_or_provider(client)
+        && let Some(reason) = endpoint::detect_proxy_or_provider(client).or(endpoint::detect_unverified_tls(client))
     {
         blank.endpoint_only = Some(reason);
         return blank;
     }
     let (addresses, objects) = tokio::join!(endpoint::resolve(client), api_objects::fetch(client, None));
     blank.endpoint.addresses = addresses;
+    let remembered = remembered.filter(|_| !client.skips_tls_verification());
     let discovery = DiscoveryRun { client, given, remembered, blank };
     let mut cluster = match objects {
         Ok(objects) => discovery.with_objects(&objects, None).await,
         Err(error) => DiscoveredCluster { endpoint_error: Some(error), ..discovery.without_endpoint().await },
     };
+    let has_proxy_failed =
+        client.proxy().is_some() && matches!(cluster.endpoint_error, Some(ProbeError::ServerStateUnknown(_)));
+    if has_proxy_failed && cluster.endpoint_only == Some(EndpointOnlyReason::ApiUnavailable) {
+        cluster.endpoint_only = Some(EndpointOnlyReason::Proxy(ProxyKind::ForwardProxy));
+    }
     control_plane::omit_unsupported_nodes(&mut cluster);
     cluster.endpoint.kind = endpoint::classify(&cluster);
     cluster
@@ -165,6 +175,7 @@ impl DiscoveredCluster {
             name: config_entry::cluster_name(client.context_name()),
             nodes: Vec::new(),
             omitted_nodes: Vec::new(),
+            is_limited_to_given_nodes: false,
             apiserver_port: DEFAULT_APISERVER_PORT,
             etcd_port: DEFAULT_ETCD_PORT,
             endpoint: DiscoveredEndpoint::new(&client.server().host, client.server().port),
@@ -181,6 +192,21 @@ impl DiscoveredCluster {
     fn apiserver_addresses(&self) -> Vec<SocketAddr> {
         let nodes = self.nodes.iter().filter(|node| node.runs_apiserver).take(control_plane::MAX_NODES);
         nodes.map(|node| SocketAddr::new(node.address, self.apiserver_port)).collect()
+    }
+
+    /// Replaces the known nodes with the operator's, and records those that are then missing.
+    fn limit_to_given_nodes(&mut self, given: &[GivenNode]) {
+        let known_count = self.nodes.len();
+        self.add_given_nodes(given);
+        let added_count = self.nodes.len() - known_count;
+        let is_given = |node: &DiscoveredNode| given.iter().any(|given| given.address == node.address);
+        let (kept, dropped): (Vec<_>, Vec<_>) = std::mem::take(&mut self.nodes).into_iter().partition(is_given);
+        self.nodes = kept;
+        // As many unknown addresses as dropped API servers lead to the same machines through NAT.
+        if added_count < dropped.len() || dropped.iter().any(|node| !node.runs_apiserver) {
+            self.omitted_nodes.extend(dropped.into_iter().map(|node| node.name));
+            self.is_limited_to_given_nodes = true;
+        }
     }
 
     /// Adds the operator's nodes. A known node is probed at the given address.
@@ -236,14 +262,13 @@ impl DiscoveryRun<'_> {
             return cluster;
         }
         cluster.endpoint_only = None;
-        let mut is_reachable = self.find_responding_node(&cluster).await.is_some();
-        if !self.given.is_empty() {
+        let mut is_reachable =
+            !self.client.skips_tls_verification() && self.find_responding_node(&cluster).await.is_some();
+        if is_reachable {
             cluster.add_given_nodes(self.given);
-            if !is_reachable {
-                // The given addresses may lead to the same machines through NAT.
-                cluster.nodes.retain(|node| self.given.iter().any(|given| given.address == node.address));
-                is_reachable = self.find_responding_node(&cluster).await.is_some();
-            }
+        } else if !self.given.is_empty() {
+            cluster.limit_to_given_nodes(self.given);
+            is_reachable = self.find_responding_node(&cluster).await.is_some();
         }
         if is_reachable || source.is_some() {
             self.test_etcd_access(&mut cluster, source).await;
@@ -254,6 +279,9 @@ impl DiscoveryRun<'_> {
     }
 
     fn unreachable_nodes_reason(&self, cluster: &DiscoveredCluster) -> EndpointOnlyReason {
+        if self.client.proxy().is_some() {
+            return EndpointOnlyReason::Proxy(ProxyKind::ForwardProxy);
+        }
         // API servers have a private CA. A self-hosted Omni has a public one.
         if self.client.ca_pem().is_none() && !self.client.skips_tls_verification() {
             return EndpointOnlyReason::Proxy(ProxyKind::PublicCa);
@@ -277,9 +305,10 @@ impl DiscoveryRun<'_> {
         };
         if !self.given.is_empty() && cluster.endpoint_only.take().is_some() {
             // These nodes were unreachable while the cluster was healthy.
-            cluster.nodes.retain(|node| self.given.iter().any(|given| node.has_address(given.address)));
+            cluster.limit_to_given_nodes(self.given);
+        } else {
+            cluster.add_given_nodes(self.given);
         }
-        cluster.add_given_nodes(self.given);
         if cluster.nodes.is_empty() {
             cluster.endpoint_only.get_or_insert(EndpointOnlyReason::ApiUnavailable);
             return cluster;
@@ -293,7 +322,7 @@ impl DiscoveryRun<'_> {
                 }
             }
         }
-        if cluster.datastore == DatastoreKind::Unknown && accepts_etcd_connection(&cluster).await {
+        if cluster.datastore == DatastoreKind::Unknown && self.accepts_etcd_connection(&cluster).await {
             cluster.datastore = DatastoreKind::StackedEtcd;
             cluster.is_etcd_reachable = true;
         }
@@ -323,23 +352,47 @@ impl DiscoveryRun<'_> {
         match cluster.datastore {
             DatastoreKind::LoopbackEtcd | DatastoreKind::Sql => {}
             DatastoreKind::Unknown => {
-                if accepts_etcd_connection(cluster).await {
+                if self.accepts_etcd_connection(cluster).await {
                     cluster.datastore = DatastoreKind::StackedEtcd;
                     cluster.is_etcd_reachable = true;
                 }
             }
             DatastoreKind::StackedEtcd | DatastoreKind::ExternalEtcd => {
                 let was_reachable = self.remembered.is_none_or(|remembered| remembered.is_etcd_reachable);
-                cluster.is_etcd_reachable = accepts_etcd_connection(cluster).await
-                    || was_reachable && !api_objects::passes_etcd_check(self.client, source).await;
+                cluster.is_etcd_reachable = self.accepts_etcd_connection(cluster).await
+                    || was_reachable && !self.any_apiserver_passes_etcd_check(cluster, source).await;
             }
         }
     }
+
+    /// One API server's check also fails if only its own member is down.
+    async fn any_apiserver_passes_etcd_check(&self, cluster: &DiscoveredCluster, source: Option<SocketAddr>) -> bool {
+        let others = cluster.apiserver_addresses().into_iter().map(Some).filter(|node| *node != source);
+        let checks = others.chain([source]).map(|node| {
+            let client = self.client.clone();
+            async move { api_objects::passes_etcd_check(&client, node).await }
+        });
+        any_succeeds(checks.collect()).await
+    }
+
+    /// Returns whether any etcd member accepts a connection.
+    async fn accepts_etcd_connection(&self, cluster: &DiscoveredCluster) -> bool {
+        let deadline = StallExcludingInstant::now() + ETCD_CONNECT_TIMEOUT;
+        let members = cluster.nodes.iter().filter(|node| node.runs_etcd).take(control_plane::MAX_NODES);
+        let dials = members.map(|node| {
+            let (client, address) = (self.client.clone(), SocketAddr::new(node.address, cluster.etcd_port));
+            async move { client.accepts_connection(address, deadline).await }
+        });
+        any_succeeds(dials.collect()).await
+    }
 }
 
-/// Returns whether any etcd member accepts a connection.
-async fn accepts_etcd_connection(cluster: &DiscoveredCluster) -> bool {
-    let members = cluster.nodes.iter().filter(|node| node.runs_etcd).take(control_plane::MAX_NODES);
-    let addresses: Vec<_> = members.map(|node| SocketAddr::new(node.address, cluster.etcd_port)).collect();
-    dial_first_reachable(&addresses, StallExcludingInstant::now() + ETCD_CONNECT_TIMEOUT).await.is_ok()
+/// Returns as soon as one task returns `true`, and cancels the others.
+async fn any_succeeds(mut tasks: JoinSet<bool>) -> bool {
+    while let Some(result) = tasks.join_next().await {
+        if matches!(result, Ok(true)) {
+            return true;
+        }
+    }
+    false
 }

@@ -1,13 +1,15 @@
 //! Connections through an HTTP, HTTPS or SOCKS5 proxy, and the `NO_PROXY` rules, as Go's `net/http` has them.
 //!
 //! The proxy resolves the target's name. A failure of the proxy leaves the target's state unknown. So does an HTTP
-//! proxy's 502 or 503, which may mean a rule of the proxy as well as a dead target.
+//! proxy's 502 or 503, which may mean a rule of the proxy as well as a dead target. A node counts as
+//! unreachable only if the proxy reaches another host at the same time.
 
 mod tunnel;
 
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use defib_engine::observation::{ProbeFailure, UnknownStateCause};
 use defib_system::stall_free_time::{StallExcludingInstant, timeout_at};
@@ -21,6 +23,11 @@ use self::tunnel::TunnelError;
 use crate::ProbeError;
 use crate::dns::DnsCache;
 use crate::server_route::{join_host_port, split_host_port};
+
+/// If a tunnel to a node takes longer than this, a tunnel to another host tests the proxy.
+const PROXY_TEST_DELAY: Duration = Duration::from_millis(500);
+/// The number of hosts that are remembered for that test.
+const MAX_REACHED_TARGETS: usize = 3;
 
 /// A connection, direct or through a proxy.
 pub trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -92,12 +99,14 @@ pub struct ProxyClient {
     /// The value of `NO_PROXY`, if the proxy comes from the environment.
     no_proxy: Option<String>,
     dns_cache: DnsCache,
+    /// The targets of the latest tunnels, newest first, one for each host.
+    reached_targets: Mutex<Vec<(String, u16)>>,
 }
 
 impl ProxyClient {
     /// Without `no_proxy`, the proxy applies to every host, including the loopback.
     pub fn new(url: ProxyUrl, no_proxy: Option<String>) -> ProxyClient {
-        ProxyClient { url, no_proxy, dns_cache: DnsCache::default() }
+        ProxyClient { url, no_proxy, dns_cache: DnsCache::default(), reached_targets: Mutex::default() }
     }
 
     pub fn url(&self) -> &ProxyUrl {
@@ -115,10 +124,74 @@ impl ProxyClient {
     /// [`ProbeError::ServerStateUnknown`], unless a SOCKS proxy reports that the target refused the connection.
     pub async fn connect(
         &self,
-        (host, port): (&str, u16),
+        target: (&str, u16),
         tls_config: &Arc<ClientConfig>,
         deadline: StallExcludingInstant,
     ) -> Result<BoxedStream, ProbeError> {
+        self.open_tunnel(target, tls_config, deadline).await.map_err(|error| self.to_probe_error(target, &error))
+    }
+
+    /// Like [`ProxyClient::connect`], but a node that the proxy cannot reach, although it reaches another host, fails.
+    pub(crate) async fn connect_to_node(
+        &self,
+        target: (&str, u16),
+        tls_config: &Arc<ClientConfig>,
+        deadline: StallExcludingInstant,
+    ) -> Result<BoxedStream, ProbeError> {
+        let mut tunnel = std::pin::pin!(self.open_tunnel(target, tls_config, deadline));
+        let test_proxy = || self.reaches_other_host(target.0, tls_config, deadline);
+        let delayed_test = async {
+            tokio::time::sleep(PROXY_TEST_DELAY).await;
+            test_proxy().await
+        };
+        let (result, has_passed_test) = tokio::select! {
+            result = &mut tunnel => (result, false),
+            has_passed = delayed_test => (tunnel.await, has_passed),
+        };
+        let error = match result {
+            Ok(stream) => return Ok(stream),
+            Err(error) => error,
+        };
+        if error.may_be_caused_by_target() && (has_passed_test || test_proxy().await) {
+            // An HTTP proxy has no status for a closed port, but reports one without delay.
+            let is_refused = !has_passed_test && matches!(error, TunnelError::HttpStatus(500 | 502 | 503));
+            let failure = if is_refused { ProbeFailure::ConnectionRefused } else { ProbeFailure::Unreachable };
+            return Err(failure.into());
+        }
+        Err(self.to_probe_error(target, &error))
+    }
+
+    async fn reaches_other_host(
+        &self,
+        host: &str,
+        tls_config: &Arc<ClientConfig>,
+        deadline: StallExcludingInstant,
+    ) -> bool {
+        let targets = self.reached_targets.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        for (other, port) in targets.iter().filter(|(other, _)| other != host) {
+            if StallExcludingInstant::now() < deadline
+                && self.open_tunnel((other, *port), tls_config, deadline).await.is_ok()
+            {
+                return true;
+            }
+        }
+        false
+    }
+
+    fn to_probe_error(&self, (host, port): (&str, u16), error: &TunnelError) -> ProbeError {
+        if matches!(error, TunnelError::TargetRefused) {
+            return ProbeFailure::ConnectionRefused.into();
+        }
+        let text = format!("cannot reach {} through proxy {} ({error})", join_host_port(host, port), self.url);
+        ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(text))
+    }
+
+    async fn open_tunnel(
+        &self,
+        (host, port): (&str, u16),
+        tls_config: &Arc<ClientConfig>,
+        deadline: StallExcludingInstant,
+    ) -> Result<BoxedStream, TunnelError> {
         let open = async {
             let mut stream = self.connect_to_proxy(tls_config, deadline).await?;
             let credentials = self.url.credentials.as_ref();
@@ -128,14 +201,12 @@ impl ProxyClient {
             }
             Ok(stream)
         };
-        match timeout_at(deadline, open).await.unwrap_or(Err(TunnelError::TimedOut)) {
-            Ok(stream) => Ok(stream),
-            Err(TunnelError::TargetRefused) => Err(ProbeFailure::ConnectionRefused.into()),
-            Err(error) => {
-                let text = format!("cannot reach {} through proxy {} ({error})", join_host_port(host, port), self.url);
-                Err(ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(text)))
-            }
-        }
+        let stream = timeout_at(deadline, open).await.unwrap_or(Err(TunnelError::TimedOut))?;
+        let mut targets = self.reached_targets.lock().unwrap_or_else(PoisonError::into_inner);
+        targets.retain(|(other, _)| other != host);
+        targets.insert(0, (host.to_owned(), port));
+        targets.truncate(MAX_REACHED_TARGETS);
+        Ok(stream)
     }
 
     async fn connect_to_proxy(

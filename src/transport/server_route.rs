@@ -18,6 +18,7 @@ use rustls::pki_types::ServerName;
 
 use crate::ProbeError;
 use crate::dns::DnsCache;
+use crate::hosted_service::HostedService;
 use crate::io_errors::dial;
 use crate::proxy::{BoxedStream, ProxyClient};
 use crate::tls::{TlsCredentialError, anonymous_client_config, custom_verifier};
@@ -89,6 +90,9 @@ pub struct ServerRoute {
     pub tls_name: ServerName<'static>,
     /// Every connection goes to `server`, whichever node it is meant for.
     pub is_endpoint_only: bool,
+    /// The server is a reverse proxy, such as Rancher. An API server has no path prefix.
+    pub is_reverse_proxy: bool,
+    pub hosted_service: Option<HostedService>,
     /// Further headers for every request.
     pub headers: HeaderMap,
     proxy: Option<Arc<ProxyClient>>,
@@ -111,6 +115,8 @@ impl ServerRoute {
     ) -> Result<ServerRoute, TlsCredentialError> {
         Ok(ServerRoute {
             proxy: proxy.map(Arc::new),
+            is_reverse_proxy: !server.path_prefix.is_empty(),
+            hosted_service: HostedService::from_host(&server.host),
             server,
             tls_name,
             is_endpoint_only: false,
@@ -141,16 +147,20 @@ impl ServerRoute {
         }
     }
 
-    /// Returns whether the server is a reverse proxy, such as Rancher. An API server has no path prefix.
-    pub fn is_reverse_proxy(&self) -> bool {
-        !self.server.path_prefix.is_empty()
+    /// Returns whether the server can fail, or reject this host, while the cluster is healthy.
+    pub fn hides_cluster_state(&self) -> bool {
+        self.is_reverse_proxy || self.hosted_service.is_some()
     }
 
-    /// Converts a failure of the kubeconfig's server. If that is a reverse proxy, the cluster's state is unknown.
+    /// Converts a failure of the kubeconfig's server, if that leaves the cluster's state unknown.
     pub fn attribute_server_error(&self, error: ProbeError) -> ProbeError {
         match error {
-            ProbeError::ServerFailed(failure) if self.is_reverse_proxy() => {
-                let text = format!("cannot reach the cluster through proxy {} ({failure})", self.server.authority());
+            ProbeError::ServerFailed(failure) if self.hides_cluster_state() => {
+                let server = match self.hosted_service {
+                    None | Some(HostedService::Omni) => "proxy",
+                    Some(_) => "its provider's endpoint",
+                };
+                let text = format!("cannot reach the cluster through {server} {} ({failure})", self.server.authority());
                 ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(text))
             }
             error => error,
@@ -198,7 +208,7 @@ pub async fn dial_address(
         }
         let host = address.ip().to_string();
         if let Some(proxy) = route.proxy().filter(|proxy| proxy.applies_to(&host, address.port())) {
-            return proxy.connect((&host, address.port()), &route.proxy_tls_config, deadline).await;
+            return proxy.connect_to_node((&host, address.port()), &route.proxy_tls_config, deadline).await;
         }
     }
     Ok(Box::new(dial(address, deadline).await?))
@@ -207,6 +217,23 @@ pub async fn dial_address(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn failure_of_a_hosted_service_leaves_the_state_unknown() {
+        for (url, is_unknown) in [
+            ("a.kubernetes.omni.siderolabs.io", true),
+            ("A1.gr7.eu-west-1.eks.amazonaws.com", true),
+            ("a.europe-west1.gke.goog", true),
+            ("a.hcp.westeurope.azmk8s.io", true),
+            ("api.example.org", false),
+        ] {
+            let verifier = custom_verifier::verifier_from_fn(|_, _, _, _| Ok(()));
+            let name = ServerName::try_from(SERVICE_NAME).unwrap();
+            let route = ServerRoute::new(ServerUrl::parse(url).unwrap(), name, verifier, None).unwrap();
+            let error = route.attribute_server_error(defib_engine::observation::ProbeFailure::ConnectionRefused.into());
+            assert_eq!(matches!(error, ProbeError::ServerStateUnknown(_)), is_unknown, "{url}");
+        }
+    }
 
     #[test]
     fn parses_server_urls() {

@@ -27,7 +27,7 @@ const PODS_PATH: &str =
 type Routes = Arc<Mutex<BTreeMap<String, String>>>;
 
 /// Closes its port on drop.
-struct StoppableListener {
+pub(super) struct StoppableListener {
     address: SocketAddr,
     is_stopping: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
@@ -47,6 +47,37 @@ impl StoppableListener {
             accepted.iter().for_each(|stream| drop(stream.shutdown(std::net::Shutdown::Both)));
         });
         StoppableListener { address, is_stopping, thread: Some(thread) }
+    }
+}
+
+impl StoppableListener {
+    /// Starts an HTTP proxy that responds with 502 if the target is down.
+    pub(super) fn start_proxy(address: SocketAddr) -> StoppableListener {
+        StoppableListener::start(address, |mut client| {
+            let lines = BufReader::new(&client).lines().map_while(Result::ok);
+            let head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
+            let Some(target) = head.first().and_then(|line| line.split(' ').nth(1)) else { return };
+            let Ok(server) = TcpStream::connect(target) else {
+                let _ = client.write_all(b"HTTP/1.1 502 Bad Gateway\r\n\r\n");
+                return;
+            };
+            let _ = client.write_all(b"HTTP/1.1 200 OK\r\n\r\n");
+            relay(&client, &server);
+        })
+    }
+
+    pub(super) fn start_forwarder(address: SocketAddr, target: SocketAddr) -> StoppableListener {
+        StoppableListener::start(address, move |client| relay(&client, &TcpStream::connect(target).unwrap()))
+    }
+}
+
+fn relay(client: &TcpStream, server: &TcpStream) {
+    for (from, to) in [(client, server), (server, client)] {
+        let (mut from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+        std::thread::spawn(move || {
+            let _ = std::io::copy(&mut from, &mut to);
+            let _ = to.shutdown(std::net::Shutdown::Write);
+        });
     }
 }
 
@@ -109,7 +140,7 @@ impl FakeCluster {
         let listener = StoppableListener::start((loopback(host), self.port).into(), move |stream| {
             let stream = rustls::StreamOwned::new(rustls::ServerConnection::new(Arc::clone(&tls)).unwrap(), stream);
             let routes = Arc::clone(&routes);
-            std::thread::spawn(move || serve_requests(BufReader::new(stream), &routes));
+            std::thread::spawn(move || serve_requests(BufReader::new(stream), host, &routes));
         });
         self.apiservers.insert(host, listener);
     }
@@ -128,6 +159,15 @@ impl FakeCluster {
         );
         std::fs::create_dir_all(self.home.path().join(".kube")).unwrap();
         std::fs::write(self.home.path().join(".kube/config"), text).unwrap();
+    }
+
+    pub(super) fn edit_kubeconfig(&self, old: &str, new: &str) {
+        let file = self.home.path().join(".kube/config");
+        std::fs::write(&file, super::read_file(&file).replace(old, new)).unwrap();
+    }
+
+    pub(super) fn fail_etcd_check(&self, host: u8) {
+        self.set_object(&etcd_failure_key(host), &Value::Null);
     }
 
     pub(super) fn set_object(&self, path: &str, object: &Value) {
@@ -196,15 +236,21 @@ pub(super) fn loopback(host: u8) -> Ipv4Addr {
     Ipv4Addr::new(127, 0, 0, host)
 }
 
-fn serve_requests(mut stream: BufReader<impl std::io::Read + Write>, routes: &Routes) {
+fn etcd_failure_key(host: u8) -> String {
+    format!("etcd failure on {host}")
+}
+
+fn serve_requests(mut stream: BufReader<impl std::io::Read + Write>, host: u8, routes: &Routes) {
     let mut head = String::new();
     while stream.read_line(&mut head).is_ok_and(|read| read > 0) {
         if !head.ends_with("\r\n\r\n") {
             continue;
         }
         let path = head.split(' ').nth(1).unwrap().trim_start_matches("/k8s/clusters/c-m-1");
+        let fails_etcd_check = routes.lock().unwrap().contains_key(&etcd_failure_key(host));
         let (status, body) = match routes.lock().unwrap().get(path) {
             _ if !head.contains(TOKEN) => (401, String::new()),
+            _ if fails_etcd_check && path.starts_with("/readyz") => (500, "[-]etcd failed\n".to_owned()),
             Some(body) => (200, body.clone()),
             None if path.starts_with("/readyz") || path.starts_with("/livez") => (200, "ok".to_owned()),
             None => (403, String::new()),

@@ -11,6 +11,7 @@ use rustls::pki_types::pem::PemObject;
 use serde_json::json;
 
 use super::certificates::openssl;
+use super::fake_cluster::{StoppableListener, VIP_HOST, loopback};
 use super::signing_apiserver::{ADMIN_TOKEN, RBAC_API, SignerBehavior, SigningApiServer};
 use super::{ChildGuard, CliTestEnv, DEFIB_BIN, collapse_whitespace, exit_code_stdout_stderr, read_file, wait_until};
 
@@ -302,4 +303,34 @@ fn renewal_keeps_the_files_unless_the_new_certificate_works_in_the_same_cluster(
     assert_eq!(host.certificate_subject(), "subject=CN=defib,O=system:monitoring\n");
     host.write(CERTIFICATE, &read_file(&host.server.pki_file("server.crt")));
     host.expect("credentials renew", 2, &["is not a certificate of the user defib"]);
+}
+
+#[test]
+fn init_refuses_a_proxy_and_unverified_tls_before_it_writes() {
+    let Some(host) = OperatorHost::new() else { return };
+    let address = defib_harness::reserve_address();
+    let _proxy = StoppableListener::start_proxy(address);
+    let kubeconfig = host.server.admin_kubeconfig();
+    for (old, new, reason) in [
+        ("server:", format!("proxy-url: 'http://{address}', server:"), "The daemon uses no proxy"),
+        ("\", cert", "/k8s/clusters/c-m-1\", cert".to_owned(), "Rancher proxy"),
+        ("certificate-authority-data", "insecure-skip-tls-verify: true, unused".to_owned(), "the cluster's CA"),
+    ] {
+        host.write("other", &kubeconfig.replace(old, &new));
+        host.expect(&format!("init --yes --kubeconfig other --node 127.0.0.1:{}", host.server.port), 2, &[reason]);
+    }
+    assert!(host.server.state().writes.is_empty());
+    host.assert_no_files();
+}
+
+#[test]
+fn init_omits_a_vip_that_the_certificate_lacks() {
+    let Some(host) = OperatorHost::new() else { return };
+    let vip = (loopback(VIP_HOST), defib_harness::reserve_port()).into();
+    let _forwarder = StoppableListener::start_forwarder(vip, (loopback(1), host.server.port).into());
+    let server = format!("127.0.0.1:{}\"", host.server.port);
+    let kubeconfig = host.server.admin_kubeconfig().replace(&server, &format!("{vip}\", tls-server-name: 127.0.0.1"));
+    host.write(".kube/config", &kubeconfig);
+    host.expect("init --yes", 0, &["has no `vip`"]);
+    host.expect("check", 0, &["HEALTHY"]);
 }

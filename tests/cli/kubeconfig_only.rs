@@ -5,7 +5,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use super::fake_cluster::{FakeCluster, NODE_HOSTS, NODES_PATH, TOKEN, VIP_HOST, loopback};
+use super::fake_cluster::{FakeCluster, NODE_HOSTS, NODES_PATH, StoppableListener, TOKEN, VIP_HOST, loopback};
 use super::{DEFIB_BIN, exit_code_stdout_stderr, read_file};
 
 /// Runs `check`. Returns its exit code, its only report and its stderr.
@@ -186,5 +186,83 @@ fn the_kubectl_plugin_prints_kubectl_commands() {
     ] {
         let text = run(args);
         assert!(text.contains(expected), "{args:?}: {text}");
+    }
+}
+
+#[test]
+fn without_tls_verification_only_named_addresses_are_probed() {
+    let cluster = FakeCluster::start();
+    cluster.edit_kubeconfig("certificate-authority: ../ca.crt", "insecure-skip-tls-verify: true");
+    assert_endpoint_only(&cluster, "would receive your credential");
+    let (code, report, stderr) = check(&cluster, &["--node", "127.0.0.12"]);
+    assert_eq!((code, &report["nodes"]), (0, &json!(["cp2"])), "{stderr}");
+    assert!(stderr.contains("skips cp1 and cp3") && !cluster.home.path().join(".cache").exists(), "{stderr}");
+}
+
+#[test]
+fn unreachable_nodes_that_the_node_flag_omits_are_reported() {
+    let mut cluster = FakeCluster::start();
+    cluster.stop_apiservers(&NODE_HOSTS);
+    let address = (loopback(21), cluster.port).into();
+    let _nat = StoppableListener::start_forwarder(address, (loopback(VIP_HOST), cluster.port).into());
+    // The certificate lacks the forwarder's address, but is accepted for the kubeconfig's server.
+    let (code, report, stderr) = check(&cluster, &["--node", "127.0.0.21"]);
+    assert_eq!((code, &report["nodes"]), (0, &json!(["node-127-0-0-21"])), "{stderr}");
+    assert!(stderr.contains("1 control plane node and 3 skipped") && stderr.contains("not probe etcd"), "{stderr}");
+}
+
+#[test]
+fn one_failing_etcd_check_does_not_turn_a_firewall_into_an_etcd_outage() {
+    let mut cluster = FakeCluster::start();
+    cluster.close_etcd_ports();
+    cluster.fail_etcd_check(VIP_HOST);
+    cluster.fail_etcd_check(NODE_HOSTS[0]);
+    let (_, report, stderr) = check(&cluster, &[]);
+    assert!(stderr.contains("sees etcd only through the API servers"), "{stderr}");
+    assert!(!report["root"].to_string().contains("quorum"), "{report:#}");
+}
+
+#[test]
+fn nodes_are_probed_through_a_proxy_whose_own_failure_is_unknown() {
+    let mut cluster = FakeCluster::start();
+    let address = defib_harness::reserve_address();
+    cluster.edit_kubeconfig("../ca.crt", &format!("../ca.crt, proxy-url: 'http://{address}'"));
+    let (code, stdout, _) = cluster.run_defib(&["check"]);
+    let headline = stdout.split_once("cluster is available").map(|(_, rest)| rest.split(')').next().unwrap());
+    assert!(code == 4 && headline.is_some_and(|reason| reason.contains("through proxy")), "{stdout}");
+    let _proxy = StoppableListener::start_proxy(address);
+    let (code, report, stderr) = check(&cluster, &[]);
+    assert_eq!((code, &report["nodes"]), (0, &json!(["cp1", "cp2", "cp3"])), "{stderr}");
+    cluster.stop_apiservers(&[NODE_HOSTS[1]]);
+    let (code, report, _) = check(&cluster, &[]);
+    assert_eq!((code, &report["root"]["scope"]), (5, &json!("cp2")), "{report:#}");
+    cluster.stop_apiservers(&NODE_HOSTS);
+    assert_endpoint_only(&cluster, "Requests go through a proxy");
+}
+
+#[test]
+fn an_unreachable_managed_cluster_is_unknown_and_init_refuses_it() {
+    let mut cluster = FakeCluster::start();
+    let plugin = cluster.home.path().join("gke-gcloud-auth-plugin");
+    std::os::unix::fs::symlink("/bin/sh", &plugin).unwrap();
+    let version = "client.authentication.k8s.io/v1beta1";
+    let credential = json!({ "apiVersion": version, "kind": "ExecCredential", "status": { "token": TOKEN } });
+    let exec = json!({ "apiVersion": version, "command": plugin, "args": ["-c", format!("echo '{credential}'")] });
+    cluster.edit_kubeconfig(&format!("token: {TOKEN}"), &format!("exec: {exec}"));
+    let (code, _, stderr) = cluster.run_defib(&["init", "--yes"]);
+    assert!(code == 2 && stderr.contains("GKE manages") && stderr.contains("Nothing was changed"), "{stderr}");
+    cluster.stop_apiservers(&[VIP_HOST]);
+    let (code, stdout, stderr) = cluster.run_defib(&["check"]);
+    assert!(code == 4 && stdout.contains("its provider's endpoint") && stderr.contains("GKE manages"), "{stdout}");
+}
+
+#[test]
+fn the_suggested_init_command_ignores_a_talosconfig() {
+    let cluster = FakeCluster::start();
+    std::fs::create_dir(cluster.home.path().join(".talos")).unwrap();
+    std::fs::write(cluster.home.path().join(".talos/config"), "").unwrap();
+    for command in ["check", "audit"] {
+        let (_, stdout, _) = cluster.run_defib(&[command]);
+        assert!(stdout.contains("defib init --no-talos") && !stdout.contains("`defib init`"), "{stdout}");
     }
 }

@@ -23,6 +23,9 @@ const UNSUPPORTED_AUTH_KEYS: [&str; 5] = ["exec", "auth-provider", "token", "tok
 /// Cluster keys for indirect connections, which defib does not support.
 const UNSUPPORTED_CLUSTER_KEYS: [&str; 2] = ["proxy-url", "tls-server-name"];
 
+/// A longer value is taken for the content of a file.
+const MAX_PATH_BYTES: usize = 1024;
+
 /// The host and port of a kubeconfig's `server` URL.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct KubeconfigServer {
@@ -131,7 +134,8 @@ fn key_pair_sources(
     file: &Path,
     context: &KubeconfigContext<'_>,
 ) -> Option<(PemSource, PemSource)> {
-    let hint = "defib requires a client certificate (create one with `defib init` or `defib credentials issue`)";
+    let hint = "defib requires a client certificate (create one with `defib init --no-talos` or \
+                `defib credentials issue`)";
     let Some((name, user)) = context.user else {
         let text = format!("context {} has no user; {hint}", yaml::quote_value(context.name));
         reader.report_error(context.fields.position, text);
@@ -168,7 +172,14 @@ pub(super) fn pem_source(reader: &YamlReader<'_>, file: &Path, map: &YamlNode, k
     }
     let node = map.get(key)?;
     let directory = file.parent().unwrap_or(Path::new(""));
-    Some(reader.read_text(node, key).map(|path| PemSource::File(directory.join(path))))
+    let Some(path) = reader.read_text(node, key) else { return Some(None) };
+    // An error about a file prints its path. `LS0tLS1` is the start of a PEM text in base64.
+    if path.contains("-----BEGIN") || path.contains("LS0tLS1") || path.len() > MAX_PATH_BYTES {
+        let text = format!("`{key}` must be the path of a file; for base64 data, use `{data_key}`");
+        reader.report_error(node.position, text);
+        return Some(None);
+    }
+    Some(Some(PemSource::File(directory.join(path))))
 }
 
 #[cfg(test)]
@@ -216,6 +227,27 @@ mod tests {
             write_file(directory.path(), name, text);
         }
         assert_eq!(load_errors(directory.path(), &files), Vec::<String>::new());
+    }
+
+    #[test]
+    fn key_in_place_of_a_path_is_not_printed() {
+        let directory = tempfile::tempdir().unwrap();
+        let (_, key) = TestCa::new().issue_for_address(LOOPBACK, 2100);
+        for value in [STANDARD.encode(&key), format!("{key:?}")] {
+            let user = format!("client-certificate: own.crt\n    client-key: {value}");
+            let mut errors = load_errors(directory.path(), &kubeconfig_yaml("certificate-authority-data: YQ==", &user));
+            let files = vec![directory.path().join("admin.conf")];
+            let selection = defib_config::KubectlSelection { files, context: None, is_endpoint_only: false };
+            let text = std::fs::read_to_string(&selection.files[0]).unwrap();
+            let text = text.replace("certificate-authority-data: YQ==", "insecure-skip-tls-verify: true");
+            write_file(directory.path(), "admin.conf", &text);
+            errors.push(crate::client::kubectl::KubectlClient::load(&selection).unwrap_err().to_string());
+            assert_eq!(errors.len(), 2);
+            for error in errors {
+                assert!(error.contains("admin.conf:16:") && error.contains("use `client-key-data`"), "{error}");
+                assert!(!error.contains(&value[40..60]), "{error}");
+            }
+        }
     }
 
     #[test]

@@ -22,10 +22,13 @@ use defib_formats::yaml::YamlErrors;
 use defib_system::stall_free_time::StallExcludingInstant;
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::CredentialCache;
+use defib_transport::hosted_service::HostedService;
 use defib_transport::proxy::{ProxyClient, ProxyUrl};
-use defib_transport::server_route::{ServerRoute, ServerUrl};
+use defib_transport::server_route::{ServerRoute, ServerUrl, dial_address};
 use defib_transport::tls::TlsCredentialError;
 use hyper::Method;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::server::ParsedCertificate;
 
 use self::credential::{FailedCredential, RoutedCredential, UserCredential};
 pub use self::exec_plugin::ExecPluginError;
@@ -109,7 +112,6 @@ struct LoadedContext {
     name: String,
     cluster: ClusterSettings,
     user_name: Option<String>,
-    exec_command: Option<String>,
     route: ServerRoute,
     credential: Arc<UserCredential>,
 }
@@ -152,10 +154,11 @@ impl LoadedContext {
         let mut route =
             ServerRoute::new(cluster.server.clone(), cluster.tls_name.clone(), Arc::clone(&verifier), proxy)?;
         route.headers = user.impersonation_headers.clone();
+        let exec_command = user.exec_plugin.as_ref().map(|plugin| plugin.command.display().to_string());
+        route.hosted_service = route.hosted_service.or(exec_command.as_deref().and_then(HostedService::from_plugin));
         Ok(LoadedContext {
             name: context.name.to_owned(),
             user_name: context.user.map(|user| user.name.to_owned()),
-            exec_command: user.exec_plugin.as_ref().map(|plugin| plugin.command.display().to_string()),
             route,
             credential: Arc::new(UserCredential::log_in(user, verifier, (cluster.ca_file.clone(), ca_not_after))?),
             cluster,
@@ -165,6 +168,9 @@ impl LoadedContext {
     fn routed_credential(&self, is_endpoint_only: bool) -> RoutedCredential {
         let mut route = self.route.clone();
         route.is_endpoint_only = is_endpoint_only;
+        // API servers have a private CA. A self-hosted Omni has a public one.
+        let has_public_ca = self.cluster.ca_pem.is_none() && !self.cluster.skips_tls_verification;
+        route.is_reverse_proxy |= is_endpoint_only && has_public_ca;
         RoutedCredential { user: Arc::clone(&self.credential), route: Arc::new(route) }
     }
 }
@@ -232,13 +238,12 @@ impl KubectlClient {
         self.context.user_name.as_deref()
     }
 
-    /// The command of the credential plugin, if one is used.
-    pub fn exec_command(&self) -> Option<&str> {
-        self.context.exec_command.as_deref()
-    }
-
     pub fn server(&self) -> &ServerUrl {
         &self.route.server
+    }
+
+    pub fn hosted_service(&self) -> Option<HostedService> {
+        self.route.hosted_service
     }
 
     /// The proxy through which the server is reached: `proxy-url`, or else `HTTPS_PROXY`.
@@ -303,6 +308,20 @@ impl KubectlClient {
         self.credential.reload_and_get_status(deadline).await;
         let connection = connect_by_route(&self.credential, Arc::clone(&self.route), node, deadline).await?;
         connection.with_body_limit(MAX_BODY_BYTES).send(request, deadline).await
+    }
+
+    /// Returns whether a node's port accepts a connection, through the proxy if one applies.
+    pub async fn accepts_connection(&self, address: SocketAddr, deadline: StallExcludingInstant) -> bool {
+        dial_address(address, Some(&self.route), deadline).await.is_ok()
+    }
+
+    /// Returns whether the server presents a certificate for the host in its URL, whatever `tls-server-name` says.
+    pub async fn has_certificate_for_host(&self, deadline: StallExcludingInstant) -> bool {
+        let Ok(name) = ServerName::try_from(self.server().host.clone()) else { return false };
+        let Ok(stream) = self.route.dial_server(deadline).await else { return false };
+        let chain = read_certificate_chain(stream, name.clone(), deadline).await.unwrap_or_default();
+        let Some(leaf) = chain.into_iter().next().map(CertificateDer::from) else { return false };
+        ParsedCertificate::try_from(&leaf).is_ok_and(|leaf| rustls::client::verify_server_name(&leaf, &name).is_ok())
     }
 
     /// Returns the unverified DER certificate chain of a node, or of the kubeconfig's server. Needs no credential.

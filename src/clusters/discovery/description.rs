@@ -19,7 +19,11 @@ impl DiscoveredCluster {
         }
         if self.endpoint_only.is_none() {
             let count = self.nodes.iter().filter(|node| node.runs_apiserver).count();
-            parts.push(format!("{count} control plane {}", if count == 1 { "node" } else { "nodes" }));
+            let mut nodes = format!("{count} control plane {}", if count == 1 { "node" } else { "nodes" });
+            if self.is_limited_to_given_nodes {
+                nodes.push_str(&format!(" and {} skipped", self.omitted_nodes.len()));
+            }
+            parts.push(nodes);
             let datastore = match self.datastore {
                 DatastoreKind::StackedEtcd => Some("stacked etcd"),
                 DatastoreKind::ExternalEtcd => Some("external etcd"),
@@ -61,11 +65,13 @@ impl DiscoveredCluster {
         }
         let has_etcd = matches!(self.datastore, DatastoreKind::StackedEtcd | DatastoreKind::ExternalEtcd);
         if !self.omitted_nodes.is_empty() {
-            notes.push(format!(
-                "defib skips {} and does not probe etcd. It supports 9 nodes, each with its own address and the same \
-                 port.",
-                join_with_and(&self.omitted_nodes)
-            ));
+            let reason = if self.is_limited_to_given_nodes {
+                "To probe all nodes, name each one with --node."
+            } else {
+                "It supports 9 nodes, each with its own address and the same port."
+            };
+            let names = join_with_and(&self.omitted_nodes);
+            notes.push(format!("defib skips {names} and does not probe etcd. {reason}"));
         } else if has_etcd && !self.is_etcd_reachable {
             notes.push(format!(
                 "etcd's port {} is not reachable from this host, so defib sees etcd only through the API servers.",
@@ -95,6 +101,9 @@ impl fmt::Display for EndpointOnlyReason {
             EndpointOnlyReason::Proxy(ProxyKind::PublicCa) => "The kubeconfig points to a proxy (it has no cluster CA)",
             EndpointOnlyReason::Proxy(ProxyKind::ForwardProxy) => {
                 "Requests go through a proxy (proxy-url or HTTPS_PROXY)"
+            }
+            EndpointOnlyReason::UnverifiedTls => {
+                "With insecure-skip-tls-verify, any host at a node's address would receive your credential"
             }
             EndpointOnlyReason::NodeListForbidden => "The kubeconfig's user is not allowed to list nodes",
             EndpointOnlyReason::NodesUnreachable => "The control plane nodes are not reachable from this host",

@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use defib_system::stall_free_time::timeout;
 use defib_transport::dns::resolve_host;
+use defib_transport::hosted_service::HostedService;
 use serde::{Deserialize, Serialize};
 
 use super::{DiscoveredCluster, EndpointOnlyReason, REQUEST_TIMEOUT};
@@ -88,25 +89,27 @@ impl ManagedProvider {
 
 /// Returns what the kubeconfig alone shows about a proxy or a managed cluster.
 pub(super) fn detect_proxy_or_provider(client: &KubectlClient) -> Option<EndpointOnlyReason> {
-    let server = client.server();
-    let uses_gke_plugin = client.exec_command().is_some_and(|command| command.ends_with("gke-gcloud-auth-plugin"));
-    match classify_url(&server.host.to_ascii_lowercase(), &server.path_prefix) {
-        None if uses_gke_plugin => Some(EndpointOnlyReason::ManagedCluster(ManagedProvider::Gke)),
-        None if client.proxy().is_some() => Some(EndpointOnlyReason::Proxy(ProxyKind::ForwardProxy)),
-        reason => reason,
-    }
+    classify_server(client.hosted_service(), &client.server().path_prefix)
 }
 
-pub(super) fn classify_url(host: &str, path_prefix: &str) -> Option<EndpointOnlyReason> {
-    const DOMAINS: [(&str, EndpointOnlyReason); 5] = [
-        (".eks.amazonaws.com", EndpointOnlyReason::ManagedCluster(ManagedProvider::Eks)),
-        (".eks.amazonaws.com.cn", EndpointOnlyReason::ManagedCluster(ManagedProvider::Eks)),
-        (".gke.goog", EndpointOnlyReason::ManagedCluster(ManagedProvider::Gke)),
-        (".azmk8s.io", EndpointOnlyReason::ManagedCluster(ManagedProvider::Aks)),
-        (".omni.siderolabs.io", EndpointOnlyReason::Proxy(ProxyKind::Omni)),
-    ];
-    if let Some((_, reason)) = DOMAINS.into_iter().find(|(domain, _)| host.ends_with(domain)) {
-        return Some(reason);
+/// Returns why the daemon, which verifies the API servers and uses no proxy, cannot connect as this kubeconfig does.
+pub fn detect_indirect_access(client: &KubectlClient) -> Option<EndpointOnlyReason> {
+    let proxy = client.proxy().map(|_| EndpointOnlyReason::Proxy(ProxyKind::ForwardProxy));
+    detect_proxy_or_provider(client).or(proxy).or(detect_unverified_tls(client))
+}
+
+pub(super) fn detect_unverified_tls(client: &KubectlClient) -> Option<EndpointOnlyReason> {
+    if client.skips_tls_verification() { Some(EndpointOnlyReason::UnverifiedTls) } else { None }
+}
+
+pub(super) fn classify_server(service: Option<HostedService>, path_prefix: &str) -> Option<EndpointOnlyReason> {
+    if let Some(service) = service {
+        return Some(match service {
+            HostedService::Eks => EndpointOnlyReason::ManagedCluster(ManagedProvider::Eks),
+            HostedService::Gke => EndpointOnlyReason::ManagedCluster(ManagedProvider::Gke),
+            HostedService::Aks => EndpointOnlyReason::ManagedCluster(ManagedProvider::Aks),
+            HostedService::Omni => EndpointOnlyReason::Proxy(ProxyKind::Omni),
+        });
     }
     match path_prefix {
         "" => None,

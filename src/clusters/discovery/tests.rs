@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use defib_config::UnvalidatedConfig;
+use defib_transport::hosted_service::HostedService;
 use serde_json::{Value, json};
 
 use super::api_objects::{CONTROL_PLANE_LABEL, ETCD_LABEL, MASTER_LABEL, MICROK8S_LABEL};
@@ -36,6 +37,7 @@ fn interpret_at(objects: &ClusterObjects, remembered: Option<&DiscoveredCluster>
         name: "prod".to_owned(),
         nodes: Vec::new(),
         omitted_nodes: Vec::new(),
+        is_limited_to_given_nodes: false,
         apiserver_port: DEFAULT_APISERVER_PORT,
         etcd_port: DEFAULT_ETCD_PORT,
         endpoint: DiscoveredEndpoint {
@@ -185,7 +187,7 @@ fn managed_and_proxied_clusters_have_one_stand_in_node_and_no_vip() {
         ("rancher.example.org", "/k8s/clusters/c-m-1", Some(Proxy(ProxyKind::Rancher))),
         ("prod-1a2b.elb.eu-west-1.amazonaws.com", "", None),
     ] {
-        assert_eq!(endpoint::classify_url(host, path), reason, "{host}");
+        assert_eq!(endpoint::classify_server(HostedService::from_host(host), path), reason, "{host}");
     }
 }
 

@@ -71,7 +71,10 @@ pub(super) fn main_with_kubeconfig(args: &AuditArgs) -> CliExit {
         reports.iter_mut().for_each(|report| discovered.adapt_report(report));
         let exit = print_reports(&reports, args.output, &discovered.command_prefix);
         if args.output == OutputFormat::Text && !discovered.is_endpoint_only() {
-            let text = "With more credentials in defib.yaml, defib also audits etcd and the nodes. See `defib init`.";
+            let init = super::init::command_for_kubeconfig();
+            let text = &format!(
+                "With more credentials in defib.yaml, defib also audits etcd and the nodes. See `defib {init}`."
+            );
             print_styled_line("");
             let text = substitute_cli_invocation(text, &discovered.command_prefix);
             wrap_words(&text, 0, TERMINAL_COLUMNS).iter().for_each(|line| print_styled_line(line));

@@ -13,7 +13,7 @@ use defib_presentation::api::{CheckReport, ClusterStateJson, HealthLevel};
 use suggested_steps::adapt_steps;
 
 use super::kubeconfig_args::KubeconfigArgs;
-use super::{CliExit, build_tokio_runtime, print_error};
+use super::{CliExit, build_tokio_runtime, init, print_error};
 
 /// No journal can exist below `/dev/null`, so none is read or created.
 const CONFIG_HEADER: &str = "mode: observe\njournal: /dev/null\nclusters:\n";
@@ -60,10 +60,12 @@ impl DiscoveredConfig {
     /// Makes the suggestions of a report work without `defib.yaml`.
     pub(super) fn adapt_report(&self, report: &mut CheckReport) {
         self.adapt_state(&mut report.state);
-        report.advice.iter_mut().for_each(|advice| adapt_steps(&mut advice.next_steps, &self.kubectl_flags));
+        report.advice.iter_mut().for_each(|advice| {
+            adapt_steps(&mut advice.next_steps, &self.kubectl_flags, init::command_for_kubeconfig())
+        });
         let is_healthy = matches!(report.state.headline.health_level, HealthLevel::Healthy | HealthLevel::Risk);
         report.next_command_override = Some(if is_healthy && !self.is_endpoint_only() {
-            ("init", "writes defib.yaml, for continuous monitoring and notifications")
+            (init::command_for_kubeconfig(), "writes defib.yaml, for continuous monitoring and notifications")
         } else {
             ("top", "monitors the cluster live until you quit")
         });
@@ -77,9 +79,9 @@ impl DiscoveredConfig {
         if let Some(reason) = self.endpoint_only {
             replace_steps_for_endpoint(state, reason);
         }
-        adapt_steps(&mut state.headline.next_steps, &self.kubectl_flags);
+        adapt_steps(&mut state.headline.next_steps, &self.kubectl_flags, init::command_for_kubeconfig());
         for finding in &mut state.open_findings {
-            adapt_steps(&mut finding.next_steps, &self.kubectl_flags);
+            adapt_steps(&mut finding.next_steps, &self.kubectl_flags, init::command_for_kubeconfig());
         }
         state.api_route.kubectl_flags.clone_from(&self.kubectl_flags);
         // A restore plan compares the members' data, which requires an etcd credential.
@@ -126,7 +128,9 @@ fn replace_steps_for_endpoint(state: &mut ClusterStateJson, reason: EndpointOnly
             "Run defib on a host that reaches the control plane nodes, or name a reachable address of each node: \
              `defib check --node ADDRESS`."
         }
-        EndpointOnlyReason::NodeListForbidden | EndpointOnlyReason::ApiUnavailable => {
+        EndpointOnlyReason::UnverifiedTls
+        | EndpointOnlyReason::NodeListForbidden
+        | EndpointOnlyReason::ApiUnavailable => {
             "Probe the control plane nodes directly, with one --node for each: `defib check --node ADDRESS`."
         }
     };

@@ -185,6 +185,11 @@ fn path_in_home_dir(file: &str) -> Option<PathBuf> {
     std::env::var_os("HOME").filter(|home| !home.is_empty()).map(|home| Path::new(&home).join(file))
 }
 
+/// Returns the command that sets up a kubeconfig's cluster. Plain `init` prefers a talosconfig.
+pub(super) fn command_for_kubeconfig() -> &'static str {
+    if default_talosconfig().is_some() { "init --no-talos" } else { "init" }
+}
+
 /// The talosconfig that `talosctl` would read.
 fn default_talosconfig() -> Option<PathBuf> {
     let from_env = std::env::var_os("TALOSCONFIG").filter(|file| !file.is_empty()).map(PathBuf::from);

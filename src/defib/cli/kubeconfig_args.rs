@@ -124,7 +124,8 @@ impl KubeconfigArgs {
         if client.skips_tls_verification() {
             print_error("warning: the kubeconfig sets insecure-skip-tls-verify, so no server's identity is verified");
         }
-        let cache = cache_dir().map(|dir| DiscoveryCache::new(&dir, &client));
+        let cache =
+            cache_dir().filter(|_| !client.skips_tls_verification()).map(|dir| DiscoveryCache::new(&dir, &client));
         let remembered = cache.as_ref().and_then(|cache| {
             cache.load().unwrap_or_else(|error| {
                 print_error(&format!("defib: ignoring the nodes saved in {} ({error})", cache.file.display()));

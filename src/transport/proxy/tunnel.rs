@@ -51,6 +51,17 @@ pub(super) enum TunnelError {
     TargetRefused,
 }
 
+impl TunnelError {
+    /// Returns whether a working proxy responds like this if the target is down.
+    pub(super) fn may_be_caused_by_target(&self) -> bool {
+        // The SOCKS replies are general failure, network unreachable, host unreachable and TTL expired.
+        matches!(
+            self,
+            TunnelError::TimedOut | TunnelError::HttpStatus(500 | 502..=504) | TunnelError::SocksReply(1 | 3 | 4 | 6)
+        )
+    }
+}
+
 impl From<ProbeError> for TunnelError {
     fn from(error: ProbeError) -> TunnelError {
         match error {

@@ -341,12 +341,9 @@ async fn every_probe_goes_through_each_kind_of_proxy() {
         let cluster = cluster_config(selection, port);
         assert_probes_are_healthy(cluster.clone(), &[ProbeKind::Vip, ProbeKind::Certificates]).await;
         assert!(proxy.records().contains(&format!("{NODE_ADDRESS}:{port}")), "{scheme}");
-        // Only a SOCKS proxy says that the target refused the connection.
+        // An HTTP proxy responds with 503 for the closed port, but reaches the kubeconfig's server.
         let etcd_port = probe(&ClusterObserver::new(&[cluster], &[], Clock::start()), ProbeKind::EtcdStatus).await;
-        match scheme {
-            "socks5" => assert_eq!(etcd_port, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused)),
-            _ => assert!(matches!(etcd_port, ProbeOutcome::Unknown(UnknownStateCause::LocalError(_))), "{etcd_port:?}"),
-        }
+        assert_eq!(etcd_port, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused), "{scheme}");
     }
 }
 

@@ -91,7 +91,7 @@ impl ConnectionRouting {
         if response.as_ref().is_ok_and(|response| response.status == 401) {
             self.credential.mark_rejected();
         }
-        if self.node.is_some() || !self.route.is_reverse_proxy() {
+        if self.node.is_some() || !self.route.hides_cluster_state() {
             return response;
         }
         let error = match response {

@@ -7,10 +7,11 @@ const STANDALONE_COMMANDS: [&str; 4] = ["check", "audit", "top", "init"];
 /// Replaces a step that renews or replaces defib's own credential.
 const CREDENTIAL_STEP: &str = "defib uses the credential in your kubeconfig. To give defib its own, run `defib init`.";
 
-/// Rewrites the steps, and removes those that cannot work. `kubectl_flags` selects the cluster in `kubectl`.
-pub(super) fn adapt_steps(steps: &mut Vec<String>, kubectl_flags: &str) {
+/// Rewrites the steps, and removes those that cannot work. `kubectl_flags` selects the cluster in `kubectl`, and
+/// `init_command` replaces `init`.
+pub(super) fn adapt_steps(steps: &mut Vec<String>, kubectl_flags: &str, init_command: &str) {
     for step in steps.iter_mut() {
-        *step = adapt_step(step, kubectl_flags);
+        *step = adapt_step(step, kubectl_flags).replace("`defib init`", &format!("`defib {init_command}`"));
     }
     steps.retain(|step| !step.is_empty());
     steps.dedup();
@@ -80,12 +81,12 @@ mod tests {
             ]
             .map(str::to_owned),
         );
-        adapt_steps(&mut steps, " --context prod");
+        adapt_steps(&mut steps, " --context prod", "init --no-talos");
         let expected = [
             "Do not run `cp a. b` yet.",
             "Repair the member. `defib check` shows why it is unavailable.",
             "Run `kubectl --context prod get nodes`, or on the node `kubectl --kubeconfig admin.conf get nodes`.",
-            CREDENTIAL_STEP,
+            "defib uses the credential in your kubeconfig. To give defib its own, run `defib init --no-talos`.",
         ];
         assert_eq!(steps, expected);
     }

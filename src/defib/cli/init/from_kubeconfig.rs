@@ -7,6 +7,7 @@
 use std::io::{IsTerminal, Write};
 use std::net::SocketAddr;
 use std::path::Path;
+use std::time::Duration;
 
 use defib_clusters::certificate_authority::IssuedCertificate;
 use defib_clusters::client::kubectl::KubectlClient;
@@ -14,7 +15,10 @@ use defib_clusters::credential_setup::USER_NAME;
 use defib_clusters::credential_setup::rbac::{self, RbacChange, RbacObject};
 use defib_clusters::credential_setup::signing_request::{SIGNER_NAME, request_certificate};
 use defib_clusters::credential_setup::verification::{AUTHORIZED_PATH, verify_certificate};
-use defib_clusters::discovery::{DiscoveredCluster, EndpointOnlyReason, render_cluster_entry};
+use defib_clusters::discovery::{
+    DiscoveredCluster, EndpointKind, EndpointOnlyReason, ProxyKind, detect_indirect_access, render_cluster_entry,
+};
+use defib_system::stall_free_time::StallExcludingInstant;
 
 use super::super::credentials::certificate_request::{
     print_verification_failures, read_server_ca, report_setup_error, report_usage_error,
@@ -26,6 +30,8 @@ use super::super::{
 };
 use super::setup_files::SetupFiles;
 use super::{InitArgs, SCHEMA_FILE, write_schema};
+
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Everything that the operator confirms.
 struct SetupPlan<'a> {
@@ -55,10 +61,12 @@ pub(super) fn run(args: &InitArgs, kubeconfig: &KubeconfigArgs) -> Result<(), Cl
 }
 
 async fn plan_and_apply(args: &InitArgs, kubeconfig: &KubeconfigArgs, files: SetupFiles) -> Result<(), CliExit> {
-    let (client, cluster) = kubeconfig.discover_cluster().await?;
+    let (client, mut cluster) = kubeconfig.discover_cluster().await?;
+    cluster.endpoint_only = detect_indirect_access(&client).or(cluster.endpoint_only);
     let defib = &kubeconfig.command_prefix();
     require_known_nodes(&cluster, defib)?;
     let server_ca_pem = read_server_ca(&client)?;
+    omit_unverifiable_vip(&client, &mut cluster).await;
     let rbac_changes = rbac::plan_changes(&client).await.map_err(|error| report_setup_error(&error, defib))?;
     let plan = SetupPlan { args, files, client, cluster, server_ca_pem, rbac_changes };
     plan.print();
@@ -85,6 +93,13 @@ fn require_known_nodes(cluster: &DiscoveredCluster, defib: &str) -> Result<(), C
         EndpointOnlyReason::ManagedCluster(_) | EndpointOnlyReason::HostedControlPlane => {
             &format!("Use `{defib} check` instead, which needs no setup.")
         }
+        EndpointOnlyReason::Proxy(ProxyKind::ForwardProxy) => {
+            "The daemon uses no proxy. Run this command on a host that reaches the nodes, without proxy-url and \
+             HTTPS_PROXY."
+        }
+        EndpointOnlyReason::UnverifiedTls => {
+            "Use a kubeconfig with the cluster's CA, such as the admin kubeconfig from a control plane node."
+        }
         EndpointOnlyReason::Proxy(_) => {
             "Use a kubeconfig that connects to the cluster directly, such as the admin kubeconfig from a control plane \
              node."
@@ -102,6 +117,21 @@ fn require_known_nodes(cluster: &DiscoveredCluster, defib: &str) -> Result<(), C
     match reason {
         EndpointOnlyReason::NodesUnreachable | EndpointOnlyReason::ApiUnavailable => Err(CliExit::StateUnknown),
         _ => Err(CliExit::UsageError),
+    }
+}
+
+/// The daemon has no `tls-server-name`, so it would report an endpoint whose certificate lacks its host as down.
+async fn omit_unverifiable_vip(client: &KubectlClient, cluster: &mut DiscoveredCluster) {
+    if cluster.endpoint.is_vip()
+        && client.tls_server_name().is_some()
+        && !client.has_certificate_for_host(StallExcludingInstant::now() + HANDSHAKE_TIMEOUT).await
+    {
+        cluster.endpoint.kind = EndpointKind::Unknown;
+        print_error(&format!(
+            "note: The configuration has no `vip`, because the endpoint presented no certificate for {} and the daemon \
+             does not use tls-server-name. To monitor it, add that host to the API server certificates and set `vip`.",
+            cluster.endpoint.host
+        ));
     }
 }
 

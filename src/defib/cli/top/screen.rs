@@ -64,7 +64,7 @@ const DAEMON_HELP: [(&str, &str); 4] = [
 
 const NO_DAEMON_HELP: [(&str, &str); 2] = [
     ("no daemon", "This screen is read-only, and monitoring stops when you quit."),
-    ("", "`defib init` writes defib.yaml for continuous monitoring"),
+    ("", "`defib init --no-talos` writes defib.yaml for the daemon"),
 ];
 
 /// UI state: the selected view, cluster and scroll position.

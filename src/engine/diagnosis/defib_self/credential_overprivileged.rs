@@ -24,8 +24,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Issue a new Kubernetes certificate: `defib credentials issue --from controlplane.yaml --out pki --force`.",
     ],
     kubeadm_next_steps: &[
-        "Create a credential with fewer privileges: `defib init`. If you already have a defib.yaml, run that command \
-         in an empty directory, and copy the credential and its `kubernetes` entry.",
+        "Create a credential with fewer privileges: `defib init --no-talos`. If you already have a defib.yaml, run \
+         that command in an empty directory, and copy the credential and its `kubernetes` entry.",
     ],
     component: Component::DefibHost,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
