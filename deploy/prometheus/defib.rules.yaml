@@ -267,7 +267,7 @@ groups:
             If the Proxmox host is under high load, throttle its busiest neighboring VM: `qm set VMID --cpulimit CORES`. Then wait a minute.
             If NODE stays frozen, press its reset button or reset the VM on the Proxmox host: `qm reset VMID`. Do not use `talosctl reset`, which erases the node.
             If the node freezes again, check its storage.
-            Without Talos:
+            On kubeadm:
             Power-cycle NODE from its hypervisor or console.
             If the node freezes again, check its storage.
           runbook_url: http://127.0.0.1:9870/findings#machine-frozen
@@ -434,7 +434,7 @@ groups:
             On Talos:
             Check the node conditions: `kubectl describe node NODE`.
             Check the kubelet logs: `talosctl -n ADDRESS logs kubelet`.
-            Without Talos:
+            On kubeadm:
             On NODE, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`.
             Check the kubelet and containerd logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
             If both are running, check the node conditions: `kubectl describe node NODE`.
@@ -445,8 +445,12 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: etcd on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} was OOM-killed'
           description: |-
+            On Talos:
             Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, failed nodes first. Continue when `defib check` shows `✓ ok`.
             If etcd's memory usage spikes on every start, revert the last etcd configuration change (for example, to the compaction settings).
+            On kubeadm:
+            Give NODE more memory. Resize one node at a time, failed nodes first.
+            Check whether etcd reached its own memory limit: `kubectl -n kube-system describe pod etcd-NODE`.
           runbook_url: http://127.0.0.1:9870/findings#etcd-oom-killed
 
       - alert: ControlPlaneEtcdSlowDisk
@@ -465,8 +469,8 @@ groups:
           description: |-
             On Talos:
             Find and limit the workloads with high CPU or disk usage on NODE and its host.
-            Without Talos:
-            Find the workloads with high CPU or disk usage on NODE and its host: `top`, `iostat -x 1 5`.
+            On kubeadm:
+            Find the workloads with high CPU or disk usage on NODE and its host: `top`, `iostat -x 1 5` (package sysstat).
           runbook_url: http://127.0.0.1:9870/findings#etcd-starved
 
       - alert: ControlPlaneEtcdMemberRemoved
@@ -476,7 +480,7 @@ groups:
           description: |-
             On Talos:
             If a tool manages this cluster, find out why it removed the member. Then erase the old etcd data on NODE and add the member again: `defib recover --playbook replace-removed-member --node NODE`. This requires a talosconfig with the os:admin role.
-            Without Talos:
+            On kubeadm:
             Find out why the member was removed. The etcd data on NODE is stale, and the other members do not need it.
             Replace the etcd member as described in docs/kubeadm.md.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-removed
@@ -489,9 +493,9 @@ groups:
             On Talos:
             If etcd on NODE does not restart within a minute, check its logs: `talosctl -n ADDRESS logs etcd`.
             If the logs show no cause and the other members are healthy, reboot NODE: `talosctl -n ADDRESS reboot`.
-            Without Talos:
-            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`.
-            If the logs show no cause, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`. If either is down, check the service logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
+            On kubeadm:
+            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. "ID cannot be empty" means that there is no container.
+            If there is no container or the logs show no cause, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`. Then check their logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
             If the pod stays in CrashLoopBackOff after you fix the cause, restart the kubelet to reset the backoff: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-down
 
@@ -503,10 +507,10 @@ groups:
             On Talos:
             Check NODE for disk errors: `talosctl -n ADDRESS dmesg`. If there are none, reboot the node: `talosctl -n ADDRESS reboot`. A reboot preserves the etcd data.
             If etcd hangs again, check the disk on NODE.
-            Without Talos:
+            On kubeadm:
             Restart etcd on NODE, as root: `crictl stop --timeout 10 $(crictl ps -q --name '^etcd$')`.
             If etcd hangs again, check the disk on NODE: `df -h /var/lib/etcd` and `dmesg -T | tail`.
-            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`.
+            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. "ID cannot be empty" means that there is no container.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-hung
 
       - alert: ControlPlaneEtcdMemberWaiting
@@ -517,9 +521,9 @@ groups:
             On Talos:
             Wait for etcd to start; a large database can take 15 minutes to load. Do not restart NODE, or etcd will have to start over.
             Check the startup progress on NODE: `talosctl -n ADDRESS logs etcd --tail 50`.
-            Without Talos:
+            On kubeadm:
             Wait for etcd to start; a large database can take 15 minutes to load. Do not restart NODE, or etcd will have to start over.
-            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`.
+            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. "ID cannot be empty" means that there is no container.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-waiting
 
       - alert: ControlPlaneEtcdMemberCutOff
@@ -530,9 +534,9 @@ groups:
             On Talos:
             Check connectivity on port 2380 between NODE and the other members, and look for peer certificate errors: `talosctl -n ADDRESS logs etcd`.
             If the etcd logs show "apply request took too long", the member is overloaded rather than partitioned. The logs identify the slow requests.
-            Without Talos:
+            On kubeadm:
             Check connectivity on port 2380 between NODE and the other members, in both directions: `nc -zvw3 OTHER 2380`.
-            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`.
+            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. "ID cannot be empty" means that there is no container.
             If the etcd logs show "apply request took too long", the member is overloaded rather than partitioned. The logs identify the slow requests.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-cut-off
 
@@ -544,7 +548,7 @@ groups:
             On Talos:
             Compare the members: `talosctl -n ADDRESS,ADDRESS,ADDRESS etcd status`. The group with quorum and the highest raft term and index has the current data.
             Do not change anything until you know which group has the current data.
-            Without Talos:
+            On kubeadm:
             On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
             Compare the status on each node: `etcdctl endpoint status -w table`. The group with a leader and a majority of the members has the current data.
             Do not change anything until you know which group has the current data.
@@ -568,7 +572,7 @@ groups:
             If a node is joining, check that its address matches the new member's peer URL and that the other members can reach it on port 2380.
             If no node is joining, remove the unstarted member while etcd still has quorum: `talosctl -n ADDRESS etcd remove-member ID`.
             If quorum is lost, restore etcd from the working member. No data is lost because the new member has none.
-            Without Talos:
+            On kubeadm:
             On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
             Start etcd at the new member's peer URL, or remove the member while etcd still has quorum: `etcdctl member remove ID`.
             If etcd previously had a single member, start that member once with `--force-new-cluster`. No data is lost because the new member has none.
@@ -582,7 +586,7 @@ groups:
             On Talos:
             Take a snapshot of a healthy member: `defib snapshot --node HEALTHY`.
             Once you have a snapshot, replace the corrupt member: `defib recover --playbook replace-corrupt-member --node NODE`. This requires a talosconfig with the os:admin role.
-            Without Talos:
+            On kubeadm:
             Take a snapshot of a healthy member: `defib snapshot --node HEALTHY`.
             Replace the etcd member as described in docs/kubeadm.md.
           runbook_url: http://127.0.0.1:9870/findings#etcd-corrupt
@@ -595,7 +599,7 @@ groups:
             On Talos:
             Check which etcd members are responding: `defib check`.
             Check the etcd logs for peer connection errors on port 2380: `talosctl -n ADDRESS logs etcd`.
-            Without Talos:
+            On kubeadm:
             Check which etcd members are responding: `defib check`.
             Check that the members can reach each other on port 2380: `nc -zvw3 OTHER 2380`.
           runbook_url: http://127.0.0.1:9870/findings#etcd-no-leader
@@ -626,10 +630,10 @@ groups:
             Check the etcd logs on NODE: `talosctl -n ADDRESS logs etcd`.
             If the learner does not catch up, find its member ID: `talosctl -n OTHER etcd members`. Then remove the member: `talosctl -n OTHER etcd remove-member ID`.
             After removing the member, reset NODE so that it rejoins. This erases the node's data: `talosctl -n ADDRESS reset --system-labels-to-wipe EPHEMERAL --reboot --graceful=false`. If etcd has a dedicated partition (Talos 1.14 and later), use `ETCD,EPHEMERAL`.
-            Without Talos:
+            On kubeadm:
             On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
             Find the learner's member ID: `etcdctl member list`. Then promote it to a voting member: `etcdctl member promote ID`.
-            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`.
+            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. "ID cannot be empty" means that there is no container.
           runbook_url: http://127.0.0.1:9870/findings#etcd-learner-stuck
 
       - alert: ControlPlaneEtcdNoSpace
@@ -640,7 +644,7 @@ groups:
             On Talos:
             Reclaim space: `defib recover --playbook reclaim-space`. This takes a snapshot and compacts old revisions without deleting any objects. The command always asks for confirmation.
             Check the object count per resource: `kubectl get --raw /metrics | grep -E 'apiserver_(storage|resource)_objects'`. Look for large numbers of Events, Helm release Secrets or custom resources.
-            Without Talos:
+            On kubeadm:
             On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
             Compact old revisions: `etcdctl compact --physical --command-timeout 120s $(etcdctl endpoint status -w json | grep -o '"revision":[0-9]*' | cut -d: -f2)`.
             Defragment etcd on each control plane node: `etcdctl defrag --command-timeout 120s`. Then clear the alarm from any one node: `etcdctl alarm disarm`.
@@ -655,7 +659,7 @@ groups:
             Compare DB SIZE with IN USE on NODE: `talosctl -n ADDRESS etcd status`.
             If IN USE is much smaller, defragment etcd on NODE: `talosctl -n ADDRESS etcd defrag`.
             If the two are similar, delete unneeded objects or raise `quota-backend-bytes` (under `cluster.etcd.extraArgs` in Talos).
-            Without Talos:
+            On kubeadm:
             On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
             Defragment etcd on NODE: `etcdctl defrag --command-timeout 120s`.
             If that does not free enough space, delete unneeded objects or raise `--quota-backend-bytes` in `/etc/kubernetes/manifests/etcd.yaml`.
@@ -670,7 +674,7 @@ groups:
             If the etcd CA has expired, do not reboot any node. Replace the CA first (`cluster.etcd.ca` in the Talos machine configuration).
             If only the member certificates have expired, reboot one node at a time: `talosctl -n ADDRESS reboot`.
             Do not restore from a snapshot; no data was lost.
-            Without Talos:
+            On kubeadm:
             If the etcd CA has expired, do not restart anything. Replace the CA first (`/etc/kubernetes/pki/etcd/ca.crt`).
             If the CA is still valid, run `kubeadm certs renew all` on every control plane node. Then restart etcd on every node: `crictl stop $(crictl ps -q --name '^etcd$')`.
             Do not restore from a snapshot; no data was lost.
@@ -684,7 +688,7 @@ groups:
             On Talos:
             Make sure that `cluster.etcd.ca` in NODE's machine configuration matches the other nodes.
             Reboot NODE so that Talos issues new certificates: `talosctl -n ADDRESS reboot`.
-            Without Talos:
+            On kubeadm:
             If the certificate is signed by an unknown CA, copy `/etc/kubernetes/pki/etcd/ca.crt` and `ca.key` from a healthy node to NODE.
             Renew the certificates on NODE, as root: `kubeadm certs renew all`. If the CA has also expired, replace the CA first.
             After renewing certificates, restart the control plane static pods on the same nodes, one node at a time: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.
@@ -698,7 +702,7 @@ groups:
             On Talos:
             Bring the unreachable node back online.
             If that is not possible, find the container ID of a failing API server: `talosctl -n ADDRESS containers -k`. Then check its logs: `talosctl -n ADDRESS logs -k ID`.
-            Without Talos:
+            On kubeadm:
             Bring the unreachable node back online.
             If that is not possible, edit `/etc/kubernetes/manifests/kube-apiserver.yaml` on the remaining nodes and list a healthy etcd member first in `--etcd-servers`.
           runbook_url: http://127.0.0.1:9870/findings#apiservers-followed-node
@@ -717,9 +721,13 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} was OOM-killed'
           description: |-
+            On Talos:
             Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, failed nodes first. Continue when `defib check` shows `✓ ok`.
             Next, raise the API server's memory request on NODE, which restarts it: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Keep it below the limit. For Talos 1.14+, see `KubeAPIServerConfig`.
             If the API server on NODE hit its memory limit, raise the limit: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {limits: {memory: SIZE}}}}}'`. If you use a `KubeAPIServerConfig` document (Talos 1.14), set `resources` there instead.
+            On kubeadm:
+            Give NODE more memory. Resize one node at a time, failed nodes first.
+            Check whether the API server reached its own memory limit: `kubectl -n kube-system describe pod kube-apiserver-NODE`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-oom-killed
 
       - alert: ControlPlaneApiserverSlow
@@ -748,9 +756,9 @@ groups:
             On Talos:
             On NODE, check the API server's etcd client certificate, its `--etcd-servers` flag and the firewall rules for the etcd client port.
             Find the API server's container ID on NODE: `talosctl -n ADDRESS containers -k`. Then check its logs: `talosctl -n ADDRESS logs -k ID`.
-            Without Talos:
+            On kubeadm:
             On NODE, check the API server's etcd client certificate (`kubeadm certs check-expiration`), its `--etcd-servers` flag and the firewall rules for the etcd client port.
-            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`.
+            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`. "ID cannot be empty" means that there is no container.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-cannot-use-etcd
 
       - alert: ControlPlaneApiserverCrashLooping
@@ -762,8 +770,8 @@ groups:
             Find the API server's container ID on NODE: `talosctl -n ADDRESS containers -k`. Then check its logs: `talosctl -n ADDRESS logs -k ID`.
             If `poststarthook/rbac/bootstrap-roles` fails on every start, look for an admission webhook that intercepts Roles or ClusterRoles and whose Service has no endpoints.
             Fix the cause, then restart the kubelet on NODE to reset the backoff: `talosctl -n ADDRESS service kubelet restart`.
-            Without Talos:
-            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`.
+            On kubeadm:
+            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`. "ID cannot be empty" means that there is no container.
             Fix the cause, then restart the kubelet on NODE to reset the backoff: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-crash-looping
 
@@ -774,9 +782,9 @@ groups:
           description: |-
             On Talos:
             Find the API server's container ID on NODE: `talosctl -n ADDRESS containers -k`. Then check its logs: `talosctl -n ADDRESS logs -k ID`.
-            Without Talos:
-            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`.
-            If the logs show no cause, check the services and disk space: `systemctl is-active kubelet containerd`, `df -h`. Then check the service logs: `journalctl -u kubelet -u containerd -u k3s -n 100 --no-pager`.
+            On kubeadm:
+            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`. "ID cannot be empty" means that there is no container.
+            If there is no container or the logs show no cause, check the services and disk space: `systemctl is-active kubelet containerd`, `df -h`. Then check the service logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
             If the pod stays in CrashLoopBackOff after you fix the cause, restart the kubelet to reset the backoff: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-down
 
@@ -788,8 +796,8 @@ groups:
             On Talos:
             Check the API server logs on NODE: `talosctl -n ADDRESS logs -k kube-system/kube-apiserver-NODE:kube-apiserver`.
             Find the API server's container ID on NODE: `talosctl -n ADDRESS containers -k`. Then restart the container: `talosctl -n ADDRESS restart -k ID`.
-            Without Talos:
-            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`.
+            On kubeadm:
+            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`. "ID cannot be empty" means that there is no container.
             Restart the API server container on NODE: `crictl stop --timeout 10 $(crictl ps -q --name '^kube-apiserver$')`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-hung
 
@@ -819,7 +827,7 @@ groups:
             On Talos:
             Check the kubelet logs on an affected node: `talosctl -n ADDRESS logs kubelet`.
             Look for expired kubelet certificates, a wrong API server address or an admission webhook that rejects writes.
-            Without Talos:
+            On kubeadm:
             Check the kubelet logs on an affected node: `journalctl -u kubelet -n 100 --no-pager`.
             Check whether the kubelet client certificate has expired: `openssl x509 -noout -enddate -in /var/lib/kubelet/pki/kubelet-client-current.pem`.
             Look for a wrong API server address or an admission webhook that rejects writes.
@@ -833,7 +841,7 @@ groups:
             On Talos:
             If only the API server certificates have expired, reboot one node at a time so that Talos issues new certificates: `talosctl -n ADDRESS reboot`.
             If the Kubernetes CA has expired, replace it manually in the machine configuration (`cluster.ca`, or the `KubeAPIServerCAConfig` document in Talos 1.14 and later). `talosctl rotate-ca` does not work with an expired CA.
-            Without Talos:
+            On kubeadm:
             On a control plane node, check which certificates have expired: `kubeadm certs check-expiration`.
             If the CAs at the end of that output are still valid, run `kubeadm certs renew all` on every control plane node.
             After renewing certificates, restart the control plane static pods on the same nodes, one node at a time: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.
@@ -846,7 +854,7 @@ groups:
           description: |-
             On Talos:
             Reboot NODE so that Talos issues a new certificate: `talosctl -n ADDRESS reboot`.
-            Without Talos:
+            On kubeadm:
             Renew the certificates on NODE, as root: `kubeadm certs renew all`. If the CA has also expired, replace the CA first.
             After renewing certificates, restart the control plane static pods on the same nodes, one node at a time: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-certificate-expired
@@ -859,7 +867,7 @@ groups:
             On Talos:
             Check the clock on NODE: `talosctl -n ADDRESS time`.
             If the clock is correct, reboot NODE so that Talos issues a new certificate: `talosctl -n ADDRESS reboot`.
-            Without Talos:
+            On kubeadm:
             Correct the system clock and the hardware clock on NODE.
             Renew the certificates on NODE, as root: `kubeadm certs renew all`. If the CA has also expired, replace the CA first.
             After renewing certificates, restart the control plane static pods on the same nodes, one node at a time: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.
@@ -870,7 +878,11 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: kube-controller-manager on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is crash-looping'
           description: |-
+            On Talos:
             Check the kube-controller-manager logs on NODE: `talosctl -n ADDRESS logs -k kube-system/kube-controller-manager-NODE:kube-controller-manager`.
+            On kubeadm:
+            Check the kube-controller-manager logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-controller-manager$')`.
+            If the pod stays in CrashLoopBackOff after you fix the cause, restart the kubelet to reset the backoff: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#controller-manager-crash-looping
 
       - alert: ControlPlaneControllerManagerDown
@@ -880,9 +892,9 @@ groups:
           description: |-
             On Talos:
             Find the kube-controller-manager container ID: `talosctl -n ADDRESS containers -k`. Then check its logs: `talosctl -n ADDRESS logs -k ID`.
-            Without Talos:
+            On kubeadm:
             On each control plane node, as root, look for exited containers: `crictl ps -a --name '^kube-controller-manager$'`. Then check the logs: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-controller-manager$')`.
-            If the logs show no cause, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`. If either is down, check the service logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
+            If there is no container or the logs show no cause, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`. Then check their logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
             If the pod stays in CrashLoopBackOff after you fix the cause, restart the kubelet to reset the backoff: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#controller-manager-down
 
@@ -891,7 +903,11 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: kube-scheduler on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is crash-looping'
           description: |-
+            On Talos:
             Check the kube-scheduler logs on NODE: `talosctl -n ADDRESS logs -k kube-system/kube-scheduler-NODE:kube-scheduler`.
+            On kubeadm:
+            Check the kube-scheduler logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-scheduler$')`.
+            If the pod stays in CrashLoopBackOff after you fix the cause, restart the kubelet to reset the backoff: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#scheduler-crash-looping
 
       - alert: ControlPlaneSchedulerDown
@@ -901,9 +917,9 @@ groups:
           description: |-
             On Talos:
             Find the kube-scheduler container ID: `talosctl -n ADDRESS containers -k`. Then check its logs: `talosctl -n ADDRESS logs -k ID`.
-            Without Talos:
+            On kubeadm:
             On each control plane node, as root, look for exited containers: `crictl ps -a --name '^kube-scheduler$'`. Then check the logs: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-scheduler$')`.
-            If the logs show no cause, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`. If either is down, check the service logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
+            If there is no container or the logs show no cause, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`. Then check their logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
             If the pod stays in CrashLoopBackOff after you fix the cause, restart the kubelet to reset the backoff: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#scheduler-down
 
@@ -915,7 +931,7 @@ groups:
             On Talos:
             Check which nodes hold the VIP: `talosctl -n ADDRESS,ADDRESS,ADDRESS get addresses | grep -F ' VIP/'`.
             Check that those nodes can reach etcd and each other's API servers.
-            Without Talos:
+            On kubeadm:
             Check each control plane node to find which one holds the VIP: `ip address | grep -F ' VIP/'`.
             If you use keepalived, check that VRRP traffic passes between the nodes: `tcpdump -ni any proto 112`.
             If you use kube-vip, find the lease holder: `kubectl -n kube-system get lease plndr-cp-lock`. Remove the VIP from the other node.
@@ -940,10 +956,10 @@ groups:
             As a workaround, connect directly to a control plane node: `kubectl -s https://ADDRESS:6443 get nodes`.
             Check which node holds the VIP: `talosctl -n ADDRESS,ADDRESS,ADDRESS get addresses | grep -F ' VIP/'`.
             If a node holds the VIP, check that node's network. If none does, check the logs of kube-vip or Talos: `talosctl -n ADDRESS,ADDRESS,ADDRESS logs controller-runtime`.
-            Without Talos:
+            On kubeadm:
             As a workaround, connect directly to a control plane node: `kubectl -s https://ADDRESS:6443 get nodes`.
             Check each control plane node to find which one holds the VIP: `ip address | grep -F ' VIP/'`.
-            If no node holds the VIP, check the kube-vip or keepalived logs: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-vip$')` or `journalctl -u keepalived -n 50`.
+            If no node holds the VIP, check the logs of the program that moves it. For keepalived, run `journalctl -u keepalived -n 50`. For kube-vip, run `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-vip$')`.
           runbook_url: http://127.0.0.1:9870/findings#vip-lost
 
       - alert: ControlPlaneVipRefuses
@@ -964,8 +980,8 @@ groups:
             As a workaround, connect directly to a control plane node: `kubectl -s https://ADDRESS:6443 get nodes`.
             If you use the Talos VIP, restart the kubelet on the node that holds the VIP: `talosctl -n HOLDER service kubelet restart`.
             If you use kube-vip, find its container ID on that node: `talosctl -n HOLDER containers -k`. Then restart the container: `talosctl -n HOLDER restart -k ID`.
-            Without Talos:
+            On kubeadm:
             As a workaround, connect directly to a control plane node: `kubectl -s https://ADDRESS:6443 get nodes`.
             Check each control plane node to find which one holds the VIP: `ip address | grep -F ' VIP/'`.
-            On that node, force a VIP failover: `crictl stop --timeout 10 $(crictl ps -q --name '^kube-vip$')` or `systemctl stop keepalived`. Start keepalived again once the node's API server is ready.
+            On that node, force a VIP failover. For keepalived, run `systemctl stop keepalived`, and start it again once the node's API server is ready. For kube-vip, run `crictl stop --timeout 10 $(crictl ps -q --name '^kube-vip$')`.
           runbook_url: http://127.0.0.1:9870/findings#vip-on-sick-node
