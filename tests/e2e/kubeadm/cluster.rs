@@ -152,9 +152,17 @@ impl KubeadmCluster {
         report
     }
 
-    /// Waits until the daemon and `check` both find nothing worse than a risk.
+    /// Waits until the daemon and `check` both find nothing worse than a risk. The daemon keeps a finding open for
+    /// minutes after its third occurrence, but marks it as `passing`.
     pub(super) fn await_recovery(&self) {
-        let is_recovered = |report: &Value| report["state"] == "well" || report["state"] == "risk";
+        let is_fault = |finding: &Value| {
+            (finding["class"] == "degraded" || finding["class"] == "outage") && finding["passing"] != true
+        };
+        let is_recovered = |report: &Value| match report["state"].as_str() {
+            Some("well" | "risk") => true,
+            Some("degraded") => !report["findings"].as_array().unwrap().iter().any(is_fault),
+            _ => false,
+        };
         for command in ["status", "check"] {
             self.await_report(self.defib(&[command]), "the cluster has recovered", is_recovered);
         }
@@ -219,7 +227,7 @@ fn is_finding(finding: &Value, name: &str, scope: &str) -> bool {
 }
 
 fn find_finding<'a>(report: &'a Value, name: &str, scope: &str) -> Option<&'a Value> {
-    report["findings"].as_array()?.iter().find(|finding| is_finding(finding, name, scope))
+    report["findings"].as_array()?.iter().find(|finding| is_finding(finding, name, scope) && finding["passing"] != true)
 }
 
 /// Returns the commands in a finding's steps. Other text in backticks is a single word, such as a path.
