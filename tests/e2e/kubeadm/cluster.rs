@@ -203,7 +203,12 @@ impl KubeadmCluster {
 
     fn run_where_it_belongs(&self, node: LabNode, line: &str) -> Output {
         if line.starts_with("defib ") || line.starts_with("ping ") {
-            return self.user_command(Path::new("timeout")).args(["2", "sh", "-c", line]).output().unwrap();
+            // As with Ctrl-C. After SIGTERM, ping would not write its buffered output.
+            return self
+                .user_command(Path::new("timeout"))
+                .args(["--signal=INT", "2", "bash", "-c", line])
+                .output()
+                .unwrap();
         }
         self.node_shell(node, line)
     }
