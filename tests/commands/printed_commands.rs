@@ -51,7 +51,7 @@ const IGNORED_NON_COMMANDS: [&str; 7] = [
 ];
 
 /// Sample values for uppercase words and for names in braces. `@` stands for an address.
-const PLACEHOLDER_SAMPLE_VALUES: [(&str, &str); 10] = [
+const PLACEHOLDER_SAMPLE_VALUES: [(&str, &str); 11] = [
     ("@", "ADDRESS-OF-{node} ADDRESS OTHER HOLDER {address} {source_address} {node_list}"),
     ("https://127.0.0.1:6443", "'{server}' {server}"),
     ("101", "VMID {vm} {id}"),
@@ -61,6 +61,7 @@ const PLACEHOLDER_SAMPLE_VALUES: [(&str, &str); 10] = [
     ("8e9e05c52164694d", "ID"),
     ("cp1", "SNAPSHOT GOOD BAD {node} {} {pool}"),
     ("kubelet", "{service}"),
+    ("init --no-talos", "{init} {init_command}"),
     ("", "{hash_check_flag}"),
 ];
 
