@@ -44,9 +44,9 @@ pub(crate) fn run_without_talos(e2e: &E2eContext) {
     run_commands(e2e, |rule| rule.kubeadm_next_steps, wanted);
 }
 
-/// Whether a command needs etcd's pod or a container that has exited. [`crate::kubeadm`] runs those.
+/// Whether a command needs a mirror pod, which this lab's kubelets create late or never. [`crate::kubeadm`] runs those.
 pub(crate) fn needs_kubeadm_pods(line: &str) -> bool {
-    line.starts_with("kubectl ") && (line.contains(" pod etcd-") || line.ends_with(" --previous POD"))
+    line.starts_with("kubectl ") && (line.contains(" describe pod ") || line.ends_with(" --previous POD"))
 }
 
 fn run_commands(e2e: &E2eContext, steps: fn(&DiagnosisRule) -> &'static [&'static str], wanted: impl Fn(&str) -> bool) {
