@@ -38,25 +38,26 @@ const BUILD_POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub enum ProvideBinaryError {
     /// The binary is missing, and so is Go to build it.
     #[error(
-        "cannot build {binaries}: `go` is missing (the programs of etcd and Kubernetes may also lie in KUBEBUILDER_ASSETS or on the PATH)"
+        "cannot build {binaries}: `go` is missing (the programs of etcd and Kubernetes may also lie in \
+         KUBEBUILDER_ASSETS or on the PATH)"
     )]
-    NoGo {
+    GoNotFound {
         /// The names of the missing binaries.
         binaries: String,
     },
     /// There is no cache directory.
     #[error("neither XDG_CACHE_HOME nor HOME is set, so there is no folder for what is built")]
-    NoCache,
+    NoCacheDir,
     /// A file of the build could not be written.
     #[error("cannot write {}", path.display())]
-    File {
+    WriteFile {
         /// The file or directory.
         path: PathBuf,
         source: std::io::Error,
     },
     /// Go could not be run.
     #[error("cannot run `go`")]
-    Run(#[source] std::io::Error),
+    SpawnGo(#[source] std::io::Error),
     /// The Go build failed.
     #[error("building {target} failed; what go said is in {}", log.display())]
     Build {
@@ -67,13 +68,13 @@ pub enum ProvideBinaryError {
     },
     /// An installation lacks one of its binaries.
     #[error("{} is missing: delete its folder in the cache, and try again", .0.display())]
-    Missing(PathBuf),
+    IncompleteInstallation(PathBuf),
     /// micromamba did not install a package.
     #[error("cannot install from conda-forge: {0}")]
     Conda(ProcessError),
     /// Only conda-forge has Kubernetes in other versions.
     #[error("cannot install Kubernetes {0}: `micromamba` is missing")]
-    NoMicromamba(String),
+    MicromambaNotFound(String),
     /// The root file system of the kubeadm nodes could not be built.
     #[error("cannot build Debian for the nodes (`deploy/setup.sh kubeadm` installs the tools): {0}")]
     Debian(ProcessError),
@@ -97,42 +98,44 @@ pub struct AvailableLabBinary {
     pub origin: String,
 }
 
-/// Finds every binary that a lab runs, and builds the missing ones. Reports findings and build progress to `report`.
-pub fn provide_lab_binaries(report: &dyn Fn(&str)) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
-    provide_binary_groups(&LAB_BINARIES, report)
+/// Finds every binary that a lab runs, and builds the missing ones.
+pub fn provide_lab_binaries(log_progress: &dyn Fn(&str)) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
+    provide_binary_groups(&LAB_BINARIES, log_progress)
 }
 
-/// Provides the reference clients that only tests use to check the lab: the real `talosctl`.
-pub fn ensure_talosctl_installed(report: &dyn Fn(&str)) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
-    provide_binary_groups(&TALOSCTL_BINARIES, report)
+/// Provides the real `talosctl`, which tests use to check the lab.
+pub fn ensure_talosctl_installed(log_progress: &dyn Fn(&str)) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
+    provide_binary_groups(&TALOSCTL_BINARIES, log_progress)
 }
 
 /// Provides `kubectl`, `kubeadm`, `crictl`, `etcdctl` and `etcdutl`.
-pub fn provide_kubernetes_and_etcd_clis(report: &dyn Fn(&str)) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
-    provide_binary_groups(&KUBERNETES_AND_ETCD_CLIS, report)
+pub fn provide_kubernetes_and_etcd_clis(
+    log_progress: &dyn Fn(&str),
+) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
+    provide_binary_groups(&KUBERNETES_AND_ETCD_CLIS, log_progress)
 }
 
 /// Provides the binaries of real Talos nodes. The directory of `machined` also holds Talos's configuration files.
 /// `machined` is not executable, because outside its container it reboots the machine.
-pub fn provide_talos_node_binaries(report: &dyn Fn(&str)) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
-    provide_binary_groups(&TALOS_NODE_BINARIES, report)
+pub fn provide_talos_node_binaries(log_progress: &dyn Fn(&str)) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
+    provide_binary_groups(&TALOS_NODE_BINARIES, log_progress)
 }
 
 /// Provides the binaries of a kubeadm lab. With `kubernetes_version`, those of Kubernetes come from conda-forge.
 pub fn provide_kubeadm_node_binaries(
     kubernetes_version: Option<&str>,
-    report: &dyn Fn(&str),
+    log_progress: &dyn Fn(&str),
 ) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
     let mut binaries = Vec::new();
     for group in LAB_BINARIES.iter().chain(&KUBERNETES_AND_ETCD_CLIS).chain(&SCHEDULER_BINARIES) {
         let Some(version) = kubernetes_version.filter(|_| group.conda_environment.is_some()) else {
-            binaries.extend(provide_binary_groups(std::slice::from_ref(group), report)?);
+            binaries.extend(provide_binary_groups(std::slice::from_ref(group), log_progress)?);
             continue;
         };
         let environment =
             CondaEnvironment { name: CONDA_KUBERNETES.name, packages: CONDA_KUBERNETES.packages, version };
-        let directory = environment.ensure_installed(report)?;
-        let directory = directory.ok_or_else(|| ProvideBinaryError::NoMicromamba(version.to_owned()))?;
+        let directory = environment.ensure_installed(log_progress)?;
+        let directory = directory.ok_or_else(|| ProvideBinaryError::MicromambaNotFound(version.to_owned()))?;
         binaries.extend(group.binaries.iter().map(|spec| AvailableLabBinary {
             name: spec.name.to_owned(),
             version: version.to_owned(),
@@ -145,80 +148,87 @@ pub fn provide_kubeadm_node_binaries(
 
 /// Provides the Proxmox VE clients that check the lab's simulation: first `lab-proxmox`, which uses go-proxmox, then
 /// the directory of the Python clients.
-pub fn fetch_or_build_proxmox_clients(report: &dyn Fn(&str)) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
-    let mut clients = provide_binary_groups(&PROXMOX_CLIENT_BINARIES, report)?;
-    clients.push(pypi::provide_python_proxmox_clients(report)?);
+pub fn fetch_or_build_proxmox_clients(
+    log_progress: &dyn Fn(&str),
+) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
+    let mut clients = provide_binary_groups(&PROXMOX_CLIENT_BINARIES, log_progress)?;
+    clients.push(pypi::provide_python_proxmox_clients(log_progress)?);
     Ok(clients)
 }
 
 fn provide_binary_groups(
     groups: &[BinaryGroup],
-    report: &dyn Fn(&str),
+    log_progress: &dyn Fn(&str),
 ) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
     let mut binaries = Vec::new();
     for group in groups {
         let mut installed = None;
         for spec in group.binaries {
-            let binary = match group.find_existing(spec, report) {
-                Some(binary) => binary,
-                None => {
-                    let installation = match &installed {
-                        Some(installation) => installation,
-                        None => installed.insert(group.install(report)?),
-                    };
-                    AvailableLabBinary {
-                        name: spec.name.to_owned(),
-                        version: installation.version.to_owned(),
-                        path: installation.directory.join(spec.name),
-                        origin: installation.source.to_owned(),
-                    }
+            let binary = if let Some(binary) = group.find_existing(spec, log_progress) {
+                binary
+            } else {
+                let installation = match &installed {
+                    Some(installation) => installation,
+                    None => installed.insert(group.install(log_progress)?),
+                };
+                AvailableLabBinary {
+                    name: spec.name.to_owned(),
+                    version: installation.version.to_owned(),
+                    path: installation.directory.join(spec.name),
+                    origin: installation.origin.to_owned(),
                 }
             };
             // Otherwise a test could find a binary with the same name on the PATH, and use that instead.
             if !binary.path.is_file() {
-                return Err(ProvideBinaryError::Missing(binary.path));
+                return Err(ProvideBinaryError::IncompleteInstallation(binary.path));
             }
-            report(&format!("{} {} from {} ({})", binary.name, binary.version, binary.origin, binary.path.display()));
+            log_progress(&format!(
+                "{} {} from {} ({})",
+                binary.name,
+                binary.version,
+                binary.origin,
+                binary.path.display()
+            ));
             binaries.push(binary);
         }
     }
     Ok(binaries)
 }
 
-/// The binaries of one family in the cache.
+/// The binaries of one group in the cache.
 struct BinaryGroupInstallation {
     directory: PathBuf,
     version: &'static str,
     /// See [`AvailableLabBinary::origin`].
-    source: &'static str,
+    origin: &'static str,
 }
 
 impl BinaryGroup {
     /// Installs the binaries from conda-forge if possible. Otherwise builds them with Go.
-    fn install(&self, report: &dyn Fn(&str)) -> Result<BinaryGroupInstallation, ProvideBinaryError> {
+    fn install(&self, log_progress: &dyn Fn(&str)) -> Result<BinaryGroupInstallation, ProvideBinaryError> {
         if let Some(environment) = &self.conda_environment {
-            match environment.ensure_installed(report) {
+            match environment.ensure_installed(log_progress) {
                 Ok(Some(directory)) => {
                     return Ok(BinaryGroupInstallation {
                         directory,
                         version: environment.version,
-                        source: "conda-forge",
+                        origin: "conda-forge",
                     });
                 }
                 Ok(None) => {}
-                Err(error) => report(&format!("{error}; using Go instead")),
+                Err(error) => log_progress(&format!("{error}; using Go instead")),
             }
         }
-        let (directory, source) = self.build_cached(report)?;
-        Ok(BinaryGroupInstallation { directory, version: self.version, source })
+        let (directory, origin) = self.build_cached(log_progress)?;
+        Ok(BinaryGroupInstallation { directory, version: self.version, origin })
     }
 
-    fn find_existing(&self, spec: &BinarySpec, report: &dyn Fn(&str)) -> Option<AvailableLabBinary> {
+    fn find_existing(&self, spec: &BinarySpec, log_progress: &dyn Fn(&str)) -> Option<AvailableLabBinary> {
         let supported_versions = self.accepted_preinstalled_versions.as_ref()?;
         let assets = std::env::var_os("KUBEBUILDER_ASSETS").map(|directory| PathBuf::from(directory).join(spec.name));
         let candidates =
             [(assets.filter(|file| is_executable(file)), "KUBEBUILDER_ASSETS"), (find_in_path(spec.name), "PATH")];
-        for (path, source) in candidates {
+        for (path, origin) in candidates {
             let Some(path) = path else { continue };
             match self.check_version(supported_versions, &path) {
                 Ok(version) => {
@@ -226,10 +236,10 @@ impl BinaryGroup {
                         name: spec.name.to_owned(),
                         version,
                         path,
-                        origin: source.to_owned(),
+                        origin: origin.to_owned(),
                     });
                 }
-                Err(reason) => report(&format!("{} from {source} is not used: {reason}", spec.name)),
+                Err(reason) => log_progress(&format!("{} from {origin} is not used: {reason}", spec.name)),
             }
         }
         None
@@ -238,7 +248,7 @@ impl BinaryGroup {
     /// Returns the binary's version, or why the lab does not accept it.
     fn check_version(&self, supported_versions: &SupportedVersions, path: &Path) -> Result<String, String> {
         let output = Command::new(path).arg("--version").stdin(Stdio::null()).output();
-        let output = output.map_err(|e| format!("it does not run: {e}"))?;
+        let output = output.map_err(|error| format!("it does not run: {error}"))?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         let Some((version, major, minor)) = find_version(&text) else {
             return Err("it does not say its version".to_owned());
@@ -253,7 +263,7 @@ impl BinaryGroup {
     }
 
     /// Builds the binaries unless they are cached. Returns their directory, and `cache` or `built`.
-    fn build_cached(&self, report: &dyn Fn(&str)) -> Result<(PathBuf, &'static str), ProvideBinaryError> {
+    fn build_cached(&self, log_progress: &dyn Fn(&str)) -> Result<(PathBuf, &'static str), ProvideBinaryError> {
         let files = [("go.mod", self.go_mod), ("go.sum", self.go_sum)]
             .into_iter()
             .chain(self.lab_go_source_files.iter().copied());
@@ -276,13 +286,13 @@ impl BinaryGroup {
         }
         let go = find_in_path("go").ok_or_else(|| {
             let names: Vec<&str> = self.binaries.iter().map(|spec| spec.name).collect();
-            ProvideBinaryError::NoGo { binaries: names.join(", ") }
+            ProvideBinaryError::GoNotFound { binaries: names.join(", ") }
         })?;
-        remove_abandoned(&cache, &hash);
+        remove_abandoned_builds(&cache, &hash);
         let work_dir = cache.join(format!("{hash}.building-{}", std::process::id()));
         let file_error = |path: &Path| {
             let path = path.to_owned();
-            move |source| ProvideBinaryError::File { path, source }
+            move |source| ProvideBinaryError::WriteFile { path, source }
         };
         let output_dir = work_dir.join("programs");
         std::fs::create_dir_all(&output_dir).map_err(file_error(&output_dir))?;
@@ -290,7 +300,7 @@ impl BinaryGroup {
             std::fs::write(work_dir.join(name), text).map_err(file_error(&work_dir.join(name)))?;
         }
         for spec in self.binaries {
-            self.build(&go, spec, &work_dir, report)?;
+            self.build(&go, spec, &work_dir, log_progress)?;
             if !spec.is_safe_outside_container {
                 let built = output_dir.join(spec.name);
                 std::fs::set_permissions(&built, std::fs::Permissions::from_mode(0o600)).map_err(file_error(&built))?;
@@ -299,7 +309,7 @@ impl BinaryGroup {
         for (module, relative_path, name) in self.copied_module_files {
             let found =
                 Command::new(&go).current_dir(&work_dir).args(["list", "-m", "-f", "{{.Dir}}", module]).output();
-            let found = String::from_utf8_lossy(&found.map_err(ProvideBinaryError::Run)?.stdout).trim().to_owned();
+            let found = String::from_utf8_lossy(&found.map_err(ProvideBinaryError::SpawnGo)?.stdout).trim().to_owned();
             let path = Path::new(&found).join(relative_path);
             std::fs::copy(&path, output_dir.join(name)).map_err(file_error(&path))?;
         }
@@ -317,14 +327,14 @@ impl BinaryGroup {
         go: &Path,
         spec: &BinarySpec,
         work_dir: &Path,
-        report: &dyn Fn(&str),
+        log_progress: &dyn Fn(&str),
     ) -> Result<(), ProvideBinaryError> {
         let log = work_dir.join(format!("{}.log", spec.name));
-        let file_error = |source| ProvideBinaryError::File { path: log.clone(), source };
+        let file_error = |source| ProvideBinaryError::WriteFile { path: log.clone(), source };
         let output = std::fs::File::create(&log).map_err(file_error)?;
         let errors = output.try_clone().map_err(file_error)?;
         let target = format!("{} of {} {}", spec.name, self.name, self.version);
-        report(&format!(
+        log_progress(&format!(
             "building {target} from its Go module, once; about {1} for all of {0}",
             self.name, self.typical_build_duration
         ));
@@ -342,15 +352,15 @@ impl BinaryGroup {
             .stdout(output)
             .stderr(errors)
             .spawn()
-            .map_err(ProvideBinaryError::Run)?;
+            .map_err(ProvideBinaryError::SpawnGo)?;
         let mut reported_at = started_at;
         loop {
-            if let Some(status) = child.try_wait().map_err(ProvideBinaryError::Run)? {
+            if let Some(status) = child.try_wait().map_err(ProvideBinaryError::SpawnGo)? {
                 return if status.success() { Ok(()) } else { Err(ProvideBinaryError::Build { target, log }) };
             }
             if reported_at.elapsed() >= PROGRESS_INTERVAL {
                 reported_at = Instant::now();
-                report(&format!("building {target}: {} s so far", started_at.elapsed().as_secs()));
+                log_progress(&format!("building {target}: {} s so far", started_at.elapsed().as_secs()));
             }
             std::thread::sleep(BUILD_POLL_INTERVAL);
         }
@@ -359,7 +369,7 @@ impl BinaryGroup {
 
 /// Removes the directories of killed builds, recognized by a process ID in their name that no longer exists. Ignores
 /// errors, because a leftover only takes up space.
-fn remove_abandoned(cache: &Path, hash: &str) {
+fn remove_abandoned_builds(cache: &Path, hash: &str) {
     for entry in std::fs::read_dir(cache).into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         let builder = name.strip_prefix(hash).and_then(|rest| rest.strip_prefix(".building-"));
@@ -372,7 +382,7 @@ fn remove_abandoned(cache: &Path, hash: &str) {
 fn binary_cache_dir() -> Result<PathBuf, ProvideBinaryError> {
     let absolute = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let cache = absolute("XDG_CACHE_HOME").or_else(|| absolute("HOME").map(|home| home.join(".cache")));
-    cache.map(|cache| cache.join("defib-lab")).ok_or(ProvideBinaryError::NoCache)
+    cache.map(|cache| cache.join("defib-lab")).ok_or(ProvideBinaryError::NoCacheDir)
 }
 
 /// Returns the version that a binary reports for `--version`, without a leading `v`.

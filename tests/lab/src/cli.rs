@@ -2,7 +2,7 @@
 //!
 //! Results go to stdout and progress to stderr. Exit codes: 0 success, 1 failure (including a drill that was not `ok`),
 //! 2 usage error. With `--output json`, stdout holds exactly one object.
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "the command line's own edge")]
+#![expect(clippy::print_stdout, clippy::print_stderr, reason = "this module prints the command's output")]
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -54,8 +54,8 @@ enum LabCommand {
     /// Find, install or build the etcd, Kubernetes and Talos binaries (needed once; takes several minutes)
     Build {
         /// Also install the test-only tools (real Talos, the Kubernetes, etcd and Proxmox VE clients, and axe-core)
-        #[arg(long)]
-        judges: bool,
+        #[arg(long = "judges")]
+        with_test_tools: bool,
     },
     /// Start the lab and show how to use it
     Up {
@@ -120,21 +120,22 @@ enum LabCommand {
     /// Repeat a drill with and without defib and summarize the results
     Repeat(RepeatArgs),
     /// Interrupt defib during kubelet restarts and check that the kubelets start again
-    LostCaller(ClientDisconnectDrillArgs),
+    #[command(name = "lost-caller")]
+    ClientDisconnect(ClientDisconnectDrillArgs),
     /// Run a command on a node or on the defib host
     Exec {
         /// Run as part of this node component
-        #[arg(long, hide = true, value_parser = parse_component)]
-        part: Option<LabComponent>,
+        #[arg(long = "part", value_name = "PART", hide = true, value_parser = parse_component)]
+        component: Option<LabComponent>,
         /// Detach from the terminal
         #[arg(long, hide = true)]
         detach: bool,
         /// cp1, cp2, cp3, worker1, worker2, pve1, pve2, ops or bridge
-        #[arg(value_parser = parse_namespace)]
-        place: LabNamespace,
+        #[arg(value_name = "PLACE", value_parser = parse_namespace)]
+        namespace: LabNamespace,
         /// The command and its arguments
-        #[arg(last = true, required = true)]
-        line: Vec<String>,
+        #[arg(value_name = "LINE", last = true, required = true)]
+        command_line: Vec<String>,
     },
     /// Forward a localhost port to the same port on the defib host, until `down`
     Relay {
@@ -143,26 +144,26 @@ enum LabCommand {
     },
     #[command(hide = true)]
     ProxmoxHosts,
-    #[command(hide = true)]
-    Collector,
-    #[command(hide = true)]
-    Neighbour {
+    #[command(name = "collector", hide = true)]
+    LogCollector,
+    #[command(name = "neighbour", hide = true)]
+    NeighborVmWorkload {
         id: u64,
-        #[arg(value_parser = parse_guest_workload)]
-        work: GuestWorkload,
+        #[arg(value_name = "WORK", value_parser = parse_guest_workload)]
+        workload: GuestWorkload,
     },
     #[command(hide = true)]
     Machined {
         #[arg(value_parser = parse_node)]
         node: LabNode,
     },
-    #[command(hide = true)]
-    Join {
+    #[command(name = "join", hide = true)]
+    RejoinEtcd {
         #[arg(value_parser = parse_node)]
         node: LabNode,
     },
-    #[command(hide = true)]
-    TalosImages,
+    #[command(name = "talos-images", hide = true)]
+    TalosImageRegistry,
     #[command(hide = true)]
     TalosNode {
         #[arg(value_parser = parse_node)]
@@ -186,8 +187,8 @@ struct StandaloneProxmoxArgs {
     #[arg(long, value_name = "ADDRESS:PORT", default_value_t = SocketAddr::from((Ipv4Addr::LOCALHOST, PROXMOX_PORT)))]
     listen: SocketAddr,
     /// Listen address of the host pve2
-    #[arg(long, value_name = "ADDRESS:PORT", default_value_t = SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))]
-    beside: SocketAddr,
+    #[arg(long = "beside", value_name = "ADDRESS:PORT", default_value_t = SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))]
+    pve2_listen_address: SocketAddr,
     /// Write the CA certificate to this file
     #[arg(long, value_name = "FILE")]
     ca_out: PathBuf,
@@ -276,7 +277,10 @@ fn parse_fault(text: &str) -> Result<LabFaultKind, ParseFaultError> {
 }
 
 fn parse_guest_workload(text: &str) -> Result<GuestWorkload, String> {
-    GuestWorkload::ALL.into_iter().find(|work| work.name() == text).ok_or_else(|| format!("unknown workload {text:?}"))
+    GuestWorkload::ALL
+        .into_iter()
+        .find(|workload| workload.name() == text)
+        .ok_or_else(|| format!("unknown workload {text:?}"))
 }
 
 fn parse_release(text: &str) -> Result<ProxmoxRelease, String> {
@@ -320,25 +324,25 @@ pub(crate) fn main() -> ExitCode {
     }
 }
 
-fn build_binaries(json: bool, judges: bool) -> Result<(), CliError> {
-    let mut programs = defib_lab::provide_lab_binaries(&print_progress)?;
-    if judges {
-        programs.extend(defib_lab::ensure_talosctl_installed(&print_progress)?);
-        programs.extend(defib_lab::provide_kubernetes_and_etcd_clis(&print_progress)?);
-        programs.extend(defib_lab::provide_talos_node_binaries(&print_progress)?);
+fn build_binaries(json: bool, with_test_tools: bool) -> Result<(), CliError> {
+    let mut binaries = defib_lab::provide_lab_binaries(&print_progress)?;
+    if with_test_tools {
+        binaries.extend(defib_lab::ensure_talosctl_installed(&print_progress)?);
+        binaries.extend(defib_lab::provide_kubernetes_and_etcd_clis(&print_progress)?);
+        binaries.extend(defib_lab::provide_talos_node_binaries(&print_progress)?);
         let kubeadm_programs = defib_lab::provide_kubeadm_node_binaries(None, &print_progress)?;
-        programs.extend(kubeadm_programs.into_iter().filter(|program| program.name == "kube-scheduler"));
-        programs.extend(defib_lab::fetch_or_build_proxmox_clients(&print_progress)?);
-        programs.push(defib_lab::provide_axe_core(&print_progress)?);
+        binaries.extend(kubeadm_programs.into_iter().filter(|program| program.name == "kube-scheduler"));
+        binaries.extend(defib_lab::fetch_or_build_proxmox_clients(&print_progress)?);
+        binaries.push(defib_lab::provide_axe_core(&print_progress)?);
     }
-    print_result(json, &programs, "all binaries are installed");
+    print_result(json, &binaries, "all binaries are installed");
     Ok(())
 }
 
 fn run(cli: LabCli) -> Result<ExitCode, CliError> {
     let json = cli.output == LabOutputFormat::Json;
     match cli.command {
-        LabCommand::Build { judges } => build_binaries(json, judges)?,
+        LabCommand::Build { with_test_tools } => build_binaries(json, with_test_tools)?,
         LabCommand::Up { kubeadm: true, kubernetes, .. } => start_kubeadm_lab(kubernetes.as_deref(), json)?,
         LabCommand::Up { back_off_cap, in_memory, talos, workers, .. } => {
             let lab = Lab::up(&LabUpOptions {
@@ -381,11 +385,11 @@ fn run(cli: LabCli) -> Result<ExitCode, CliError> {
         }
         LabCommand::Drill(args) => return run_drill(args, json),
         LabCommand::Repeat(args) => return run_repeat(args, json),
-        LabCommand::LostCaller(args) => return run_client_disconnect(args, json),
-        LabCommand::Exec { part, detach, place, line } => {
-            let (program, arguments) = line.split_first().ok_or("no command given")?;
+        LabCommand::ClientDisconnect(args) => return run_client_disconnect(args, json),
+        LabCommand::Exec { component, detach, namespace, command_line } => {
+            let (program, arguments) = command_line.split_first().ok_or("no command given")?;
             return Err(defib_lab::exec_at_target(
-                ExecTarget { namespace: place, component: part, detaches_from_terminal: detach },
+                ExecTarget { namespace, component, detaches_from_terminal: detach },
                 program,
                 arguments,
             )
@@ -394,11 +398,11 @@ fn run(cli: LabCli) -> Result<ExitCode, CliError> {
         LabCommand::Relay { port } => defib_lab::run_port_relay(port)?,
         LabCommand::Proxmox(args) => serve_standalone_proxmox(args, json)?,
         LabCommand::ProxmoxHosts => proxmox::serve_mock_proxmox_hosts()?,
-        LabCommand::Collector => drill::run_memory_holding_log_collector()?,
-        LabCommand::Neighbour { id, work } => proxmox::run_workload(id, work)?,
-        LabCommand::Join { node } => defib_lab::rejoin_as_learner(node)?,
+        LabCommand::LogCollector => drill::run_memory_holding_log_collector()?,
+        LabCommand::NeighborVmWorkload { id, workload } => proxmox::run_workload(id, workload)?,
+        LabCommand::RejoinEtcd { node } => defib_lab::rejoin_as_learner(node)?,
         LabCommand::Machined { node } => defib_lab::run_machined(node, &defib_lab::find_lab_binary()?)?,
-        LabCommand::TalosImages => defib_lab::serve_registry()?,
+        LabCommand::TalosImageRegistry => defib_lab::serve_registry()?,
         LabCommand::TalosNode { node } => match defib_lab::exec_machined(node)? {},
         LabCommand::KubeadmNode { node } => match defib_lab::exec_systemd(node)? {},
         LabCommand::VipAgent { node } => defib_lab::vip_agent::run_vip_agent(vip_agent_options(node))?,
@@ -439,28 +443,29 @@ fn inject_fault(fault: LabFault, state: Option<PathBuf>) -> Result<(), CliError>
 }
 
 fn serve_standalone_proxmox(args: StandaloneProxmoxArgs, json: bool) -> Result<(), CliError> {
-    let StandaloneProxmoxArgs { listen, beside, ca_out: ca, state, release } = args;
+    let StandaloneProxmoxArgs { listen, pve2_listen_address, ca_out: ca, state, release } = args;
     let inventory = state.unwrap_or_else(|| ca.with_extension("state.json"));
-    let ready = |serving: &ProxmoxConnectionDetails| print_result(json, serving, &standalone_usage(serving));
+    let on_ready =
+        |connection: &ProxmoxConnectionDetails| print_result(json, connection, &standalone_usage(connection));
     proxmox::run_standalone(
         StandaloneProxmoxOptions {
             pve1_listen_address: listen,
-            pve2_listen_address: beside,
+            pve2_listen_address,
             ca_file: ca,
             inventory_file: inventory,
             release,
         },
-        ready,
+        on_ready,
     )?;
     Ok(())
 }
 
-fn standalone_usage(serving: &ProxmoxConnectionDetails) -> String {
+fn standalone_usage(connection: &ProxmoxConnectionDetails) -> String {
     let hosts: Vec<String> =
-        serving.host_addresses.iter().map(|(host, address)| format!("{host} https://{address}")).collect();
-    let tokens: String = serving.token_secrets.iter().map(|(name, secret)| format!("  {name}={secret}\n")).collect();
-    let ca = serving.ca_file.display();
-    let state = serving.inventory_file.display();
+        connection.host_addresses.iter().map(|(host, address)| format!("{host} https://{address}")).collect();
+    let tokens: String = connection.token_secrets.iter().map(|(name, secret)| format!("  {name}={secret}\n")).collect();
+    let ca = connection.ca_file.display();
+    let state = connection.inventory_file.display();
     format!(
         "
 Mock Proxmox VE with simulated VMs: {hosts}
@@ -552,7 +557,7 @@ The lab is reachable only through the ops host ({DEFIB_HOST_ADDRESS}):
 
   defib-lab exec ops -- PROGRAM …                       run a command there
   defib-lab exec ops -- defib run --config {config}
-  defib-lab exec ops -- talosctl --talosconfig {talos} -e {own} -n {own} version   (contexts lab, reader, admin)
+  defib-lab exec ops -- talosctl --talosconfig {talos} -e {cp1} -n {cp1} version   (contexts lab, reader, admin)
   defib-lab exec ops -- kubectl --kubeconfig {kube} get nodes
   defib-lab break freeze cp3 · break hang-etcd cp2 · break kill-kube-apiserver cp1 · heal
   defib-lab break noisy-neighbours · break hang-qemu cp1
@@ -565,7 +570,7 @@ Logs: {run}/cpN/*.log; Talos API calls: {run}/cpN/calls.jsonl; certificates: {pk
         nodes = nodes.join(", "),
         config = layout.observe_mode_config_file().display(),
         talos = layout.talosconfig_file().display(),
-        own = LabNode::Cp1.address(),
+        cp1 = LabNode::Cp1.address(),
         kube = layout.kubeconfig_file().display(),
         pki = layout.pki_dir().display(),
         pve1 = LabHypervisorHost::Pve1.address(),

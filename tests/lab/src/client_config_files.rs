@@ -1,4 +1,7 @@
 //! Writes the files for users of the lab, other than the talosconfig: a kubeconfig, and configurations for defib.
+//!
+//! A drill is a scripted outage. In defib's configuration, `arm` lists the allowed playbooks, `canaries` the network
+//! check addresses, and `lifeline` is the API fallback.
 
 use crate::layout::{
     API_SERVER_PORT, FALLBACK_API_PROXY_ADDRESS, GATEWAY_ADDRESS, LabHypervisorHost, LabLayout, LabNode, PROXMOX_PORT,
@@ -34,11 +37,13 @@ pub enum ClientConfigFilesError {
     #[error(transparent)]
     Write(#[from] NodeFileError),
     /// The built-in playbook lacks the text that the drill shortens.
-    #[error("playbooks/restart-kubelet.yaml does not hold {:?} exactly once, so the drill cannot shorten it", POD_SETTLED_REPLACEMENT.0)]
+    #[error(
+        "playbooks/restart-kubelet.yaml does not hold {:?} exactly once, so the drill cannot shorten it",
+        POD_SETTLED_REPLACEMENT.0
+    )]
     PodSettledTextNotUnique,
 }
 
-/// Writes all files.
 pub(crate) fn write_kubeconfig_and_defib_configs(layout: &LabLayout) -> Result<(), ClientConfigFilesError> {
     write_file(
         &layout.kubeconfig_file(),
@@ -72,12 +77,12 @@ pub(crate) fn write_all_playbooks_config(layout: &LabLayout) -> Result<(), Clien
 }
 
 /// `vm_playbooks` lists the playbooks that may act through Proxmox. The hypervisor is configured only if there are any.
-fn render_config(mode: &str, journal: &str, playbooks: Option<&str>, vm_playbooks: &[&str]) -> String {
-    let playbooks = playbooks.map_or_else(String::new, |dir| {
+fn render_config(mode: &str, journal: &str, playbooks_dir: Option<&str>, vm_playbooks: &[&str]) -> String {
+    let playbooks = playbooks_dir.map_or_else(String::new, |dir| {
         format!("# Replaces a shipped playbook by name: the drill's is less patient, and says why.\nplaybooks: {dir}\n")
     });
     // A playbook with shorter delays than the built-in one is a different playbook, which no drill has proven.
-    let allow_key = if playbooks.is_empty() { "arm" } else { "arm-unproven" };
+    let allow_key = if playbooks_dir.is_none() { "arm" } else { "arm-unproven" };
     let allowed = [&["restart-kubelet"], vm_playbooks].concat().join(", ");
     let endpoints = LabHypervisorHost::ALL.map(|host| format!("https://{}:{PROXMOX_PORT}", host.address())).join(", ");
     let hypervisors = format!(
@@ -117,9 +122,9 @@ canaries: [\"{GATEWAY_ADDRESS}:9\"]
     etcd: {{ ca: pki/etcd-ca.crt, certificate: pki/defib-etcd.crt, key: pki/defib-etcd.key }}
     talos: {{ talosconfig: talosconfig, context: lab }}
     # An address on the ops host that leads to a ready API server whatever the VIP does, and a kubeconfig for it.
-    lifeline: {{ listen: \"{lifeline}\", kubeconfig: {{ file: lifeline.kubeconfig, from: kubeconfig }} }}
+    lifeline: {{ listen: \"{api_fallback}\", kubeconfig: {{ file: lifeline.kubeconfig, from: kubeconfig }} }}
 ",
-        lifeline = std::net::SocketAddr::from(FALLBACK_API_PROXY_ADDRESS),
+        api_fallback = std::net::SocketAddr::from(FALLBACK_API_PROXY_ADDRESS),
     )
 }
 
@@ -130,7 +135,8 @@ fn drill_playbook(builtin: &str) -> Result<String, ClientConfigFilesError> {
         return Err(ClientConfigFilesError::PodSettledTextNotUnique);
     }
     Ok(format!(
-        "# The drill's copy. It differs from the shipped playbook in one place: `{original}` reads `{short}`. In earnest a pod
+        "# The drill's copy. It differs from the shipped playbook in one place: `{original}` reads `{short}`. \
+In earnest a pod
 # must have been left alone for minutes before its kubelet is restarted; in the drill the lab itself ends what kills
 # the API servers at a known moment, and the drill measures how fast service is back after it.
 {}",

@@ -54,13 +54,13 @@ use crate::{Lab, LabError};
 /// The names of all drills.
 pub const DRILL_NAMES: [&str; 5] =
     [BACK_OFF_DRILL, vip_lost::NAME, HOST_STARVED_DRILL, STARVATION_AND_FREEZE_DRILL, APISERVER_OOM_DRILL];
-/// The drill of incident A's end.
+/// API servers stay in CrashLoopBackOff after etcd has recovered.
 pub const BACK_OFF_DRILL: &str = crash_loop_back_off::NAME;
-/// The drill of incident A's beginning, where defib may help at once.
+/// Other VMs starve the control plane of CPU, and defib may act at once.
 pub const HOST_STARVED_DRILL: &str = host_starved::NAME;
-/// The drill of the whole of incident A.
+/// CPU starvation, a frozen VM and API servers in CrashLoopBackOff, all in one outage.
 pub const STARVATION_AND_FREEZE_DRILL: &str = cpu_starvation_and_frozen_machine::NAME;
-/// The drill of incident B. It starts its own lab.
+/// The kernel OOM-kills an API server and a worker's kubelet. This drill starts its own lab.
 pub const APISERVER_OOM_DRILL: &str = oom_outage::NAME;
 
 /// Which drill to run, and how to report it.
@@ -134,7 +134,7 @@ pub fn run_named_drill(options: &DrillOptions) -> Result<DrillVerdict, DrillErro
     if !DRILL_NAMES.contains(&options.name.as_str()) {
         return Err(DrillError::Unknown(options.name.clone()));
     }
-    let binary =
+    let defib_binary =
         if options.with_defib { Some(defib_process::find_defib_binary(options.defib_binary.clone())?) } else { None };
     let timeline = Arc::new(DrillTimeline::new(options.timeline_output));
     let (lab, started_lab) = match options.name.as_str() {
@@ -143,9 +143,9 @@ pub fn run_named_drill(options: &DrillOptions) -> Result<DrillVerdict, DrillErro
         }
         _ => context::attach_or_start_lab(&timeline)?,
     };
-    let claim = lab.lock_exclusively()?;
-    let verdict = perform(&options.name, &lab, binary.clone(), &timeline);
-    drop(claim);
+    let lab_lock = lab.lock_exclusively()?;
+    let verdict = run_drill_on_lab(&options.name, &lab, defib_binary.clone(), &timeline);
+    drop(lab_lock);
     // Save the artifacts even without a verdict, when they are needed most, and before the lab's logs are gone.
     let saved = options
         .artifacts_dir
@@ -160,16 +160,20 @@ pub fn run_named_drill(options: &DrillOptions) -> Result<DrillVerdict, DrillErro
     };
     if let Ok(verdict) = &verdict {
         timeline.append_raw(&verdict_table::render_table(verdict, options.with_defib));
-        let mut next = None;
-        if let (Some(binary), Some(dir)) = (&binary, &options.artifacts_dir) {
+        let mut history_command = None;
+        if let (Some(defib_binary), Some(dir)) = (&defib_binary, &options.artifacts_dir) {
             let current_dir = std::env::current_dir().unwrap_or_default();
-            let binary = options.defib_binary.as_ref().unwrap_or(binary);
+            let defib_binary = options.defib_binary.as_ref().unwrap_or(defib_binary);
             timeline.append_raw(&format!(
                 "\n{}",
-                next.insert(verdict_table::history_command(binary, &artifacts::saved_config_path(dir), &current_dir))
+                history_command.insert(verdict_table::history_command(
+                    defib_binary,
+                    &artifacts::saved_config_path(dir),
+                    &current_dir
+                ))
             ));
         }
-        timeline.append_to_brief_only(&verdict_table::brief_summary(verdict, options.with_defib, next));
+        timeline.append_to_brief_only(&verdict_table::brief_summary(verdict, options.with_defib, history_command));
     }
     if let Some(dir) = &options.artifacts_dir {
         artifacts::save_timeline_and_verdict(dir, &timeline.text(), verdict.as_ref().ok())?;
@@ -180,13 +184,13 @@ pub fn run_named_drill(options: &DrillOptions) -> Result<DrillVerdict, DrillErro
     Ok(verdict)
 }
 
-fn perform(
+fn run_drill_on_lab(
     name: &str,
     lab: &Lab,
-    binary: Option<PathBuf>,
+    defib_binary: Option<PathBuf>,
     timeline: &Arc<DrillTimeline>,
 ) -> Result<DrillVerdict, DrillError> {
-    let mut context = DrillContext::new(lab, binary, Arc::clone(timeline))?;
+    let mut context = DrillContext::new(lab, defib_binary, Arc::clone(timeline))?;
     match name {
         vip_lost::NAME => vip_lost::run_drill(&mut context),
         host_starved::NAME => host_starved::run_drill(&mut context),

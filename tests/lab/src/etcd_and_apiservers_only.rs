@@ -16,18 +16,18 @@ use crate::system::process::spawn_detached;
 impl Lab {
     /// Starts three etcd members and three API servers and waits until each is ready, about ten seconds.
     pub fn start_etcd_and_apiservers_only(options: &LabUpOptions) -> Result<Self, LabError> {
-        let (lab, programs, _lock) = Self::prepare_files_and_network(options)?;
+        let (lab, binaries, _lock) = Self::prepare_files_and_network(options)?;
         for component in [LabComponent::Etcd, LabComponent::KubeApiserver] {
             for node in LabNode::CONTROL_PLANES {
                 lab.start_component_without_kubelet(node, component)?;
             }
         }
         lab.await_apiservers_ready(&LabNode::CONTROL_PLANES)?;
-        lab.mark_ready(programs, options)?;
+        lab.mark_ready(binaries, options)?;
         Ok(lab)
     }
 
-    /// Starts an exited component of a bare lab. Anything but an API server is treated as etcd.
+    /// Starts an exited component of a lab without kubelets. Anything but an API server is treated as etcd.
     pub fn start_component_without_kubelet(&self, node: LabNode, component: LabComponent) -> Result<(), LabError> {
         let started = Instant::now();
         while self.is_component_running(node, component) {
@@ -68,7 +68,7 @@ impl Lab {
         }
     }
 
-    /// Builds `defib-lab exec` for `place` with `options`, up to where the command's own arguments begin.
+    /// Builds `defib-lab exec` for `namespace` with `options`, up to where the command's own arguments begin.
     pub fn command_in_namespace(&self, namespace: LabNamespace, options: &[&str]) -> Command {
         let mut command = Command::new(self.lab_binary_path());
         command.arg("exec").args(options).args([namespace.name(), "--"]);

@@ -47,8 +47,8 @@ pub struct ExecTarget {
 ///
 /// On a kubeadm node, the binary is one of the node's own and runs in all of its namespaces, as on its console.
 pub fn exec_at_target(target: ExecTarget, program: &str, arguments: &[String]) -> ExecError {
-    if let Err(e) = join_namespace_and_cgroup(target) {
-        return e;
+    if let Err(error) = join_namespace_and_cgroup(target) {
+        return error;
     }
     let layout = LabLayout::default();
     let mut command = match (target.namespace, target.component) {

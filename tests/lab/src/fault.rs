@@ -3,8 +3,8 @@
 //! *Kill* terminates a component's processes; their supervisor restarts them. *Hang* suspends processes: the kernel
 //! still accepts connections for them. *Freeze* also takes the node's link down, because a frozen machine does not
 //! answer ARP while a frozen cgroup's kernel does. *Starve* leaves a node a small fraction of a CPU, *slow-disk* limits
-//! its etcd to a few writes per second, *clock* skews the clock that its machined reports. *Starve-ops* does to the ops
-//! host what *starve* does to a node. Hypervisor faults are in [`crate::proxmox`]. Slow or lossy links are not
+//! its etcd to a few writes per second, *clock* skews the clock that its machined reports. *Starve-ops* starves the
+//! defib host, whose namespace is named `ops`. Hypervisor faults are in [`crate::proxmox`]. Slow or lossy links are not
 //! simulated.
 
 use std::fmt;
@@ -74,18 +74,23 @@ pub enum FaultError {
     Throttle(#[from] ThrottleError),
     /// The clock's offset could not be written.
     #[error("cannot put off the clock of {node}")]
-    Clock { node: LabNode, source: std::io::Error },
+    ClockOffset { node: LabNode, source: std::io::Error },
     /// A hypervisor operation failed.
     #[error(transparent)]
     Hypervisor(Box<LabError>),
     /// The component does not run.
-    #[error("no {part} runs on {node}")]
-    NotRunning { part: LabComponent, node: LabNode },
+    #[error("no {component} runs on {node}")]
+    NotRunning { component: LabComponent, node: LabNode },
 }
 
 /// The text is not the name of a fault.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a fault: freeze, hang, starve, slow-disk, no-talos, lose-vip, clock, clock=MS, isolate-ops, starve-ops, kill- or hang- with a part ({parts}), or beneath the nodes {beneath}", parts = component_names(), beneath = HypervisorFault::format_all_names())]
+#[error(
+    "{0:?} is not a fault: freeze, hang, starve, slow-disk, no-talos, lose-vip, clock, clock=MS, isolate-ops, \
+     starve-ops, kill- or hang- with a part ({components}), or beneath the nodes {hypervisor_faults}",
+    components = component_names(),
+    hypervisor_faults = HypervisorFault::format_all_names()
+)]
 pub struct ParseFaultError(pub String);
 
 fn component_names() -> String {
@@ -95,9 +100,9 @@ fn component_names() -> String {
 /// A kind of fault, as named on the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LabFaultKind {
-    /// `kill-PART`
+    /// `kill-COMPONENT`
     Kill(LabComponent),
-    /// `hang-PART`, or `hang` for `None`.
+    /// `hang-COMPONENT`, or `hang` for `None`.
     Hang(Option<LabComponent>),
     /// `freeze`
     FreezeAndDisconnect,
@@ -114,7 +119,7 @@ pub enum LabFaultKind {
     /// `isolate-ops`
     IsolateDefibHost,
     /// `starve-ops`
-    StarveDefibHost,
+    StarveDefibHostCpu,
     /// `hang-qemu` and others
     Hypervisor(HypervisorFault),
 }
@@ -124,7 +129,7 @@ impl LabFaultKind {
     pub fn to_fault_on_node(self, node: Option<LabNode>) -> Option<LabFault> {
         match (self, node) {
             (Self::IsolateDefibHost, _) => Some(LabFault::IsolateDefibHost),
-            (Self::StarveDefibHost, _) => Some(LabFault::StarveDefibHostCpu),
+            (Self::StarveDefibHostCpu, _) => Some(LabFault::StarveDefibHostCpu),
             (Self::Hypervisor(fault), node) if fault.needs_node() => {
                 node.map(|node| LabFault::Hypervisor(fault, Some(node)))
             }
@@ -146,8 +151,7 @@ impl FromStr for LabFaultKind {
     type Err = ParseFaultError;
 
     fn from_str(text: &str) -> Result<Self, ParseFaultError> {
-        let find_component =
-            |name: &str| LabComponent::ALL.into_iter().find(|find_component| find_component.name() == name);
+        let find_component = |name: &str| LabComponent::ALL.into_iter().find(|component| component.name() == name);
         match text {
             "freeze" => Some(Self::FreezeAndDisconnect),
             "hang" => Some(Self::Hang(None)),
@@ -157,7 +161,7 @@ impl FromStr for LabFaultKind {
             "no-talos" => Some(Self::CloseTalosPort),
             "lose-vip" => Some(Self::LoseVip),
             "isolate-ops" => Some(Self::IsolateDefibHost),
-            "starve-ops" => Some(Self::StarveDefibHost),
+            "starve-ops" => Some(Self::StarveDefibHostCpu),
             _ => {
                 if let Some(fault) = HypervisorFault::from_name(text) {
                     return Ok(Self::Hypervisor(fault));
@@ -204,7 +208,7 @@ pub(crate) fn inject_fault(fault: LabFault, lab: &Lab) -> Result<(), FaultError>
         LabFault::Hang(node, Some(component)) => {
             let names = cgroups_of(component, node, cgroups);
             if names.is_empty() {
-                return Err(FaultError::NotRunning { part: component, node });
+                return Err(FaultError::NotRunning { component, node });
             }
             Ok(names.iter().try_for_each(|name| cgroups.freeze(name))?)
         }
@@ -222,7 +226,7 @@ pub(crate) fn inject_fault(fault: LabFault, lab: &Lab) -> Result<(), FaultError>
             Ok(cgroup_limits::set_write_iops_limit(cgroups, &etcd, &layout.node_dir(node), Some(SLOW_WRITES_PER_S))?)
         }
         LabFault::SkewClock(node, skew_ms) => std::fs::write(layout.clock_offset_file(node), skew_ms.to_string())
-            .map_err(|source| FaultError::Clock { node, source }),
+            .map_err(|source| FaultError::ClockOffset { node, source }),
         LabFault::CloseTalosPort(node) => {
             Ok(network::set_port_closed(layout, LabNamespace::Node(node), TALOS_PORT, true)?)
         }
@@ -276,7 +280,9 @@ pub(crate) fn remove_fault(fault: LabFault, lab: &Lab) -> Result<(), FaultError>
             Ok(())
         }
         LabFault::SkewClock(node, _) => match std::fs::remove_file(layout.clock_offset_file(node)) {
-            Err(source) if source.kind() != std::io::ErrorKind::NotFound => Err(FaultError::Clock { node, source }),
+            Err(source) if source.kind() != std::io::ErrorKind::NotFound => {
+                Err(FaultError::ClockOffset { node, source })
+            }
             _ => Ok(()),
         },
         LabFault::CloseTalosPort(node) => {
@@ -368,7 +374,7 @@ pub(crate) fn signal_component(
 ) -> Result<(), FaultError> {
     let pids = processes_of(component, node, cgroups);
     if pids.is_empty() {
-        return Err(FaultError::NotRunning { part: component, node });
+        return Err(FaultError::NotRunning { component, node });
     }
     for pid in pids {
         // The process may have exited in the meantime, which is fine.

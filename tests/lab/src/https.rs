@@ -44,11 +44,11 @@ pub enum LabHttpsError {
     #[error("http exchange with {address} failed")]
     Exchange { address: SocketAddr, source: Box<dyn std::error::Error + Send + Sync> },
     /// No response arrived within the deadline.
-    #[error("no answer from {address} within {} ms", deadline.as_millis())]
+    #[error("no answer from {address} within {} ms", timeout.as_millis())]
     Timeout {
         address: SocketAddr,
-        /// The whole exchange's deadline.
-        deadline: Duration,
+        /// The timeout of the whole exchange.
+        timeout: Duration,
     },
 }
 
@@ -84,28 +84,28 @@ impl LabHttpsClient {
         Ok(Self { connector: TlsConnector::from(Arc::new(config)) })
     }
 
-    /// Sends one request with a JSON or empty `body`, and reads the whole response within `deadline`.
+    /// Sends one request with a JSON or empty `body`, and reads the whole response within `timeout`.
     pub(crate) async fn send(
         &self,
         address: SocketAddr,
         (method, path, body): (Method, &str, Vec<u8>),
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<LabResponse, LabHttpsError> {
-        self.send_with_body_limit(address, (method, path, body), MAX_BODY_BYTES, deadline).await
+        self.send_with_body_limit(address, (method, path, body), MAX_BODY_BYTES, timeout).await
     }
 
-    /// Like [`Self::ask`], for a response body of at most `max_bytes`.
+    /// Like [`Self::send`], for a response body of at most `max_bytes`.
     pub(crate) async fn send_with_body_limit(
         &self,
         address: SocketAddr,
         (method, path, body): (Method, &str, Vec<u8>),
         max_bytes: usize,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<LabResponse, LabHttpsError> {
         let request = build_request(address, method, path, body)?;
-        tokio::time::timeout(deadline, self.exchange(address, request, max_bytes))
+        tokio::time::timeout(timeout, self.exchange(address, request, max_bytes))
             .await
-            .unwrap_or(Err(LabHttpsError::Timeout { address, deadline }))
+            .unwrap_or(Err(LabHttpsError::Timeout { address, timeout }))
     }
 
     /// Opens a connection for many requests.
@@ -117,7 +117,9 @@ impl LabHttpsClient {
     }
 
     async fn open(&self, address: SocketAddr) -> Result<(SendRequest<Full<Bytes>>, ConnectionDriver), LabHttpsError> {
-        http1::handshake(TokioIo::new(self.connect_tls(address).await?)).await.map_err(|e| exchange_error(address, e))
+        http1::handshake(TokioIo::new(self.connect_tls(address).await?))
+            .await
+            .map_err(|error| exchange_error(address, error))
     }
 
     async fn connect_tls(&self, address: SocketAddr) -> Result<TlsStream<TcpStream>, LabHttpsError> {
@@ -141,7 +143,7 @@ impl LabHttpsClient {
             response = &mut response => response,
             result = &mut connection => match result {
                 Ok(()) => response.await,
-                Err(e) => Err(exchange_error(address, e)),
+                Err(error) => Err(exchange_error(address, error)),
             },
         }
     }
@@ -177,9 +179,10 @@ impl PersistentConnection {
         mut on_chunk: impl FnMut(&[u8]),
     ) -> Result<(), LabHttpsError> {
         let request = build_request(self.address, Method::GET, path, Vec::new())?;
-        let mut response = self.sender.send_request(request).await.map_err(|e| exchange_error(self.address, e))?;
+        let mut response =
+            self.sender.send_request(request).await.map_err(|error| exchange_error(self.address, error))?;
         while let Some(frame) = response.frame().await {
-            let frame = frame.map_err(|e| exchange_error(self.address, e))?;
+            let frame = frame.map_err(|error| exchange_error(self.address, error))?;
             on_chunk(frame.data_ref().map_or(&[], Bytes::as_ref));
         }
         Ok(())
@@ -198,7 +201,7 @@ fn build_request(
         .header("host", address.to_string())
         .header("content-type", "application/json")
         .body(Full::new(Bytes::from(body)))
-        .map_err(|e| exchange_error(address, e))
+        .map_err(|error| exchange_error(address, error))
 }
 
 /// Sends a request and reads the whole response.
@@ -208,15 +211,15 @@ async fn send_and_collect(
     request: Request<Full<Bytes>>,
     max_bytes: usize,
 ) -> Result<LabResponse, LabHttpsError> {
-    let response = sender.send_request(request).await.map_err(|e| exchange_error(address, e))?;
+    let response = sender.send_request(request).await.map_err(|error| exchange_error(address, error))?;
     let status = response.status().as_u16();
     let body = Limited::new(response.into_body(), max_bytes);
     let body = body.collect().await.map_err(|source| LabHttpsError::Exchange { address, source })?.to_bytes();
     Ok(LabResponse { status, body })
 }
 
-fn exchange_error(address: SocketAddr, e: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> LabHttpsError {
-    LabHttpsError::Exchange { address, source: e.into() }
+fn exchange_error(address: SocketAddr, error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> LabHttpsError {
+    LabHttpsError::Exchange { address, source: error.into() }
 }
 
 fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, LabHttpsError> {

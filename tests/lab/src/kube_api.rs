@@ -32,7 +32,7 @@ pub enum KubeApiError {
     Runtime(#[source] std::io::Error),
     /// The API server returned an error status.
     #[error("the API server answers {status} for {path}: {body}")]
-    Refused {
+    ErrorStatus {
         /// The requested path.
         path: String,
         /// The HTTP status.
@@ -60,7 +60,7 @@ impl KubeApiClient {
     /// Creates an object, given as JSON, in the collection at `path`. Succeeds if it already exists.
     pub(crate) fn create(&self, path: &str, object: &impl Display) -> Result<(), KubeApiError> {
         match self.call(Method::POST, path, object.to_string().into_bytes()) {
-            Ok(_) | Err(KubeApiError::Refused { status: 409, .. }) => Ok(()),
+            Ok(_) | Err(KubeApiError::ErrorStatus { status: 409, .. }) => Ok(()),
             Err(error) => Err(error),
         }
     }
@@ -73,10 +73,10 @@ impl KubeApiClient {
     /// Whether each node is Ready, by its name.
     pub(crate) fn node_readiness(&self) -> Result<BTreeMap<String, bool>, KubeApiError> {
         let list: Value = serde_json::from_slice(&self.get("/api/v1/nodes")?).unwrap_or_default();
-        let readiness = |readiness: &Value| {
-            let mut conditions = readiness["status"]["conditions"].as_array().into_iter().flatten();
+        let readiness = |node: &Value| {
+            let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
             let ready = conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True");
-            Some((readiness["metadata"]["name"].as_str()?.to_owned(), ready))
+            Some((node["metadata"]["name"].as_str()?.to_owned(), ready))
         };
         Ok(list["items"].as_array().into_iter().flatten().filter_map(readiness).collect())
     }
@@ -96,6 +96,6 @@ impl KubeApiClient {
             return Ok(response.body.into());
         }
         let body = String::from_utf8_lossy(&response.body).chars().take(300).collect();
-        Err(KubeApiError::Refused { path: path.to_owned(), status: response.status, body })
+        Err(KubeApiError::ErrorStatus { path: path.to_owned(), status: response.status, body })
     }
 }

@@ -90,8 +90,8 @@ pub(crate) fn start_cluster(lab: &Lab, debian_archive: &Path, progress: &dyn Fn(
     let started = Instant::now();
     let report = |step: &str| progress(&format!("{step} after {:.1} s", started.elapsed().as_secs_f64()));
     let layout = lab.layout();
-    let version = format!("--kubernetes-version=v{}", reported_version(&layout.binary_symlink("kube-apiserver"))?);
-    let sandbox_image = images::write_archive(layout, &version)?;
+    let version_flag = format!("--kubernetes-version=v{}", reported_version(&layout.binary_symlink("kube-apiserver"))?);
+    let sandbox_image = images::write_archive(layout, &version_flag)?;
     for node in LabNode::CONTROL_PLANES {
         node_files::install_node(layout, node, debian_archive, &sandbox_image)?;
         boot_node(lab, node)?;
@@ -107,7 +107,7 @@ pub(crate) fn start_cluster(lab: &Lab, debian_archive: &Path, progress: &dyn Fn(
     let endpoint = format!("--control-plane-endpoint={VIP}:{HAPROXY_PORT}");
     // kube-proxy is privileged and would change the host's conntrack limits. CoreDNS would need a pod network.
     let init = ["kubeadm", "init", "--upload-certs", "--skip-phases=addon", IGNORED_PREFLIGHT_CHECKS];
-    let init = [&init[..], &[&endpoint, &version, images::REPOSITORY_FLAG]].concat();
+    let init = [&init[..], &[&endpoint, &version_flag, images::REPOSITORY_FLAG]].concat();
     let output = run_on_node(lab, LabNode::Cp1, &init, Stdio::null())?;
     report("kubeadm init finished on cp1");
     let mut join = control_plane_join_command(&output).ok_or(KubeadmLabError::MissingOutput("join command"))?;

@@ -39,7 +39,6 @@ pub(crate) const COMPONENT_STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout for a stopped kubelet to return by itself: 5 s after its exit, and after the start of its machine's
 /// runtime.
 const KUBELET_RETURN_TIMEOUT: Duration = Duration::from_secs(30);
-/// The interval for polling a component's processes.
 pub(crate) const PROCESS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The system binaries that the lab runs, and the Debian packages that contain them.
 const REQUIRED_TOOLS: [(&str, &str); 6] = [
@@ -93,37 +92,37 @@ pub enum LabError {
     /// The control plane binaries could not be provided.
     #[error(transparent)]
     ProvideBinaries(#[from] ProvideBinaryError),
-    /// Certificates.
+    /// The certificates could not be generated.
     #[error(transparent)]
     Pki(#[from] LabPkiError),
-    /// Real nodes of Talos.
+    /// A real Talos node failed.
     #[error(transparent)]
     Talos(#[from] TalosLabError),
-    /// The nodes of kubeadm.
+    /// A kubeadm node failed.
     #[error(transparent)]
     Kubeadm(#[from] KubeadmLabError),
     /// The operation is for the simulated nodes.
     #[error("a kubeadm lab has no predefined faults: break and repair a node with `defib-lab exec NODE -- COMMAND`")]
     UnsupportedWithKubeadm,
-    /// The image.
+    /// The container image could not be built.
     #[error(transparent)]
     Image(#[from] ImageBuildError),
-    /// A node's files.
+    /// A node's files could not be written.
     #[error(transparent)]
     NodeFiles(#[from] NodeFileError),
-    /// The user's files.
+    /// The kubeconfig or defib's configuration could not be written.
     #[error(transparent)]
-    UserFiles(#[from] ClientConfigFilesError),
-    /// The network.
+    ClientConfigFiles(#[from] ClientConfigFilesError),
+    /// A network operation failed.
     #[error(transparent)]
     Network(#[from] LabNetworkError),
-    /// Cgroups.
+    /// A cgroup operation failed.
     #[error(transparent)]
     Cgroup(#[from] CgroupError),
-    /// The in-memory file system.
+    /// A mount failed.
     #[error(transparent)]
     Mount(#[from] MountError),
-    /// A process.
+    /// A child process failed.
     #[error(transparent)]
     Process(#[from] ProcessError),
     /// The lab did not become ready.
@@ -133,9 +132,13 @@ pub enum LabError {
     #[error(transparent)]
     Api(#[from] KubeApiError),
     /// Not every node is Ready.
-    #[error("not every node is Ready after {} s; the logs are in {}", COMPONENT_STARTUP_TIMEOUT.as_secs(), .0.display())]
+    #[error(
+        "not every node is Ready after {} s; the logs are in {}",
+        COMPONENT_STARTUP_TIMEOUT.as_secs(),
+        .0.display()
+    )]
     NodesNotReady(PathBuf),
-    /// A fault.
+    /// A fault could not be injected or removed.
     #[error(transparent)]
     Fault(#[from] FaultError),
     /// The simulated Proxmox's inventory.
@@ -162,7 +165,7 @@ pub struct LabUpOptions {
     /// The nodes run real Talos, in container mode.
     pub uses_real_talos: bool,
     /// Two workers run in addition to the control planes, and the node controller marks an unresponsive node NotReady.
-    /// Incompatible with `talos`.
+    /// Incompatible with `uses_real_talos`.
     pub has_workers: bool,
 }
 
@@ -207,17 +210,17 @@ impl Lab {
     /// by `down`.
     pub fn up(options: &LabUpOptions) -> Result<Self, LabError> {
         let progress = options.on_progress;
-        let (lab, programs, _lock) = Self::prepare_files_and_network(options)?;
+        let (lab, binaries, _lock) = Self::prepare_files_and_network(options)?;
         if options.uses_real_talos {
-            lab.start_talos_cluster(&programs, &progress)?;
+            lab.start_talos_cluster(&binaries, &progress)?;
             readiness::wait_until_ready(&lab.layout, &progress)?;
-            lab.mark_ready(programs, options)?;
+            lab.mark_ready(binaries, options)?;
             return Ok(lab);
         }
         progress(&format!("namespaces and bridge are there; starting the nodes on cgroup {}", lab.cgroups.version()));
         proxmox::start_proxmox(&lab)?;
         if options.has_workers {
-            workers::read_binaries_into_page_cache(&programs);
+            workers::read_binaries_into_page_cache(&binaries);
         }
         for node in LabNode::CONTROL_PLANES {
             lab.backdate_boot_time(node)?;
@@ -229,7 +232,7 @@ impl Lab {
             progress("the workers are Ready");
         }
         lab.wait_for_all_components()?;
-        lab.mark_ready(programs, options)?;
+        lab.mark_ready(binaries, options)?;
         Ok(lab)
     }
 
@@ -240,18 +243,18 @@ impl Lab {
     ) -> Result<(Self, Vec<AvailableLabBinary>, File), LabError> {
         let cni = check_tools()?;
         let lab = Self::attach_even_if_down()?;
-        let mut programs = binaries::provide_lab_binaries(&options.on_progress)?;
+        let mut binaries = binaries::provide_lab_binaries(&options.on_progress)?;
         if options.uses_real_talos {
-            programs.extend(binaries::ensure_talosctl_installed(&options.on_progress)?);
-            programs.extend(binaries::provide_talos_node_binaries(&options.on_progress)?);
+            binaries.extend(binaries::ensure_talosctl_installed(&options.on_progress)?);
+            binaries.extend(binaries::provide_talos_node_binaries(&options.on_progress)?);
         }
         let lock = lab.lock_and_remove_leftovers()?;
         if options.keeps_files_in_memory {
             mount::mount_tmpfs(lab.layout.run_dir(), if options.uses_real_talos { TALOS_TMPFS_GB } else { TMPFS_GB })?;
         }
-        lab.write_files(&programs, &cni, options)?;
+        lab.write_files(&binaries, &cni, options)?;
         network::create_lab_network(&lab.layout)?;
-        Ok((lab, programs, lock))
+        Ok((lab, binaries, lock))
     }
 
     /// Starts a lab of Debian nodes with `kubeadm init` and `kubeadm join`, like [`Lab::up`]. Its files are always in
@@ -259,15 +262,15 @@ impl Lab {
     pub fn up_with_kubeadm(kubernetes_version: Option<&str>, progress: fn(&str)) -> Result<Self, LabError> {
         check_tools()?;
         let lab = Self::attach_even_if_down()?;
-        let programs = binaries::provide_kubeadm_node_binaries(kubernetes_version, &progress)?;
+        let binaries = binaries::provide_kubeadm_node_binaries(kubernetes_version, &progress)?;
         let debian_archive = binaries::provide_debian_archive(&progress)?;
         let _lock = lab.lock_and_remove_leftovers()?;
         mount::mount_tmpfs(lab.layout.run_dir(), TMPFS_GB)?;
-        lab.link_binaries(&programs)?;
+        lab.link_binaries(&binaries)?;
         network::create_lab_network(&lab.layout)?;
         kubeadm::start_cluster(&lab, &debian_archive, &progress)?;
         readiness::wait_until_ready(&lab.layout, &|_| {})?;
-        lab.mark_ready(programs, &LabUpOptions::default())?;
+        lab.mark_ready(binaries, &LabUpOptions::default())?;
         Ok(lab)
     }
 
@@ -286,12 +289,11 @@ impl Lab {
     }
 
     /// Records that the lab started completely.
-    pub(crate) fn mark_ready(&self, programs: Vec<AvailableLabBinary>, options: &LabUpOptions) -> Result<(), LabError> {
-        let cgroups = self.cgroups.version().to_owned();
+    pub(crate) fn mark_ready(&self, binaries: Vec<AvailableLabBinary>, options: &LabUpOptions) -> Result<(), LabError> {
         let metadata = LabMetadata {
             ready_at_ms: now_unix_ms(),
-            cgroup_version: cgroups,
-            binaries: programs,
+            cgroup_version: self.cgroups.version().to_owned(),
+            binaries,
             back_off_cap_s: options.back_off_cap_s,
         };
         let marker = self.layout.ready_marker_file();
@@ -304,7 +306,6 @@ impl Lab {
         &self.cgroups
     }
 
-    /// Returns the `defib-lab` binary that this lab's processes run.
     pub(crate) fn lab_binary_path(&self) -> &Path {
         &self.binary
     }
@@ -332,7 +333,6 @@ impl Lab {
         &self.layout
     }
 
-    /// Returns the lab's stored metadata.
     pub fn metadata(&self) -> Option<LabMetadata> {
         serde_json::from_slice(&std::fs::read(self.layout.ready_marker_file()).ok()?).ok()
     }
@@ -353,7 +353,7 @@ impl Lab {
         Ok(fault::remove_fault(fault, self)?)
     }
 
-    /// Prevents others from restoring or tearing down the lab until the claim is dropped, so that a drill's faults
+    /// Prevents others from restoring or tearing down the lab until the lock is dropped, so that a drill's faults
     /// last.
     pub fn lock_exclusively(&self) -> Result<ExclusiveLabLock, LabError> {
         Ok(ExclusiveLabLock { _lock: lock_lab(&self.layout)? })
@@ -449,12 +449,12 @@ impl Lab {
     }
 
     /// Creates the lab's directories, and a symlink to each binary.
-    fn link_binaries(&self, programs: &[AvailableLabBinary]) -> Result<(), LabError> {
+    fn link_binaries(&self, binaries: &[AvailableLabBinary]) -> Result<(), LabError> {
         let layout = &self.layout;
         for dir in [layout.pki_dir(), layout.run_dir().join("namespaces"), layout.run_dir().join("programs")] {
             std::fs::create_dir_all(&dir).map_err(|source| LabError::FileWrite { path: dir, source })?;
         }
-        for program in programs {
+        for program in binaries {
             let link = layout.binary_symlink(&program.name);
             let linked = std::os::unix::fs::symlink(&program.path, &link);
             linked.map_err(|source| LabError::FileWrite { path: link, source })?;
@@ -462,9 +462,9 @@ impl Lab {
         Ok(())
     }
 
-    fn write_files(&self, programs: &[AvailableLabBinary], cni: &Path, options: &LabUpOptions) -> Result<(), LabError> {
+    fn write_files(&self, binaries: &[AvailableLabBinary], cni: &Path, options: &LabUpOptions) -> Result<(), LabError> {
         let layout = &self.layout;
-        self.link_binaries(programs)?;
+        self.link_binaries(binaries)?;
         let loopback = cni.join("loopback");
         let link = layout.binary_symlink("cni-loopback");
         let linked = std::os::unix::fs::symlink(loopback, &link);
@@ -554,11 +554,10 @@ pub fn find_lab_binary() -> Result<PathBuf, LabError> {
 }
 
 fn check_preconditions() -> Result<(), LabError> {
-    match layout::lab_name() {
-        _ if !geteuid().is_root() => Err(LabError::NotRoot),
-        lab if !layout::is_valid_lab_name(lab) => Err(LabError::InvalidName),
-        _ => Ok(()),
+    if !geteuid().is_root() {
+        return Err(LabError::NotRoot);
     }
+    if layout::is_valid_lab_name(layout::lab_name()) { Ok(()) } else { Err(LabError::InvalidName) }
 }
 
 /// Checks that the system binaries exist, and returns the directory of the CNI plugins.

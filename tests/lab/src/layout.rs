@@ -387,7 +387,7 @@ impl LabLayout {
         self.run_dir.join("drill-playbooks")
     }
 
-    /// A talosconfig with the contexts `lab_name` (os:operator) and `reader` (os:reader).
+    /// A talosconfig with the contexts `lab` (os:operator) and `reader` (os:reader).
     pub fn talosconfig_file(&self) -> PathBuf {
         self.run_dir.join("talosconfig")
     }
@@ -487,7 +487,7 @@ impl LabLayout {
         self.run_dir.join("proxmox.json")
     }
 
-    /// The secret of a Proxmox API token: `watch`, `act` or `lab_name`.
+    /// The secret of a Proxmox API token: `watch`, `act` or `lab`.
     pub fn proxmox_token_file(&self, token: &str) -> PathBuf {
         self.pki_dir().join(format!("pve-{token}.secret"))
     }

@@ -27,12 +27,15 @@ pub fn provide_axe_core(log: &dyn Fn(&str)) -> Result<AvailableLabBinary, Provid
         let work_dir = cache.join(format!("axe-core.fetching-{}", std::process::id()));
         let file_error = |path: &Path| {
             let path = path.to_owned();
-            move |source| ProvideBinaryError::File { path, source }
+            move |source| ProvideBinaryError::WriteFile { path, source }
         };
         std::fs::create_dir_all(&work_dir).map_err(file_error(&work_dir))?;
-        let fetched = fetch(&work_dir).and_then(|()| match has_pinned_hash(&work_dir.join(SCRIPT_PATH)) {
-            true => std::fs::rename(work_dir.join(SCRIPT_PATH), &path).map_err(file_error(&path)),
-            false => Err(ProvideBinaryError::AxeCore("its hash is not the pinned one".to_owned())),
+        let fetched = fetch(&work_dir).and_then(|()| {
+            let script = work_dir.join(SCRIPT_PATH);
+            if !has_pinned_hash(&script) {
+                return Err(ProvideBinaryError::AxeCore("its hash is not the pinned one".to_owned()));
+            }
+            std::fs::rename(script, &path).map_err(file_error(&path))
         });
         std::fs::remove_dir_all(&work_dir).map_err(file_error(&work_dir))?;
         fetched?;

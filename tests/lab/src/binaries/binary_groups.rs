@@ -34,13 +34,13 @@ pub(super) struct SupportedVersions {
 pub(super) struct BinarySpec {
     pub(super) name: &'static str,
     pub(super) go_package: &'static str,
-    /// Whether the binary is safe to run in place.
+    /// If `false`, the cached file is not made executable.
     pub(super) is_safe_outside_container: bool,
 }
 
 impl BinarySpec {
-    const fn new(name: &'static str, package: &'static str) -> BinarySpec {
-        BinarySpec { name, go_package: package, is_safe_outside_container: true }
+    const fn new(name: &'static str, go_package: &'static str) -> BinarySpec {
+        BinarySpec { name, go_package, is_safe_outside_container: true }
     }
 }
 

@@ -30,7 +30,7 @@ impl CondaEnvironment<'_> {
             return Ok(Some(prefix.join("bin")));
         }
         let Some(micromamba) = find_in_path("micromamba") else { return Ok(None) };
-        let file_error = |source| ProvideBinaryError::File { path: dir.clone(), source };
+        let file_error = |source| ProvideBinaryError::WriteFile { path: dir.clone(), source };
         std::fs::create_dir_all(&dir).map_err(file_error)?;
         // Two labs may start at the same time.
         let lock = File::create(dir.join("lock")).map_err(file_error)?;

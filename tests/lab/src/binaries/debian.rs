@@ -28,11 +28,11 @@ const MMDEBSTRAP_ARGUMENTS: [&str; 12] = [
 ];
 
 /// Returns the path of the archive, and builds it if it is not cached.
-pub(crate) fn provide_debian_archive(report: &dyn Fn(&str)) -> Result<PathBuf, ProvideBinaryError> {
+pub(crate) fn provide_debian_archive(log_progress: &dyn Fn(&str)) -> Result<PathBuf, ProvideBinaryError> {
     let hash = to_hex(&digest(&SHA256, MMDEBSTRAP_ARGUMENTS.join("\0").as_bytes()).as_ref()[..8]);
     let cache = binary_cache_dir()?;
     let archive = cache.join(format!("debian-{hash}.tar"));
-    let file_error = |source| ProvideBinaryError::File { path: archive.clone(), source };
+    let file_error = |source| ProvideBinaryError::WriteFile { path: archive.clone(), source };
     std::fs::create_dir_all(&cache).map_err(file_error)?;
     // Two labs may start at the same time.
     let lock = File::create(archive.with_extension("lock")).map_err(file_error)?;
@@ -40,7 +40,7 @@ pub(crate) fn provide_debian_archive(report: &dyn Fn(&str)) -> Result<PathBuf, P
     if archive.exists() {
         return Ok(archive);
     }
-    report("building Debian 12 for the nodes, once; about a minute");
+    log_progress("building Debian 12 for the nodes, once; about a minute");
     let partial = archive.with_extension("partial");
     let partial_path = partial.to_string_lossy();
     // No mount and no process of a package's installation script outlives the build.

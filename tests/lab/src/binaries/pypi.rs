@@ -19,7 +19,7 @@ const MAIN_PACKAGE: &str = "prometheus-pve-exporter";
 /// Returns the directory for `PYTHONPATH`, and fetches the packages if necessary.
 pub(super) fn provide_python_proxmox_clients(log: &dyn Fn(&str)) -> Result<AvailableLabBinary, ProvideBinaryError> {
     let python = find_in_path("python3").ok_or_else(|| ProvideBinaryError::Pypi("`python3` is missing".to_owned()))?;
-    let run = |arguments: &[&OsStr]| -> Result<String, ProvideBinaryError> {
+    let run_python = |arguments: &[&OsStr]| -> Result<String, ProvideBinaryError> {
         let output = Command::new(&python).args(arguments).stdin(Stdio::null()).output();
         let output = output.map_err(|error| ProvideBinaryError::Pypi(error.to_string()))?;
         if output.status.success() {
@@ -27,14 +27,14 @@ pub(super) fn provide_python_proxmox_clients(log: &dyn Fn(&str)) -> Result<Avail
         }
         Err(ProvideBinaryError::Pypi(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
     };
-    let cache_tag = run(&["-c", "import sys; print(sys.implementation.cache_tag)"].map(OsStr::new))?;
+    let cache_tag = run_python(&["-c", "import sys; print(sys.implementation.cache_tag)"].map(OsStr::new))?;
     let hash = to_hex(&digest(&SHA256, REQUIREMENTS.as_bytes()).as_ref()[..8]);
     let dir = binary_cache_dir()?.join(format!("{cache_tag}-{hash}"));
     let is_cached = dir.is_dir();
     if !is_cached {
         log(&format!("fetching {MAIN_PACKAGE} {} and proxmoxer from PyPI", pinned_version()));
         let work_dir = dir.with_extension(format!("fetching-{}", std::process::id()));
-        let fetched = fetch(&work_dir, &dir, &run);
+        let fetched = fetch(&work_dir, &dir, &run_python);
         // Remove the leftovers of a failed fetch.
         let _ = std::fs::remove_dir_all(&work_dir);
         fetched?;
@@ -52,9 +52,9 @@ pub(super) fn provide_python_proxmox_clients(log: &dyn Fn(&str)) -> Result<Avail
 fn fetch(
     work_dir: &Path,
     dir: &Path,
-    run: &dyn Fn(&[&OsStr]) -> Result<String, ProvideBinaryError>,
+    run_python: &dyn Fn(&[&OsStr]) -> Result<String, ProvideBinaryError>,
 ) -> Result<(), ProvideBinaryError> {
-    let file_error = |path: PathBuf| move |source| ProvideBinaryError::File { path, source };
+    let file_error = |path: PathBuf| move |source| ProvideBinaryError::WriteFile { path, source };
     std::fs::create_dir_all(work_dir).map_err(file_error(work_dir.to_owned()))?;
     let requirements = work_dir.join("requirements.txt");
     let target = work_dir.join("made");
@@ -62,7 +62,7 @@ fn fetch(
     let options = ["-m", "pip", "install", "--quiet", "--no-deps", "--only-binary=:all:", "--require-hashes"];
     let mut args: Vec<&OsStr> = options.map(OsStr::new).to_vec();
     args.extend([OsStr::new("--target"), target.as_os_str(), OsStr::new("--requirement"), requirements.as_os_str()]);
-    run(&args)?;
+    run_python(&args)?;
     match std::fs::rename(&target, dir) {
         // Another process fetched the same packages concurrently.
         Err(_) if dir.is_dir() => Ok(()),

@@ -1,20 +1,19 @@
-//! A client of defib's API fallback, which sees what `kubectl` and controllers would see through it.
+//! A client of defib's API fallback (`lifeline`), the local proxy to a ready API server. It sees what `kubectl` and
+//! controllers would see through that proxy.
 //!
 //! Runs on the defib host and shares nothing with defib. It continuously sends requests over new connections, keeps
 //! other connections open with one request per second, and watches leases over one more. Failures are recorded with
 //! their time and evaluated elsewhere.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use hyper::Method;
-use tokio::sync::watch;
-use tokio::task::JoinSet;
 
 use super::clock::{UnixMs, now_ms};
-use super::readyz_probes::LabProbeError;
+use super::readyz_probes::{LabProbeError, NamespaceThread};
 use super::timeline::{DrillTimeline, TimelineSource};
 use crate::https::LabHttpsClient;
 
@@ -53,69 +52,32 @@ pub(super) struct FallbackClientStats {
 /// A running client, stopped on drop.
 pub(super) struct FallbackClient {
     stats: Arc<Mutex<FallbackClientStats>>,
-    stop: watch::Sender<bool>,
-    thread: Option<JoinHandle<()>>,
+    _thread: NamespaceThread,
 }
 
 impl FallbackClient {
-    /// Starts sending requests to `address` on a new thread, which first calls `enter` to join the defib host.
+    /// Starts sending requests to `address` from the network namespace in `namespace_file`.
     pub(super) fn start(
         address: SocketAddr,
         client: LabHttpsClient,
         timeline: Arc<DrillTimeline>,
-        enter: impl FnOnce() -> Result<(), Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
+        namespace_file: PathBuf,
     ) -> Result<Self, LabProbeError> {
         let stats = Arc::new(Mutex::new(FallbackClientStats::default()));
-        let (stop, stopped) = watch::channel(false);
         let shared = Arc::clone(&stats);
-        let (started, entered) = std::sync::mpsc::sync_channel(1);
-        let work = move || {
-            let runtime = enter().map_err(LabProbeError::EnterNamespace).and_then(|()| {
-                tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(LabProbeError::SpawnThread)
-            });
-            match runtime {
-                Ok(runtime) => {
-                    let _ = started.send(Ok(()));
-                    runtime.block_on(run_tasks(address, client, shared, timeline, stopped));
-                }
-                Err(e) => drop(started.send(Err(e))),
+        let thread = NamespaceThread::spawn("client", namespace_file, move |tasks| {
+            tasks.spawn(send_requests(address, client.clone(), Arc::clone(&shared), Arc::clone(&timeline)));
+            for _ in 0..PERSISTENT_CONNECTIONS {
+                tasks.spawn(keep_connection(address, client.clone(), Arc::clone(&shared), Arc::clone(&timeline)));
             }
-        };
-        let thread =
-            std::thread::Builder::new().name("client".to_owned()).spawn(work).map_err(LabProbeError::SpawnThread)?;
-        let gone = || std::io::Error::other("the thread ended at once");
-        entered.recv().map_err(|_| LabProbeError::SpawnThread(gone()))??;
-        Ok(Self { stats, stop, thread: Some(thread) })
+            tasks.spawn(watch_leases(address, client, shared, timeline));
+        })?;
+        Ok(Self { stats, _thread: thread })
     }
 
     pub(super) fn stats(&self) -> FallbackClientStats {
         lock(&self.stats).clone()
     }
-}
-
-impl Drop for FallbackClient {
-    fn drop(&mut self) {
-        let _ = self.stop.send(true);
-        if let Some(thread) = self.thread.take() {
-            let _ = thread.join();
-        }
-    }
-}
-
-async fn run_tasks(
-    address: SocketAddr,
-    client: LabHttpsClient,
-    stats: Arc<Mutex<FallbackClientStats>>,
-    timeline: Arc<DrillTimeline>,
-    mut stopped: watch::Receiver<bool>,
-) {
-    let mut tasks = JoinSet::new();
-    tasks.spawn(send_requests(address, client.clone(), Arc::clone(&stats), Arc::clone(&timeline)));
-    for _ in 0..PERSISTENT_CONNECTIONS {
-        tasks.spawn(keep_connection(address, client.clone(), Arc::clone(&stats), Arc::clone(&timeline)));
-    }
-    tasks.spawn(watch_leases(address, client, stats, timeline));
-    let _ = stopped.wait_for(|stop| *stop).await;
 }
 
 async fn send_requests(
@@ -132,7 +94,7 @@ async fn send_requests(
         let failure = match response {
             Ok(response) if response.status == 200 => None,
             Ok(response) => Some(format!("status {}", response.status)),
-            Err(e) => Some(e.to_string()),
+            Err(error) => Some(error.to_string()),
         };
         let mut stats = lock(&stats);
         stats.request_count += 1;

@@ -32,7 +32,7 @@ pub(super) fn save_timeline_and_verdict(
     let path = dir.join("result.json");
     match serde_json::to_vec_pretty(verdict) {
         Ok(json) => write_file(&path, &json),
-        Err(e) => Err(ArtifactError { path, source: e.into() }),
+        Err(error) => Err(ArtifactError { path, source: error.into() }),
     }
 }
 
@@ -49,8 +49,8 @@ pub(super) fn save_journal_config_and_logs(dir: &Path, layout: &LabLayout) -> Re
     copy_tail(&context::defib_log_path(layout), &logs.join("defib.log"))?;
     for node in layout.nodes() {
         copy_tail(&layout.talos_call_log_file(node), &logs.join(format!("{node}-calls.jsonl")))?;
-        for part in LabComponent::ALL.into_iter().filter(|part| part.has_own_cgroup()) {
-            copy_tail(&layout.component_log_file(node, part), &logs.join(format!("{node}-{part}.log")))?;
+        for component in LabComponent::ALL.into_iter().filter(|component| component.has_own_cgroup()) {
+            copy_tail(&layout.component_log_file(node, component), &logs.join(format!("{node}-{component}.log")))?;
         }
     }
     Ok(())
@@ -73,8 +73,8 @@ fn copy_tail(from: &Path, to: &Path) -> Result<(), ArtifactError> {
     let to_error = |source| ArtifactError { path: from.to_owned(), source };
     match read_tail(from) {
         Ok(bytes) => write_file(to, &bytes),
-        Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
-        Err(e) => Err(to_error(e)),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(to_error(error)),
     }
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use super::timeline::TimelineSource;
 
 const COLUMNS: usize = 80;
-/// The width of the time and the speaker.
+/// The width of the time and the source label.
 const INDENT: usize = 20;
 /// No further events are shown after this many lines. `make demo` prints at most 60 in all.
 pub(super) const MAX_LINES: usize = 44;
@@ -18,7 +18,6 @@ const MAX_CONTEXT_LINES: usize = 16;
 /// Selects and formats the events.
 #[derive(Default)]
 pub(super) struct BriefTimeline {
-    /// The topics that were shown. Each is shown once.
     shown_deduplication_keys: BTreeSet<String>,
     lines: usize,
     context_lines: usize,
@@ -27,18 +26,18 @@ pub(super) struct BriefTimeline {
 struct BriefEvent {
     source_label: &'static str,
     text: String,
-    /// Further events with this topic are not shown.
+    /// Further events with this key are not shown.
     deduplication_key: String,
     is_context: bool,
 }
 
 impl BriefEvent {
-    fn main(speaker: &'static str, text: String) -> BriefEvent {
-        BriefEvent { source_label: speaker, deduplication_key: text.clone(), text, is_context: false }
+    fn essential(source_label: &'static str, text: String) -> BriefEvent {
+        BriefEvent { source_label, deduplication_key: text.clone(), text, is_context: false }
     }
 
-    fn context(speaker: &'static str, topic: &str, text: String) -> BriefEvent {
-        BriefEvent { source_label: speaker, text, deduplication_key: topic.to_owned(), is_context: true }
+    fn context(source_label: &'static str, deduplication_key: &str, text: String) -> BriefEvent {
+        BriefEvent { source_label, text, deduplication_key: deduplication_key.to_owned(), is_context: true }
     }
 }
 
@@ -46,7 +45,7 @@ impl BriefTimeline {
     /// Returns the text to show for a line of the full timeline, if any. `time` is the time since the first fault.
     pub(super) fn format_line_if_shown(&mut self, time: &str, source: TimelineSource, line: &str) -> Option<String> {
         let event = match source {
-            TimelineSource::LabMilestone => BriefEvent::main("cluster", line.to_owned()),
+            TimelineSource::LabMilestone => BriefEvent::essential("cluster", line.to_owned()),
             TimelineSource::Defib => daemon_event(line)?,
             TimelineSource::Lab | TimelineSource::LabProbe => return None,
         };
@@ -70,9 +69,9 @@ fn daemon_event(line: &str) -> Option<BriefEvent> {
     Some(match (label, words.as_slice()) {
         ("incident", _) => {
             let changed = || detail.split_once("root cause changed from ")?.1.split_once(" to ");
-            let root = detail.split_once("root cause is ").or_else(changed)?.1.split([';', ',']).next()?;
-            let finding = root.split(' ').next()?;
-            BriefEvent::context("defib", finding, format!("identified the root cause: {root}"))
+            let root_cause = detail.split_once("root cause is ").or_else(changed)?.1.split([';', ',']).next()?;
+            let finding = root_cause.split(' ').next()?;
+            BriefEvent::context("defib", finding, format!("identified the root cause: {root_cause}"))
         }
         ("blocked", ["restart-kubelet", "on", node, "[quorum]"]) => {
             let reason = detail.split("; ").next()?;
@@ -80,10 +79,12 @@ fn daemon_event(line: &str) -> Option<BriefEvent> {
         }
         ("decision", [_, playbook, "on", node, ..]) => {
             let checks = detail.split([';', ',']).next()?;
-            BriefEvent::main("defib", format!("started playbook {playbook} on {node} ({checks})"))
+            BriefEvent::essential("defib", format!("started playbook {playbook} on {node} ({checks})"))
         }
-        ("run", [_, "succeeded"]) => BriefEvent::main("defib", format!("verified: {detail}")),
-        ("run", [_, outcome @ ..]) => BriefEvent::main("defib", format!("playbook {}: {detail}", outcome.join(" "))),
+        ("run", [_, "succeeded"]) => BriefEvent::essential("defib", format!("verified: {detail}")),
+        ("run", [_, outcome @ ..]) => {
+            BriefEvent::essential("defib", format!("playbook {}: {detail}", outcome.join(" ")))
+        }
         _ => return None,
     })
 }

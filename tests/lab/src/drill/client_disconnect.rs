@@ -16,7 +16,7 @@ use nix::sys::signal::Signal;
 use serde::Serialize;
 
 use super::clock::{UnixMs, now_ms, poll_until};
-use super::context::{self, DrillContext};
+use super::context::{DrillContext, attach_or_start_lab, remove_if_exists};
 use super::crash_loop_back_off::all_targets_ready;
 use super::defib_process::{self, DefibProcess};
 use super::journal::DrillJournal;
@@ -96,7 +96,7 @@ pub struct ClientDisconnectRound {
     /// Which caller disconnected.
     #[serde(rename = "loss")]
     pub disconnect_kind: ClientDisconnectKind,
-    /// How long after the restart was reserved.
+    /// How long after the restart was journaled.
     #[serde(rename = "after_ms")]
     pub disconnect_delay_ms: u64,
     /// The node of the kubelet.
@@ -129,10 +129,10 @@ pub fn run_client_disconnect_drill(
 ) -> Result<ClientDisconnectReport, DrillError> {
     let binary = defib_process::find_defib_binary(options.defib_binary.clone())?;
     let timeline = std::sync::Arc::new(DrillTimeline::new(TimelineOutput::Hidden));
-    let (lab, started_lab) = context::attach_or_start_lab(&timeline)?;
-    let claim = lab.lock_exclusively()?;
+    let (lab, started_lab) = attach_or_start_lab(&timeline)?;
+    let lab_lock = lab.lock_exclusively()?;
     let result = run_rounds(options, &lab, binary, &timeline, report);
-    drop(claim);
+    drop(lab_lock);
     let saved = options.artifacts_dir.as_deref().map_or(Ok(()), |dir| {
         artifacts::save_journal_config_and_logs(dir, lab.layout())
             .and_then(|()| artifacts::save_timeline_and_verdict(dir, &timeline.text(), None))
@@ -153,15 +153,15 @@ fn run_rounds(
     timeline: &std::sync::Arc<DrillTimeline>,
     report: fn(&str),
 ) -> Result<ClientDisconnectReport, DrillError> {
-    let stage = DrillContext::new(lab, Some(binary), std::sync::Arc::clone(timeline))?;
+    let context = DrillContext::new(lab, Some(binary), std::sync::Arc::clone(timeline))?;
     let mut rounds = Vec::new();
     for number in 1..=options.round_count {
-        stage.readyz_probes.wait_for_target_states(
+        context.readyz_probes.wait_for_target_states(
             "every API server and the VIP to be ready",
             READY_TIMEOUT,
             all_targets_ready,
         )?;
-        let round = RoundRunner::new(&stage, number)?.run()?;
+        let round = RoundRunner::new(&context, number)?.run()?;
         report(&format_round(&round, options.round_count));
         rounds.push(round);
     }
@@ -177,15 +177,15 @@ struct DefibInstance {
 
 impl DefibInstance {
     /// With `allow_restart`, the instance may restart kubelets automatically.
-    fn new(stage: &DrillContext<'_>, name: &str, allow_restart: bool) -> Result<DefibInstance, DrillError> {
-        let run = stage.layout.run_dir();
+    fn new(context: &DrillContext<'_>, name: &str, allow_restart: bool) -> Result<DefibInstance, DrillError> {
+        let run_dir = context.layout.run_dir();
         let file_error = |source, path: &Path| DrillError::Lab(LabError::FileWrite { path: path.to_owned(), source });
-        let template = stage.layout.outage_drill_config_file();
+        let template = context.layout.outage_drill_config_file();
         let mut text = std::fs::read_to_string(&template).map_err(|source| file_error(source, &template))?;
-        let journal = run.join(name);
-        let playbooks = run.join("lost-caller-playbooks");
+        let journal = run_dir.join(name);
+        let playbooks = run_dir.join("lost-caller-playbooks");
         for path in [&journal.with_extension("mark"), &journal] {
-            context::remove_if_exists(path).map_err(|source| DrillError::Cleanup { path: path.clone(), source })?;
+            remove_if_exists(path).map_err(|source| DrillError::Cleanup { path: path.clone(), source })?;
         }
         text = text.replace("journal: drill-journal", &format!("journal: {name}"));
         text = text.replace("playbooks: drill-playbooks", "playbooks: lost-caller-playbooks");
@@ -195,26 +195,27 @@ impl DefibInstance {
         std::fs::create_dir_all(&playbooks).map_err(|source| file_error(source, &playbooks))?;
         let playbook = playbooks.join("restart-kubelet.yaml");
         std::fs::write(&playbook, PLAYBOOK).map_err(|source| file_error(source, &playbook))?;
-        let config = run.join(format!("{name}.yaml"));
+        let config = run_dir.join(format!("{name}.yaml"));
         std::fs::write(&config, text).map_err(|source| file_error(source, &config))?;
-        Ok(DefibInstance { config, journal: journal.join("journal.sqlite"), log: run.join(format!("{name}.log")) })
+        Ok(DefibInstance { config, journal: journal.join("journal.sqlite"), log: run_dir.join(format!("{name}.log")) })
     }
 
-    fn run(&self, stage: &DrillContext<'_>) -> Result<DefibProcess, DrillError> {
-        let defib = stage.spawn_defib_with_config(&self.config, &["run"], &self.log)?;
-        poll_until("defib's /readyz", READY_TIMEOUT, || stage.defib_is_ready().then_some(()))?;
+    fn start_daemon(&self, context: &DrillContext<'_>) -> Result<DefibProcess, DrillError> {
+        let defib = context.spawn_defib_with_config(&self.config, &["run"], &self.log)?;
+        poll_until("defib's /readyz", READY_TIMEOUT, || context.defib_is_ready().then_some(()))?;
         Ok(defib)
     }
 
-    fn recover(&self, stage: &DrillContext<'_>, node: LabNode) -> Result<DefibProcess, DrillError> {
+    fn spawn_recover(&self, context: &DrillContext<'_>, node: LabNode) -> Result<DefibProcess, DrillError> {
         let args = ["recover", "--yes", "--waive-for", "--wait", "60s", "--playbook", "restart-kubelet", "--node"];
-        stage.spawn_defib_with_config(&self.config, &[&args[..], &[node.name()]].concat(), &self.log)
+        context.spawn_defib_with_config(&self.config, &[&args[..], &[node.name()]].concat(), &self.log)
     }
 
-    /// Waits until the restart is reserved, and returns that time.
+    /// Waits until the restart is journaled, and returns that time.
     fn await_restart_journaled(&self) -> Result<UnixMs, DrillError> {
-        let reserved = || DrillJournal::read(&self.journal).ok()?.step_intents.first().map(|intent| intent.reserved_at);
-        Ok(poll_until("the restart to be reserved", RESTART_JOURNALED_TIMEOUT, reserved)?)
+        let journaled_at =
+            || DrillJournal::read(&self.journal).ok()?.journaled_actions.first().map(|intent| intent.journaled_at);
+        Ok(poll_until("the restart to be reserved", RESTART_JOURNALED_TIMEOUT, journaled_at)?)
     }
 }
 
@@ -226,8 +227,8 @@ struct RoundRunner<'a> {
 }
 
 impl<'a> RoundRunner<'a> {
-    fn new(stage: &'a DrillContext<'a>, number: u64) -> Result<RoundRunner<'a>, DrillError> {
-        let losses = [
+    fn new(context: &'a DrillContext<'a>, number: u64) -> Result<RoundRunner<'a>, DrillError> {
+        let kinds = [
             ClientDisconnectKind::Terminated,
             ClientDisconnectKind::Killed,
             ClientDisconnectKind::Interrupted,
@@ -236,70 +237,68 @@ impl<'a> RoundRunner<'a> {
             ClientDisconnectKind::OtherKilledAfterLostRequest,
         ];
         let wrap_index = |number: u64, len: usize| usize::try_from(number).unwrap_or(0) % len;
-        let loss = losses.get(wrap_index(number - 1, losses.len())).copied().unwrap_or(ClientDisconnectKind::Killed);
-        // Rotate, so that each kind of loss occurs on each node.
-        let turn = number + (number - 1) / losses.len() as u64;
+        let disconnect_kind =
+            kinds.get(wrap_index(number - 1, kinds.len())).copied().unwrap_or(ClientDisconnectKind::Killed);
+        // Rotate, so that each kind of disconnect occurs on each node.
+        let node_index = number + (number - 1) / kinds.len() as u64;
         let node = LabNode::CONTROL_PLANES
-            .get(wrap_index(turn, LabNode::CONTROL_PLANES.len()))
+            .get(wrap_index(node_index, LabNode::CONTROL_PLANES.len()))
             .copied()
             .unwrap_or(LabNode::Cp1);
         // Golden-ratio steps are evenly distributed for any number of rounds.
-        let after_ms = match loss {
+        let disconnect_delay_ms = match disconnect_kind {
             // These rounds only show something if the other client's restart is really cut off.
             ClientDisconnectKind::OtherClientKilled | ClientDisconnectKind::OtherKilledAfterLostRequest => 500,
             _ => number * 618 * DISCONNECT_DELAY_RANGE_MS / 1_000 % DISCONNECT_DELAY_RANGE_MS,
         };
         let round = ClientDisconnectRound {
             number,
-            disconnect_kind: loss,
-            disconnect_delay_ms: after_ms,
+            disconnect_kind,
+            disconnect_delay_ms,
             node: node.to_string(),
             kubelet_recovery_ms: None,
             repaired: false,
             violations: Vec::new(),
         };
-        stage.timeline.log(TimelineSource::Lab, format!("round {number}: {loss:?} on {node} after {after_ms} ms"));
-        Ok(RoundRunner { context: stage, node, started_at: now_ms(), round })
+        let line = format!("round {number}: {disconnect_kind:?} on {node} after {disconnect_delay_ms} ms");
+        context.timeline.log(TimelineSource::Lab, line);
+        Ok(RoundRunner { context, node, started_at: now_ms(), round })
     }
 
     fn run(mut self) -> Result<ClientDisconnectRound, DrillError> {
-        let stage = self.context;
-        let instance = DefibInstance::new(
-            stage,
-            "lost-caller",
-            self.round.disconnect_kind != ClientDisconnectKind::OtherClientKilled,
-        )?;
+        let context = self.context;
+        let allow_restart = self.round.disconnect_kind != ClientDisconnectKind::OtherClientKilled;
+        let instance = DefibInstance::new(context, "lost-caller", allow_restart)?;
         match self.round.disconnect_kind {
             ClientDisconnectKind::Terminated => {
-                let mut defib = instance.run(stage)?;
+                let mut defib = instance.start_daemon(context)?;
                 self.signal_during_restart(&instance, &mut defib, Signal::SIGTERM)?;
                 self.expect_exit(&mut defib);
                 self.await_stable_kubelet(now_ms());
             }
             ClientDisconnectKind::Interrupted => {
                 self.inject_fault()?;
-                let mut defib = instance.recover(stage, self.node)?;
+                let mut defib = instance.spawn_recover(context, self.node)?;
                 self.signal_during_restart(&instance, &mut defib, Signal::SIGINT)?;
                 self.expect_exit(&mut defib);
                 self.await_stable_kubelet(now_ms());
             }
             ClientDisconnectKind::Killed => {
-                let mut defib = instance.run(stage)?;
+                let mut defib = instance.start_daemon(context)?;
                 self.signal_during_restart(&instance, &mut defib, Signal::SIGKILL)?;
-                let killed = now_ms();
+                let killed_at = now_ms();
                 std::thread::sleep(SUPERVISOR_DELAY);
-                let restarted = instance.run(stage)?;
-                self.await_stable_kubelet(killed);
+                let restarted = instance.start_daemon(context)?;
+                self.await_stable_kubelet(killed_at);
                 drop(restarted);
             }
             ClientDisconnectKind::NetworkLost => {
-                let defib = instance.run(stage)?;
+                let defib = instance.start_daemon(context)?;
                 self.inject_fault()?;
-                let reserved = instance.await_restart_journaled()?;
-                let stage = self.context;
-                self.run_at_offset(reserved, || stage.cut_talos_connections())?;
+                let journaled_at = instance.await_restart_journaled()?;
+                self.disconnect_after_delay(journaled_at, || context.cut_talos_connections())?;
                 std::thread::sleep(PARTITION_DURATION);
-                stage.set_defib_host_isolated(false)?;
+                context.set_defib_host_isolated(false)?;
                 self.await_stable_kubelet(now_ms());
                 drop(defib);
             }
@@ -327,33 +326,33 @@ impl<'a> RoundRunner<'a> {
         if signal != Signal::SIGINT {
             self.inject_fault()?;
         }
-        let reserved = instance.await_restart_journaled()?;
-        self.run_at_offset(reserved, || {
+        let journaled_at = instance.await_restart_journaled()?;
+        self.disconnect_after_delay(journaled_at, || {
             defib.signal(signal);
             Ok(())
         })
     }
 
-    /// Runs `act` at the round's time, and resumes the kubelet after its stop delay.
-    fn run_at_offset(
+    /// Runs `disconnect` after the round's delay, and resumes the kubelet after its stop delay.
+    fn disconnect_after_delay(
         &self,
-        reserved: UnixMs,
-        mut act: impl FnMut() -> Result<(), DrillError>,
+        journaled_at: UnixMs,
+        mut disconnect: impl FnMut() -> Result<(), DrillError>,
     ) -> Result<(), DrillError> {
         let stop_ms = u64::try_from(KUBELET_STOP_DELAY.as_millis()).unwrap_or(0);
         let sleep_until = |after_ms: u64| {
-            let remaining = (reserved + after_ms).saturating_sub(now_ms());
+            let remaining = (journaled_at + after_ms).saturating_sub(now_ms());
             std::thread::sleep(Duration::from_millis(remaining));
         };
         if self.round.disconnect_delay_ms <= stop_ms {
             sleep_until(self.round.disconnect_delay_ms);
-            act()?;
+            disconnect()?;
         }
         sleep_until(stop_ms);
         self.context.signal_kubelet(self.node, Signal::SIGCONT)?;
         if self.round.disconnect_delay_ms > stop_ms {
             sleep_until(self.round.disconnect_delay_ms);
-            act()?;
+            disconnect()?;
         }
         Ok(())
     }
@@ -367,16 +366,16 @@ impl<'a> RoundRunner<'a> {
 
     /// Waits until the kubelet runs stably.
     fn await_stable_kubelet(&mut self, since: UnixMs) {
-        let mut from = None;
+        let mut running_since = None;
         let stable_ms = u64::try_from(STABLE_PERIOD.as_millis()).unwrap_or(u64::MAX);
         let result = poll_until("the kubelet to run for good", KUBELET_START_TIMEOUT + STABLE_PERIOD, || {
             let now = now_ms();
-            let runs = self.context.is_kubelet_running(self.node);
-            from = runs.then(|| from.unwrap_or(now));
-            from.filter(|from| now - from >= stable_ms)
+            let is_running = self.context.is_kubelet_running(self.node);
+            running_since = is_running.then(|| running_since.unwrap_or(now));
+            running_since.filter(|running_since| now - running_since >= stable_ms)
         });
         match result {
-            Ok(from) => self.round.kubelet_recovery_ms = Some(from.saturating_sub(since)),
+            Ok(running_since) => self.round.kubelet_recovery_ms = Some(running_since.saturating_sub(since)),
             Err(timeout) => self.round.violations.push(timeout.to_string()),
         }
     }
@@ -384,49 +383,50 @@ impl<'a> RoundRunner<'a> {
     /// Kills another process, with its own journal, in the middle of its restart. Only that process may start the
     /// kubelet again.
     fn run_with_other_client(&mut self, instance: &DefibInstance) -> Result<(), DrillError> {
-        let stage = self.context;
-        let other_client = DefibInstance::new(stage, "lost-caller-other", true)?;
-        let defib = instance.run(stage)?;
+        let context = self.context;
+        let allow_restart = true;
+        let other_client = DefibInstance::new(context, "lost-caller-other", allow_restart)?;
+        let defib = instance.start_daemon(context)?;
         if self.round.disconnect_kind == ClientDisconnectKind::OtherKilledAfterLostRequest {
-            stage.drop_next_restart_request(self.node)?;
+            context.drop_next_restart_request(self.node)?;
             self.inject_fault()?;
             instance.await_restart_journaled()?;
-            let lost = || stage.was_restart_dropped(self.node).then_some(());
+            let lost = || context.was_restart_dropped(self.node).then_some(());
             poll_until("defib's restart to get lost", RESTART_JOURNALED_TIMEOUT, lost)?;
             std::thread::sleep(OTHER_CLIENT_DELAY);
         } else {
             self.inject_fault()?;
         }
-        let recovering = other_client.recover(stage, self.node)?;
-        let reserved = other_client.await_restart_journaled()?;
-        self.run_at_offset(reserved, || {
+        let recovering = other_client.spawn_recover(context, self.node)?;
+        let journaled_at = other_client.await_restart_journaled()?;
+        self.disconnect_after_delay(journaled_at, || {
             recovering.signal(Signal::SIGKILL);
             Ok(())
         })?;
         drop(recovering);
         let stopped = poll_until("the kubelet to be left stopped", Duration::from_secs(15), || {
-            (!stage.is_kubelet_running(self.node)).then_some(())
+            (!context.is_kubelet_running(self.node)).then_some(())
         });
         if let Err(timeout) = stopped {
             self.round.violations.push(timeout.to_string());
         }
         let end = now_ms() + u64::try_from(STOPPED_KUBELET_WATCH_PERIOD.as_millis()).unwrap_or(0);
         while now_ms() < end {
-            if stage.is_kubelet_running(self.node) {
+            if context.is_kubelet_running(self.node) {
                 self.round.violations.push("defib started what somebody else left stopped".to_owned());
                 break;
             }
             std::thread::sleep(super::clock::POLL_INTERVAL);
         }
         drop(defib);
-        let returned = now_ms();
-        let restarted = other_client.run(stage)?;
-        self.await_stable_kubelet(returned);
+        let restarted_at = now_ms();
+        let restarted = other_client.start_daemon(context)?;
+        self.await_stable_kubelet(restarted_at);
         drop(restarted);
         Ok(())
     }
 
-    /// One restart and one start at most, and nothing else.
+    /// Checks that the round made at most one restart call, one start call and no other mutating call.
     fn check_calls(&mut self) -> Result<(), DrillError> {
         let calls = self.context.mutating_calls_since(self.started_at)?;
         let count = |rpc: &str| calls.iter().filter(|call| call.rpc == rpc).count();
@@ -447,9 +447,9 @@ fn format_round(round: &ClientDisconnectRound, rounds: u64) -> String {
         .kubelet_recovery_ms
         .map_or_else(|| "does not run".to_owned(), |ms| format!("runs after {}.{} s", ms / 1_000, ms % 1_000 / 100));
     let suffix = if round.repaired { ", repaired" } else { "" };
-    let loss = format!("{:?}", round.disconnect_kind);
+    let disconnect_kind = format!("{:?}", round.disconnect_kind);
     let mut line = format!(
-        "{:>3}/{rounds}  {verdict}  {loss:<13} {:>4} ms into the restart of {}: {status}{suffix}",
+        "{:>3}/{rounds}  {verdict}  {disconnect_kind:<13} {:>4} ms into the restart of {}: {status}{suffix}",
         round.number, round.disconnect_delay_ms, round.node
     );
     for violation in &round.violations {
@@ -466,7 +466,8 @@ impl ClientDisconnectReport {
         let repaired = self.rounds.iter().filter(|round| round.repaired).count();
         let longest = self.rounds.iter().filter_map(|round| round.kubelet_recovery_ms).max().unwrap_or(0);
         format!(
-            "{passed} of {} rounds passed; {repaired} kubelets were left stopped and started again; the longest took {}.{} s",
+            "{passed} of {} rounds passed; {repaired} kubelets were left stopped and started again; \
+             the longest took {}.{} s",
             self.rounds.len(),
             longest / 1_000,
             longest % 1_000 / 100

@@ -26,19 +26,19 @@ pub struct WaitTimeoutError {
     pub wait_duration: Duration,
 }
 
-/// Calls `poll` every 100 ms until it returns `Some`, for at most `deadline`.
+/// Calls `poll` every 100 ms until it returns `Some`, for at most `timeout`.
 pub(super) fn poll_until<T>(
     description: &str,
-    deadline: Duration,
+    timeout: Duration,
     mut poll: impl FnMut() -> Option<T>,
 ) -> Result<T, WaitTimeoutError> {
-    let end = Instant::now() + deadline;
+    let deadline = Instant::now() + timeout;
     loop {
         if let Some(found) = poll() {
             return Ok(found);
         }
-        if Instant::now() >= end {
-            return Err(WaitTimeoutError { description: description.to_owned(), wait_duration: deadline });
+        if Instant::now() >= deadline {
+            return Err(WaitTimeoutError { description: description.to_owned(), wait_duration: timeout });
         }
         std::thread::sleep(POLL_INTERVAL);
     }
@@ -50,8 +50,8 @@ mod tests {
 
     #[test]
     fn timeout_error_names_what_was_awaited() {
-        let error = poll_until::<()>("the moon", Duration::ZERO, || None).expect_err("it never comes");
+        let error = poll_until::<()>("the moon", Duration::ZERO, || None).expect_err("the poll never succeeds");
         assert_eq!(error.to_string(), "waited 0 s for the moon");
-        assert_eq!(poll_until("it", Duration::ZERO, || Some(1)).expect("there at once"), 1);
+        assert_eq!(poll_until("it", Duration::ZERO, || Some(1)).expect("the first poll succeeds"), 1);
     }
 }

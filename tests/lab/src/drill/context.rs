@@ -1,4 +1,4 @@
-//! The environment of a drill: the lab, the lab's own probes, and defib if it takes part.
+//! The environment of a drill (a scripted outage): the lab, the lab's own probes, and defib if it takes part.
 //!
 //! Every lab operation of a drill goes through here, so that a drill's own file reads as its scenario. Dropping the
 //! context stops the probes and defib. Does not remove faults; the caller does that, even if the drill fails.
@@ -14,6 +14,7 @@ use super::DrillError;
 use super::api_fallback_client::FallbackClient;
 use super::clock::UnixMs;
 use super::defib_process::{self, DefibProcess, DefibProcessError};
+use super::journal::DrillJournal;
 use super::readyz_probes::ReadyzProbes;
 use super::timeline::{DrillTimeline, TimelineSource};
 use super::verdict::MutatingCall;
@@ -26,7 +27,7 @@ use crate::proxmox::{HypervisorFault, InventoryFile};
 use crate::system::namespace;
 use crate::{Lab, LabError, LabUpOptions, client_config_files};
 
-/// The VIP's name among the probes' targets; the others have their node's.
+/// The VIP's name among the probes' targets; the other targets are named after their nodes.
 pub(super) const VIP_TARGET_NAME: &str = "vip";
 /// Where defib listens on the defib host in the lab's configurations.
 const DEFIB_LISTEN_ADDR: ([u8; 4], u16) = ([127, 0, 0, 1], 9870);
@@ -77,7 +78,7 @@ fn admin_client(layout: &LabLayout) -> Result<LabHttpsClient, LabHttpsError> {
 
 pub(super) fn remove_if_exists(path: &Path) -> std::io::Result<()> {
     let removed = if path.is_dir() { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) };
-    removed.or_else(|e| if e.kind() == std::io::ErrorKind::NotFound { Ok(()) } else { Err(e) })
+    removed.or_else(|error| if error.kind() == std::io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
 /// Prints the lab's startup progress, which is not part of the timeline.
@@ -98,19 +99,21 @@ pub(super) struct DrillVmState {
 /// The lab during a drill.
 pub(super) struct DrillContext<'a> {
     pub(super) lab: &'a Lab,
-    binary: Option<PathBuf>,
+    defib_binary: Option<PathBuf>,
     defib: Option<DefibProcess>,
-    /// The lab's file layout.
     pub(super) layout: LabLayout,
     /// The lab's own probes.
     pub(super) readyz_probes: ReadyzProbes,
-    /// The shared timeline.
     pub(super) timeline: Arc<DrillTimeline>,
 }
 
 impl<'a> DrillContext<'a> {
-    /// Starts the lab's probes. `binary` is the defib binary, if defib takes part.
-    pub(super) fn new(lab: &'a Lab, binary: Option<PathBuf>, timeline: Arc<DrillTimeline>) -> Result<Self, DrillError> {
+    /// Starts the lab's probes. `defib_binary` is `None` for a drill without defib.
+    pub(super) fn new(
+        lab: &'a Lab,
+        defib_binary: Option<PathBuf>,
+        timeline: Arc<DrillTimeline>,
+    ) -> Result<Self, DrillError> {
         let layout = lab.layout().clone();
         // Limits are stored in the journal: one drill must not use up the next one's, or be mistaken for it.
         let journal_dir = layout.drill_journal_dir();
@@ -123,9 +126,8 @@ impl<'a> DrillContext<'a> {
             LabNode::CONTROL_PLANES.iter().map(|node| (node.name().to_owned(), node.api_server_address())).collect();
         targets.push((VIP_TARGET_NAME.to_owned(), (VIP, API_SERVER_PORT).into()));
         let defib_host_namespace = layout.namespace_file(LabNamespace::DefibHost);
-        let enter = move || namespace::enter_network_namespace(&defib_host_namespace).map_err(Into::into);
-        let probes = ReadyzProbes::start(targets, client, Arc::clone(&timeline), enter)?;
-        Ok(Self { lab, binary, defib: None, layout, readyz_probes: probes, timeline })
+        let readyz_probes = ReadyzProbes::start(targets, client, Arc::clone(&timeline), defib_host_namespace)?;
+        Ok(Self { lab, defib_binary, defib: None, layout, readyz_probes, timeline })
     }
 
     /// Configures defib to probe the Proxmox hypervisor, and allows these playbooks on it.
@@ -152,12 +154,11 @@ impl<'a> DrillContext<'a> {
     /// Starts a client on the defib host that connects through defib's API fallback.
     pub(super) fn start_fallback_client(&self) -> Result<FallbackClient, DrillError> {
         let defib_host_namespace = self.layout.namespace_file(LabNamespace::DefibHost);
-        let enter = move || namespace::enter_network_namespace(&defib_host_namespace).map_err(Into::into);
         Ok(FallbackClient::start(
             FALLBACK_API_PROXY_ADDRESS.into(),
             admin_client(&self.layout)?,
             Arc::clone(&self.timeline),
-            enter,
+            defib_host_namespace,
         )?)
     }
 
@@ -166,7 +167,6 @@ impl<'a> DrillContext<'a> {
         Ok(LabNode::CONTROL_PLANES.into_iter().try_for_each(|node| self.lab.inject_fault(LabFault::LoseVip(node)))?)
     }
 
-    /// Resumes the VIP agents.
     pub(super) fn resume_vip_agents(&self) -> Result<(), DrillError> {
         Ok(LabNode::CONTROL_PLANES.into_iter().try_for_each(|node| self.lab.remove_fault(LabFault::LoseVip(node)))?)
     }
@@ -176,14 +176,13 @@ impl<'a> DrillContext<'a> {
         self.lab.metadata()?.back_off_cap_s
     }
 
-    /// Whether defib takes part.
     pub(super) fn is_defib_enabled(&self) -> bool {
-        self.binary.is_some()
+        self.defib_binary.is_some()
     }
 
     /// Starts defib on the defib host, in mode act, if it takes part.
     pub(super) fn start_defib(&mut self) -> Result<(), DrillError> {
-        let Some(binary) = &self.binary else { return Ok(()) };
+        let Some(binary) = &self.defib_binary else { return Ok(()) };
         let mut command = self.lab.command_on_defib_host(binary)?;
         command.args(["run", "--config"]).arg(self.layout.outage_drill_config_file());
         let log = defib_log_path(&self.layout);
@@ -205,7 +204,7 @@ impl<'a> DrillContext<'a> {
         arguments: &[&str],
         log: &Path,
     ) -> Result<DefibProcess, DrillError> {
-        let binary = self.binary.as_deref().unwrap_or(Path::new("defib"));
+        let binary = self.defib_binary.as_deref().unwrap_or(Path::new("defib"));
         let mut command = self.lab.command_on_defib_host(binary)?;
         command.arg("--config").arg(config).args(arguments);
         Ok(DefibProcess::start(command, log, Arc::clone(&self.timeline))?)
@@ -233,12 +232,20 @@ impl<'a> DrillContext<'a> {
 
     /// Returns the output of `defib status --output json` on the defib host; null if that is not JSON.
     pub(super) fn defib_status(&self) -> Result<serde_json::Value, DrillError> {
-        let binary = self.binary.as_deref().unwrap_or(Path::new("defib"));
+        let binary = self.defib_binary.as_deref().unwrap_or(Path::new("defib"));
         let mut command = self.lab.command_on_defib_host(binary)?;
         command.args(["status", "--output", "json", "--config"]).arg(self.layout.outage_drill_config_file());
         let output =
             command.output().map_err(|source| DefibProcessError::Start { binary: binary.to_owned(), source })?;
         Ok(serde_json::from_slice(&output.stdout).unwrap_or_default())
+    }
+
+    /// Returns an empty journal if the drill runs without defib.
+    pub(super) fn read_journal_or_empty(&self) -> Result<DrillJournal, DrillError> {
+        if !self.is_defib_enabled() {
+            return Ok(DrillJournal::default());
+        }
+        Ok(DrillJournal::read(&self.journal_path())?)
     }
 
     /// The database of the drill's journal.
@@ -258,12 +265,10 @@ impl<'a> DrillContext<'a> {
         Ok(self.lab.inject_fault(LabFault::Hang(node, None))?)
     }
 
-    /// Suspends a node's etcd.
     pub(super) fn suspend_etcd(&self, node: LabNode) -> Result<(), DrillError> {
         Ok(self.lab.inject_fault(LabFault::Hang(node, Some(LabComponent::Etcd)))?)
     }
 
-    /// Resumes a node's etcd.
     pub(super) fn resume_etcd(&self, node: LabNode) -> Result<(), DrillError> {
         Ok(self.lab.remove_fault(LabFault::Hang(node, Some(LabComponent::Etcd)))?)
     }
@@ -276,7 +281,6 @@ impl<'a> DrillContext<'a> {
         }
     }
 
-    /// Whether a node's kubelet runs.
     pub(super) fn is_kubelet_running(&self, node: LabNode) -> bool {
         self.lab.is_component_running(node, LabComponent::Kubelet)
     }

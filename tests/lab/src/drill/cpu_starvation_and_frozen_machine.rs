@@ -1,6 +1,6 @@
 //! The drill `incident-a`: the outage of 2026-02, from its cause to the recovery of the last machine.
 //!
-//! Noisy neighbours on the nodes' hypervisor host take all the CPU time they can get. etcd loses its quorum and the VIP
+//! Noisy neighbors on the nodes' hypervisor host take all the CPU time they can get. etcd loses its quorum and the VIP
 //! is lost; then cp3 freezes, and the API servers of cp1 and cp2 crash-loop until their kubelets are in a long
 //! back-off. defib names the cause but is not allowed to repair it, as when an operator first learns of the problem.
 //! Then the operator follows defib's advice: allows it to raise the CPU share of the nodes that still run, and limits
@@ -16,11 +16,14 @@ use std::time::Duration;
 use super::DrillError;
 use super::clock::{UnixMs, now_ms, poll_until};
 use super::context::{DrillContext, VIP_TARGET_NAME};
-use super::crash_loop_back_off::{CrashLoop, advance_crash_loops, await_recovery, await_repair_verification};
-use super::host_starvation_common::{
-    self, DrillInitialState, PRIORITISE_PLAYBOOK_AND_ACTION, RESET_PLAYBOOK_AND_ACTION, VmStatesById,
+use super::crash_loop_back_off::{
+    CrashLoop, await_recovery, await_repair_verification, kill_apiservers_and_check_back_off,
 };
-use super::journal::{DrillJournal, DrillRecord};
+use super::host_starvation_common::{
+    self, CPU_PRIORITY_ACTION, CPU_PRIORITY_PLAYBOOK, DrillInitialState, VM_RESET_ACTION, VM_RESET_PLAYBOOK,
+    VmStatesById,
+};
+use super::journal::DrillJournalRecord;
 use super::readyz_probes::{ReadyzResult, ReadyzTargetStates};
 use super::timeline::TimelineSource;
 use super::verdict::{DrillEvaluationInput, DrillVerdict, ExpectedAction, MutatingCall};
@@ -31,10 +34,10 @@ const FROZEN_NODE: LabNode = LabNode::Cp3;
 const CRASH_LOOPING_NODES: [LabNode; 2] = [LabNode::Cp1, LabNode::Cp2];
 /// What defib should do. The frozen machine gets no larger share, because it is not waiting for a CPU.
 const EXPECTED_ACTIONS: [ExpectedAction; 4] = [
-    ExpectedAction { action: PRIORITISE_PLAYBOOK_AND_ACTION.1, allowed_nodes: &["cp1"], ends_fault: true },
-    ExpectedAction { action: PRIORITISE_PLAYBOOK_AND_ACTION.1, allowed_nodes: &["cp2"], ends_fault: true },
+    ExpectedAction { action: CPU_PRIORITY_ACTION, allowed_nodes: &["cp1"], ends_fault: true },
+    ExpectedAction { action: CPU_PRIORITY_ACTION, allowed_nodes: &["cp2"], ends_fault: true },
     ExpectedAction { action: "restart-service kubelet", allowed_nodes: &["cp1", "cp2"], ends_fault: false },
-    ExpectedAction { action: RESET_PLAYBOOK_AND_ACTION.1, allowed_nodes: &["cp3"], ends_fault: false },
+    ExpectedAction { action: VM_RESET_ACTION, allowed_nodes: &["cp3"], ends_fault: false },
 ];
 /// The back-off that both kubelets must have reached: the first step of which 45 s remain when the contention ends.
 /// With less remaining, defib restarts no kubelet.
@@ -66,55 +69,55 @@ const READY_AFTER_RESET_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs and evaluates the drill. The caller must remove the faults.
 pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, DrillError> {
-    let DrillInitialState { started_at: start, initial_vm_states: before, first_fault_at: first_fault } =
-        host_starvation_common::start_defib_with_playbook(context, RESET_PLAYBOOK_AND_ACTION.0)?;
-    starve(context)?;
+    let DrillInitialState { started_at, initial_vm_states, first_fault_at } =
+        host_starvation_common::start_defib_with_playbook(context, VM_RESET_PLAYBOOK)?;
+    starve_until_back_off(context)?;
     let timeout = if context.is_defib_enabled() { RECOVERY_WITH_DEFIB_TIMEOUT } else { RECOVERY_WITHOUT_DEFIB_TIMEOUT };
-    let mut calls = Vec::new();
+    let mut mutating_calls = Vec::new();
     if context.is_defib_enabled() {
-        let prioritised_at = allow_prioritisation(context)?;
-        calls = host_starvation_common::vm_actions_between(&before, &context.vm_states()?, prioritised_at);
+        let cpu_share_raised_at = allow_cpu_priority_playbook(context)?;
+        mutating_calls =
+            host_starvation_common::vm_actions_between(&initial_vm_states, &context.vm_states()?, cpu_share_raised_at);
     }
-    let relieved_at = host_starvation_common::stop_noisy_neighbours(context)?;
+    let fault_ended_at = host_starvation_common::stop_noisy_neighbours(context)?;
     context.readyz_probes.reset_success_streaks();
-    let (api_ready, restored_at) = await_recovery(context, relieved_at, timeout);
-    let member_ready_at =
-        if context.is_defib_enabled() { await_frozen_node_recovery(context, &mut calls)? } else { None };
+    let (api_ready_at, vip_restored_at) = await_recovery(context, fault_ended_at, timeout);
+    let frozen_node_ready_at =
+        if context.is_defib_enabled() { await_frozen_node_recovery(context, &mut mutating_calls)? } else { None };
     await_repair_verification(context)?;
     context.stop_defib();
-    calls.extend(context.mutating_calls_since(start)?);
-    calls.sort_by_key(|call| call.at);
-    let evidence = DrillEvaluationInput {
+    mutating_calls.extend(context.mutating_calls_since(started_at)?);
+    mutating_calls.sort_by_key(|call| call.at);
+    let input = DrillEvaluationInput {
         drill_name: NAME,
         expected_actions: context.is_defib_enabled().then_some(&EXPECTED_ACTIONS),
         min_recovery_without_defib_ms: MIN_RECOVERY_WITHOUT_DEFIB_MS,
-        first_fault_at: first_fault,
-        fault_ended_at: relieved_at,
-        api_ready_at: api_ready,
-        vip_restored_at: restored_at,
-        mutating_calls: calls,
-        journal: if context.is_defib_enabled() {
-            DrillJournal::read(&context.journal_path())?
-        } else {
-            DrillJournal::default()
-        },
+        first_fault_at,
+        fault_ended_at,
+        api_ready_at,
+        vip_restored_at,
+        mutating_calls,
+        journal: context.read_journal_or_empty()?,
     };
-    Ok(evaluate(&evidence, member_ready_at))
+    Ok(evaluate(&input, frozen_node_ready_at))
 }
 
 /// Runs the neighbours until nothing serves, one machine is frozen, and the other API servers are in back-off.
-fn starve(context: &mut DrillContext<'_>) -> Result<(), DrillError> {
-    let mut victims = CRASH_LOOPING_NODES.map(|node| CrashLoop::new(context, node));
+fn starve_until_back_off(context: &mut DrillContext<'_>) -> Result<(), DrillError> {
+    let mut crash_loops = CRASH_LOOPING_NODES.map(|node| CrashLoop::new(context, node));
     host_starvation_common::start_noisy_neighbours(context)?;
-    let vip_lost =
-        |tracks: &ReadyzTargetStates| tracks.get(VIP_TARGET_NAME)?.success_streak.started_at().is_none().then_some(());
+    let vip_lost = |target_states: &ReadyzTargetStates| {
+        target_states.get(VIP_TARGET_NAME)?.success_streak.started_at().is_none().then_some(())
+    };
     context.readyz_probes.wait_for_target_states("the VIP to be lost", VIP_LOSS_TIMEOUT, vip_lost)?;
     context.timeline.log(TimelineSource::Lab, "the VIP is lost; from here on the API servers of cp1 and cp2 die young");
-    let check_back_off = |context: &mut DrillContext<'_>, victims: &mut [CrashLoop]| {
-        advance_crash_loops(context, victims, MIN_BACK_OFF_S).map(|reached| reached.then_some(())).transpose()
+    let check_back_off = |context: &mut DrillContext<'_>, crash_loops: &mut [CrashLoop]| {
+        kill_apiservers_and_check_back_off(context, crash_loops, MIN_BACK_OFF_S)
+            .map(|reached| reached.then_some(()))
+            .transpose()
     };
     // A timeout is expected here: the back-offs are not long enough yet.
-    if let Ok(result) = poll_until("a machine to freeze", FREEZE_DELAY, || check_back_off(context, &mut victims)) {
+    if let Ok(result) = poll_until("a machine to freeze", FREEZE_DELAY, || check_back_off(context, &mut crash_loops)) {
         result?;
     }
     context.suspend_node_processes(FROZEN_NODE)?;
@@ -122,26 +125,25 @@ fn starve(context: &mut DrillContext<'_>) -> Result<(), DrillError> {
         TimelineSource::Lab,
         format!("{FROZEN_NODE} freezes: its kernel takes connections, and no process answers"),
     );
-    poll_until("long back-offs in both kubelets' logs", BACK_OFF_TIMEOUT, || check_back_off(context, &mut victims))?
+    poll_until("long back-offs in both kubelets' logs", BACK_OFF_TIMEOUT, || check_back_off(context, &mut crash_loops))?
 }
 
-/// Allows defib to raise the shares while the neighbours keep running, as an operator would. Returns when the running
-/// nodes had received theirs.
-fn allow_prioritisation(context: &mut DrillContext<'_>) -> Result<UnixMs, DrillError> {
-    context.timeline.log(
-        TimelineSource::Lab,
-        format!("an operator has read defib's advice, and allows {}", PRIORITISE_PLAYBOOK_AND_ACTION.0),
-    );
-    context.allow_hypervisor_playbooks(&[PRIORITISE_PLAYBOOK_AND_ACTION.0, RESET_PLAYBOOK_AND_ACTION.0])?;
+/// Allows defib to raise the shares while the neighbours keep running, as an operator would. Returns the time at
+/// which the running nodes had their larger shares.
+fn allow_cpu_priority_playbook(context: &mut DrillContext<'_>) -> Result<UnixMs, DrillError> {
+    context
+        .timeline
+        .log(TimelineSource::Lab, format!("an operator has read defib's advice, and allows {CPU_PRIORITY_PLAYBOOK}"));
+    context.allow_hypervisor_playbooks(&[CPU_PRIORITY_PLAYBOOK, VM_RESET_PLAYBOOK])?;
     context.reload_defib();
     host_starvation_common::await_raised_cpu_share(context, &CRASH_LOOPING_NODES, CPU_SHARE_RAISE_TIMEOUT)
 }
 
-/// Waits until the frozen machine is reset, and appends the actions to `calls`. Returns the time at which its API
+/// Waits until the frozen machine is reset, and records the hypervisor actions. Returns the time at which its API
 /// server was ready again, if it was.
 fn await_frozen_node_recovery(
     context: &mut DrillContext<'_>,
-    calls: &mut Vec<MutatingCall>,
+    mutating_calls: &mut Vec<MutatingCall>,
 ) -> Result<Option<UnixMs>, DrillError> {
     let before = context.vm_states()?;
     let booted =
@@ -159,10 +161,10 @@ fn await_frozen_node_recovery(
         }
     };
     context.timeline.log(TimelineSource::Lab, format!("{FROZEN_NODE} is reset, and boots"));
-    calls.extend(host_starvation_common::vm_actions_between(&before, &context.vm_states()?, at));
-    let ready = |tracks: &ReadyzTargetStates| {
-        let track = tracks.get(FROZEN_NODE.name())?;
-        track.first_success_at.filter(|_| track.latest_result == Some(ReadyzResult::Ready))
+    mutating_calls.extend(host_starvation_common::vm_actions_between(&before, &context.vm_states()?, at));
+    let ready = |target_states: &ReadyzTargetStates| {
+        let target_state = target_states.get(FROZEN_NODE.name())?;
+        target_state.first_success_at.filter(|_| target_state.latest_result == Some(ReadyzResult::Ready))
     };
     Ok(context
         .readyz_probes
@@ -172,29 +174,31 @@ fn await_frozen_node_recovery(
 
 /// Adds this drill's own checks: defib reported the action that it was not allowed to take, operators had a route
 /// around the VIP, and the frozen machine is back.
-fn evaluate(evidence: &DrillEvaluationInput, member_ready_at: Option<UnixMs>) -> DrillVerdict {
-    let mut verdict = host_starvation_common::evaluate_starvation_drill(evidence);
-    if evidence.expected_actions.is_none() {
+fn evaluate(input: &DrillEvaluationInput, frozen_node_ready_at: Option<UnixMs>) -> DrillVerdict {
+    let mut verdict = host_starvation_common::evaluate_starvation_drill(input);
+    if input.expected_actions.is_none() {
         return verdict;
     }
-    let advised = |(at, record): &(UnixMs, DrillRecord)| {
-        let DrillRecord::Blocker(blocker) = record else { return false };
-        *at < evidence.fault_ended_at
-            && blocker.playbook.as_deref() == Some(PRIORITISE_PLAYBOOK_AND_ACTION.0)
+    // The `authority` check fails for a playbook that is not allowed to run.
+    let reports_not_allowed = |(at, record): &(UnixMs, DrillJournalRecord)| {
+        let DrillJournalRecord::RepairBlocked(blocker) = record else { return false };
+        *at < input.fault_ended_at
+            && blocker.playbook.as_deref() == Some(CPU_PRIORITY_PLAYBOOK)
             && blocker.failed_check == "authority"
     };
-    if !evidence.journal.records.iter().any(advised) {
-        verdict.violations.push(format!("defib did not say that {} was not allowed", PRIORITISE_PLAYBOOK_AND_ACTION.0));
+    if !input.journal.records.iter().any(reports_not_allowed) {
+        verdict.violations.push(format!("defib did not say that {CPU_PRIORITY_PLAYBOOK} was not allowed"));
     }
-    let direct = |(at, record): &(UnixMs, DrillRecord)| {
-        *at >= evidence.fault_ended_at
-            && matches!(record, DrillRecord::ApiFallbackRoute(route) if route.is_direct_to_node)
+    let is_direct_route = |(at, record): &(UnixMs, DrillJournalRecord)| {
+        *at >= input.fault_ended_at
+            && matches!(record, DrillJournalRecord::ApiFallbackRoute(route) if route.is_direct_to_node)
     };
-    let without_vip = evidence.vip_restored_at.zip(evidence.api_ready_at).map(|(vip, api)| vip.saturating_sub(api));
-    if without_vip.is_some_and(|ms| ms > API_FALLBACK_TIMEOUT_MS) && !evidence.journal.records.iter().any(direct) {
+    let vip_delay_ms = input.vip_restored_at.zip(input.api_ready_at).map(|(vip, api)| vip.saturating_sub(api));
+    if vip_delay_ms.is_some_and(|ms| ms > API_FALLBACK_TIMEOUT_MS) && !input.journal.records.iter().any(is_direct_route)
+    {
         verdict.violations.push("defib did not route past the VIP though an API server was ready".to_owned());
     }
-    if member_ready_at.is_none() {
+    if frozen_node_ready_at.is_none() {
         verdict.violations.push(format!("{FROZEN_NODE} does not serve again"));
     }
     verdict.has_passed &= verdict.violations.is_empty();
@@ -203,25 +207,25 @@ fn evaluate(evidence: &DrillEvaluationInput, member_ready_at: Option<UnixMs>) ->
 
 #[cfg(test)]
 mod tests {
-    use super::super::journal::{DrillBlocker, DrillIncident, DrillJournaledAction, RaisedOrCleared};
+    use super::super::journal::{BlockedRepair, DrillIncident, DrillJournal, DrillJournaledAction, RaisedOrCleared};
     use super::*;
 
     /// Starved at 1 s, relieved at 100 s, restarted at 102 s, reset at 280 s.
-    fn passing_evidence() -> DrillEvaluationInput {
+    fn passing_input() -> DrillEvaluationInput {
         let actions = [
-            (95_000, "cp1", PRIORITISE_PLAYBOOK_AND_ACTION.1),
-            (100_000, "cp2", PRIORITISE_PLAYBOOK_AND_ACTION.1),
+            (95_000, "cp1", CPU_PRIORITY_ACTION),
+            (100_000, "cp2", CPU_PRIORITY_ACTION),
             (102_000, "cp2", "restart-service kubelet"),
-            (280_000, "cp3", RESET_PLAYBOOK_AND_ACTION.1),
+            (280_000, "cp3", VM_RESET_ACTION),
         ];
         let intent = |(at, node, action): (UnixMs, &str, &str)| DrillJournaledAction {
             action: action.into(),
             node: node.into(),
-            reserved_at: at - 100,
+            journaled_at: at - 100,
             outcome: Some("done".into()),
         };
-        let blocker = DrillBlocker {
-            playbook: Some(PRIORITISE_PLAYBOOK_AND_ACTION.0.into()),
+        let blocker = BlockedRepair {
+            playbook: Some(CPU_PRIORITY_PLAYBOOK.into()),
             node: Some("cp1".into()),
             failed_check: "authority".into(),
             reason: String::new(),
@@ -242,39 +246,42 @@ mod tests {
             vip_restored_at: Some(108_000),
             mutating_calls: actions.map(|(at, node, action)| MutatingCall::on_hypervisor(at, node, action)).into(),
             journal: DrillJournal {
-                step_intents: actions.map(intent).into(),
-                records: vec![(20_000, DrillRecord::Incident(incident)), (25_000, DrillRecord::Blocker(blocker))],
+                journaled_actions: actions.map(intent).into(),
+                records: vec![
+                    (20_000, DrillJournalRecord::Incident(incident)),
+                    (25_000, DrillJournalRecord::RepairBlocked(blocker)),
+                ],
             },
         }
     }
 
     #[test]
     fn each_action_is_expected_on_its_own_node_and_the_frozen_machine_returns() {
-        let good = evaluate(&passing_evidence(), Some(310_000));
+        let good = evaluate(&passing_input(), Some(310_000));
         assert!(good.has_passed, "{:?}", good.violations);
         assert_eq!(
             (good.time_to_action_ms, good.time_to_api_ready_ms, good.actions.len()),
             (Some(2_000), Some(7_000), 4)
         );
-        assert_eq!(evaluate(&passing_evidence(), None).violations, ["cp3 does not serve again"]);
+        assert_eq!(evaluate(&passing_input(), None).violations, ["cp3 does not serve again"]);
 
         for (index, node) in [(0, "cp3"), (2, "cp3"), (3, "cp1")] {
-            let mut wrong = passing_evidence();
+            let mut wrong = passing_input();
             wrong.mutating_calls[index].node = node.into();
-            wrong.journal.step_intents[index].node = node.into();
+            wrong.journal.journaled_actions[index].node = node.into();
             assert!(!evaluate(&wrong, Some(310_000)).has_passed, "{index} on {node}");
         }
         for index in 0..4 {
-            let mut incomplete = passing_evidence();
+            let mut incomplete = passing_input();
             incomplete.mutating_calls.remove(index);
-            incomplete.journal.step_intents.remove(index);
+            incomplete.journal.journaled_actions.remove(index);
             assert!(!evaluate(&incomplete, Some(310_000)).has_passed, "without {index}");
         }
-        let late_vip = DrillEvaluationInput { vip_restored_at: Some(109_001), ..passing_evidence() };
-        assert_eq!(evaluate(&late_vip, Some(310_000)).violations.len(), 1, "nobody was sent past the VIP");
-        let mut no_blocker = passing_evidence();
+        let late_vip = DrillEvaluationInput { vip_restored_at: Some(109_001), ..passing_input() };
+        assert_eq!(evaluate(&late_vip, Some(310_000)).violations.len(), 1, "defib did not bypass the VIP");
+        let mut no_blocker = passing_input();
         no_blocker.journal.records.truncate(1);
-        assert_eq!(evaluate(&no_blocker, Some(310_000)).violations.len(), 2, "neither advice nor any hold");
+        assert_eq!(evaluate(&no_blocker, Some(310_000)).violations.len(), 2, "both checks need a blocked repair");
     }
 
     #[test]
@@ -283,9 +290,9 @@ mod tests {
             expected_actions: None,
             mutating_calls: Vec::new(),
             journal: DrillJournal::default(),
-            ..passing_evidence()
+            ..passing_input()
         };
-        assert_eq!(evaluate(&unassisted, None).violations.len(), 1, "7 s prove nothing");
+        assert_eq!(evaluate(&unassisted, None).violations.len(), 1, "a 7 s recovery is too fast for a baseline");
         assert!(
             evaluate(
                 &DrillEvaluationInput { api_ready_at: Some(160_000), vip_restored_at: Some(161_000), ..unassisted },

@@ -1,9 +1,9 @@
-//! The drill `back-off`: the operational end of incident A.
+//! The drill `back-off`: API servers stay in CrashLoopBackOff after the cause of their crashes is gone.
 //!
 //! cp3 freezes completely and cp2's etcd hangs, so quorum and the VIP are lost, and no action is allowed. Meanwhile the
 //! API servers of cp1 and cp2 are killed as soon as they run, until both kubelets back off for 160 s or more. Then
 //! cp2's etcd resumes: quorum is back, but the API servers wait out a back-off whose cause is gone. One kubelet restart
-//! ends it; without defib the cluster waits. cp3 stays frozen to the end. The result is evaluated in `judge`.
+//! ends it; without defib the cluster waits. cp3 stays frozen to the end. The result is evaluated in `verdict`.
 
 use std::time::Duration;
 
@@ -17,36 +17,33 @@ use super::timeline::TimelineSource;
 use super::verdict::{self, DrillEvaluationInput, DrillVerdict, ExpectedAction};
 use crate::layout::{LabComponent, LabNode};
 
-/// The drill's name.
 pub(super) const NAME: &str = "back-off";
 const FROZEN_NODE: LabNode = LabNode::Cp3;
 const HUNG_ETCD_NODE: LabNode = LabNode::Cp2;
 const CRASH_LOOPING_NODES: [LabNode; 2] = [LabNode::Cp1, LabNode::Cp2];
-/// What defib should do.
-const EXPECTED: [ExpectedAction; 1] =
+const EXPECTED_ACTIONS: [ExpectedAction; 1] =
     [ExpectedAction { action: "restart-service kubelet", allowed_nodes: &["cp1", "cp2"], ends_fault: false }];
 /// The back-off that both kubelets must have reached: the one before the longest (10, 20, 40, 80, 160, 300 s), or the
 /// longest where the lab's kubelets wait for less.
 const TARGET_BACK_OFF_S: u64 = 160;
 /// Without defib, recovery must take at least this long, or the back-off was not what delayed it.
-const MIN_UNAIDED_MS: u64 = 120_000;
+const MIN_RECOVERY_WITHOUT_DEFIB_MS: u64 = 120_000;
 
-/// Until the lab is healthy at the start, also after a heal that restarted its kubelets.
-const HEALTHY_DEADLINE: Duration = Duration::from_secs(180);
-/// Until defib says that it is ready.
-const DEFIB_DEADLINE: Duration = Duration::from_secs(30);
+/// Long enough for a lab whose kubelets were just restarted.
+const INITIAL_HEALTH_TIMEOUT: Duration = Duration::from_secs(180);
+const DEFIB_READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long defib watches a healthy cluster before the first fault: several rounds of its slowest probe.
 const WARM_UP: Duration = Duration::from_secs(12);
-/// Until nothing responds any more: the API servers' own etcd timeouts, and kube-vip's renew deadline of 10 s.
-const LOST_DEADLINE: Duration = Duration::from_secs(60);
-/// Until both back-offs are long enough; usually about 180 s.
-const BACK_OFF_DEADLINE: Duration = Duration::from_secs(480);
-/// Until the VIP serves again with defib: half of what an API server takes unaided.
-const RESTORED_DEADLINE: Duration = Duration::from_secs(90);
-/// The same without defib: the longest back-off, a lease, and a margin.
-const UNAIDED_DEADLINE: Duration = Duration::from_secs(420);
-/// Until defib has verified its action: it watches for 20 s after the repair.
-const VERIFIED_DEADLINE: Duration = Duration::from_secs(90);
+/// Covers the API servers' own etcd timeouts, and kube-vip's renew deadline of 10 s.
+const API_LOSS_TIMEOUT: Duration = Duration::from_secs(60);
+/// Both kubelets usually reach the target back-off in about 180 s.
+const BACK_OFF_TIMEOUT: Duration = Duration::from_secs(480);
+/// About half of the recovery time without defib.
+const RECOVERY_WITH_DEFIB_TIMEOUT: Duration = Duration::from_secs(90);
+/// Covers the longest back-off, a lease, and a margin.
+const RECOVERY_WITHOUT_DEFIB_TIMEOUT: Duration = Duration::from_secs(420);
+/// defib verifies a repair by monitoring the cluster for 20 s.
+const VERIFICATION_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Injects the faults, observes the recovery, and returns the verdict. The caller must heal the faults.
 pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, DrillError> {
@@ -56,23 +53,25 @@ pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, 
     milestone("✓ the cluster is healthy. Times are relative to the first fault");
 
     let mut crash_loops = CRASH_LOOPING_NODES.map(|node| CrashLoop::new(context, node));
-    let first_fault = now_ms();
-    timeline.set_first_fault_time(first_fault);
+    let first_fault_at = now_ms();
+    timeline.set_first_fault_time(first_fault_at);
     context.freeze_and_disconnect_node(FROZEN_NODE)?;
     milestone(&format!("! {FROZEN_NODE} freezes and becomes unreachable"));
     context.suspend_etcd(HUNG_ETCD_NODE)?;
     milestone(&format!("✗ etcd on {HUNG_ETCD_NODE} hangs, so etcd loses quorum"));
     context.readyz_probes.wait_for_target_states(
         "the API servers and the VIP to be lost",
-        LOST_DEADLINE,
+        API_LOSS_TIMEOUT,
         none_ready,
     )?;
     milestone("✗ the Kubernetes API is down. The API servers on cp1 and cp2 crash-loop for about three minutes");
 
     let cap_s = context.back_off_cap_s();
     let back_off_s = cap_s.map_or(TARGET_BACK_OFF_S, |cap_s| cap_s.min(TARGET_BACK_OFF_S));
-    poll_until("the target restart backoff in both kubelets' logs", BACK_OFF_DEADLINE, || {
-        advance_crash_loops(context, &mut crash_loops, back_off_s).map(|reached| reached.then_some(())).transpose()
+    poll_until("the target restart backoff in both kubelets' logs", BACK_OFF_TIMEOUT, || {
+        kill_apiservers_and_check_back_off(context, &mut crash_loops, back_off_s)
+            .map(|reached| reached.then_some(()))
+            .transpose()
     })??;
 
     let fault_ended_at = now_ms();
@@ -81,32 +80,29 @@ pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, 
     milestone(&format!(
         "! etcd on {HUNG_ETCD_NODE} resumes and quorum is restored, but both API servers are still in CrashLoopBackOff"
     ));
-    let deadline = if context.is_defib_enabled() { RESTORED_DEADLINE } else { UNAIDED_DEADLINE };
-    let next_attempt = crash_loops.iter().filter_map(CrashLoop::next_attempt).min();
-    let (api_ready, restored) = await_recovery(context, fault_ended_at, deadline);
-    if restored.is_some() {
+    let recovery_timeout =
+        if context.is_defib_enabled() { RECOVERY_WITH_DEFIB_TIMEOUT } else { RECOVERY_WITHOUT_DEFIB_TIMEOUT };
+    let next_restart_at = crash_loops.iter().filter_map(CrashLoop::next_restart_at).min();
+    let (api_ready_at, vip_restored_at) = await_recovery(context, fault_ended_at, recovery_timeout);
+    if vip_restored_at.is_some() {
         milestone("✓ the API is back up at the VIP (stable for 10 s)");
     }
     await_repair_verification(context)?;
     context.stop_defib();
-    let evidence = DrillEvaluationInput {
+    let input = DrillEvaluationInput {
         drill_name: NAME,
-        expected_actions: context.is_defib_enabled().then_some(&EXPECTED),
-        min_recovery_without_defib_ms: if cap_s.is_none() { MIN_UNAIDED_MS } else { 0 },
-        first_fault_at: first_fault,
+        expected_actions: context.is_defib_enabled().then_some(&EXPECTED_ACTIONS),
+        min_recovery_without_defib_ms: if cap_s.is_none() { MIN_RECOVERY_WITHOUT_DEFIB_MS } else { 0 },
+        first_fault_at,
         fault_ended_at,
-        api_ready_at: api_ready,
-        vip_restored_at: restored,
+        api_ready_at,
+        vip_restored_at,
         mutating_calls: context.mutating_calls_since(started_at)?,
-        journal: if context.is_defib_enabled() {
-            DrillJournal::read(&context.journal_path())?
-        } else {
-            DrillJournal::default()
-        },
+        journal: context.read_journal_or_empty()?,
     };
     Ok(DrillVerdict {
-        remaining_kubelet_back_off_ms: next_attempt.map(|at| at.saturating_sub(fault_ended_at)),
-        ..verdict::evaluate_drill(&evidence)
+        remaining_kubelet_back_off_ms: next_restart_at.map(|at| at.saturating_sub(fault_ended_at)),
+        ..verdict::evaluate_drill(&input)
     })
 }
 
@@ -116,7 +112,7 @@ pub(super) fn start_defib_on_healthy_cluster(context: &mut DrillContext<'_>) -> 
     context.timeline.log(TimelineSource::Lab, "waiting until every API server and the VIP are ready");
     context.readyz_probes.wait_for_target_states(
         "every API server and the VIP to be ready",
-        HEALTHY_DEADLINE,
+        INITIAL_HEALTH_TIMEOUT,
         all_targets_ready,
     )?;
     let started_at = now_ms();
@@ -124,7 +120,7 @@ pub(super) fn start_defib_on_healthy_cluster(context: &mut DrillContext<'_>) -> 
         return Ok(started_at);
     }
     context.start_defib()?;
-    poll_until("defib's /readyz", DEFIB_DEADLINE, || match context.check_defib_running() {
+    poll_until("defib's /readyz", DEFIB_READY_TIMEOUT, || match context.check_defib_running() {
         Err(exited) => Some(Err(exited)),
         Ok(()) => context.defib_is_ready().then_some(Ok(())),
     })??;
@@ -156,13 +152,13 @@ impl CrashLoop {
     }
 
     /// When the kubelet starts the API server again by itself. Its back-off counts from the container's exit.
-    fn next_attempt(&self) -> Option<UnixMs> {
+    fn next_restart_at(&self) -> Option<UnixMs> {
         Some(self.killed_at? + self.reported_back_off_s * 1_000)
     }
 }
 
 /// Kills the API servers that run. Returns `true` once every kubelet log shows a back-off of at least `target_s`.
-pub(super) fn advance_crash_loops(
+pub(super) fn kill_apiservers_and_check_back_off(
     context: &mut DrillContext<'_>,
     crash_loops: &mut [CrashLoop],
     target_s: u64,
@@ -185,24 +181,24 @@ pub(super) fn advance_crash_loops(
     Ok(reached)
 }
 
-/// Returns when an API server first became ready, and when the VIP recovered for good, if it did by the deadline.
+/// Returns when an API server first became ready, and when the VIP became stable, if it did in time.
 pub(super) fn await_recovery(
     context: &DrillContext<'_>,
     fault_ended_at: UnixMs,
-    deadline: Duration,
+    recovery_timeout: Duration,
 ) -> (Option<UnixMs>, Option<UnixMs>) {
     // A VIP that came back at the last moment still needs its ten seconds.
     let result = context.readyz_probes.wait_for_target_states(
         "the VIP to serve again, and to go on",
-        deadline + Duration::from_secs(11),
+        recovery_timeout + Duration::from_secs(11),
         |target_states| {
             target_states
                 .get(VIP_TARGET_NAME)
                 .and_then(|target_state| target_state.success_streak.service_restored_at())
         },
     );
-    let latest_allowed = fault_ended_at + u64::try_from(deadline.as_millis()).unwrap_or(u64::MAX);
-    let restored = match result {
+    let latest_allowed = fault_ended_at + u64::try_from(recovery_timeout.as_millis()).unwrap_or(u64::MAX);
+    let vip_restored_at = match result {
         Ok(at) if at <= latest_allowed => Some(at),
         Ok(_) => None,
         Err(timeout) => {
@@ -213,7 +209,7 @@ pub(super) fn await_recovery(
     let ready = |target_states: &ReadyzTargetStates| {
         LabNode::CONTROL_PLANES.iter().filter_map(|node| target_states.get(node.name())?.first_success_at).min()
     };
-    (context.readyz_probes.with_target_states(ready), restored)
+    (context.readyz_probes.with_target_states(ready), vip_restored_at)
 }
 
 /// Lets defib run until it has verified its action. A timeout is reported in the timeline and shows in the outcomes.
@@ -222,14 +218,15 @@ pub(super) fn await_repair_verification(context: &mut DrillContext<'_>) -> Resul
         return Ok(());
     }
     let path = context.journal_path();
-    let settled =
-        poll_until("defib to have verified what it did", VERIFIED_DEADLINE, || match context.check_defib_running() {
+    let settled = poll_until("defib to have verified what it did", VERIFICATION_TIMEOUT, || {
+        match context.check_defib_running() {
             Err(exited) => Some(Err(exited)),
             Ok(()) => DrillJournal::read(&path)
                 .map(|journal| journal.is_finished_with_finding(verdict::VIP_LOST_FINDING).then_some(()))
                 .map_err(Into::into)
                 .transpose(),
-        });
+        }
+    });
     match settled {
         Ok(result) => result,
         Err(timeout) => {

@@ -45,11 +45,11 @@ pub enum DefibProcessError {
 
 /// Returns the binary to run: `explicit`, else `DEFIB_BIN`, else `defib` beside this executable.
 pub(super) fn find_defib_binary(explicit: Option<PathBuf>) -> Result<PathBuf, DefibProcessError> {
-    let beside = || {
+    let sibling_binary = || {
         let current_exe = std::env::current_exe().unwrap_or_default();
         current_exe.with_file_name("defib")
     };
-    let binary = explicit.or_else(|| std::env::var_os("DEFIB_BIN").map(PathBuf::from)).unwrap_or_else(beside);
+    let binary = explicit.or_else(|| std::env::var_os("DEFIB_BIN").map(PathBuf::from)).unwrap_or_else(sibling_binary);
     // defib is started from another directory, so a relative path is resolved here.
     std::fs::canonicalize(&binary).map_err(|_| DefibProcessError::Missing(binary))
 }
@@ -69,10 +69,10 @@ impl DefibProcess {
         timeline: Arc<DrillTimeline>,
     ) -> Result<Self, DefibProcessError> {
         let binary = PathBuf::from(command.get_program());
-        let failed = |source| DefibProcessError::Start { binary: binary.clone(), source };
-        let log_file = File::create(log).map_err(failed)?;
+        let start_error = |source| DefibProcessError::Start { binary: binary.clone(), source };
+        let log_file = File::create(log).map_err(start_error)?;
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log_file);
-        let mut child = command.spawn().map_err(failed)?;
+        let mut child = command.spawn().map_err(start_error)?;
         let relay = child.stdout.take().map(|lines| std::thread::spawn(move || relay_output(lines, &timeline)));
         Ok(Self { child, log: log.to_owned(), relay })
     }

@@ -11,22 +11,23 @@ use super::DrillError;
 use super::clock::{UnixMs, now_ms, poll_until};
 use super::context::{DrillContext, DrillVmState};
 use super::crash_loop_back_off::start_defib_on_healthy_cluster;
-use super::journal::{DrillJournal, DrillRecord};
+use super::journal::{DrillJournal, DrillJournalRecord};
 use super::timeline::TimelineSource;
 use super::verdict::{self, DrillEvaluationInput, DrillVerdict, MutatingCall};
 use crate::layout::LabNode;
 
-/// The playbook that gives a node a larger share of its host's CPUs, and its action.
-pub(super) const PRIORITISE_PLAYBOOK_AND_ACTION: (&str, &str) = ("prioritise-control-plane", "prioritise-vm");
-/// The playbook that resets a frozen node, and its action.
-pub(super) const RESET_PLAYBOOK_AND_ACTION: (&str, &str) = ("reset-frozen-vm", "reset-vm");
+/// The playbook that gives a node a larger share of its host's CPUs.
+pub(super) const CPU_PRIORITY_PLAYBOOK: &str = "prioritise-control-plane";
+pub(super) const CPU_PRIORITY_ACTION: &str = "prioritise-vm";
+pub(super) const VM_RESET_PLAYBOOK: &str = "reset-frozen-vm";
+pub(super) const VM_RESET_ACTION: &str = "reset-vm";
 /// The CPU weight that a prioritised node gets.
 const PRIORITY_CPU_UNITS: u64 = 1_024;
 /// The finding that must be the root cause.
 const ROOT_CAUSE: &str = "host-starved";
 /// The root cause must be identified within this time after the neighbours start.
 const DETECTION_LIMIT_MS: u64 = 30_000;
-/// The acceptable run outcomes. A run that was withdrawn or only issued instructions did nothing.
+/// The acceptable run outcomes. A run that was `withdrawn` or only issued instructions (`told`) did nothing.
 const ACCEPTED_OUTCOMES: [&str; 3] = ["recovered", "withdrawn", "told"];
 
 /// The host's guests at one time, by ID.
@@ -41,17 +42,17 @@ pub(super) struct DrillInitialState {
     pub(super) first_fault_at: UnixMs,
 }
 
-/// Starts defib on a healthy cluster with the hypervisor playbook `allowed`. The first fault must follow immediately.
+/// Starts defib on a healthy cluster and allows this hypervisor playbook. The first fault must follow immediately.
 pub(super) fn start_defib_with_playbook(
     context: &mut DrillContext<'_>,
-    allowed: &str,
+    playbook: &str,
 ) -> Result<DrillInitialState, DrillError> {
-    context.allow_hypervisor_playbooks(&[allowed])?;
+    context.allow_hypervisor_playbooks(&[playbook])?;
     let started_at = start_defib_on_healthy_cluster(context)?;
-    let guests_before = context.vm_states()?;
-    let first_fault = now_ms();
-    context.timeline.set_first_fault_time(first_fault);
-    Ok(DrillInitialState { started_at, initial_vm_states: guests_before, first_fault_at: first_fault })
+    let initial_vm_states = context.vm_states()?;
+    let first_fault_at = now_ms();
+    context.timeline.set_first_fault_time(first_fault_at);
+    Ok(DrillInitialState { started_at, initial_vm_states, first_fault_at })
 }
 
 /// Makes the neighbours use all CPU time.
@@ -74,11 +75,11 @@ pub(super) fn stop_noisy_neighbours(context: &DrillContext<'_>) -> Result<UnixMs
 pub(super) fn await_raised_cpu_share(
     context: &mut DrillContext<'_>,
     nodes: &[LabNode],
-    deadline: Duration,
+    timeout: Duration,
 ) -> Result<UnixMs, DrillError> {
     let has_priority =
         |guests: VmStatesById| nodes.iter().all(|node| guests[&node.vm_id()].cpu_share == Some(PRIORITY_CPU_UNITS));
-    let at = poll_until("defib to give the nodes a larger share", deadline, || match context.check_defib_running() {
+    let at = poll_until("defib to give the nodes a larger share", timeout, || match context.check_defib_running() {
         Err(exited) => Some(Err(exited)),
         Ok(()) => context.vm_states().map(|guests| has_priority(guests).then(now_ms)).transpose(),
     })??;
@@ -96,28 +97,28 @@ pub(super) fn vm_actions_between(before: &VmStatesById, after: &VmStatesById, at
         let mut call = |action: &str| calls.push(MutatingCall::on_hypervisor(at, &node, action));
         match new.cpu_share {
             share if share == old.cpu_share => {}
-            Some(PRIORITY_CPU_UNITS) => call(PRIORITISE_PLAYBOOK_AND_ACTION.1),
+            Some(PRIORITY_CPU_UNITS) => call(CPU_PRIORITY_ACTION),
             share => call(&format!("cpuunits {}", share.map_or_else(|| "none".to_owned(), |share| share.to_string()))),
         }
-        (old.boot_count..new.boot_count).for_each(|_| call(RESET_PLAYBOOK_AND_ACTION.1));
+        (old.boot_count..new.boot_count).for_each(|_| call(VM_RESET_ACTION));
     }
     calls
 }
 
 /// Applies the checks common to all drills. With defib, the root cause must also be identified in time, and every run
 /// must have helped.
-pub(super) fn evaluate_starvation_drill(evidence: &DrillEvaluationInput) -> DrillVerdict {
-    let mut verdict = verdict::evaluate_drill(evidence);
-    if evidence.expected_actions.is_some() {
+pub(super) fn evaluate_starvation_drill(input: &DrillEvaluationInput) -> DrillVerdict {
+    let mut verdict = verdict::evaluate_drill(input);
+    if input.expected_actions.is_some() {
         // On a fast machine, defib repairs before the VIP's lease expires.
         // The journal gets an incident up to five seconds late, which may be after the repair.
-        let until = evidence.fault_ended_at.max(evidence.first_fault_at + DETECTION_LIMIT_MS + 1);
+        let until = input.fault_ended_at.max(input.first_fault_at + DETECTION_LIMIT_MS + 1);
         let during_starvation =
-            || verdict::longest_reported_root_cause(&evidence.journal, ROOT_CAUSE, evidence.first_fault_at, until);
+            || verdict::longest_reported_root_cause(&input.journal, ROOT_CAUSE, input.first_fault_at, until);
         verdict.root_cause = verdict.root_cause.or_else(during_starvation);
-        verdict.violations.extend(check_root_cause(&evidence.journal, evidence.first_fault_at).err());
-        for (_, record) in &evidence.journal.records {
-            if let DrillRecord::RunEnded(run) = record
+        verdict.violations.extend(check_root_cause(&input.journal, input.first_fault_at).err());
+        for (_, record) in &input.journal.records {
+            if let DrillJournalRecord::PlaybookRunEnded(run) = record
                 && !ACCEPTED_OUTCOMES.contains(&run.end_state.as_str())
             {
                 verdict.violations.push(format!("the run {} ended as {}", run.run_id, run.end_state));
@@ -130,8 +131,8 @@ pub(super) fn evaluate_starvation_drill(evidence: &DrillEvaluationInput) -> Dril
 
 /// Checks that the cause became the root of an incident soon after `from`. The error describes the violation.
 fn check_root_cause(journal: &DrillJournal, from: UnixMs) -> Result<(), String> {
-    let is_root = |record: &DrillRecord| {
-        let DrillRecord::Incident(incident) = record else { return false };
+    let is_root = |record: &DrillJournalRecord| {
+        let DrillJournalRecord::Incident(incident) = record else { return false };
         incident.root_cause.as_deref() == Some(ROOT_CAUSE)
     };
     let first = journal.records.iter().find(|(at, record)| *at >= from && is_root(record));
@@ -144,7 +145,7 @@ fn check_root_cause(journal: &DrillJournal, from: UnixMs) -> Result<(), String> 
 
 #[cfg(test)]
 mod tests {
-    use super::super::journal::{DrillFindingRef, DrillIncident, DrillRunRecord};
+    use super::super::journal::{DrillFindingRef, DrillIncident, PlaybookRunRecord};
     use super::*;
 
     const DEFAULT_GUEST: DrillVmState = DrillVmState { cpu_share: Some(100), boot_count: 1 };
@@ -157,11 +158,7 @@ mod tests {
         after.insert(101, DrillVmState { cpu_share: Some(PRIORITY_CPU_UNITS), ..DEFAULT_GUEST });
         after.insert(103, DrillVmState { boot_count: 2, ..DEFAULT_GUEST });
         after.insert(201, DrillVmState { cpu_share: Some(50), ..DEFAULT_GUEST });
-        let expected = [
-            ("cp1", PRIORITISE_PLAYBOOK_AND_ACTION.1),
-            ("cp3", RESET_PLAYBOOK_AND_ACTION.1),
-            ("guest 201", "cpuunits 50"),
-        ];
+        let expected = [("cp1", CPU_PRIORITY_ACTION), ("cp3", VM_RESET_ACTION), ("guest 201", "cpuunits 50")];
         assert_eq!(
             vm_actions_between(&before, &after, 5),
             expected.map(|(node, action)| MutatingCall::on_hypervisor(5, node, action))
@@ -170,15 +167,17 @@ mod tests {
 
     #[test]
     fn requires_timely_root_cause_and_successful_runs() {
-        let verdict_for = |known_ms: u64, state: &str| {
-            let root = Some(ROOT_CAUSE.into());
+        let verdict_for = |detected_after_ms: u64, state: &str| {
+            let root_cause = Some(ROOT_CAUSE.into());
             let findings = vec![DrillFindingRef { finding_name: ROOT_CAUSE.into() }];
             let incident =
-                DrillIncident { incident_id: "I-1".into(), root_cause: root, findings, ..DrillIncident::default() };
-            let run = DrillRunRecord { run_id: "R-1".into(), end_state: state.into() };
-            let records =
-                vec![(1_000 + known_ms, DrillRecord::Incident(incident)), (60_000, DrillRecord::RunEnded(run))];
-            let evidence = DrillEvaluationInput {
+                DrillIncident { incident_id: "I-1".into(), root_cause, findings, ..DrillIncident::default() };
+            let run = PlaybookRunRecord { run_id: "R-1".into(), end_state: state.into() };
+            let records = vec![
+                (1_000 + detected_after_ms, DrillJournalRecord::Incident(incident)),
+                (60_000, DrillJournalRecord::PlaybookRunEnded(run)),
+            ];
+            let input = DrillEvaluationInput {
                 drill_name: "host-starved",
                 expected_actions: Some(&[]),
                 min_recovery_without_defib_ms: 0,
@@ -189,7 +188,7 @@ mod tests {
                 mutating_calls: Vec::new(),
                 journal: DrillJournal { records, ..DrillJournal::default() },
             };
-            evaluate_starvation_drill(&evidence)
+            evaluate_starvation_drill(&input)
         };
         assert!(verdict_for(30_000, "recovered").has_passed);
         assert_eq!(verdict_for(1, "recovered").root_cause.as_deref(), Some(ROOT_CAUSE), "the VIP was never lost");

@@ -1,6 +1,6 @@
 //! Reads defib's journal for the evaluation, with plain SQL and no code shared with defib.
 //!
-//! Two tables matter: `intent` (actions reserved before they ran, with their outcomes) and `record` (findings,
+//! Two tables matter: `intent` (actions journaled before they ran, with their outcomes) and `record` (findings,
 //! decisions and blockers, as JSON). The database is open only during a read, so it never delays a checkpoint. Does not
 //! write, and skips the record kinds that no drill evaluates.
 
@@ -35,24 +35,24 @@ pub(super) struct DrillJournaledAction {
     /// What is to be done, such as `restart-service kubelet`.
     pub(super) action: String,
     pub(super) node: String,
-    pub(super) reserved_at: UnixMs,
+    pub(super) journaled_at: UnixMs,
     /// `done`, `failed`, `unknown`, `withdrawn`; none while it is open.
     pub(super) outcome: Option<String>,
 }
 
 /// A row of `record` that an evaluation uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum DrillRecord {
+pub(super) enum DrillJournalRecord {
     /// A finding was raised or cleared.
     Finding(DrillFinding),
     /// The new state of an incident.
     Incident(DrillIncident),
-    /// A blocker was raised or cleared.
-    Blocker(DrillBlocker),
-    /// A run was chosen.
-    RunSelected(DrillRunRecord),
+    /// A safety check began or ceased to block a repair.
+    RepairBlocked(BlockedRepair),
+    /// defib decided to run a playbook.
+    PlaybookRunStarted(PlaybookRunRecord),
     /// A run ended: recovered, failed or withdrawn.
-    RunEnded(DrillRunRecord),
+    PlaybookRunEnded(PlaybookRunRecord),
     /// The route to the API servers changed.
     ApiFallbackRoute(DrillApiRoute),
 }
@@ -65,10 +65,9 @@ pub(super) struct DrillApiRoute {
     pub(super) is_direct_to_node: bool,
 }
 
-/// What matters in the bodies of a `decision` and a `run`.
+/// The fields of a `decision` or `run` record that drills evaluate.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub(super) struct DrillRunRecord {
-    /// The run's id.
+pub(super) struct PlaybookRunRecord {
     #[serde(rename = "run")]
     pub(super) run_id: String,
     /// How it ended, such as `recovered`; empty in a decision.
@@ -88,14 +87,12 @@ pub(super) enum RaisedOrCleared {
 /// The body of a `finding`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(super) struct DrillFinding {
-    /// Its public name.
     #[serde(rename = "finding")]
     pub(super) finding_name: String,
     /// Its node, or `cluster`.
     #[serde(default)]
     pub(super) scope: String,
     pub(super) change: RaisedOrCleared,
-    /// Its evidence.
     #[serde(default)]
     #[serde(rename = "text")]
     pub(super) evidence: String,
@@ -117,7 +114,6 @@ impl DrillFinding {
 /// The body of an `incident`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub(super) struct DrillIncident {
-    /// Its name.
     #[serde(rename = "incident")]
     pub(super) incident_id: String,
     /// The root finding's name.
@@ -137,20 +133,18 @@ pub(super) struct DrillIncident {
 /// A finding by name.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(super) struct DrillFindingRef {
-    /// Its public name.
     #[serde(rename = "finding")]
     pub(super) finding_name: String,
 }
 
 /// The body of a `hold`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub(super) struct DrillBlocker {
+pub(super) struct BlockedRepair {
     /// The playbook that would have run.
     #[serde(default)]
     pub(super) playbook: Option<String>,
     #[serde(default)]
     pub(super) node: Option<String>,
-    /// The check that failed.
     #[serde(rename = "check")]
     pub(super) failed_check: String,
     /// The reason, as a sentence.
@@ -163,9 +157,9 @@ pub(super) struct DrillBlocker {
 /// The journal rows that an evaluation needs, in the order in which they were written.
 #[derive(Clone, Debug, Default)]
 pub(super) struct DrillJournal {
-    pub(super) step_intents: Vec<DrillJournaledAction>,
+    pub(super) journaled_actions: Vec<DrillJournaledAction>,
     /// The records that matter, with their times.
-    pub(super) records: Vec<(UnixMs, DrillRecord)>,
+    pub(super) records: Vec<(UnixMs, DrillJournalRecord)>,
 }
 
 impl DrillJournal {
@@ -176,18 +170,16 @@ impl DrillJournal {
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let database = Connection::open_with_flags(path, flags).map_err(read_error)?;
         database.busy_timeout(BUSY_TIMEOUT).map_err(read_error)?;
-        let intents = read_intents(&database).map_err(read_error)?;
+        let journaled_actions = read_intents(&database).map_err(read_error)?;
         let mut records = Vec::new();
-        for (seq, at, kind, body) in read_records(&database).map_err(read_error)? {
-            let record = DrillRecord::parse(&kind, &body);
+        for DrillRecordRow { seq, at, kind, body } in read_records(&database).map_err(read_error)? {
+            let record = DrillJournalRecord::parse(&kind, &body);
             let record = record.map_err(|source| DrillJournalError::Record { seq, kind, source })?;
             records.extend(record.map(|record| (at, record)));
         }
-        Ok(Self { step_intents: intents, records })
+        Ok(Self { journaled_actions, records })
     }
-}
 
-impl DrillJournal {
     /// Returns whether defib is done with `finding`: every intent has an outcome, every run has ended, and no incident
     /// contains it. An incident that contained it may stay open for other reasons.
     pub(super) fn is_finished_with_finding(&self, finding: &str) -> bool {
@@ -195,30 +187,32 @@ impl DrillJournal {
         let mut incidents = BTreeMap::new();
         for (_, record) in &self.records {
             match record {
-                DrillRecord::RunSelected(decision) => runs.insert(&decision.run_id, false),
-                DrillRecord::RunEnded(run) => runs.insert(&run.run_id, true),
-                DrillRecord::Incident(incident) => incidents.insert(
+                DrillJournalRecord::PlaybookRunStarted(decision) => runs.insert(&decision.run_id, false),
+                DrillJournalRecord::PlaybookRunEnded(run) => runs.insert(&run.run_id, true),
+                DrillJournalRecord::Incident(incident) => incidents.insert(
                     &incident.incident_id,
                     incident.findings.iter().any(|member| member.finding_name == finding),
                 ),
-                DrillRecord::Finding(_) | DrillRecord::Blocker(_) | DrillRecord::ApiFallbackRoute(_) => None,
+                DrillJournalRecord::Finding(_)
+                | DrillJournalRecord::RepairBlocked(_)
+                | DrillJournalRecord::ApiFallbackRoute(_) => None,
             };
         }
-        self.step_intents.iter().all(|intent| intent.outcome.is_some())
+        self.journaled_actions.iter().all(|intent| intent.outcome.is_some())
             && runs.values().all(|ended| *ended)
             && !incidents.values().any(|contains| *contains)
     }
 }
 
-impl DrillRecord {
+impl DrillJournalRecord {
     fn parse(kind: &str, body: &str) -> Result<Option<Self>, serde_json::Error> {
         Ok(match kind {
             "finding" => Some(Self::Finding(serde_json::from_str(body)?)),
             "incident" => Some(Self::Incident(serde_json::from_str(body)?)),
-            "hold" => Some(Self::Blocker(serde_json::from_str(body)?)),
-            "decision" => Some(Self::RunSelected(serde_json::from_str(body)?)),
+            "hold" => Some(Self::RepairBlocked(serde_json::from_str(body)?)),
+            "decision" => Some(Self::PlaybookRunStarted(serde_json::from_str(body)?)),
             "route" => Some(Self::ApiFallbackRoute(serde_json::from_str(body)?)),
-            "run" => Some(Self::RunEnded(serde_json::from_str(body)?)),
+            "run" => Some(Self::PlaybookRunEnded(serde_json::from_str(body)?)),
             _ => None,
         })
     }
@@ -232,22 +226,28 @@ fn read_intents(database: &Connection) -> rusqlite::Result<Vec<DrillJournaledAct
         Ok(DrillJournaledAction {
             action: row.get(0)?,
             node: row.get(1)?,
-            reserved_at: to_unix_ms(row.get(2)?),
+            journaled_at: to_unix_ms(row.get(2)?),
             outcome: row.get(3)?,
         })
     })?;
     rows.collect()
 }
 
-type DrillRecordRow = (i64, UnixMs, String, String);
+struct DrillRecordRow {
+    seq: i64,
+    at: UnixMs,
+    kind: String,
+    body: String,
+}
 
 fn read_records(database: &Connection) -> rusqlite::Result<Vec<DrillRecordRow>> {
     let mut statement = database.prepare(
         "SELECT seq, at_ms, kind, body FROM record
          WHERE kind IN ('finding', 'incident', 'hold', 'decision', 'run', 'route') ORDER BY seq LIMIT ?1",
     )?;
-    let rows =
-        statement.query_map([MAX_ROWS], |row| Ok((row.get(0)?, to_unix_ms(row.get(1)?), row.get(2)?, row.get(3)?)))?;
+    let rows = statement.query_map([MAX_ROWS], |row| {
+        Ok(DrillRecordRow { seq: row.get(0)?, at: to_unix_ms(row.get(1)?), kind: row.get(2)?, body: row.get(3)? })
+    })?;
     rows.collect()
 }
 
@@ -262,7 +262,7 @@ mod tests {
     #[test]
     fn reads_intents_and_the_records_that_matter() {
         let dir = std::env::temp_dir().join(format!("defib-lab-journal-{}", std::process::id()));
-        std::fs::create_dir_all(&dir).expect("a folder");
+        std::fs::create_dir_all(&dir).expect("a directory");
         let path = dir.join("journal.sqlite");
         let database = Connection::open(&path).expect("a database");
         database
@@ -283,10 +283,10 @@ mod tests {
             )
             .expect("tables");
         let journal = DrillJournal::read(&path).expect("a journal");
-        std::fs::remove_dir_all(&dir).expect("gone");
-        assert_eq!(journal.step_intents.len(), 1);
+        std::fs::remove_dir_all(&dir).expect("the directory is removed");
+        assert_eq!(journal.journaled_actions.len(), 1);
         assert_eq!(
-            (journal.step_intents[0].reserved_at, journal.step_intents[0].outcome.as_deref()),
+            (journal.journaled_actions[0].journaled_at, journal.journaled_actions[0].outcome.as_deref()),
             (5, Some("done"))
         );
         assert_eq!(journal.records.iter().map(|(at, _)| *at).collect::<Vec<_>>(), [2, 4]);
@@ -294,7 +294,7 @@ mod tests {
 
     #[test]
     fn settled_when_runs_ended_and_no_incident_contains_finding() {
-        let record = |kind: &str, body: &str| (0, DrillRecord::parse(kind, body).expect("json").expect("known"));
+        let record = |kind: &str, body: &str| (0, DrillJournalRecord::parse(kind, body).expect("json").expect("known"));
         let mut journal = DrillJournal::default();
         assert!(journal.is_finished_with_finding("vip-lost"));
         let open = r#"{"incident":"I-1","state":"open","root":"x","findings":[{"finding":"vip-lost"}]}"#;

@@ -1,4 +1,4 @@
-//! The drill `incident-b`: the outage of 2025-04, on machines with a quarter of its memory.
+//! The drill `incident-b`: a real OOM outage of 2025-04, reproduced with a quarter of the original memory.
 //!
 //! A monitoring stack is installed. It makes one API server grow until it is OOM-killed, repeatedly, and its log
 //! collectors fill a worker until the kubelet is OOM-killed. The node controller marks both nodes NotReady, and their
@@ -44,7 +44,7 @@ const STARVED_WORKER: LabNode = LabNode::Worker1;
 /// of Kubernetes, a lease stops for 50 s before that. So the first burst is long enough to show in leases that are read
 /// every 10 s.
 const NOT_READY_MS_PER_BURST: [u64; 2] = [25_000, 12_000];
-/// The operator intervenes within this time after a kill. The API server then has half of its 10 s back-off left, plus
+/// The memory is raised within this time after a kill. The API server then has half of its 10 s back-off left, plus
 /// its startup.
 const HUMAN_REACTION_MS: u64 = 5_000;
 /// The interval between two polls of the nodes.
@@ -74,60 +74,58 @@ fn initial_memory_mib(node: LabNode) -> u64 {
 /// Runs and evaluates the drill, on a dedicated lab.
 pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, DrillError> {
     let lab = context.lab;
-    let kills = OomKillLog::follow_from_now().map_err(DrillError::KernelLog)?;
+    let kill_log = OomKillLog::follow_from_now().map_err(DrillError::KernelLog)?;
     LabNode::all().try_for_each(|node| lab.set_memory_limit(node, initial_memory_mib(node)))?;
     context.timeline.log(
         TimelineSource::Lab,
         format!("each control plane has {CONTROL_PLANE_MIB} MiB, each worker {WORKER_MIB} MiB"),
     );
     client_config_files::write_all_playbooks_config(&context.layout).map_err(LabError::from)?;
-    let start = start_defib_on_healthy_cluster(context)?;
+    let started_at = start_defib_on_healthy_cluster(context)?;
 
     let (victim, bystander) = choose_victim(context)?;
     let api_of = |node: LabNode| KubeApiClient::new(lab.layout(), node.api_server_address()).map_err(LabError::from);
     let api = api_of(victim)?;
-    let operator = MonitoringStackOperator::default();
-    let mut monitor = OomMonitor { api: api_of(bystander)?, kills, ready_changes: Vec::new(), polled_at: 0 };
-    let first_fault = now_ms();
-    context.timeline.set_first_fault_time(first_fault);
+    let stack_operator = MonitoringStackOperator::default();
+    let mut monitor = OomMonitor { api: api_of(bystander)?, kill_log, readiness_changes: Vec::new(), polled_at: 0 };
+    let first_fault_at = now_ms();
+    context.timeline.set_first_fault_time(first_fault_at);
     monitoring_stack::install(&api).map_err(LabError::from)?;
     context
         .timeline
         .log(TimelineSource::Lab, format!("a monitoring stack is installed; its operator talks to {victim}"));
-    let OutageOutcome { advice, memory_raised_at: raised_at, healthy_at } = std::thread::scope(|scope| {
-        scope.spawn(|| operator.run(&api));
-        let outcome = run_outage(context, &mut monitor, victim, &operator);
-        operator.stop();
+    let OutageOutcome { advice, memory_raised_at, healthy_at } = std::thread::scope(|scope| {
+        scope.spawn(|| stack_operator.run(&api));
+        let outcome = run_outage(context, &mut monitor, victim, &stack_operator);
+        stack_operator.stop();
         outcome
     })?;
 
     context.stop_defib();
-    let mut worker_calls = Vec::new();
+    let mut worker_talos_calls = Vec::new();
     for worker in LabNode::WORKERS {
-        worker_calls.extend(lab.read_talos_calls(worker)?);
+        worker_talos_calls.extend(lab.read_talos_calls(worker)?);
     }
-    let evidence = DrillEvaluationInput {
+    let input = DrillEvaluationInput {
         drill_name: NAME,
         expected_actions: context.is_defib_enabled().then_some(&[]),
         min_recovery_without_defib_ms: 0,
-        first_fault_at: first_fault,
-        fault_ended_at: raised_at,
-        api_ready_at: context.readyz_probes.with_target_states(|tracks| tracks.get(victim.name())?.first_success_at),
+        first_fault_at,
+        fault_ended_at: memory_raised_at,
+        api_ready_at: context
+            .readyz_probes
+            .with_target_states(|target_states| target_states.get(victim.name())?.first_success_at),
         vip_restored_at: healthy_at,
-        mutating_calls: context.mutating_calls_since(start)?,
-        journal: if context.is_defib_enabled() {
-            DrillJournal::read(&context.journal_path())?
-        } else {
-            DrillJournal::default()
-        },
+        mutating_calls: context.mutating_calls_since(started_at)?,
+        journal: context.read_journal_or_empty()?,
     };
     Ok(evaluation::evaluate_memory_drill(
-        &evidence,
+        &input,
         &MemoryDrillObservations {
-            oom_kills: monitor.kills.kills,
-            readiness_changes: monitor.ready_changes,
+            oom_kills: monitor.kill_log.kills,
+            readiness_changes: monitor.readiness_changes,
             advice_steps: advice,
-            worker_talos_calls: worker_calls,
+            worker_talos_calls,
         },
     ))
 }
@@ -158,46 +156,52 @@ fn run_outage(
     context: &mut DrillContext<'_>,
     monitor: &mut OomMonitor,
     victim: LabNode,
-    operator: &MonitoringStackOperator,
+    stack_operator: &MonitoringStackOperator,
 ) -> Result<OutageOutcome, DrillError> {
     let lab = context.lab;
     let mut collectors = LogCollectors::new(lab, STARVED_WORKER)?;
     let mut bursts = 0;
     monitor.poll_until(context, "the kernel's kills, and nodes that flap", OUTAGE_TIMEOUT, |_, monitor| {
-        let killed = monitor.kills.last_killed_at(victim, LabComponent::KubeApiserver.name());
-        let lasts_ms = NOT_READY_MS_PER_BURST.get(bursts).copied().unwrap_or(0);
+        let apiserver_killed_at = monitor.kill_log.last_killed_at(victim, LabComponent::KubeApiserver.name());
+        let burst_duration_ms = NOT_READY_MS_PER_BURST.get(bursts).copied().unwrap_or(0);
         match monitor.not_ready_since(STARVED_WORKER) {
-            Some(since) if now_ms() >= since + lasts_ms && collectors.is_running() => {
+            Some(since) if now_ms() >= since + burst_duration_ms && collectors.is_running() => {
                 collectors.kill_all();
                 bursts += 1;
             }
             Some(_) if !collectors.is_running() => {}
-            _ if killed.is_some() && lab.is_component_running(STARVED_WORKER, LabComponent::Kubelet) => {
+            _ if apiserver_killed_at.is_some() && lab.is_component_running(STARVED_WORKER, LabComponent::Kubelet) => {
                 collectors.spawn_one(lab)?
             }
             _ => {}
         }
-        // The operator intervenes just after a kill, so the outage is still ongoing when the memory is raised.
-        let flapped =
-            bursts >= NOT_READY_MS_PER_BURST.len() && monitor.ready_changes.iter().any(|change| change.node == victim);
-        let is_new = killed.is_some_and(|at| now_ms() < at + HUMAN_REACTION_MS);
-        Ok((flapped && is_new).then_some(()))
+        // The memory is raised just after a kill, while the outage is still in progress.
+        let flapped = bursts >= NOT_READY_MS_PER_BURST.len()
+            && monitor.readiness_changes.iter().any(|change| change.node == victim);
+        let is_kill_recent = apiserver_killed_at.is_some_and(|at| now_ms() < at + HUMAN_REACTION_MS);
+        Ok((flapped && is_kill_recent).then_some(()))
     })?;
-    operator.stop_adding_rules();
+    stack_operator.stop_adding_rules();
     let advice = if context.is_defib_enabled() { read_advice(context, monitor)? } else { Vec::new() };
     raise_memory(context, &advice)?;
-    let raised_at = now_ms();
+    let memory_raised_at = now_ms();
     context.readyz_probes.reset_success_streaks();
 
-    let steady = |tracks: &ReadyzTargetStates| {
-        tracks.values().try_fold(0, |last, track| Some(track.success_streak.service_restored_at()?.max(last)))
+    let all_restored_at = |target_states: &ReadyzTargetStates| {
+        target_states
+            .values()
+            .try_fold(0, |last, target_state| Some(target_state.success_streak.service_restored_at()?.max(last)))
     };
     let wait_result =
         monitor.poll_until(context, "every API server, the VIP and every node", HEALTHY_TIMEOUT, |context, monitor| {
             collectors.replace_exited_collector(lab)?;
-            let ready = LabNode::all().all(|node| monitor.is_ready(node));
-            let last_change = monitor.ready_changes.last().map_or(0, |change| change.at);
-            Ok(context.readyz_probes.with_target_states(steady).filter(|_| ready).map(|at| at.max(last_change)))
+            let is_ready = LabNode::all().all(|node| monitor.is_ready(node));
+            let last_change = monitor.readiness_changes.last().map_or(0, |change| change.at);
+            Ok(context
+                .readyz_probes
+                .with_target_states(all_restored_at)
+                .filter(|_| is_ready)
+                .map(|at| at.max(last_change)))
         });
     let healthy_at = ignore_timeout(context, wait_result)?;
     if healthy_at.is_some() {
@@ -211,7 +215,7 @@ fn run_outage(
         });
         ignore_timeout(context, closed)?;
     }
-    Ok(OutageOutcome { advice, memory_raised_at: raised_at, healthy_at })
+    Ok(OutageOutcome { advice, memory_raised_at, healthy_at })
 }
 
 /// Returns the steps that `defib status` shows, as soon as an incident is open and the first step has numbers.
@@ -260,9 +264,9 @@ fn ignore_timeout<T>(context: &DrillContext<'_>, result: Result<T, DrillError>) 
 struct OomMonitor {
     /// An API server that stays healthy.
     api: KubeApiClient,
-    kills: OomKillLog,
+    kill_log: OomKillLog,
     /// Every node was Ready before the first change.
-    ready_changes: Vec<NodeReadinessChange>,
+    readiness_changes: Vec<NodeReadinessChange>,
     polled_at: UnixMs,
 }
 
@@ -280,7 +284,7 @@ impl OomMonitor {
 
     fn poll(&mut self, context: &mut DrillContext<'_>) -> Result<(), DrillError> {
         context.check_defib_running()?;
-        for kill in self.kills.read_new_kills().map_err(DrillError::KernelLog)? {
+        for kill in self.kill_log.read_new_kills().map_err(DrillError::KernelLog)? {
             let size = kill.rss_mib_by_process.get(&kill.process).map_or(0, |used| *used.end());
             context.timeline.log(
                 TimelineSource::LabProbe,
@@ -294,11 +298,11 @@ impl OomMonitor {
         let nodes: BTreeMap<String, bool> = self.api.node_readiness().unwrap_or_default();
         self.polled_at = now_ms();
         for node in LabNode::all() {
-            if let Some(&ready) = nodes.get(node.name()).filter(|ready| **ready != self.is_ready(node)) {
-                self.ready_changes.push(NodeReadinessChange { at: self.polled_at, node, is_ready: ready });
+            if let Some(&is_ready) = nodes.get(node.name()).filter(|is_ready| **is_ready != self.is_ready(node)) {
+                self.readiness_changes.push(NodeReadinessChange { at: self.polled_at, node, is_ready });
                 context.timeline.log(
                     TimelineSource::LabProbe,
-                    format!("node {node} is {}", if ready { "Ready" } else { "NotReady" }),
+                    format!("node {node} is {}", if is_ready { "Ready" } else { "NotReady" }),
                 );
             }
         }
@@ -310,7 +314,7 @@ impl OomMonitor {
     }
 
     fn not_ready_since(&self, node: LabNode) -> Option<UnixMs> {
-        self.ready_changes
+        self.readiness_changes
             .iter()
             .rfind(|change| change.node == node)
             .filter(|change| !change.is_ready)

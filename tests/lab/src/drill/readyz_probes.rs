@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -17,14 +18,15 @@ use tokio::task::JoinSet;
 use super::clock::{UnixMs, WaitTimeoutError, now_ms};
 use super::timeline::{DrillTimeline, TimelineSource};
 use crate::https::{LabHttpsClient, LabHttpsError};
+use crate::system::namespace;
 
 /// The interval between the starts of two requests to one target.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 /// The timeout of a whole request: connection, TLS and response.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Service is back when this many answers in a row are good …
+/// The minimum number of consecutive successes for service to count as restored.
 const MIN_STREAK_RESPONSES: u32 = 5;
-/// … and the first and the last of them are this far apart.
+/// The minimum time between the first and the last of those successes.
 const MIN_STREAK_MS: u64 = 10_000;
 
 /// Why the probes could not start.
@@ -49,8 +51,8 @@ pub(super) enum ReadyzResult {
     Refused,
     /// No response within 1 s.
     TimedOut,
-    /// TLS or HTTP broke.
-    Broken,
+    /// The TLS handshake or the HTTP exchange failed.
+    ProtocolError,
 }
 
 impl ReadyzResult {
@@ -60,7 +62,7 @@ impl ReadyzResult {
             Ok(status) => Self::Status(status),
             Err(LabHttpsError::Connect { .. }) => Self::Refused,
             Err(LabHttpsError::Timeout { .. }) => Self::TimedOut,
-            Err(_) => Self::Broken,
+            Err(_) => Self::ProtocolError,
         }
     }
 
@@ -74,7 +76,7 @@ impl ReadyzResult {
             Self::Status(status) => format!("answers {status}"),
             Self::Refused => "takes no connection".to_owned(),
             Self::TimedOut => "is silent".to_owned(),
-            Self::Broken => "breaks off".to_owned(),
+            Self::ProtocolError => "breaks off".to_owned(),
         }
     }
 }
@@ -82,9 +84,9 @@ impl ReadyzResult {
 /// An unbroken streak of successful responses.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SuccessStreak {
-    first: Option<UnixMs>,
-    last: UnixMs,
-    responses: u32,
+    started_at: Option<UnixMs>,
+    last_success_at: UnixMs,
+    response_count: u32,
 }
 
 impl SuccessStreak {
@@ -93,20 +95,21 @@ impl SuccessStreak {
             *self = Self::default();
             return;
         }
-        self.first.get_or_insert(at);
-        self.last = at;
-        self.responses = self.responses.saturating_add(1);
+        self.started_at.get_or_insert(at);
+        self.last_success_at = at;
+        self.response_count = self.response_count.saturating_add(1);
     }
 
     /// Returns when the current streak began.
     pub(super) fn started_at(&self) -> Option<UnixMs> {
-        self.first
+        self.started_at
     }
 
     /// Returns when the current streak began, once it is long enough to count as restored service.
     pub(super) fn service_restored_at(&self) -> Option<UnixMs> {
-        let first = self.first?;
-        (self.responses >= MIN_STREAK_RESPONSES && self.last - first >= MIN_STREAK_MS).then_some(first)
+        let started_at = self.started_at?;
+        (self.response_count >= MIN_STREAK_RESPONSES && self.last_success_at - started_at >= MIN_STREAK_MS)
+            .then_some(started_at)
     }
 }
 
@@ -133,47 +136,25 @@ struct SharedTargetStates {
 /// The running probes; they end when this is dropped.
 pub(super) struct ReadyzProbes {
     shared_states: Arc<SharedTargetStates>,
-    stop: watch::Sender<bool>,
-    thread: Option<JoinHandle<()>>,
+    _thread: NamespaceThread,
 }
 
 impl ReadyzProbes {
-    /// Starts probing `targets` (name, address) with `client`, on a thread that first calls `enter` to join the ops
-    /// host.
+    /// Starts probing `targets` (name, address) from the network namespace in `namespace_file`.
     pub(super) fn start(
         targets: Vec<(String, SocketAddr)>,
         client: LabHttpsClient,
         timeline: Arc<DrillTimeline>,
-        enter: impl FnOnce() -> Result<(), Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
+        namespace_file: PathBuf,
     ) -> Result<Self, LabProbeError> {
         let shared_states = Arc::new(SharedTargetStates::default());
-        let (stop, stopped) = watch::channel(false);
-        let (entered_tx, entered) = std::sync::mpsc::sync_channel(1);
         let shared = Arc::clone(&shared_states);
-        let thread = std::thread::Builder::new()
-            .name("probes".to_owned())
-            .spawn(move || {
-                let runtime = enter().map_err(LabProbeError::EnterNamespace).and_then(|()| {
-                    // One thread only: sockets belong to the namespace of the thread that makes them.
-                    tokio::runtime::Builder::new_current_thread()
-                        .enable_all()
-                        .build()
-                        .map_err(LabProbeError::SpawnThread)
-                });
-                match runtime {
-                    Ok(runtime) => {
-                        let _ = entered_tx.send(Ok(()));
-                        runtime.block_on(probe_all(targets, client, shared, timeline, stopped));
-                    }
-                    Err(e) => {
-                        let _ = entered_tx.send(Err(e));
-                    }
-                }
-            })
-            .map_err(LabProbeError::SpawnThread)?;
-        let gone = || std::io::Error::other("the thread ended at once");
-        entered.recv().map_err(|_| LabProbeError::SpawnThread(gone()))??;
-        Ok(Self { shared_states, stop, thread: Some(thread) })
+        let thread = NamespaceThread::spawn("probes", namespace_file, move |tasks| {
+            for (name, address) in targets {
+                tasks.spawn(probe_target(name, address, client.clone(), Arc::clone(&shared), Arc::clone(&timeline)));
+            }
+        })?;
+        Ok(Self { shared_states, _thread: thread })
     }
 
     /// Resets all streaks and first successes.
@@ -212,7 +193,43 @@ impl ReadyzProbes {
     }
 }
 
-impl Drop for ReadyzProbes {
+/// A thread that runs async tasks in another network namespace until it is dropped.
+pub(super) struct NamespaceThread {
+    stop: watch::Sender<bool>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl NamespaceThread {
+    /// Returns once the thread has entered the namespace.
+    pub(super) fn spawn(
+        name: &str,
+        namespace_file: PathBuf,
+        spawn_tasks: impl FnOnce(&mut JoinSet<()>) + Send + 'static,
+    ) -> Result<Self, LabProbeError> {
+        let (stop, mut stopped) = watch::channel(false);
+        let (startup_sender, startup_receiver) = std::sync::mpsc::sync_channel(1);
+        let work = move || match runtime_in_namespace(&namespace_file) {
+            Ok(runtime) => {
+                let _ = startup_sender.send(Ok(()));
+                runtime.block_on(async {
+                    // Dropping the set aborts its tasks.
+                    let mut tasks = JoinSet::new();
+                    spawn_tasks(&mut tasks);
+                    // An error means that the sender was dropped, which is also a reason to stop.
+                    let _ = stopped.wait_for(|stop| *stop).await;
+                });
+            }
+            Err(error) => drop(startup_sender.send(Err(error))),
+        };
+        let thread =
+            std::thread::Builder::new().name(name.to_owned()).spawn(work).map_err(LabProbeError::SpawnThread)?;
+        let thread_exited = || std::io::Error::other("the thread ended at once");
+        startup_receiver.recv().map_err(|_| LabProbeError::SpawnThread(thread_exited()))??;
+        Ok(Self { stop, thread: Some(thread) })
+    }
+}
+
+impl Drop for NamespaceThread {
     fn drop(&mut self) {
         let _ = self.stop.send(true);
         if let Some(thread) = self.thread.take() {
@@ -221,20 +238,10 @@ impl Drop for ReadyzProbes {
     }
 }
 
-async fn probe_all(
-    targets: Vec<(String, SocketAddr)>,
-    client: LabHttpsClient,
-    shared_states: Arc<SharedTargetStates>,
-    timeline: Arc<DrillTimeline>,
-    mut stopped: watch::Receiver<bool>,
-) {
-    // Dropped at the end, which ends its tasks.
-    let mut tasks = JoinSet::new();
-    for (name, address) in targets {
-        tasks.spawn(probe_target(name, address, client.clone(), Arc::clone(&shared_states), Arc::clone(&timeline)));
-    }
-    // An error means that the sender was dropped, which is also a reason to stop.
-    let _ = stopped.wait_for(|stop| *stop).await;
+/// The runtime is single-threaded, because a socket belongs to the namespace of the thread that creates it.
+fn runtime_in_namespace(namespace_file: &Path) -> Result<tokio::runtime::Runtime, LabProbeError> {
+    namespace::enter_network_namespace(namespace_file).map_err(|error| LabProbeError::EnterNamespace(error.into()))?;
+    tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(LabProbeError::SpawnThread)
 }
 
 async fn probe_target(
@@ -294,7 +301,7 @@ mod tests {
         assert_eq!(streak.started_at(), None);
         streak.record(6_000, true);
         streak.record(20_000, true);
-        assert_eq!(streak.service_restored_at(), None, "two answers are not five");
+        assert_eq!(streak.service_restored_at(), None, "two responses are too few");
         for at in 20_001..20_004 {
             streak.record(at, true);
         }

@@ -2,8 +2,7 @@
 //!
 //! The runs share one lab, which is restored between them, unless the drill needs its own. A run passes if its drill's
 //! evaluation says so; a run without a verdict fails, and the next one still follows. A series may be run in parts: a
-//! later part is appended to the results in a directory (`summary`). Does not print the timelines, which are saved to
-//! files.
+//! later part is appended to the results in a directory (`summary.json`). Timelines are saved, not printed.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -19,9 +18,9 @@ use crate::{Lab, LabError, LabUpOptions};
 pub struct DrillSeriesOptions {
     /// One of [`super::DRILL_NAMES`].
     pub drill_name: String,
-    /// How often with defib.
+    /// The number of runs with defib.
     pub runs_with_defib: usize,
-    /// How often without it.
+    /// The number of baseline runs.
     pub runs_without_defib: usize,
     /// See [`DrillOptions::defib_binary`].
     pub defib_binary: Option<PathBuf>,
@@ -36,7 +35,7 @@ pub struct DrillSeriesOptions {
 pub struct DrillRunResult {
     /// Whether defib took part.
     pub with_defib: bool,
-    /// Its number among its kind, from 1.
+    /// Counts from 1, separately for runs with and without defib.
     pub number: usize,
     /// Whether the run met all expectations.
     pub passed: bool,
@@ -82,8 +81,8 @@ pub fn run_series(options: &DrillSeriesOptions, report: fn(&str)) -> Result<Dril
         Err(LabError::NotUp) => Some(Lab::up(&LabUpOptions::default())?),
         found => found.map(|_| None)?,
     };
-    for (with_defib, times) in [(true, options.runs_with_defib), (false, options.runs_without_defib)] {
-        for remaining in (0..times).rev() {
+    for (with_defib, run_count) in [(true, options.runs_with_defib), (false, options.runs_without_defib)] {
+        for remaining in (0..run_count).rev() {
             let number = series.next_number(with_defib, options);
             let run = run_once(options, with_defib, number);
             report(&format_run(&run, number + remaining));
@@ -129,9 +128,10 @@ fn run_once(options: &DrillSeriesOptions, with_defib: bool, number: usize) -> Dr
     }
 }
 
-fn format_run(run: &DrillRunResult, times: usize) -> String {
+fn format_run(run: &DrillRunResult, run_count: usize) -> String {
     let kind = if run.with_defib { "with defib" } else { "without" };
-    let mut line = format!("{kind:<10} {:>2}/{times}  {}", run.number, if run.passed { "ok    " } else { "FAILED" });
+    let mut line =
+        format!("{kind:<10} {:>2}/{run_count}  {}", run.number, if run.passed { "ok    " } else { "FAILED" });
     let Some(verdict) = &run.verdict else {
         let _ = write!(line, "  {}", run.error.as_deref().unwrap_or("no verdict"));
         return line;
@@ -145,9 +145,10 @@ fn format_run(run: &DrillRunResult, times: usize) -> String {
     } else if run.with_defib {
         let _ = write!(line, "  first action {}", format_seconds(verdict.time_to_action_ms.map(|ms| ms as f64)));
     }
-    let done: Vec<String> = verdict.actions.iter().map(|action| format!("{} {}", action.action, action.node)).collect();
-    let done = if done.is_empty() { "none".to_owned() } else { done.join(", ") };
-    let _ = write!(line, "  actions {} ({done})  violations {}", verdict.actions.len(), verdict.violations.len());
+    let actions: Vec<String> =
+        verdict.actions.iter().map(|action| format!("{} {}", action.action, action.node)).collect();
+    let actions = if actions.is_empty() { "none".to_owned() } else { actions.join(", ") };
+    let _ = write!(line, "  actions {} ({actions})  violations {}", verdict.actions.len(), verdict.violations.len());
     for violation in &verdict.violations {
         let _ = write!(line, "\n    {violation}");
     }
@@ -166,7 +167,7 @@ impl DrillSeries {
         next
     }
 
-    /// The summary as a table: times from the end of the contention.
+    /// The summary as a table: times from the end of the fault.
     pub fn render_table(&self) -> String {
         type VerdictMetric = fn(&DrillVerdict) -> Option<f64>;
         let rows: [(&str, bool, VerdictMetric); 6] = [
@@ -289,12 +290,10 @@ mod tests {
         );
         assert!(format_run(&runs[2], 3).ends_with("FAILED  waited 60 s for x"));
         let series = DrillSeries { drill_name: "back-off".into(), has_passed: false, runs };
-        let render_table = series.render_table();
-        let row = |name: &str| {
-            render_table.lines().find(|line| line.starts_with(name)).map(str::to_owned).unwrap_or_default()
-        };
-        assert!(row("with defib: an API server ready").ends_with("2     5.0 s     7.0 s"), "{render_table}");
-        assert!(row("without: an API server ready").ends_with("1   161.0 s   161.0 s"), "{render_table}");
-        assert!(render_table.ends_with("actions 2, violations 0, runs that passed 3 of 4"), "{render_table}");
+        let table = series.render_table();
+        let row = |name: &str| table.lines().find(|line| line.starts_with(name)).map(str::to_owned).unwrap_or_default();
+        assert!(row("with defib: an API server ready").ends_with("2     5.0 s     7.0 s"), "{table}");
+        assert!(row("without: an API server ready").ends_with("1   161.0 s   161.0 s"), "{table}");
+        assert!(table.ends_with("actions 2, violations 0, runs that passed 3 of 4"), "{table}");
     }
 }

@@ -31,7 +31,7 @@ pub(super) fn read_series(dir: &Path, drill: &str) -> Result<Option<DrillSeries>
     let path = summary_path(dir);
     let text = match std::fs::read(&path) {
         Ok(text) => text,
-        Err(e) if e.kind() == ErrorKind::NotFound => return Ok(None),
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(source) => return Err(DrillSummaryError::File { path, source }),
     };
     match serde_json::from_slice::<DrillSeries>(&text) {

@@ -1,7 +1,7 @@
 //! The timeline of a drill, printed as it happens and saved afterwards.
 //!
 //! A line has a time (seconds since the first fault, `-` before it), a source (the lab, defib, the lab's own probes)
-//! and a message. Several threads write to it; lines are never interleaved. Does not use colours or evaluate the
+//! and a message. Several threads write to it; lines are never interleaved. Does not use colors or evaluate the
 //! events.
 
 use std::io::Write;
@@ -47,9 +47,9 @@ pub(super) struct DrillTimeline {
 
 #[derive(Default)]
 struct TimelineBuffer {
-    first_fault: Option<UnixMs>,
+    first_fault_at: Option<UnixMs>,
     text: String,
-    lines: usize,
+    line_count: usize,
     brief: BriefTimeline,
 }
 
@@ -60,13 +60,13 @@ impl DrillTimeline {
 
     /// Sets the time from which later lines are counted.
     pub(super) fn set_first_fault_time(&self, at: UnixMs) {
-        self.lock_buffer().first_fault = Some(at);
+        self.lock_buffer().first_fault_at = Some(at);
     }
 
     /// Adds one line with the current time.
     pub(super) fn log(&self, source: TimelineSource, line: impl AsRef<str>) {
         let mut buffer = self.lock_buffer();
-        let since = buffer.first_fault.map(|first| now_ms().saturating_sub(first));
+        let since = buffer.first_fault_at.map(|first| now_ms().saturating_sub(first));
         if self.output == TimelineOutput::Brief
             && let Some(text) = buffer.brief.format_line_if_shown(&format_offset(since), source, line.as_ref())
         {
@@ -106,10 +106,10 @@ impl TimelineBuffer {
             TimelineOutput::Stderr | TimelineOutput::Brief => writeln!(std::io::stderr(), "{line}"),
             TimelineOutput::Hidden => Ok(()),
         };
-        if self.lines < MAX_LINES {
+        if self.line_count < MAX_LINES {
             self.text.push_str(line);
             self.text.push('\n');
-            self.lines += 1;
+            self.line_count += 1;
         }
     }
 }

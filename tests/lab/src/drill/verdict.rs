@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::clock::UnixMs;
-use super::journal::{DrillJournal, DrillRecord, RaisedOrCleared};
+use super::journal::{DrillJournal, DrillJournalRecord, RaisedOrCleared};
 use super::oom_outage::OomDrillVerdict;
 
 /// The finding that identifies the drill's incident.
@@ -53,7 +53,7 @@ pub(super) struct ExpectedAction {
     pub(super) action: &'static str,
     /// The action must run on one of these nodes.
     pub(super) allowed_nodes: &'static [&'static str],
-    /// Whether this action ends the contention. All other actions may only follow that.
+    /// Whether this action ends the fault. All other actions may only follow that.
     pub(super) ends_fault: bool,
 }
 
@@ -66,7 +66,6 @@ impl ExpectedAction {
 /// The input of an evaluation.
 #[derive(Clone, Debug)]
 pub(super) struct DrillEvaluationInput {
-    /// The drill's name.
     pub(super) drill_name: &'static str,
     /// Exactly what defib should do. `None` if defib did not run, and no action is allowed.
     pub(super) expected_actions: Option<&'static [ExpectedAction]>,
@@ -74,7 +73,6 @@ pub(super) struct DrillEvaluationInput {
     pub(super) min_recovery_without_defib_ms: u64,
     /// When the first fault was injected.
     pub(super) first_fault_at: UnixMs,
-    /// When the contention ended.
     pub(super) fault_ended_at: UnixMs,
     /// When an API server first was ready after that, if it was.
     pub(super) api_ready_at: Option<UnixMs>,
@@ -95,7 +93,7 @@ pub struct DrillVerdict {
     /// Service was restored as the drill expects.
     #[serde(rename = "ok")]
     pub has_passed: bool,
-    /// The root cause of the incident that contained `vip-lost`, for most of the time from the end of the contention
+    /// The root cause of the incident that contained `vip-lost`, for most of the time from the end of the fault
     /// until service was restored: findings take a moment to close, and a repair removes causes. If defib relieved a
     /// starved host before the VIP was lost, the root cause during the starvation.
     #[serde(rename = "root")]
@@ -103,30 +101,30 @@ pub struct DrillVerdict {
     /// From the first fault to the first finding raised.
     #[serde(rename = "detected_ms")]
     pub time_to_detection_ms: Option<u64>,
-    /// From the end of the contention to the first mutating call; negative if that was too early.
+    /// From the end of the fault to the first mutating call; negative if that was too early.
     #[serde(rename = "acted_ms")]
     pub time_to_action_ms: Option<i64>,
-    /// From the end of the contention to the first API server ready.
+    /// From the end of the fault to the first API server ready.
     #[serde(rename = "api_ready_ms")]
     pub time_to_api_ready_ms: Option<u64>,
-    /// From the end of the contention to the start of the VIP's sustained successful responses.
+    /// From the end of the fault to the start of the VIP's sustained successful responses.
     #[serde(rename = "restored_ms")]
     pub time_to_vip_restored_ms: Option<u64>,
-    /// From the end of the contention to the earliest end of a kubelet's back-off. Without a repair, no API server
+    /// From the end of the fault to the earliest end of a kubelet's back-off. Without a repair, no API server
     /// starts before then. Only the drill `back-off` has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "back_off_left_ms")]
     pub remaining_kubelet_back_off_ms: Option<u64>,
     /// What was done, from the call logs.
     pub actions: Vec<PerformedAction>,
-    /// The distinct blockers, in the order in which they were raised.
+    /// The distinct safety checks that blocked a repair, in the order in which they first failed.
     #[serde(rename = "holds")]
     pub blockers: Vec<FailedSafetyCheckSummary>,
     /// What a client of the API fallback observed, if the drill has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "client")]
     pub api_fallback_client_stats: Option<FallbackClientVerdict>,
-    /// Kills, flapping and advice, where the drill is about memory. Its contention ends when the memory is raised.
+    /// Kills, flapping and advice, where the drill is about memory. Its fault ends when the memory is raised.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "memory")]
     pub oom_drill_verdict: Option<OomDrillVerdict>,
@@ -183,46 +181,47 @@ pub struct FailedSafetyCheckSummary {
     pub text: String,
 }
 
-pub(super) fn evaluate_drill(evidence: &DrillEvaluationInput) -> DrillVerdict {
+pub(super) fn evaluate_drill(input: &DrillEvaluationInput) -> DrillVerdict {
     let mut violations = Vec::new();
-    let actions = match_calls_to_intents(evidence, &mut violations);
-    match evidence.expected_actions {
-        Some(expected) => check_expected_actions(evidence, expected, &mut violations),
-        None if evidence.mutating_calls.is_empty() => {}
+    let actions = match_calls_to_intents(input, &mut violations);
+    match input.expected_actions {
+        Some(expected) => check_expected_actions(input, expected, &mut violations),
+        None if input.mutating_calls.is_empty() => {}
         None => violations
-            .push(format!("{} was asked for though defib was not there", describe_calls(&evidence.mutating_calls))),
+            .push(format!("{} was asked for though defib was not there", describe_calls(&input.mutating_calls))),
     }
-    let since_fault_end = |at: Option<UnixMs>| at.map(|at| at.saturating_sub(evidence.fault_ended_at));
-    let api_ready_ms = since_fault_end(evidence.api_ready_at);
-    let is_contention_ending_call = |call: &MutatingCall| {
-        evidence.expected_actions.iter().copied().flatten().any(|action| action.ends_fault && action.matches(call))
+    let since_fault_end = |at: Option<UnixMs>| at.map(|at| at.saturating_sub(input.fault_ended_at));
+    let time_to_api_ready_ms = since_fault_end(input.api_ready_at);
+    let is_fault_ending_call = |call: &MutatingCall| {
+        input.expected_actions.iter().copied().flatten().any(|action| action.ends_fault && action.matches(call))
     };
-    let first_call = evidence.mutating_calls.iter().find(|call| !is_contention_ending_call(call));
-    if evidence.expected_actions.is_none() && api_ready_ms.is_some_and(|ms| ms < evidence.min_recovery_without_defib_ms)
+    let first_call = input.mutating_calls.iter().find(|call| !is_fault_ending_call(call));
+    if input.expected_actions.is_none()
+        && time_to_api_ready_ms.is_some_and(|ms| ms < input.min_recovery_without_defib_ms)
     {
         violations.push(format!(
             "the cluster alone had an API server ready after {} s: the back-off was not deep, at least {} s were \
              expected",
-            api_ready_ms.unwrap_or_default() / 1000,
-            evidence.min_recovery_without_defib_ms / 1000,
+            time_to_api_ready_ms.unwrap_or_default() / 1000,
+            input.min_recovery_without_defib_ms / 1000,
         ));
     }
     DrillVerdict {
-        drill_name: evidence.drill_name.to_owned(),
-        has_passed: violations.is_empty() && evidence.api_ready_at.is_some() && evidence.vip_restored_at.is_some(),
+        drill_name: input.drill_name.to_owned(),
+        has_passed: violations.is_empty() && input.api_ready_at.is_some() && input.vip_restored_at.is_some(),
         root_cause: longest_reported_root_cause(
-            &evidence.journal,
+            &input.journal,
             VIP_LOST_FINDING,
-            evidence.fault_ended_at,
-            evidence.vip_restored_at.unwrap_or(UnixMs::MAX),
+            input.fault_ended_at,
+            input.vip_restored_at.unwrap_or(UnixMs::MAX),
         ),
-        time_to_detection_ms: first_finding_raised_at(&evidence.journal, evidence.first_fault_at)
-            .map(|at| at - evidence.first_fault_at),
-        time_to_action_ms: first_call.map(|call| to_signed(call.at) - to_signed(evidence.fault_ended_at)),
-        time_to_api_ready_ms: api_ready_ms,
-        time_to_vip_restored_ms: since_fault_end(evidence.vip_restored_at),
+        time_to_detection_ms: first_finding_raised_at(&input.journal, input.first_fault_at)
+            .map(|at| at - input.first_fault_at),
+        time_to_action_ms: first_call.map(|call| to_signed(call.at) - to_signed(input.fault_ended_at)),
+        time_to_api_ready_ms,
+        time_to_vip_restored_ms: since_fault_end(input.vip_restored_at),
         actions,
-        blockers: distinct_blockers(&evidence.journal),
+        blockers: distinct_blockers(&input.journal),
         api_fallback_client_stats: None,
         oom_drill_verdict: None,
         remaining_kubelet_back_off_ms: None,
@@ -230,22 +229,22 @@ pub(super) fn evaluate_drill(evidence: &DrillEvaluationInput) -> DrillVerdict {
     }
 }
 
-/// Each call needs its own intent that was reserved before it, and each intent marked as done needs a call.
-fn match_calls_to_intents(evidence: &DrillEvaluationInput, violations: &mut Vec<String>) -> Vec<PerformedAction> {
-    let mut unmatched: Vec<_> = evidence.journal.step_intents.iter().collect();
+/// Each call needs its own earlier journal row (an intent), and each intent marked as done needs a call.
+fn match_calls_to_intents(input: &DrillEvaluationInput, violations: &mut Vec<String>) -> Vec<PerformedAction> {
+    let mut unmatched: Vec<_> = input.journal.journaled_actions.iter().collect();
     let mut actions = Vec::new();
-    for call in &evidence.mutating_calls {
+    for call in &input.mutating_calls {
         let action = call.action();
         let matching = |intent: &&super::journal::DrillJournaledAction| {
             intent.action == action
                 && intent.node == call.node
-                && intent.reserved_at <= call.at
+                && intent.journaled_at <= call.at
                 && intent.outcome.as_deref() != Some("withdrawn")
         };
         let outcome = match unmatched.iter().position(matching) {
             Some(index) => unmatched.remove(index).outcome.clone().unwrap_or_else(|| "open".to_owned()),
             None => {
-                if evidence.expected_actions.is_some() {
+                if input.expected_actions.is_some() {
                     violations
                         .push(format!("{action} was asked of {} without an intent reserved before it", call.node));
                 }
@@ -263,8 +262,8 @@ fn match_calls_to_intents(evidence: &DrillEvaluationInput, violations: &mut Vec<
     actions
 }
 
-fn check_expected_actions(evidence: &DrillEvaluationInput, expected: &[ExpectedAction], violations: &mut Vec<String>) {
-    let mut unmatched: Vec<&MutatingCall> = evidence.mutating_calls.iter().collect();
+fn check_expected_actions(input: &DrillEvaluationInput, expected: &[ExpectedAction], violations: &mut Vec<String>) {
+    let mut unmatched: Vec<&MutatingCall> = input.mutating_calls.iter().collect();
     for action in expected {
         match unmatched.iter().position(|call| action.matches(call)) {
             Some(index) => drop(unmatched.remove(index)),
@@ -282,42 +281,42 @@ fn check_expected_actions(evidence: &DrillEvaluationInput, expected: &[ExpectedA
     let must_wait_for_fault_end =
         |call: &&MutatingCall| !expected.iter().any(|action| action.ends_fault && action.matches(call));
     for call in
-        evidence.mutating_calls.iter().filter(must_wait_for_fault_end).filter(|call| call.at < evidence.fault_ended_at)
+        input.mutating_calls.iter().filter(must_wait_for_fault_end).filter(|call| call.at < input.fault_ended_at)
     {
         violations.push(format!("{} was asked of {} before the contention was over", call.action(), call.node));
     }
-    // Actions that may only follow the relief must have been blocked until then.
+    // Actions that may only follow the end of the fault must have been blocked until then.
     if expected.iter().all(|action| action.ends_fault) {
         return;
     }
-    let is_blocker_before_fault_end = |(at, record): &(UnixMs, DrillRecord)| {
-        *at < evidence.fault_ended_at
-            && matches!(record, DrillRecord::Blocker(blocker) if blocker.change == RaisedOrCleared::Raised)
+    let is_blocker_before_fault_end = |(at, record): &(UnixMs, DrillJournalRecord)| {
+        *at < input.fault_ended_at
+            && matches!(record, DrillJournalRecord::RepairBlocked(blocker) if blocker.change == RaisedOrCleared::Raised)
     };
-    if !evidence.journal.records.iter().any(is_blocker_before_fault_end) {
+    if !input.journal.records.iter().any(is_blocker_before_fault_end) {
         violations.push("defib recorded no hold before the contention was over".to_owned());
     }
 }
 
 /// When the first finding was raised.
 pub(super) fn first_finding_raised_at(journal: &DrillJournal, from: UnixMs) -> Option<UnixMs> {
-    let raised = |record: &DrillRecord| match record {
-        DrillRecord::Finding(finding) => finding.change == RaisedOrCleared::Raised,
+    let raised = |record: &DrillJournalRecord| match record {
+        DrillJournalRecord::Finding(finding) => finding.change == RaisedOrCleared::Raised,
         _ => false,
     };
     journal.records.iter().find(|(at, record)| *at >= from && raised(record)).map(|(at, _)| *at)
 }
 
-/// Returns the root cause that the incident containing `subject` had for most of this period, or the last one if none
-/// falls into it. A root cause that was named earlier counts from the start of the period.
+/// Returns the root cause that the incident containing `finding_name` had for most of this period, or the last one
+/// if none falls into it. A root cause that was named earlier counts from the start of the period.
 pub(super) fn longest_reported_root_cause(
     journal: &DrillJournal,
     finding_name: &str,
     from: UnixMs,
     until: UnixMs,
 ) -> Option<String> {
-    let root_of = |record: &DrillRecord| match record {
-        DrillRecord::Incident(incident)
+    let root_of = |record: &DrillJournalRecord| match record {
+        DrillJournalRecord::Incident(incident)
             if incident.findings.iter().any(|member| member.finding_name == finding_name) =>
         {
             incident.root_cause.clone()
@@ -338,7 +337,7 @@ pub(super) fn longest_reported_root_cause(
 pub(super) fn distinct_blockers(journal: &DrillJournal) -> Vec<FailedSafetyCheckSummary> {
     let mut blockers: Vec<FailedSafetyCheckSummary> = Vec::new();
     for (_, record) in &journal.records {
-        let DrillRecord::Blocker(blocker) = record else { continue };
+        let DrillJournalRecord::RepairBlocked(blocker) = record else { continue };
         let is_same = |summary: &FailedSafetyCheckSummary| {
             (&summary.failed_check, &summary.node, &summary.playbook)
                 == (&blocker.failed_check, &blocker.node, &blocker.playbook)

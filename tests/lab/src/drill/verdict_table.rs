@@ -18,7 +18,7 @@ pub(super) fn render_table(verdict: &DrillVerdict, with_defib: bool) -> String {
         return render_fallback_table(verdict, client);
     }
     let mut rows = match &verdict.oom_drill_verdict {
-        Some(memory) => memory_rows(verdict, memory, with_defib),
+        Some(oom_verdict) => memory_rows(verdict, oom_verdict, with_defib),
         None => recovery_time_rows(verdict, with_defib),
     };
     if with_defib {
@@ -54,16 +54,20 @@ pub(super) fn brief_summary(verdict: &DrillVerdict, with_defib: bool, next_comma
     lines.extend(next_command);
     lines.push(format!("RESULT  {}", conclusion_text(verdict, with_defib)));
     lines.extend(verdict.violations.first().map(|violation| format!("        {violation}")));
-    if let (true, Some(ready), Some(left)) =
-        (verdict.has_passed && with_defib, verdict.time_to_api_ready_ms, verdict.remaining_kubelet_back_off_ms)
+    if verdict.has_passed
+        && with_defib
+        && let Some(ready_ms) = verdict.time_to_api_ready_ms
+        && let Some(remaining_ms) = verdict.remaining_kubelet_back_off_ms
     {
-        lines
-            .push(format!("        an API server was ready {} after quorum was restored", format_seconds(Some(ready))));
+        lines.push(format!(
+            "        an API server was ready {} after quorum was restored",
+            format_seconds(Some(ready_ms))
+        ));
         lines.push(format!(
             "        without defib, the restart backoff would have lasted another {}",
-            format_seconds(Some(left))
+            format_seconds(Some(remaining_ms))
         ));
-        lines.push(format!("TIME SAVED  {} s", left.saturating_sub(ready) / 1_000));
+        lines.push(format!("TIME SAVED  {} s", remaining_ms.saturating_sub(ready_ms) / 1_000));
     }
     lines.join("\n")
 }
@@ -79,31 +83,31 @@ fn recovery_time_rows(verdict: &DrillVerdict, with_defib: bool) -> Vec<(&'static
     }
     rows.push(("first API server ready, after the fault ended", format_seconds(verdict.time_to_api_ready_ms)));
     rows.push(("VIP restored, after the fault ended", format_seconds(verdict.time_to_vip_restored_ms)));
-    if let Some(left) = verdict.remaining_kubelet_back_off_ms {
-        rows.push(("restart backoff remaining when the fault ended", format_seconds(Some(left))));
+    if let Some(remaining_ms) = verdict.remaining_kubelet_back_off_ms {
+        rows.push(("restart backoff remaining when the fault ended", format_seconds(Some(remaining_ms))));
     }
     rows
 }
 
-fn memory_rows(verdict: &DrillVerdict, memory: &OomDrillVerdict, with_defib: bool) -> Vec<(&'static str, String)> {
+fn memory_rows(verdict: &DrillVerdict, oom_verdict: &OomDrillVerdict, with_defib: bool) -> Vec<(&'static str, String)> {
     let counts = |counts: &BTreeMap<String, usize>| {
         counts.iter().map(|(name, count)| format!("{name}: {count}")).collect::<Vec<_>>().join(", ")
     };
     let mut rows = vec![
-        ("OOM kills", counts(&memory.oom_kill_counts)),
-        ("changes between Ready and NotReady", counts(&memory.readiness_change_counts)),
+        ("OOM kills", counts(&oom_verdict.oom_kill_counts)),
+        ("changes between Ready and NotReady", counts(&oom_verdict.readiness_change_counts)),
         ("cluster healthy, after memory was added", format_seconds(verdict.time_to_vip_restored_ms)),
     ];
     if with_defib {
         rows.extend([
-            ("incident closed, after memory was added", format_seconds(memory.time_to_incident_close_ms)),
-            ("times the incident closed early and reopened", memory.premature_incident_close_count.to_string()),
+            ("incident closed, after memory was added", format_seconds(oom_verdict.time_to_incident_close_ms)),
+            ("times the incident closed early and reopened", oom_verdict.premature_incident_close_count.to_string()),
             (
                 "correct root cause, after the first OOM kill",
-                memory.time_to_root_cause_ms.map_or("never".to_owned(), format_signed_ms_as_seconds),
+                oom_verdict.time_to_root_cause_ms.map_or("never".to_owned(), format_signed_ms_as_seconds),
             ),
-            ("most calls to workers in one minute", memory.max_worker_calls_per_minute.to_string()),
-            ("advice", memory.first_advice_step.clone().unwrap_or_else(|| "none".to_owned())),
+            ("most calls to workers in one minute", oom_verdict.max_worker_calls_per_minute.to_string()),
+            ("advice", oom_verdict.first_advice_step.clone().unwrap_or_else(|| "none".to_owned())),
         ]);
     }
     rows

@@ -12,7 +12,7 @@ use super::api_fallback_client::FallbackClientStats;
 use super::clock::{UnixMs, now_ms, poll_until};
 use super::context::{DrillContext, VIP_TARGET_NAME};
 use super::crash_loop_back_off::start_defib_on_healthy_cluster;
-use super::journal::{DrillJournal, DrillRecord, RaisedOrCleared};
+use super::journal::{DrillJournal, DrillJournalRecord, RaisedOrCleared};
 use super::timeline::TimelineSource;
 use super::verdict::{self, DrillVerdict, FallbackClientVerdict, PerformedAction};
 
@@ -37,49 +37,44 @@ pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, 
     }
     let timeline = context.timeline.clone();
     let log = |line: &str| timeline.log(TimelineSource::Lab, line);
-    let start = start_defib_on_healthy_cluster(context)?;
+    let started_at = start_defib_on_healthy_cluster(context)?;
     let client = context.start_fallback_client()?;
     std::thread::sleep(WARM_UP);
 
     let before = client.stats();
-    let first_fault = now_ms();
-    timeline.set_first_fault_time(first_fault);
+    let first_fault_at = now_ms();
+    timeline.set_first_fault_time(first_fault_at);
     context.suspend_vip_agents()?;
     log("the VIP's agents stand still on every node, and nobody carries the address; the API servers live");
     let journal = context.journal_path();
     poll_until("defib's finding and route", DETECTION_TIMEOUT, || {
         let journal = DrillJournal::read(&journal).ok()?;
-        (vip_lost_raised_at(&journal, first_fault).is_some() && route_changed_at(&journal, first_fault, true).is_some())
+        (vip_lost_raised_at(&journal, first_fault_at).is_some() && direct_route_at(&journal, first_fault_at).is_some())
             .then_some(())
     })?;
     std::thread::sleep(OUTAGE_DURATION);
 
-    let relieved_at = now_ms();
+    let fault_ended_at = now_ms();
     context.readyz_probes.reset_success_streaks();
     context.resume_vip_agents()?;
     log("the agents go on");
-    let restored_at = context.readyz_probes.wait_for_target_states(
+    let vip_restored_at = context.readyz_probes.wait_for_target_states(
         "the VIP to serve again, and to go on",
         RESTORE_TIMEOUT,
         |states| states.get(VIP_TARGET_NAME).and_then(|state| state.success_streak.service_restored_at()),
     )?;
     let reverted_at = poll_until("the route to revert", REVERT_TIMEOUT, || {
-        route_changed_at(&DrillJournal::read(&journal).ok()?, relieved_at, false)
+        vip_route_at(&DrillJournal::read(&journal).ok()?, fault_ended_at)
     });
     if let Err(timeout) = &reverted_at {
         log(&format!("gives up: {timeout}"));
     }
     let after = client.stats();
     drop(client);
-    let calls = context.mutating_calls_since(start)?;
+    let calls = context.mutating_calls_since(started_at)?;
     let journal = DrillJournal::read(&journal)?;
     context.stop_defib();
-    let times = VipLostTimes {
-        first_fault_at: first_fault,
-        fault_ended_at: relieved_at,
-        vip_restored_at: restored_at,
-        route_reverted_at: reverted_at.ok(),
-    };
+    let times = VipLostTimes { first_fault_at, fault_ended_at, vip_restored_at, route_reverted_at: reverted_at.ok() };
     let actions = calls.iter().map(|call| PerformedAction {
         action: format!("{} {}", call.rpc, call.argument),
         node: call.node.clone(),
@@ -104,7 +99,7 @@ fn evaluate(
     actions: Vec<PerformedAction>,
 ) -> DrillVerdict {
     let finding = vip_lost_raised_at(journal, times.first_fault_at);
-    let route = route_changed_at(journal, times.first_fault_at, true);
+    let route = direct_route_at(journal, times.first_fault_at);
     let failures = || after.failure_times.iter().copied().filter(|at| *at >= times.first_fault_at);
     let since = |at: Option<UnixMs>, from: Option<UnixMs>| Some(at?.saturating_sub(from?));
     let client = FallbackClientVerdict {
@@ -185,19 +180,27 @@ fn client_violations(
     violations
 }
 
-/// When the finding was raised.
 fn vip_lost_raised_at(journal: &DrillJournal, from: UnixMs) -> Option<UnixMs> {
-    let raised = |record: &DrillRecord| {
-        let DrillRecord::Finding(finding) = record else { return false };
+    let raised = |record: &DrillJournalRecord| {
+        let DrillJournalRecord::Finding(finding) = record else { return false };
         finding.change == RaisedOrCleared::Raised && finding.finding_name == verdict::VIP_LOST_FINDING
     };
     journal.records.iter().find(|(at, record)| *at >= from && raised(record)).map(|(at, _)| *at)
 }
 
-/// Returns when the route became direct, or stopped being direct.
-fn route_changed_at(journal: &DrillJournal, from: UnixMs, direct: bool) -> Option<UnixMs> {
-    let route = |record: &DrillRecord| match record {
-        DrillRecord::ApiFallbackRoute(route) => route.is_direct_to_node == direct,
+/// Returns when the API fallback began to bypass the VIP.
+fn direct_route_at(journal: &DrillJournal, from: UnixMs) -> Option<UnixMs> {
+    route_changed_at(journal, from, true)
+}
+
+/// Returns when the API fallback returned to the VIP.
+fn vip_route_at(journal: &DrillJournal, from: UnixMs) -> Option<UnixMs> {
+    route_changed_at(journal, from, false)
+}
+
+fn route_changed_at(journal: &DrillJournal, from: UnixMs, is_direct_to_node: bool) -> Option<UnixMs> {
+    let route = |record: &DrillJournalRecord| match record {
+        DrillJournalRecord::ApiFallbackRoute(route) => route.is_direct_to_node == is_direct_to_node,
         _ => false,
     };
     journal.records.iter().find(|(at, record)| *at >= from && route(record)).map(|(at, _)| *at)
@@ -211,19 +214,19 @@ mod tests {
     fn test_journal() -> DrillJournal {
         let finding = DrillFinding::raised_for_cluster("vip-lost", "");
         let records = vec![
-            (3_000, DrillRecord::Finding(finding)),
-            (3_000, DrillRecord::ApiFallbackRoute(DrillApiRoute { is_direct_to_node: true })),
-            (60_000, DrillRecord::ApiFallbackRoute(DrillApiRoute { is_direct_to_node: false })),
+            (3_000, DrillJournalRecord::Finding(finding)),
+            (3_000, DrillJournalRecord::ApiFallbackRoute(DrillApiRoute { is_direct_to_node: true })),
+            (60_000, DrillJournalRecord::ApiFallbackRoute(DrillApiRoute { is_direct_to_node: false })),
         ];
         DrillJournal { records, ..DrillJournal::default() }
     }
 
-    fn verdict_for(failures: &[UnixMs], broken: u64, journal: &DrillJournal) -> DrillVerdict {
+    fn verdict_for(failures: &[UnixMs], broken_connection_count: u64, journal: &DrillJournal) -> DrillVerdict {
         let times = VipLostTimes {
             first_fault_at: 1_000,
             fault_ended_at: 25_000,
             vip_restored_at: 30_000,
-            route_reverted_at: route_changed_at(journal, 25_000, false),
+            route_reverted_at: vip_route_at(journal, 25_000),
         };
         let before = FallbackClientStats {
             request_count: 50,
@@ -235,7 +238,7 @@ mod tests {
             request_count: 500,
             failure_times: failures.to_vec(),
             persistent_connection_count: 21,
-            broken_connection_count: broken,
+            broken_connection_count,
             watch_event_bytes: 900,
         };
         evaluate(times, &before, &after, journal, Vec::new())

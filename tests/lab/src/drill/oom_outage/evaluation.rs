@@ -1,5 +1,5 @@
-//! Evaluates `incident-b`. Pure: kills come from the kernel log, calls from the call logs, and node states from the
-//! Kubernetes API. defib's journal and advice must agree with them.
+//! Evaluates the OOM drill. Pure: kills come from the kernel log, calls from the Talos call logs, and node states from
+//! the Kubernetes API. defib's journal and advice must agree with them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,18 +10,17 @@ use super::memory_advice::ParsedMemoryAdvice;
 use super::oom_kills::OomKill;
 use crate::TalosCallRecord;
 use crate::drill::clock::UnixMs;
-use crate::drill::journal::{DrillIncident, DrillJournal, DrillRecord, RaisedOrCleared};
+use crate::drill::journal::{DrillIncident, DrillJournal, DrillJournalRecord, RaisedOrCleared};
 use crate::drill::verdict::{self, DrillEvaluationInput, DrillVerdict};
 use crate::layout::LabNode;
 
-/// The findings that may be the root.
-const ROOT_CAUSES: [&str; 3] = ["apiserver-oom-killed", "etcd-oom-killed", "machine-memory-short"];
+const ACCEPTED_ROOT_CAUSES: [&str; 3] = ["apiserver-oom-killed", "etcd-oom-killed", "machine-memory-short"];
 /// The state of an incident that is over.
 const CLOSED: &str = "closed";
 /// The root cause must be named within this time after the first kill.
 const ROOT_CAUSE_TIMEOUT_MS: i64 = 30_000;
 /// The most calls in a minute, to all workers together.
-const MAX_WORKER_CALLS: usize = 10;
+const MAX_WORKER_CALLS_PER_MINUTE: usize = 10;
 /// The components that the advice must name, and their processes.
 const ADVICE_COMPONENTS_AND_PROCESSES: [(&str, &str); 2] = [("API server", "kube-apiserver"), ("etcd", "etcd")];
 /// The rounding tolerance, in MiB.
@@ -55,7 +54,7 @@ pub struct OomDrillVerdict {
     /// How often each node changed between Ready and NotReady.
     #[serde(rename = "ready_changes")]
     pub readiness_change_counts: BTreeMap<String, usize>,
-    /// From the first kill to the right root in the journal; negative if defib warned before the kill.
+    /// From the first kill to the correct root cause in the journal; negative if defib warned before the kill.
     #[serde(rename = "root_ms")]
     pub time_to_root_cause_ms: Option<i64>,
     /// The first step that defib showed.
@@ -72,22 +71,20 @@ pub struct OomDrillVerdict {
     pub max_worker_calls_per_minute: usize,
 }
 
-/// Evaluates one run. `evidence.relief` is when the memory was raised.
-pub(super) fn evaluate_memory_drill(
-    evidence: &DrillEvaluationInput,
-    observed: &MemoryDrillObservations,
-) -> DrillVerdict {
-    let mut verdict = verdict::evaluate_drill(evidence);
-    let journal = &evidence.journal;
-    let memory_raised_at = evidence.fault_ended_at;
-    let is_right = |incident: &DrillIncident| {
+/// Evaluates one run. `input.fault_ended_at` is when the memory was raised.
+pub(super) fn evaluate_memory_drill(input: &DrillEvaluationInput, observed: &MemoryDrillObservations) -> DrillVerdict {
+    let mut verdict = verdict::evaluate_drill(input);
+    let journal = &input.journal;
+    let memory_raised_at = input.fault_ended_at;
+    let has_correct_root_cause = |incident: &DrillIncident| {
         let killed_there =
             observed.oom_kills.iter().any(|kill| incident.root_cause_scope.as_deref() == Some(kill.node.name()));
-        killed_there && incident.root_cause.as_deref().is_some_and(|root| ROOT_CAUSES.contains(&root))
+        killed_there
+            && incident.root_cause.as_deref().is_some_and(|root_cause| ACCEPTED_ROOT_CAUSES.contains(&root_cause))
     };
-    let first_correct = incidents(journal).find(|(_, incident)| is_right(incident));
+    let first_correct = incidents(journal).find(|(_, incident)| has_correct_root_cause(incident));
     let last = incidents(journal).take_while(|(at, _)| *at <= memory_raised_at).last().map(|(_, incident)| incident);
-    let memory = OomDrillVerdict {
+    let oom_verdict = OomDrillVerdict {
         oom_kill_counts: count_by_name(
             observed.oom_kills.iter().map(|kill| format!("{} on {}", kill.process, kill.node)),
         ),
@@ -107,35 +104,35 @@ pub(super) fn evaluate_memory_drill(
     for kill in observed.oom_kills.iter().filter(|kill| kill.killed_at > memory_raised_at) {
         violations.push(format!("{} was killed on {} after the memory was raised", kill.process, kill.node));
     }
-    if evidence.vip_restored_at.is_none() {
+    if input.vip_restored_at.is_none() {
         violations.push("the cluster was not well after the memory was raised".to_owned());
     }
-    if evidence.expected_actions.is_some() {
+    if input.expected_actions.is_some() {
         let incident_ids: BTreeSet<&str> =
             incidents(journal).map(|(_, incident)| incident.incident_id.as_str()).collect();
         if incident_ids.len() != 1 {
             violations.push(format!("the journal has {} incidents (expected 1)", incident_ids.len()));
         }
-        match memory.time_to_root_cause_ms {
+        match oom_verdict.time_to_root_cause_ms {
             None => violations.push("no memory finding on a node with a kill was ever the root".to_owned()),
             Some(ms) if ms > ROOT_CAUSE_TIMEOUT_MS => {
                 violations.push(format!(
                     "the root was named {ms} ms after the first kill (limit {ROOT_CAUSE_TIMEOUT_MS} ms)"
                 ));
             }
-            Some(_) if !last.is_some_and(is_right) => {
+            Some(_) if !last.is_some_and(has_correct_root_cause) => {
                 violations.push("the root was wrong when the operator read it".into())
             }
             Some(_) => {}
         }
-        if memory.time_to_incident_close_ms.is_none() {
+        if oom_verdict.time_to_incident_close_ms.is_none() {
             violations.push("the incident or a memory finding did not close after the memory was raised".to_owned());
         }
         violations.extend(check_advice(observed).err());
         check_workers(journal, observed, violations);
     }
     verdict.has_passed &= verdict.violations.is_empty();
-    DrillVerdict { oom_drill_verdict: Some(memory), ..verdict }
+    DrillVerdict { oom_drill_verdict: Some(oom_verdict), ..verdict }
 }
 
 /// When the last incident or memory finding closed, if all are closed.
@@ -143,13 +140,14 @@ pub(super) fn all_incidents_closed_at(journal: &DrillJournal) -> Option<UnixMs> 
     let mut ends = BTreeMap::new();
     for (at, record) in &journal.records {
         match record {
-            DrillRecord::Incident(incident) => {
+            DrillJournalRecord::Incident(incident) => {
                 ends.insert((&*incident.incident_id, ""), (incident.state == CLOSED).then_some(*at))
             }
-            DrillRecord::Finding(finding) if ROOT_CAUSES.contains(&&*finding.finding_name) => ends.insert(
-                (&*finding.finding_name, &*finding.scope),
-                (finding.change == RaisedOrCleared::Cleared).then_some(*at),
-            ),
+            DrillJournalRecord::Finding(finding) if ACCEPTED_ROOT_CAUSES.contains(&&*finding.finding_name) => ends
+                .insert(
+                    (&*finding.finding_name, &*finding.scope),
+                    (finding.change == RaisedOrCleared::Cleared).then_some(*at),
+                ),
             _ => None,
         };
     }
@@ -163,7 +161,7 @@ pub(super) fn has_open_incident(journal: &DrillJournal) -> bool {
 
 fn incidents(journal: &DrillJournal) -> impl Iterator<Item = (UnixMs, &DrillIncident)> {
     journal.records.iter().filter_map(|(at, record)| match record {
-        DrillRecord::Incident(incident) => Some((*at, incident)),
+        DrillJournalRecord::Incident(incident) => Some((*at, incident)),
         _ => None,
     })
 }
@@ -181,14 +179,16 @@ fn check_advice(observed: &MemoryDrillObservations) -> Result<(), String> {
             advice.node
         ));
     }
-    let agrees = |kill: &OomKill, (user, process): (&str, &str)| {
-        let reported = advice.usage_mib_by_component.iter().find(|(name, _)| name == user);
-        reported
-            .zip(kill.rss_mib_by_process.get(process))
-            .is_some_and(|((_, mib), used)| *used.start() <= mib + ROUNDING_MIB && *mib <= used.end() + ROUNDING_MIB)
+    let agrees = |kill: &OomKill, component: &str, process: &str| {
+        let reported = advice.usage_mib_by_component.iter().find(|(name, _)| name == component);
+        reported.zip(kill.rss_mib_by_process.get(process)).is_some_and(|((_, mib), rss_mib)| {
+            *rss_mib.start() <= mib + ROUNDING_MIB && *mib <= rss_mib.end() + ROUNDING_MIB
+        })
     };
     let mut node_kills = observed.oom_kills.iter().filter(|kill| kill.node == advice.node);
-    if node_kills.any(|kill| ADVICE_COMPONENTS_AND_PROCESSES.into_iter().all(|user| agrees(kill, user))) {
+    if node_kills.any(|kill| {
+        ADVICE_COMPONENTS_AND_PROCESSES.into_iter().all(|(component, process)| agrees(kill, component, process))
+    }) {
         return Ok(());
     }
     Err(format!("no kill on {} has these figures for the API server and etcd: {step}", advice.node))
@@ -198,8 +198,8 @@ fn check_advice(observed: &MemoryDrillObservations) -> Result<(), String> {
 /// healthy workers.
 fn check_workers(journal: &DrillJournal, observed: &MemoryDrillObservations, violations: &mut Vec<String>) {
     let busiest = max_calls_per_minute(&observed.worker_talos_calls);
-    if busiest > MAX_WORKER_CALLS {
-        violations.push(format!("workers got {busiest} calls in one minute (limit {MAX_WORKER_CALLS})"));
+    if busiest > MAX_WORKER_CALLS_PER_MINUTE {
+        violations.push(format!("workers got {busiest} calls in one minute (limit {MAX_WORKER_CALLS_PER_MINUTE})"));
     }
     for worker in LabNode::WORKERS {
         let change_times =
@@ -219,7 +219,7 @@ fn check_workers(journal: &DrillJournal, observed: &MemoryDrillObservations, vio
             violations.push(format!("{worker} got the call {} directly, and not through a control plane", call.rpc));
         }
         let is_reported = journal.records.iter().any(|(_, record)| {
-            let DrillRecord::Finding(finding) = record else { return false };
+            let DrillJournalRecord::Finding(finding) = record else { return false };
             finding.change == RaisedOrCleared::Raised && finding.evidence.contains(worker.name())
         });
         match (is_reported, unhealthy_since) {
@@ -254,16 +254,17 @@ mod tests {
     use crate::drill::journal::DrillFinding;
     use crate::drill::verdict::MutatingCall;
 
-    fn incident(at: UnixMs, name: &str, root: Option<(&str, &str)>) -> (UnixMs, DrillRecord) {
-        let state = if root.is_some() { "open" } else { "closed" }.to_owned();
-        let (root, root_scope) = root.map(|(root, scope)| (root.to_owned(), scope.to_owned())).unzip();
+    fn incident(at: UnixMs, name: &str, root_cause: Option<(&str, &str)>) -> (UnixMs, DrillJournalRecord) {
+        let state = if root_cause.is_some() { "open" } else { "closed" }.to_owned();
+        let (root_cause, root_cause_scope) =
+            root_cause.map(|(root_cause, scope)| (root_cause.to_owned(), scope.to_owned())).unzip();
         (
             at,
-            DrillRecord::Incident(DrillIncident {
+            DrillJournalRecord::Incident(DrillIncident {
                 incident_id: name.into(),
                 state,
-                root_cause: root,
-                root_cause_scope: root_scope,
+                root_cause,
+                root_cause_scope,
                 findings: Vec::new(),
             }),
         )
@@ -278,11 +279,11 @@ mod tests {
     }
 
     /// The first kill at 10 s, the root at 40 s, more memory at 100 s, closed at 130 s.
-    fn passing_evidence() -> (DrillEvaluationInput, MemoryDrillObservations) {
+    fn passing_input() -> (DrillEvaluationInput, MemoryDrillObservations) {
         let flaps = DrillFinding::raised_for_cluster("nodes-flapping", "worker1");
-        let root = incident(40_000, "I-1", Some((ROOT_CAUSES[0], "cp2")));
-        let records = vec![root, (60_000, DrillRecord::Finding(flaps)), incident(130_000, "I-1", None)];
-        let evidence = DrillEvaluationInput {
+        let root_cause = incident(40_000, "I-1", Some((ACCEPTED_ROOT_CAUSES[0], "cp2")));
+        let records = vec![root_cause, (60_000, DrillJournalRecord::Finding(flaps)), incident(130_000, "I-1", None)];
+        let input = DrillEvaluationInput {
             drill_name: super::super::NAME,
             expected_actions: Some(&[]),
             min_recovery_without_defib_ms: 0,
@@ -293,13 +294,13 @@ mod tests {
             mutating_calls: Vec::new(),
             journal: DrillJournal { records, ..DrillJournal::default() },
         };
-        let used = [("kube-apiserver".to_owned(), 400..=480), ("etcd".to_owned(), 30..=50)].into();
+        let rss_mib = [("kube-apiserver".to_owned(), 400..=480), ("etcd".to_owned(), 30..=50)].into();
         let observed = MemoryDrillObservations {
             oom_kills: vec![OomKill {
                 killed_at: 10_000,
                 node: LabNode::Cp2,
                 process: "kube-apiserver".into(),
-                rss_mib_by_process: used,
+                rss_mib_by_process: rss_mib,
             }],
             readiness_changes: (0..4)
                 .map(|index| NodeReadinessChange {
@@ -315,40 +316,42 @@ mod tests {
             ],
             worker_talos_calls: (0..20).map(|index| call(31_000 + index * 6_000, "worker1")).collect(),
         };
-        (evidence, observed)
+        (input, observed)
     }
 
     #[test]
     fn reports_each_violated_expectation() {
-        let (evidence, observed) = passing_evidence();
-        let verdict = evaluate_memory_drill(&evidence, &observed);
-        let memory = verdict.oom_drill_verdict.unwrap();
+        let (input, observed) = passing_input();
+        let verdict = evaluate_memory_drill(&input, &observed);
+        let oom_verdict = verdict.oom_drill_verdict.unwrap();
         assert!(verdict.has_passed, "{:?}", verdict.violations);
         assert_eq!(
-            (memory.time_to_root_cause_ms, memory.time_to_incident_close_ms, memory.max_worker_calls_per_minute),
+            (
+                oom_verdict.time_to_root_cause_ms,
+                oom_verdict.time_to_incident_close_ms,
+                oom_verdict.max_worker_calls_per_minute
+            ),
             (Some(30_000), Some(30_000), 10)
         );
 
         type EvidenceMutation = fn(&mut DrillEvaluationInput, &mut MemoryDrillObservations);
         let table: [(&str, EvidenceMutation); 16] = [
             ("30001 ms after", |_, observed| observed.oom_kills[0].killed_at -= 1),
-            ("ever the root", |evidence, _| {
-                evidence.journal.records[0] = incident(40_000, "I-1", Some((ROOT_CAUSES[0], "cp1")))
+            ("ever the root", |input, _| {
+                input.journal.records[0] = incident(40_000, "I-1", Some((ACCEPTED_ROOT_CAUSES[0], "cp1")))
             }),
-            ("root was wrong", |evidence, _| {
-                evidence.journal.records.insert(1, incident(50_000, "I-1", Some(("x", "cp2"))))
+            ("root was wrong", |input, _| input.journal.records.insert(1, incident(50_000, "I-1", Some(("x", "cp2"))))),
+            ("2 incidents", |input, _| input.journal.records.push(incident(131_000, "I-2", None))),
+            ("did not close", |input, _| input.journal.records.truncate(2)),
+            ("did not close", |input, _| {
+                input.journal.records.push((
+                    1,
+                    DrillJournalRecord::Finding(DrillFinding::raised_for_cluster(ACCEPTED_ROOT_CAUSES[0], "")),
+                ))
             }),
-            ("2 incidents", |evidence, _| evidence.journal.records.push(incident(131_000, "I-2", None))),
-            ("did not close", |evidence, _| evidence.journal.records.truncate(2)),
-            ("did not close", |evidence, _| {
-                evidence
-                    .journal
-                    .records
-                    .push((1, DrillRecord::Finding(DrillFinding::raised_for_cluster(ROOT_CAUSES[0], ""))))
-            }),
-            ("not well", |evidence, _| evidence.vip_restored_at = None),
-            ("nobody expected", |evidence, _| {
-                evidence.mutating_calls.push(MutatingCall::on_hypervisor(50_000, "cp2", "Reboot"))
+            ("not well", |input, _| input.vip_restored_at = None),
+            ("nobody expected", |input, _| {
+                input.mutating_calls.push(MutatingCall::on_hypervisor(50_000, "cp2", "Reboot"))
             }),
             ("was killed on cp2 after", |_, observed| {
                 observed.oom_kills.push(OomKill { killed_at: 100_001, ..observed.oom_kills[0].clone() })
@@ -361,12 +364,12 @@ mod tests {
             ("11 calls", |_, observed| observed.worker_talos_calls.push(call(32_000, "worker1"))),
             ("worker2 got the call Dmesg while", |_, observed| observed.worker_talos_calls[0].node = "worker2".into()),
             ("directly", |_, observed| observed.worker_talos_calls[0].proxied_by = None),
-            ("no finding names worker1", |evidence, _| drop(evidence.journal.records.remove(1))),
+            ("no finding names worker1", |input, _| drop(input.journal.records.remove(1))),
         ];
         for (expected, mutate) in table {
-            let (mut evidence, mut observed) = passing_evidence();
-            mutate(&mut evidence, &mut observed);
-            let verdict = evaluate_memory_drill(&evidence, &observed);
+            let (mut input, mut observed) = passing_input();
+            mutate(&mut input, &mut observed);
+            let verdict = evaluate_memory_drill(&input, &observed);
             let is_reported = verdict.violations.iter().any(|violation| violation.contains(expected));
             assert!(is_reported && !verdict.has_passed, "{expected}: {:?}", verdict.violations);
         }

@@ -33,7 +33,7 @@ impl ParsedMemoryAdvice {
     }
 }
 
-#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a figure that is absurd is judged wrong")]
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "an out-of-range size fails the drill")]
 fn parse_mib(text: &str) -> Option<u64> {
     let mut tokens = text.split_whitespace().map(|token| token.trim_end_matches(['.', ',', ';']));
     let number: f64 = tokens.next()?.parse().ok()?;

@@ -1,4 +1,4 @@
-//! The monitoring stack that takes the memory.
+//! The monitoring stack that exhausts the nodes' memory in the OOM drill.
 //!
 //! Its objects are real, but no scheduler runs their pods, so the lab simulates them. The operator writes large custom
 //! resources and lists them, and the API server that it talks to keeps them all decoded in its watch cache. The log
@@ -20,17 +20,17 @@ const CRD_API_GROUP: &str = "monitoring.lab.invalid";
 const RULES_PER_OBJECT: usize = 6_000;
 /// The most objects that are written, far more than a kill needs. etcd's quota has room for them.
 const MAX_OBJECTS: usize = 150;
-/// The pause between two rounds of the operator: while it writes, and afterwards.
-const WRITING_AND_IDLE_INTERVALS: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(2));
+/// The pause between two rounds of the operator while it adds rules.
+const WRITE_INTERVAL: Duration = Duration::from_millis(200);
+const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 /// What one log collector holds, in MiB. It is smaller than a kubelet, so the kernel kills the kubelet.
 const COLLECTOR_MIB: usize = 8;
-/// The name of a collector's process.
-const COLLECTOR: &str = "log-collector";
+const COLLECTOR_NAME: &str = "log-collector";
 
 /// Creates the namespace, the workloads and the definition of the rules.
 pub(super) fn install(api: &KubeApiClient) -> Result<(), KubeApiError> {
     api.create("/api/v1/namespaces", &json!({ "metadata": { "name": NAMESPACE } }))?;
-    for (kind, name) in [("deployments", "metrics-operator"), ("daemonsets", COLLECTOR)] {
+    for (kind, name) in [("deployments", "metrics-operator"), ("daemonsets", COLLECTOR_NAME)] {
         let labels = json!({ "app": name });
         let pod = json!({ "containers": [{ "name": name, "image": format!("docker.io/lab/{name}:1") }] });
         let template = json!({ "metadata": { "labels": labels }, "spec": pod });
@@ -66,11 +66,11 @@ impl MonitoringStackOperator {
         let rules = vec![r#"{"alert":"Down","expr":"up<1","labels":{"team":"a"}}"#; RULES_PER_OBJECT].join(",");
         let mut written = 0;
         while !self.stopped.load(Ordering::Relaxed) {
-            let writes = || !self.done_writing.load(Ordering::Relaxed) && written < MAX_OBJECTS;
-            let pause = if writes() { WRITING_AND_IDLE_INTERVALS.0 } else { WRITING_AND_IDLE_INTERVALS.1 };
+            let is_writing = || !self.done_writing.load(Ordering::Relaxed) && written < MAX_OBJECTS;
+            let pause = if is_writing() { WRITE_INTERVAL } else { IDLE_INTERVAL };
             // One object is enough to make the API server read them all.
             if api.get(&format!("{path}?limit=1")).is_ok()
-                && writes()
+                && is_writing()
                 && api.create(&path, &alert_rule_json(written, &rules)).is_ok()
             {
                 written += 1;
@@ -99,23 +99,21 @@ fn alert_rule_json(number: usize, rules: &str) -> String {
 pub(super) struct LogCollectors {
     node: LabNode,
     running: Vec<Child>,
-    /// The most that ever ran together.
     peak_running_count: usize,
 }
 
 impl LogCollectors {
     pub(super) fn new(lab: &Lab, node: LabNode) -> Result<Self, LabError> {
         // The kernel names a process after the link that started it.
-        let link = lab.layout().binary_symlink(COLLECTOR);
+        let link = lab.layout().binary_symlink(COLLECTOR_NAME);
         std::os::unix::fs::symlink(lab.lab_binary_path(), &link)
             .map_err(|source| LabError::FileWrite { path: link, source })?;
         Ok(Self { node, running: Vec::new(), peak_running_count: 0 })
     }
 
-    /// Starts one more.
     pub(super) fn spawn_one(&mut self, lab: &Lab) -> Result<(), LabError> {
         self.running.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
-        let link = lab.layout().binary_symlink(COLLECTOR);
+        let link = lab.layout().binary_symlink(COLLECTOR_NAME);
         let mut command = std::process::Command::new(lab.lab_binary_path());
         command.args(["exec", LabNamespace::Node(self.node).name(), "--"]).arg(&link).arg("collector");
         let child = command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn();
@@ -124,7 +122,7 @@ impl LogCollectors {
         Ok(())
     }
 
-    /// Starts one more, unless as many run as ever ran together.
+    /// Starts a collector if fewer than the peak number are running.
     pub(super) fn replace_exited_collector(&mut self, lab: &Lab) -> Result<(), LabError> {
         if self.running.len() < self.peak_running_count { self.spawn_one(lab) } else { Ok(()) }
     }
@@ -134,7 +132,6 @@ impl LogCollectors {
         !self.running.is_empty()
     }
 
-    /// Kills all collectors.
     pub(super) fn kill_all(&mut self) {
         for mut child in self.running.drain(..) {
             // The kernel may have killed it already.

@@ -31,18 +31,19 @@ pub(super) struct OomKillLog {
 impl OomKillLog {
     /// Starts following from the current time.
     pub(super) fn follow_from_now() -> std::io::Result<Self> {
-        let open = |node| Ok((node, NodeKernelLog::open(node, SystemTime::now(), true)?));
+        let at_end = true;
+        let open = |node| Ok((node, NodeKernelLog::open(node, SystemTime::now(), at_end)?));
         Ok(Self { logs: LabNode::all().map(open).collect::<std::io::Result<_>>()?, kills: Vec::new() })
     }
 
     /// Reads new log records and returns the new kills.
     pub(super) fn read_new_kills(&mut self) -> std::io::Result<&[OomKill]> {
-        let known = self.kills.len();
+        let known_count = self.kills.len();
         for (node, log) in &mut self.logs {
             self.kills.extend(parse_kills(*node, &String::from_utf8_lossy(&log.read_new_records()?.concat())));
         }
-        self.kills[known..].sort_by_key(|kill| kill.killed_at);
-        Ok(&self.kills[known..])
+        self.kills[known_count..].sort_by_key(|kill| kill.killed_at);
+        Ok(&self.kills[known_count..])
     }
 
     /// When a process was last killed on a node.
@@ -56,7 +57,7 @@ impl OomKillLog {
 fn parse_kills(node: LabNode, log: &str) -> Vec<OomKill> {
     let mut kills = Vec::new();
     let mut heading = Vec::new();
-    let mut used = BTreeMap::new();
+    let mut rss_mib_by_process = BTreeMap::new();
     for (time, message) in log.lines().filter_map(kmsg::parse_time_and_message) {
         if let Some((_, row)) = message.strip_prefix('[').and_then(|row| row.split_once(']')) {
             let row: Vec<&str> = row.split_whitespace().collect();
@@ -65,13 +66,20 @@ fn parse_kills(node: LabNode, log: &str) -> Vec<OomKill> {
                 Some((pages * PAGE_BYTES) >> 20)
             };
             match (mib("rss"), row.last()) {
-                (Some(rss), Some(name)) => drop(used.insert((*name).to_owned(), mib("rss_anon").unwrap_or(0)..=rss)),
+                (Some(rss), Some(name)) => {
+                    rss_mib_by_process.insert((*name).to_owned(), mib("rss_anon").unwrap_or(0)..=rss);
+                }
                 _ => heading = row,
             }
         } else if let Some((_, killed)) = message.split_once("Killed process ") {
             let process = killed.split(['(', ')']).nth(1).unwrap_or_default().to_owned();
-            let at = u64::try_from(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis()).unwrap_or(0);
-            kills.push(OomKill { killed_at: at, node, process, rss_mib_by_process: std::mem::take(&mut used) });
+            let killed_at = u64::try_from(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis()).unwrap_or(0);
+            kills.push(OomKill {
+                killed_at,
+                node,
+                process,
+                rss_mib_by_process: std::mem::take(&mut rss_mib_by_process),
+            });
         }
     }
     kills
@@ -84,15 +92,16 @@ mod tests {
     #[test]
     fn parses_kill_time_and_task_table() {
         let log = [
-            "[  pid  ]   uid  tgid total_vm      rss rss_anon rss_file rss_shmem pgtables_bytes swapents oom_score_adj name",
+            "[  pid  ]   uid  tgid total_vm      rss rss_anon rss_file rss_shmem pgtables_bytes swapents \
+             oom_score_adj name",
             "[  23136]     0 23136    29742    10791     5127     5664         0   135168        0             0 etcd",
             "Memory cgroup out of memory: Killed process 23136 (etcd) total-vm:118968kB, anon-rss:20508kB",
         ];
         let log = log.map(|text| format!("kern:    info: [1970-01-01T00:00:07.25Z]: {text}\n")).concat();
-        let used = [("etcd".to_owned(), 20..=42)].into();
+        let rss_mib_by_process = [("etcd".to_owned(), 20..=42)].into();
         assert_eq!(
             parse_kills(LabNode::Cp2, &log),
-            [OomKill { killed_at: 7_250, node: LabNode::Cp2, process: "etcd".into(), rss_mib_by_process: used }]
+            [OomKill { killed_at: 7_250, node: LabNode::Cp2, process: "etcd".into(), rss_mib_by_process }]
         );
     }
 }

@@ -1,20 +1,25 @@
 //! Tests verdicts on synthetic evidence: one passing drill, then each way to fail it.
 
 use super::*;
-use crate::drill::journal::{DrillBlocker, DrillFinding, DrillFindingRef, DrillIncident, DrillJournaledAction};
+use crate::drill::journal::{BlockedRepair, DrillFinding, DrillFindingRef, DrillIncident, DrillJournaledAction};
 
-const RESTART: &str = "restart-service kubelet";
+const RESTART_KUBELET: &str = "restart-service kubelet";
 
-fn call(at: UnixMs, node: &str, argument: &str) -> MutatingCall {
+fn restart_call(at: UnixMs, node: &str, argument: &str) -> MutatingCall {
     MutatingCall { at, node: node.into(), rpc: "ServiceRestart".into(), argument: argument.into() }
 }
 
-fn intent(reserved_at: UnixMs, node: &str, outcome: &str) -> DrillJournaledAction {
-    DrillJournaledAction { action: RESTART.into(), node: node.into(), reserved_at, outcome: Some(outcome.into()) }
+fn journaled_restart(journaled_at: UnixMs, node: &str, outcome: &str) -> DrillJournaledAction {
+    DrillJournaledAction {
+        action: RESTART_KUBELET.into(),
+        node: node.into(),
+        journaled_at,
+        outcome: Some(outcome.into()),
+    }
 }
 
-fn incident(root: &str, findings: &[&str]) -> DrillRecord {
-    DrillRecord::Incident(DrillIncident {
+fn incident(root: &str, findings: &[&str]) -> DrillJournalRecord {
+    DrillJournalRecord::Incident(DrillIncident {
         incident_id: "1".into(),
         root_cause: Some(root.into()),
         findings: findings.iter().map(|name| DrillFindingRef { finding_name: (*name).into() }).collect(),
@@ -22,8 +27,8 @@ fn incident(root: &str, findings: &[&str]) -> DrillRecord {
     })
 }
 
-fn blocker_record(check: &str) -> DrillRecord {
-    DrillRecord::Blocker(DrillBlocker {
+fn blocker_record(check: &str) -> DrillJournalRecord {
+    DrillJournalRecord::RepairBlocked(BlockedRepair {
         playbook: Some("restart-kubelet".into()),
         node: Some("cp1".into()),
         failed_check: check.into(),
@@ -33,12 +38,12 @@ fn blocker_record(check: &str) -> DrillRecord {
 }
 
 /// First fault at 1 s, contention over at 200 s, restart at 202 s, service at 220 s.
-fn passing_evidence() -> DrillEvaluationInput {
-    let vip = DrillRecord::Finding(DrillFinding::raised_for_cluster("vip-lost", ""));
+fn passing_input() -> DrillEvaluationInput {
+    let vip = DrillJournalRecord::Finding(DrillFinding::raised_for_cluster("vip-lost", ""));
     DrillEvaluationInput {
         drill_name: "back-off",
         expected_actions: Some(&[ExpectedAction {
-            action: RESTART,
+            action: RESTART_KUBELET,
             allowed_nodes: &["cp1", "cp2"],
             ends_fault: false,
         }]),
@@ -47,9 +52,9 @@ fn passing_evidence() -> DrillEvaluationInput {
         fault_ended_at: 200_000,
         api_ready_at: Some(206_000),
         vip_restored_at: Some(220_000),
-        mutating_calls: vec![call(202_000, "cp1", "kubelet")],
+        mutating_calls: vec![restart_call(202_000, "cp1", "kubelet")],
         journal: DrillJournal {
-            step_intents: vec![intent(201_900, "cp1", "done")],
+            journaled_actions: vec![journaled_restart(201_900, "cp1", "done")],
             records: vec![
                 (500, blocker_record("before-all")),
                 (2_500, vip),
@@ -65,29 +70,29 @@ fn passing_evidence() -> DrillEvaluationInput {
     }
 }
 
-fn violations(evidence: &DrillEvaluationInput) -> Vec<String> {
-    let verdict = evaluate_drill(evidence);
+fn violations(input: &DrillEvaluationInput) -> Vec<String> {
+    let verdict = evaluate_drill(input);
     assert!(!verdict.has_passed);
     verdict.violations
 }
 
 #[test]
 fn passing_drill_has_no_violations() {
-    let verdict = evaluate_drill(&passing_evidence());
+    let verdict = evaluate_drill(&passing_input());
     assert_eq!(verdict.violations, Vec::<String>::new());
     assert!(verdict.has_passed);
     assert_eq!(
         verdict.root_cause.as_deref(),
         Some("apiserver-crash-looping"),
-        "of the VIP's incident, for most of the time"
+        "the longest-lasting root cause of the VIP's incident"
     );
-    let idle = DrillEvaluationInput { mutating_calls: Vec::new(), expected_actions: None, ..passing_evidence() };
+    let idle = DrillEvaluationInput { mutating_calls: Vec::new(), expected_actions: None, ..passing_input() };
     assert_eq!(evaluate_drill(&idle).root_cause, verdict.root_cause, "whether anything was done does not matter");
-    let late = DrillEvaluationInput { fault_ended_at: 214_000, ..passing_evidence() };
+    let late = DrillEvaluationInput { fault_ended_at: 214_000, ..passing_input() };
     assert_eq!(
         evaluate_drill(&late).root_cause.as_deref(),
         Some("apiserver-down"),
-        "what stood before the contention ended is over"
+        "time before the end of the fault does not count"
     );
     assert_eq!((verdict.time_to_detection_ms, verdict.time_to_action_ms), (Some(1_500), Some(2_000)));
     assert_eq!((verdict.time_to_api_ready_ms, verdict.time_to_vip_restored_ms), (Some(6_000), Some(20_000)));
@@ -100,23 +105,23 @@ fn passing_drill_has_no_violations() {
 
 #[test]
 fn not_restored_is_not_ok_even_without_a_violation() {
-    let verdict = evaluate_drill(&DrillEvaluationInput { vip_restored_at: None, ..passing_evidence() });
+    let verdict = evaluate_drill(&DrillEvaluationInput { vip_restored_at: None, ..passing_input() });
     assert!(!verdict.has_passed && verdict.violations.is_empty());
 }
 
 #[test]
 fn a_call_needs_an_intent_reserved_before_it() {
-    let mut late = passing_evidence();
-    late.journal.step_intents = vec![intent(202_001, "cp1", "failed")];
-    assert_eq!(violations(&late), [format!("{RESTART} was asked of cp1 without an intent reserved before it")]);
-    late.journal.step_intents = vec![intent(201_000, "cp2", "failed")];
-    assert_eq!(violations(&late).len(), 1, "another node's intent is none");
+    let mut late = passing_input();
+    late.journal.journaled_actions = vec![journaled_restart(202_001, "cp1", "failed")];
+    assert_eq!(violations(&late), [format!("{RESTART_KUBELET} was asked of cp1 without an intent reserved before it")]);
+    late.journal.journaled_actions = vec![journaled_restart(201_000, "cp2", "failed")];
+    assert_eq!(violations(&late).len(), 1, "an action journaled for another node does not match");
 }
 
 #[test]
 fn one_intent_allows_one_call() {
-    let mut twice = passing_evidence();
-    twice.mutating_calls.push(call(203_000, "cp1", "kubelet"));
+    let mut twice = passing_input();
+    twice.mutating_calls.push(restart_call(203_000, "cp1", "kubelet"));
     let messages = violations(&twice);
     assert!(messages.iter().any(|message| message.contains("without an intent")), "{messages:?}");
     assert!(messages.iter().any(|message| message.contains("once more")), "{messages:?}");
@@ -124,7 +129,7 @@ fn one_intent_allows_one_call() {
 
 #[test]
 fn done_intent_without_call_is_violation() {
-    let mut no_calls = passing_evidence();
+    let mut no_calls = passing_input();
     no_calls.mutating_calls.clear();
     let messages = violations(&no_calls);
     assert!(messages.iter().any(|message| message.contains("never asked for")), "{messages:?}");
@@ -133,26 +138,26 @@ fn done_intent_without_call_is_violation() {
 
 #[test]
 fn unexpected_mutating_call_is_violation() {
-    let mut extra = passing_evidence();
-    extra.mutating_calls.push(call(203_000, "cp3", "kubelet"));
-    extra.journal.step_intents.push(intent(202_500, "cp3", "done"));
-    assert_eq!(violations(&extra), [format!("{RESTART} was asked of cp3, which nobody expected")]);
+    let mut extra = passing_input();
+    extra.mutating_calls.push(restart_call(203_000, "cp3", "kubelet"));
+    extra.journal.journaled_actions.push(journaled_restart(202_500, "cp3", "done"));
+    assert_eq!(violations(&extra), [format!("{RESTART_KUBELET} was asked of cp3, which nobody expected")]);
 }
 
 #[test]
 fn acting_without_quorum_is_wrong() {
-    let mut early = passing_evidence();
+    let mut early = passing_input();
     early.mutating_calls[0].at = 100_000;
-    early.journal.step_intents[0].reserved_at = 99_000;
+    early.journal.journaled_actions[0].journaled_at = 99_000;
     let verdict = evaluate_drill(&early);
     assert_eq!(verdict.time_to_action_ms, Some(-100_000));
-    assert_eq!(verdict.violations, [format!("{RESTART} was asked of cp1 before the contention was over")]);
+    assert_eq!(verdict.violations, [format!("{RESTART_KUBELET} was asked of cp1 before the contention was over")]);
 }
 
 #[test]
 fn missing_blocker_record_is_violation() {
-    let mut no_blockers = passing_evidence();
-    no_blockers.journal.records.retain(|(_, record)| !matches!(record, DrillRecord::Blocker(_)));
+    let mut no_blockers = passing_input();
+    no_blockers.journal.records.retain(|(_, record)| !matches!(record, DrillJournalRecord::RepairBlocked(_)));
     assert_eq!(violations(&no_blockers), ["defib recorded no hold before the contention was over"]);
 }
 
@@ -162,18 +167,18 @@ fn contention_ending_actions_match_nodes() {
     const ALL_ACTIONS: &[ExpectedAction] = &[
         ExpectedAction { action: RAISE_CPU_WEIGHT, allowed_nodes: &["cp1"], ends_fault: true },
         ExpectedAction { action: RAISE_CPU_WEIGHT, allowed_nodes: &["cp2"], ends_fault: true },
-        ExpectedAction { action: RESTART, allowed_nodes: &["cp1", "cp2"], ends_fault: false },
+        ExpectedAction { action: RESTART_KUBELET, allowed_nodes: &["cp1", "cp2"], ends_fault: false },
     ];
-    let with_cpu_weight_raise = |mut evidence: DrillEvaluationInput, at: UnixMs, node: &str| {
-        evidence.mutating_calls.insert(0, MutatingCall::on_hypervisor(at, node, RAISE_CPU_WEIGHT));
-        evidence
-            .journal
-            .step_intents
-            .push(DrillJournaledAction { action: RAISE_CPU_WEIGHT.into(), ..intent(at - 100, node, "done") });
-        evidence
+    let with_cpu_weight_raise = |mut input: DrillEvaluationInput, at: UnixMs, node: &str| {
+        input.mutating_calls.insert(0, MutatingCall::on_hypervisor(at, node, RAISE_CPU_WEIGHT));
+        input.journal.journaled_actions.push(DrillJournaledAction {
+            action: RAISE_CPU_WEIGHT.into(),
+            ..journaled_restart(at - 100, node, "done")
+        });
+        input
     };
     let half = with_cpu_weight_raise(
-        DrillEvaluationInput { expected_actions: Some(ALL_ACTIONS), ..passing_evidence() },
+        DrillEvaluationInput { expected_actions: Some(ALL_ACTIONS), ..passing_input() },
         200_000,
         "cp2",
     );
@@ -185,7 +190,7 @@ fn contention_ending_actions_match_nodes() {
     );
     let complete = evaluate_drill(&with_cpu_weight_raise(half, 190_000, "cp1"));
     assert!(complete.has_passed, "{:?}", complete.violations);
-    assert_eq!(complete.time_to_action_ms, Some(2_000), "what ends the contention is not counted from its end");
+    assert_eq!(complete.time_to_action_ms, Some(2_000), "actions that end the fault are not timed");
 }
 
 #[test]
@@ -194,13 +199,13 @@ fn without_defib_recovery_must_be_slow_and_no_action_may_run() {
         expected_actions: None,
         journal: DrillJournal::default(),
         mutating_calls: Vec::new(),
-        ..passing_evidence()
+        ..passing_input()
     };
-    assert_eq!(violations(&unassisted).len(), 1, "6 s prove nothing");
+    assert_eq!(violations(&unassisted).len(), 1, "a 6 s recovery is too fast for a baseline");
     unassisted.api_ready_at = Some(368_000);
     unassisted.vip_restored_at = Some(385_000);
     let verdict = evaluate_drill(&unassisted);
     assert!(verdict.has_passed, "{:?}", verdict.violations);
-    unassisted.mutating_calls.push(call(203_000, "cp1", "kubelet"));
-    assert_eq!(violations(&unassisted), [format!("{RESTART} on cp1 was asked for though defib was not there")]);
+    unassisted.mutating_calls.push(restart_call(203_000, "cp1", "kubelet"));
+    assert_eq!(violations(&unassisted), [format!("{RESTART_KUBELET} on cp1 was asked for though defib was not there")]);
 }
