@@ -1,10 +1,10 @@
-//! Two simulated clusters under one daemon, in virtual time: only one machine across all clusters is taken down at a
+//! Two simulated clusters under one daemon, in virtual time: only one machine across all clusters is disrupted at a
 //! time, and two simultaneous outages remain separate.
 //!
 //! The loop, the engine, the shipped playbooks and the limits are the real ones. The journal, kills and random faults
 //! are covered in `tests/simulation`.
 
-#![expect(clippy::unwrap_used, reason = "a test says what went wrong by panicking")]
+#![expect(clippy::unwrap_used, reason = "tests report failures by panicking")]
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,18 +27,19 @@ use defib_simulator::vip::SimulatedVipProvider;
 use defib_simulator::world::{SIMULATION_START_TIME, SimulatedWorld};
 use defib_simulator::{ClusterModel, world};
 
+const NODE_COUNT: u64 = 3;
 const EAST: &str = "east";
 const WEST: &str = "west";
 
-/// The driver's output in one turn.
+/// The driver's output in one iteration.
 #[derive(Default)]
-struct RecordingPorts {
+struct RecordingIo {
     batches: Vec<JournalBatch>,
     probe_requests: Vec<(ProbeTarget, ProbeKind)>,
     steps: Vec<StepExecutionPermit>,
 }
 
-impl EngineIo for RecordingPorts {
+impl EngineIo for RecordingIo {
     fn write_journal_batch(&mut self, batch: JournalBatch) {
         self.batches.push(batch);
     }
@@ -59,16 +60,16 @@ impl EngineIo for RecordingPorts {
 /// Two simulated clusters, and the records written about them.
 struct FleetFixture {
     worlds: BTreeMap<ClusterId, SimulatedWorld>,
-    driver: EngineDriver<RecordingPorts>,
+    driver: EngineDriver<RecordingIo>,
     now: MonotonicTime,
-    next_turn_at: Option<MonotonicTime>,
-    written: Vec<(MonotonicTime, ClusterId, JournalRecord)>,
-    /// The steps that are not harmless: when and where each started.
-    started: Vec<(MonotonicTime, ClusterId, ActionRiskLevel)>,
+    next_iteration_at: Option<MonotonicTime>,
+    journal_records: Vec<(MonotonicTime, ClusterId, JournalRecord)>,
+    /// When and in which cluster each step started.
+    mutating_steps: Vec<(MonotonicTime, ClusterId, ActionRiskLevel)>,
 }
 
-fn clock_at(mono: MonotonicTime) -> ClockReading {
-    ClockReading { monotonic: mono, wall: UnixMs(SIMULATION_START_TIME.0.saturating_add_unsigned(mono.0)) }
+fn clock_at(monotonic: MonotonicTime) -> ClockReading {
+    ClockReading { monotonic, wall: UnixMs(SIMULATION_START_TIME.0.saturating_add_unsigned(monotonic.0)) }
 }
 
 impl FleetFixture {
@@ -80,7 +81,7 @@ impl FleetFixture {
     fn with_limit(per_fleet: RateLimit, saved: &SavedState) -> FleetFixture {
         let playbooks =
             defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None).unwrap();
-        let mut settings = world::simulated_fleet_settings(3, OperatingMode::Act, playbooks);
+        let mut settings = world::simulated_fleet_settings(NODE_COUNT, OperatingMode::Act, playbooks);
         let cluster = settings.clusters.values().next().cloned().unwrap();
         settings.disruption_limits.per_fleet = per_fleet;
         settings.clusters = [EAST, WEST].map(|id| (id.to_owned(), cluster.clone())).into();
@@ -88,17 +89,29 @@ impl FleetFixture {
             let single = FleetSettings { clusters: [(id.to_owned(), cluster.clone())].into(), ..settings.clone() };
             (
                 id.to_owned(),
-                SimulatedWorld::new(&single, ClusterModel::healthy(3, SimulatedVipProvider::KubeVip, seed), seed),
+                SimulatedWorld::new(
+                    &single,
+                    ClusterModel::healthy(NODE_COUNT, SimulatedVipProvider::KubeVip, seed),
+                    seed,
+                ),
             )
         };
         let mut worlds: BTreeMap<ClusterId, SimulatedWorld> = [(1, EAST), (2, WEST)].map(world).into();
         // The clusters start before the daemon does.
         let start = MonotonicTime(7_000);
-        worlds.values_mut().for_each(|world| drop(world.advance_to(start, false)));
-        let driver = EngineDriver::new(&settings, saved, clock_at(start), RecordingPorts::default());
-        let written = Vec::new();
-        let started = Vec::new();
-        let mut fixture = FleetFixture { worlds, driver, now: start, next_turn_at: Some(start), written, started };
+        let is_daemon_running = false;
+        worlds.values_mut().for_each(|world| drop(world.advance_to(start, is_daemon_running)));
+        let driver = EngineDriver::new(&settings, saved, clock_at(start), RecordingIo::default());
+        let journal_records = Vec::new();
+        let mutating_steps = Vec::new();
+        let mut fixture = FleetFixture {
+            worlds,
+            driver,
+            now: start,
+            next_iteration_at: Some(start),
+            journal_records,
+            mutating_steps,
+        };
         fixture.run_for(Duration::from_secs(400));
         fixture
     }
@@ -118,7 +131,7 @@ impl FleetFixture {
                 .worlds
                 .values()
                 .filter_map(SimulatedWorld::next_event_at)
-                .chain(self.next_turn_at)
+                .chain(self.next_iteration_at)
                 .min()
                 .unwrap_or(end);
             let at = next.max(self.now);
@@ -127,33 +140,34 @@ impl FleetFixture {
                 return;
             }
             self.now = at;
+            let is_daemon_running = true;
             let events: Vec<EngineEvent> =
-                self.worlds.values_mut().flat_map(|world| world.advance_to(at, true)).collect();
-            self.next_turn_at =
+                self.worlds.values_mut().flat_map(|world| world.advance_to(at, is_daemon_running)).collect();
+            self.next_iteration_at =
                 self.driver.run_iteration(events, clock_at(at)).map(|wake| wake.max(MonotonicTime(at.0 + 1)));
             let output = std::mem::take(&mut self.driver.ports);
             self.dispatch(output);
         }
     }
 
-    fn dispatch(&mut self, output: RecordingPorts) {
+    fn dispatch(&mut self, output: RecordingIo) {
         for batch in output.batches {
             let cluster = batch.cluster.clone();
-            let id = batch.id;
-            self.written.extend(batch.records.into_iter().map(|record| (self.now, cluster.clone(), record)));
-            let stored = EngineEvent::JournalBatchStored { cluster: cluster.clone(), batch_id: id, result: Ok(()) };
+            let batch_id = batch.id;
+            self.journal_records.extend(batch.records.into_iter().map(|record| (self.now, cluster.clone(), record)));
+            let stored = EngineEvent::JournalBatchStored { cluster: cluster.clone(), batch_id, result: Ok(()) };
             self.worlds.get_mut(&cluster).unwrap().schedule_event(Duration::from_millis(2), stored);
         }
         for (target, kind) in output.probe_requests {
             // Both clusters share the network check address.
-            let owner = target.cluster().cloned().unwrap_or_else(|| EAST.to_owned());
-            self.worlds.get_mut(&owner).unwrap().request_probe(&target, kind);
+            let cluster_id = target.cluster().cloned().unwrap_or_else(|| EAST.to_owned());
+            self.worlds.get_mut(&cluster_id).unwrap().request_probe(&target, kind);
         }
         for step in output.steps {
             let cluster = step.cluster().clone();
-            let class = step.action().risk_level();
-            if class > ActionRiskLevel::ReadOnly {
-                self.started.push((self.now, cluster.clone(), class));
+            let risk_level = step.action().risk_level();
+            if risk_level > ActionRiskLevel::ReadOnly {
+                self.mutating_steps.push((self.now, cluster.clone(), risk_level));
             }
             self.worlds.get_mut(&cluster).unwrap().start_step(&step);
         }
@@ -161,10 +175,11 @@ impl FleetFixture {
 
     /// When a run in this cluster ended with this outcome.
     fn run_ended_at(&self, cluster: &str, outcome: RunOutcome) -> Option<MonotonicTime> {
-        let is_match = |(_, owner, record): &&(MonotonicTime, ClusterId, JournalRecord)| {
-            owner == cluster && matches!(record, JournalRecord::RunEnded { outcome: state, .. } if *state == outcome)
+        let is_match = |(_, cluster_id, record): &&(MonotonicTime, ClusterId, JournalRecord)| {
+            cluster_id == cluster
+                && matches!(record, JournalRecord::RunEnded { outcome: state, .. } if *state == outcome)
         };
-        self.written.iter().find(is_match).map(|(at, ..)| *at)
+        self.journal_records.iter().find(is_match).map(|(at, ..)| *at)
     }
 }
 
@@ -176,31 +191,31 @@ fn takes_down_one_machine_at_a_time_across_clusters() {
     fixture.run_for(Duration::from_secs(1_200));
 
     let [
-        (first, first_cluster, ActionRiskLevel::InterruptsMachine),
-        (second, second_cluster, ActionRiskLevel::InterruptsMachine),
-    ] = fixture.started.as_slice()
+        (first_at, first_cluster, ActionRiskLevel::InterruptsMachine),
+        (second_at, second_cluster, ActionRiskLevel::InterruptsMachine),
+    ] = fixture.mutating_steps.as_slice()
     else {
-        panic!("{:?}", fixture.started)
+        panic!("{:?}", fixture.mutating_steps)
     };
     assert_ne!(first_cluster, second_cluster);
     let recovered_at = fixture.run_ended_at(first_cluster, RunOutcome::Recovered).unwrap();
-    assert!(first < &recovered_at && &recovered_at <= second, "{first:?} {recovered_at:?} {second:?}");
+    assert!(first_at < &recovered_at && &recovered_at <= second_at, "{first_at:?} {recovered_at:?} {second_at:?}");
     assert!(fixture.run_ended_at(second_cluster, RunOutcome::Recovered).is_some());
 
-    let mut blockers = fixture.written.iter().filter_map(|(at, owner, record)| match record {
-        JournalRecord::BlockerChanged { check_name: "one-at-a-time", is_raised: raised, text, .. }
-            if owner == second_cluster =>
+    let mut blockers = fixture.journal_records.iter().filter_map(|(at, cluster_id, record)| match record {
+        JournalRecord::BlockerChanged { check_name: "one-at-a-time", is_raised, text, .. }
+            if cluster_id == second_cluster =>
         {
-            Some((at, *raised, text.as_str()))
+            Some((at, *is_raised, text.as_str()))
         }
         _ => None,
     });
-    let is_other_cluster = |(_, raised, text): &(&MonotonicTime, bool, &str)| {
-        *raised && *text == "a disruptive repair is in progress in another cluster"
+    let is_other_cluster = |(_, is_raised, text): &(&MonotonicTime, bool, &str)| {
+        *is_raised && *text == "a disruptive repair is in progress in another cluster"
     };
-    assert!(blockers.any(|blocker| is_other_cluster(&blocker)), "{:?}", fixture.written);
-    let (cleared_at, ..) = blockers.find(|(_, raised, _)| !raised).unwrap();
-    assert!(cleared_at >= &recovered_at && cleared_at <= second, "{cleared_at:?}");
+    assert!(blockers.any(|blocker| is_other_cluster(&blocker)), "{:?}", fixture.journal_records);
+    let (cleared_at, ..) = blockers.find(|(_, is_raised, _)| !is_raised).unwrap();
+    assert!(cleared_at >= &recovered_at && cleared_at <= second_at, "{cleared_at:?}");
 }
 
 #[test]
@@ -212,53 +227,53 @@ fn disruptive_limit_is_shared_by_all_clusters() {
     fixture.inject(WEST, FaultKind::HangEtcd, "cp3");
     fixture.run_for(Duration::from_secs(4_800));
     let [
-        (first, first_cluster, ActionRiskLevel::InterruptsMachine),
-        (second, second_cluster, ActionRiskLevel::InterruptsMachine),
-    ] = fixture.started.as_slice()
+        (first_at, first_cluster, ActionRiskLevel::InterruptsMachine),
+        (second_at, second_cluster, ActionRiskLevel::InterruptsMachine),
+    ] = fixture.mutating_steps.as_slice()
     else {
-        panic!("{:?}", fixture.started)
+        panic!("{:?}", fixture.mutating_steps)
     };
     assert_eq!((first_cluster.as_str(), second_cluster.as_str()), (EAST, WEST));
-    let apart = second.duration_since(*first);
+    let apart = second_at.duration_since(*first_at);
     // A reboot is announced for a minute once the limit allows it.
     assert!(apart >= Duration::from_secs(3_600) && apart < Duration::from_secs(3_720), "{apart:?}");
-    let blocked = fixture.written.iter().any(|(_, owner, record)| match record {
+    let blocked = fixture.journal_records.iter().any(|(_, cluster_id, record)| match record {
         JournalRecord::BlockerChanged { check_name: "budget", is_raised: true, text, .. } => {
-            owner == WEST && text.contains("1 of 1 runs used across all clusters in the last 1h")
+            cluster_id == WEST && text.contains("1 of 1 runs used across all clusters in the last 1h")
         }
         _ => false,
     });
-    assert!(blocked, "{:?}", fixture.written);
+    assert!(blocked, "{:?}", fixture.journal_records);
 }
 
 #[test]
 fn disruptive_run_counts_after_its_cluster_is_removed() {
-    let [cluster, node, playbook, run, action] = ["north", "cp1", "reboot", "R-1", "reboot-node"].map(str::to_owned);
-    let class = ActionRiskLevel::InterruptsMachine;
-    let at = SIMULATION_START_TIME;
-    let age = Some(Duration::ZERO);
-    let ended = RunEffectOnFinding::EndedWithoutEscalation;
-    let unconfirmed = None;
-    let changed_nothing = false;
-    let spent = StepReservation {
-        cluster,
-        node,
-        playbook,
-        run_id: run,
-        action_class: class,
-        reserved_at: at,
-        age_at_journal_load: age,
-        run_effect: ended,
-        action_text: action,
-        restart_with_unknown_outcome: unconfirmed,
-        changed_nothing,
+    let earlier_reboot = StepReservation {
+        cluster: "north".to_owned(),
+        node: "cp1".to_owned(),
+        playbook: "reboot".to_owned(),
+        run_id: "R-1".to_owned(),
+        action_class: ActionRiskLevel::InterruptsMachine,
+        reserved_at: SIMULATION_START_TIME,
+        age_at_journal_load: Some(Duration::ZERO),
+        run_effect: RunEffectOnFinding::EndedWithoutEscalation,
+        action_text: "reboot-node".to_owned(),
+        restart_with_unknown_outcome: None,
+        changed_nothing: false,
     };
-    let saved = SavedState { rate_limit_reservations: vec![spent], ..SavedState::default() };
+    let saved = SavedState { rate_limit_reservations: vec![earlier_reboot], ..SavedState::default() };
     let mut fixture = FleetFixture::with_limit(RateLimit { max_runs: 1, window: Duration::from_secs(3_600) }, &saved);
     fixture.inject(EAST, FaultKind::HangEtcd, "cp2");
     fixture.run_for(Duration::from_secs(400));
-    let is_limit_reached = |(.., record): &(MonotonicTime, ClusterId, JournalRecord)| matches!(record, JournalRecord::BlockerChanged { check_name: "budget", text, .. } if text.contains("1 of 1 runs used across all clusters"));
-    assert!(fixture.started.is_empty() && fixture.written.iter().any(is_limit_reached), "{:?}", fixture.started);
+    let is_limit_reached = |(.., record): &(MonotonicTime, ClusterId, JournalRecord)| {
+        let JournalRecord::BlockerChanged { check_name: "budget", text, .. } = record else { return false };
+        text.contains("1 of 1 runs used across all clusters")
+    };
+    assert!(
+        fixture.mutating_steps.is_empty() && fixture.journal_records.iter().any(is_limit_reached),
+        "{:?}",
+        fixture.mutating_steps
+    );
 }
 
 #[test]
@@ -268,16 +283,16 @@ fn service_steps_in_two_clusters_run_concurrently() {
     fixture.inject(WEST, FaultKind::HangApiserver, "cp3");
     fixture.run_for(Duration::from_secs(70));
     let [
-        (first, first_cluster, ActionRiskLevel::AffectsOneService),
-        (second, second_cluster, ActionRiskLevel::AffectsOneService),
-    ] = fixture.started.as_slice()
+        (first_at, first_cluster, ActionRiskLevel::AffectsOneService),
+        (second_at, second_cluster, ActionRiskLevel::AffectsOneService),
+    ] = fixture.mutating_steps.as_slice()
     else {
-        panic!("{:?}", fixture.started)
+        panic!("{:?}", fixture.mutating_steps)
     };
     assert!(
-        first_cluster != second_cluster && second.duration_since(*first) < Duration::from_secs(10),
+        first_cluster != second_cluster && second_at.duration_since(*first_at) < Duration::from_secs(10),
         "{:?}",
-        fixture.started
+        fixture.mutating_steps
     );
     assert_eq!(
         (
@@ -306,12 +321,12 @@ fn two_faults_open_two_incidents_in_their_cluster_only() {
     fixture.clear_fault(EAST, FaultKind::EtcdCannotStart, "cp3");
     fixture.run_for(Duration::from_secs(500));
     let remaining = root_causes(&fixture, EAST);
-    assert!(remaining.is_empty(), "{remaining:?} {:#?}", fixture.written);
-    let neighbour = fixture
-        .written
+    assert!(remaining.is_empty(), "{remaining:?} {:#?}", fixture.journal_records);
+    let west_incident = fixture
+        .journal_records
         .iter()
-        .find(|(_, owner, record)| owner == WEST && matches!(record, JournalRecord::IncidentChanged { .. }));
-    assert!(neighbour.is_none(), "{neighbour:?}");
+        .find(|(_, cluster_id, record)| cluster_id == WEST && matches!(record, JournalRecord::IncidentChanged { .. }));
+    assert!(west_incident.is_none(), "{west_incident:?}");
 }
 
 fn root_causes(fixture: &FleetFixture, cluster: &str) -> Vec<String> {

@@ -27,17 +27,17 @@ fn monitoring_endpoints_respond_despite_many_open_connections() {
         let connections: Vec<TcpStream> = (0..500)
             .map(|_| {
                 let mut stream = connect();
-                // The connection may already have been reset in favour of later ones.
+                // The connection may already have been reset in favor of later ones.
                 let _ = stream.write_all(request.as_bytes());
                 stream
             })
             .collect();
         for path in ["/metrics", "/healthz", "/readyz"] {
-            let began = Instant::now();
+            let started_at = Instant::now();
             let response = send_raw_http(&env, &format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"));
             assert!(response.starts_with("HTTP/1.1 "), "{request:?} {path}: {response}");
             // The other connections time out after five seconds.
-            defib_harness::assert_time_limit_if_enabled(began.elapsed(), Duration::from_secs(3));
+            defib_harness::assert_time_limit_if_enabled(started_at.elapsed(), Duration::from_secs(3));
         }
         drop(connections);
     }
@@ -47,18 +47,18 @@ fn monitoring_endpoints_respond_despite_many_open_connections() {
 fn pause_succeeds_despite_many_socket_connections() {
     let env = CliTestEnv::new();
     let _daemon = env.start_daemon();
-    let follow = b"GET /api/v1/events HTTP/1.1\r\nHost: x\r\n\r\n";
+    let event_stream_request = b"GET /api/v1/events HTTP/1.1\r\nHost: x\r\n\r\n";
     let connections: Vec<UnixStream> = (0..100)
         .map(|number| {
             let mut stream = UnixStream::connect(env.journal_dir().join("defib.sock")).unwrap();
-            let _ = if number % 2 == 0 { stream.write_all(follow) } else { Ok(()) };
+            let _ = if number % 2 == 0 { stream.write_all(event_stream_request) } else { Ok(()) };
             stream
         })
         .collect();
-    let began = Instant::now();
+    let started_at = Instant::now();
     let (code, _, stderr) = env.run_defib(&["pause", "--reason", "racks", "--for", "1h"]);
     assert_eq!(code, 0, "{stderr}");
-    defib_harness::assert_time_limit_if_enabled(began.elapsed(), Duration::from_secs(4));
+    defib_harness::assert_time_limit_if_enabled(started_at.elapsed(), Duration::from_secs(4));
     drop(connections);
 }
 
@@ -78,10 +78,10 @@ fn fatal_signals_shut_down_cleanly() {
     command.arg(DEFIB_BIN).arg("--config").arg(env.path_in_temp_dir("defib.yaml")).arg("run");
     let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     let daemon = ChildGuard(child);
-    wait_until("it runs", || env.run_defib(&["status"]).1.contains("\nAutomatic repairs "));
+    wait_until("the daemon runs", || env.run_defib(&["status"]).1.contains("\nAutomatic repairs "));
     daemon.signal(Signal::SIGHUP);
-    assert_eq!(env.run_defib(&["pause", "--reason", "racks", "--for", "1h"]).0, 0, "it still runs");
-    assert_eq!(daemon.terminate().1, 0);
+    assert_eq!(env.run_defib(&["pause", "--reason", "racks", "--for", "1h"]).0, 0, "the daemon survives SIGHUP");
+    assert_eq!(daemon.terminate_for_exit_code(), 0);
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn socket_is_private_under_any_umask() {
     let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     let _daemon = ChildGuard(child);
     let socket = env.journal_dir().join("defib.sock");
-    wait_until("the socket is there", || socket.exists());
+    wait_until("the socket exists", || socket.exists());
     assert_eq!(socket.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     assert!(!env.journal_dir().join(".defib.sock.new").exists());
 }
@@ -108,13 +108,13 @@ fn socket_of_another_user_is_rejected_and_the_user_is_named() {
     let nobody = 65_534;
     std::os::unix::fs::chown(other_env.temp_dir.path(), Some(nobody), Some(nobody)).unwrap();
     std::os::unix::fs::chown(other_env.path_in_temp_dir("defib.yaml"), Some(nobody), Some(nobody)).unwrap();
-    // Use a copy, because the binary may be in a directory that only we can access.
+    // Use a copy, because the binary may be in a directory that only root can access.
     let binary = other_env.path_in_temp_dir("defib");
     std::fs::copy(DEFIB_BIN, &binary).unwrap();
     let mut command = Command::new(&binary);
     command.arg("--config").arg(other_env.path_in_temp_dir("defib.yaml")).arg("run").uid(nobody).gid(nobody);
     let _daemon = ChildGuard(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
-    wait_until("root believes the owner of the journal's folder", || {
+    wait_until("root trusts the owner of the journal directory", || {
         other_env.run_defib(&["status"]).1.contains("\nAutomatic repairs ")
     });
 
@@ -124,9 +124,9 @@ fn socket_of_another_user_is_rejected_and_the_user_is_named() {
     for args in [&["pause", "--reason", "secret", "--for", "1h"][..], &["status"], &["explain"]] {
         let (code, stdout, stderr) = env.run_defib(args);
         assert_eq!((code, stdout.contains("\nAutomatic repairs ")), (4, false), "{args:?}: {stdout}{stderr}");
-        let named = stderr.contains("nobody@") || stderr.contains("uid 65534@");
+        let names_user = stderr.contains("nobody@") || stderr.contains("uid 65534@");
         assert!(
-            named && stderr.contains("who is not root, the current user or the verified owner"),
+            names_user && stderr.contains("who is not root, the current user or the verified owner"),
             "{args:?}: {stderr}"
         );
     }
@@ -175,11 +175,11 @@ fn terminal_control_characters_are_escaped_everywhere() {
     let (_, json, _) = env.run_defib(&["history", "--output", "json"]);
     for output in [&page, &api, &status, &history, &json] {
         assert!(output.contains("racks\\u202e"), "{output}");
-        let hidden = |ch: char| ch == RTL_OVERRIDE || ('\u{80}'..'\u{a0}').contains(&ch);
-        assert!(!output.contains(hidden) && !output.contains(['\u{200b}', '\u{2028}']), "{output}");
+        let is_control = |ch: char| ch == RTL_OVERRIDE || ('\u{80}'..'\u{a0}').contains(&ch);
+        assert!(!output.contains(is_control) && !output.contains(['\u{200b}', '\u{2028}']), "{output}");
     }
     let stored = env.pauses_from_status()[0]["reason"].as_str().unwrap().to_owned();
-    assert!(stored.starts_with(&format!("racks{RTL_OVERRIDE}")), "JSON says what it was: {stored}");
+    assert!(stored.starts_with(&format!("racks{RTL_OVERRIDE}")), "JSON preserves the original text: {stored}");
     let (code, _, stderr) = env.run_defib(&["explain", &format!("pr{RTL_OVERRIDE}od")]);
     assert!(code == 2 && stderr.contains("pr\\u202eod"), "{stderr}");
     daemon.signal(Signal::SIGTERM);
@@ -232,7 +232,7 @@ fn other_hosts_read_the_metrics_with_the_token_and_see_nothing_else() {
             send_raw_http_to_port(port, &format!("{line} HTTP/1.0\r\nAuthorization: Bearer {token}\r\n\r\n"));
         response.split(' ').nth(1).unwrap_or_default().to_owned()
     };
-    wait_until("every cluster was judged", || status_of("GET /readyz", "one") == "200");
+    wait_until("every cluster was evaluated", || status_of("GET /readyz", "one") == "200");
     for path in ["/metrics", "/healthz"] {
         let line = format!("GET {path}");
         assert_eq!(
@@ -252,7 +252,7 @@ fn other_hosts_read_the_metrics_with_the_token_and_see_nothing_else() {
         "a new token is read"
     );
     std::fs::remove_file(env.path_in_temp_dir("token")).unwrap();
-    assert_eq!(status_of("GET /metrics", "two"), "", "without its token nobody is served");
+    assert_eq!(status_of("GET /metrics", "two"), "", "no client is served without the token file");
     let (_, _, stderr) = env.run_defib(&["check"]);
     let expected = "metrics-listen cannot serve any client: cannot read `token-file`: No such file";
     assert!(stderr.contains("defib.yaml:9:") && stderr.contains(expected), "{stderr}");

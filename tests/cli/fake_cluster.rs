@@ -14,9 +14,9 @@ use serde_json::{Value, json};
 
 use super::{collapse_whitespace, exit_code_stdout_stderr, isolated_defib_command};
 
-/// The last byte of the address of each node, and of the VIP.
-pub(super) const NODE_HOSTS: [u8; 3] = [11, 12, 13];
-pub(super) const VIP_HOST: u8 = 100;
+/// The `x` in each node's address 127.0.0.x.
+pub(super) const NODE_LAST_OCTETS: [u8; 3] = [11, 12, 13];
+pub(super) const VIP_LAST_OCTET: u8 = 100;
 pub(super) const TOKEN: &str = "token-of-the-test";
 pub(super) const NODES_PATH: &str =
     "/api/v1/nodes?resourceVersion=0&labelSelector=node-role.kubernetes.io/control-plane";
@@ -37,10 +37,10 @@ impl StoppableListener {
     fn start(address: SocketAddr, mut on_connection: impl FnMut(TcpStream) + Send + 'static) -> StoppableListener {
         let listener = TcpListener::bind(address).unwrap();
         let is_stopping = Arc::new(AtomicBool::new(false));
-        let flag = Arc::clone(&is_stopping);
+        let stop_requested = Arc::clone(&is_stopping);
         let thread = std::thread::spawn(move || {
             let mut accepted = Vec::new();
-            for stream in listener.incoming().flatten().take_while(|_| !flag.load(Ordering::SeqCst)) {
+            for stream in listener.incoming().flatten().take_while(|_| !stop_requested.load(Ordering::SeqCst)) {
                 accepted.extend(stream.try_clone());
                 on_connection(stream);
             }
@@ -48,9 +48,7 @@ impl StoppableListener {
         });
         StoppableListener { address, is_stopping, thread: Some(thread) }
     }
-}
 
-impl StoppableListener {
     /// Starts an HTTP proxy that responds with 502 if the target is down.
     pub(super) fn start_proxy(address: SocketAddr) -> StoppableListener {
         StoppableListener::start(address, |mut client| {
@@ -115,19 +113,21 @@ impl FakeCluster {
         ca.distinguished_name.push(rcgen::DnType::CommonName, "kubernetes");
         let ca = CertifiedIssuer::self_signed(ca, KeyPair::generate().unwrap()).unwrap();
         std::fs::write(cluster.home.path().join("ca.crt"), ca.pem()).unwrap();
-        for host in NODE_HOSTS {
+        for last_octet in NODE_LAST_OCTETS {
             let key = KeyPair::generate().unwrap();
-            let names = [host, VIP_HOST].map(|host| loopback(host).to_string());
+            let names = [last_octet, VIP_LAST_OCTET].map(|last_octet| loopback(last_octet).to_string());
             let chain = vec![CertificateParams::new(names).unwrap().signed_by(&key, &ca).unwrap().der().clone()];
             let key = rustls::pki_types::PrivateKeyDer::Pkcs8(key.serialize_der().into());
             let tls =
                 Arc::new(rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key).unwrap());
-            if host == NODE_HOSTS[0] {
-                cluster.start_apiserver(VIP_HOST, Arc::clone(&tls));
+            if last_octet == NODE_LAST_OCTETS[0] {
+                cluster.start_apiserver(VIP_LAST_OCTET, Arc::clone(&tls));
             }
-            cluster.start_apiserver(host, tls);
+            cluster.start_apiserver(last_octet, tls);
             let close = |stream: TcpStream| drop(stream.shutdown(std::net::Shutdown::Both));
-            cluster.etcd_members.push(StoppableListener::start((loopback(host), cluster.etcd_port).into(), close));
+            cluster
+                .etcd_members
+                .push(StoppableListener::start((loopback(last_octet), cluster.etcd_port).into(), close));
         }
         cluster.set_version("v1.34.3");
         cluster.set_node_names(["cp1", "cp2", "cp3"]);
@@ -135,19 +135,19 @@ impl FakeCluster {
         cluster
     }
 
-    fn start_apiserver(&mut self, host: u8, tls: Arc<rustls::ServerConfig>) {
+    fn start_apiserver(&mut self, last_octet: u8, tls: Arc<rustls::ServerConfig>) {
         let routes = Arc::clone(&self.routes);
-        let listener = StoppableListener::start((loopback(host), self.port).into(), move |stream| {
+        let listener = StoppableListener::start((loopback(last_octet), self.port).into(), move |stream| {
             let stream = rustls::StreamOwned::new(rustls::ServerConnection::new(Arc::clone(&tls)).unwrap(), stream);
             let routes = Arc::clone(&routes);
-            std::thread::spawn(move || serve_requests(BufReader::new(stream), host, &routes));
+            std::thread::spawn(move || serve_requests(BufReader::new(stream), last_octet, &routes));
         });
-        self.apiservers.insert(host, listener);
+        self.apiservers.insert(last_octet, listener);
     }
 
     /// Writes `~/.kube/config`. `path` follows the VIP in the server URL.
     pub(super) fn write_kubeconfig(&self, path: &str) {
-        let server = format!("https://{}:{}{path}", loopback(VIP_HOST), self.port);
+        let server = format!("https://{}:{}{path}", loopback(VIP_LAST_OCTET), self.port);
         let text = format!(
             "current-context: admin@prod\n\
              contexts:\n\
@@ -166,8 +166,8 @@ impl FakeCluster {
         std::fs::write(&file, super::read_file(&file).replace(old, new)).unwrap();
     }
 
-    pub(super) fn fail_etcd_check(&self, host: u8) {
-        self.set_object(&etcd_failure_key(host), &Value::Null);
+    pub(super) fn fail_etcd_check(&self, last_octet: u8) {
+        self.set_object(&etcd_failure_key(last_octet), &Value::Null);
     }
 
     pub(super) fn set_object(&self, path: &str, object: &Value) {
@@ -185,7 +185,7 @@ impl FakeCluster {
     pub(super) fn set_node_names(&self, names: [&str; 3]) {
         let mut nodes = Vec::new();
         let mut pods = Vec::new();
-        for (name, address) in names.into_iter().zip(NODE_HOSTS.map(loopback)) {
+        for (name, address) in names.into_iter().zip(NODE_LAST_OCTETS.map(loopback)) {
             nodes.push(json!({
                 "metadata": { "name": name, "labels": { "node-role.kubernetes.io/control-plane": "" } },
                 "status": { "addresses": [{ "type": "InternalIP", "address": address.to_string() }] },
@@ -207,8 +207,8 @@ impl FakeCluster {
         self.set_object(PODS_PATH, &json!({ "items": [] }));
     }
 
-    pub(super) fn stop_apiservers(&mut self, hosts: &[u8]) {
-        self.apiservers.retain(|host, _| !hosts.contains(host));
+    pub(super) fn stop_apiservers(&mut self, last_octets: &[u8]) {
+        self.apiservers.retain(|last_octet, _| !last_octets.contains(last_octet));
     }
 
     pub(super) fn close_etcd_ports(&mut self) {
@@ -232,28 +232,32 @@ impl FakeCluster {
     }
 }
 
-pub(super) fn loopback(host: u8) -> Ipv4Addr {
-    Ipv4Addr::new(127, 0, 0, host)
+pub(super) fn loopback(last_octet: u8) -> Ipv4Addr {
+    Ipv4Addr::new(127, 0, 0, last_octet)
 }
 
-fn etcd_failure_key(host: u8) -> String {
-    format!("etcd failure on {host}")
+fn etcd_failure_key(last_octet: u8) -> String {
+    format!("etcd failure on {last_octet}")
 }
 
-fn serve_requests(mut stream: BufReader<impl std::io::Read + Write>, host: u8, routes: &Routes) {
+fn serve_requests(mut stream: BufReader<impl std::io::Read + Write>, last_octet: u8, routes: &Routes) {
     let mut head = String::new();
     while stream.read_line(&mut head).is_ok_and(|read| read > 0) {
         if !head.ends_with("\r\n\r\n") {
             continue;
         }
         let path = head.split(' ').nth(1).unwrap().trim_start_matches("/k8s/clusters/c-m-1");
-        let fails_etcd_check = routes.lock().unwrap().contains_key(&etcd_failure_key(host));
-        let (status, body) = match routes.lock().unwrap().get(path) {
-            _ if !head.contains(TOKEN) => (401, String::new()),
-            _ if fails_etcd_check && path.starts_with("/readyz") => (500, "[-]etcd failed\n".to_owned()),
-            Some(body) => (200, body.clone()),
-            None if path.starts_with("/readyz") || path.starts_with("/livez") => (200, "ok".to_owned()),
-            None => (403, String::new()),
+        let fails_etcd_check = routes.lock().unwrap().contains_key(&etcd_failure_key(last_octet));
+        let (status, body) = if !head.contains(TOKEN) {
+            (401, String::new())
+        } else if fails_etcd_check && path.starts_with("/readyz") {
+            (500, "[-]etcd failed\n".to_owned())
+        } else if let Some(body) = routes.lock().unwrap().get(path) {
+            (200, body.clone())
+        } else if path.starts_with("/readyz") || path.starts_with("/livez") {
+            (200, "ok".to_owned())
+        } else {
+            (403, String::new())
         };
         let response = format!("HTTP/1.1 {status} Status\r\ncontent-length: {}\r\n\r\n{body}", body.len());
         let _ = stream.get_mut().write_all(response.as_bytes());

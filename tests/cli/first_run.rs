@@ -1,4 +1,4 @@
-//! Tests the first-run experience: `defib` without arguments, help, completions, colours, and what `init` detects.
+//! Tests the first-run experience: `defib` without arguments, help, completions, colors, and what `init` detects.
 
 use std::process::Command;
 
@@ -18,7 +18,7 @@ fn no_arguments_prints_the_next_step_for_this_host() {
 }
 
 #[test]
-fn help_is_a_command_join_with_ands_every_command_in_a_group() {
+fn help_subcommand_lists_the_commands_in_groups() {
     let env = CliTestEnv::new();
     assert_eq!(env.run_defib(&["help", "check"]), env.run_defib(&["check", "--help"]));
     let (code, text, _) = env.run_defib(&["help"]);
@@ -34,7 +34,7 @@ fn help_is_a_command_join_with_ands_every_command_in_a_group() {
         "  completions ",
         "Options:",
     ];
-    let positions = order.map(|begin| text.find(&format!("\n{begin}")));
+    let positions = order.map(|prefix| text.find(&format!("\n{prefix}")));
     assert!(positions[0].is_some() && positions.is_sorted(), "{text}");
     assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
 }
@@ -49,9 +49,9 @@ fn bash_completes_rehearsal_scenario_names() {
 }
 
 #[test]
-fn colour_is_chosen_by_the_flag_then_by_no_color_then_by_clicolor_force() {
+fn color_is_chosen_by_the_flag_then_by_no_color_then_by_clicolor_force() {
     let env = CliTestEnv::with_outage();
-    for (flag, no_color, force, coloured) in [
+    for (flag, no_color, force, is_colored) in [
         ("auto", "", "", false),
         ("auto", "", "0", false),
         ("auto", "", "1", true),
@@ -63,7 +63,7 @@ fn colour_is_chosen_by_the_flag_then_by_no_color_then_by_clicolor_force() {
         let (_, text, _) = exit_code_stdout_stderr(
             command.envs([("NO_COLOR", no_color), ("CLICOLOR_FORCE", force)]).output().unwrap(),
         );
-        assert_eq!(text.contains("\x1b[1;31m✗"), coloured, "{flag} {no_color:?} {force:?}: {text}");
+        assert_eq!(text.contains("\x1b[1;31m✗"), is_colored, "{flag} {no_color:?} {force:?}: {text}");
     }
     assert!(!env.run_defib(&["check", "--color", "always", "--output", "json"]).1.contains('\x1b'));
 }
@@ -145,8 +145,8 @@ fn init_writes_a_config_and_overwrites_only_with_force() {
     assert!(code == 2 && stderr.contains("talosconfig:"), "{stderr}");
 }
 
-/// Returns the VIP that `init` writes for the cluster `prod`, and its stderr. `explicit` passes `--kubeconfig`.
-fn init_vip(kubeconfig: &str, explicit: bool) -> (Option<String>, String) {
+/// Returns the VIP that `init` writes for the cluster `prod`, and its stderr.
+fn vip_written_by_init(kubeconfig: &str, use_kubeconfig_flag: bool) -> (Option<String>, String) {
     let env = CliTestEnv::new();
     let talosconfig = "context: prod\ncontexts: { prod: { endpoints: [192.0.2.1, 192.0.2.2] } }\n";
     std::fs::write(env.path_in_temp_dir("talosconfig"), talosconfig).unwrap();
@@ -155,7 +155,7 @@ fn init_vip(kubeconfig: &str, explicit: bool) -> (Option<String>, String) {
     command
         .env("TALOSCONFIG", env.path_in_temp_dir("talosconfig"))
         .env("KUBECONFIG", env.path_in_temp_dir("kubeconfig"));
-    if explicit {
+    if use_kubeconfig_flag {
         command.arg("--kubeconfig").arg(env.path_in_temp_dir("kubeconfig"));
     }
     let (code, text, stderr) = exit_code_stdout_stderr(command.output().unwrap());
@@ -165,25 +165,25 @@ fn init_vip(kubeconfig: &str, explicit: bool) -> (Option<String>, String) {
 
 #[test]
 fn init_takes_no_proxy_and_no_tunnel_for_the_vip() {
-    let init = |server: &str, keys: &str, explicit: bool| {
+    let init = |server: &str, keys: &str, use_kubeconfig_flag: bool| {
         let kubeconfig = format!(
             "current-context: prod\ncontexts: [{{ name: prod, context: {{ cluster: c, user: u }} }}]\n\
              clusters: [{{ name: c, cluster: {{ server: \"https://{server}\", {keys} }} }}]\n\
              users: [{{ name: u, user: {{ token: x }} }}]\n"
         );
-        init_vip(&kubeconfig, explicit)
+        vip_written_by_init(&kubeconfig, use_kubeconfig_flag)
     };
     let ca = "certificate-authority: ca.crt";
-    for explicit in [false, true] {
-        assert_eq!(init("192.0.2.100:6443/", ca, explicit).0.as_deref(), Some("192.0.2.100:6443"));
-        assert_eq!(init("127.0.0.1:16443", ca, explicit).0, None);
+    for use_kubeconfig_flag in [false, true] {
+        assert_eq!(init("192.0.2.100:6443/", ca, use_kubeconfig_flag).0.as_deref(), Some("192.0.2.100:6443"));
+        assert_eq!(init("127.0.0.1:16443", ca, use_kubeconfig_flag).0, None);
         for (server, keys, cause) in [
             ("192.0.2.100/k8s/clusters/c-m-1", ca, "its server URL has a path"),
             ("192.0.2.100", &format!("{ca}, tls-server-name: prod.example"), "it sets tls-server-name"),
             ("192.0.2.100", &format!("{ca}, proxy-url: \"socks5://192.0.2.9\""), "it sets proxy-url"),
             ("192.0.2.100", "", "it has neither a cluster CA"),
         ] {
-            let (vip, stderr) = init(server, keys, explicit);
+            let (vip, stderr) = init(server, keys, use_kubeconfig_flag);
             assert!(vip.is_none() && stderr.contains(&format!("rather than the VIP ({cause}")), "{vip:?} {stderr}");
         }
     }
@@ -202,12 +202,12 @@ clusters:
   - { name: rancher, cluster: { server: "https://198.51.100.2/k8s/clusters/c-m-1" } }
   - { name: direct, cluster: { server: "https://192.0.2.100:6443" } }
 "#;
-    assert_eq!(init_vip(kubeconfig, false).0.as_deref(), Some("192.0.2.100:6443"));
-    let (vip, stderr) = init_vip(kubeconfig, true);
+    assert_eq!(vip_written_by_init(kubeconfig, false).0.as_deref(), Some("192.0.2.100:6443"));
+    let (vip, stderr) = vip_written_by_init(kubeconfig, true);
     assert_eq!(vip.as_deref(), Some("192.0.2.100:6443"));
-    assert!(stderr.contains("admin@prod"), "the credential is sought in the same context: {stderr}");
+    assert!(stderr.contains("admin@prod"), "the credential comes from the same context: {stderr}");
     let unrelated = kubeconfig.replace("prod", "lab");
-    assert_eq!(init_vip(&unrelated, false).0, None);
-    let (vip, stderr) = init_vip(&unrelated, true);
+    assert_eq!(vip_written_by_init(&unrelated, false).0, None);
+    let (vip, stderr) = vip_written_by_init(&unrelated, true);
     assert!(vip.is_some() && stderr.contains("using the current context default"), "{stderr}");
 }

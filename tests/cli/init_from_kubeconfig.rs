@@ -11,12 +11,12 @@ use rustls::pki_types::pem::PemObject;
 use serde_json::json;
 
 use super::certificates::openssl;
-use super::fake_cluster::{StoppableListener, VIP_HOST, loopback};
+use super::fake_cluster::{StoppableListener, VIP_LAST_OCTET, loopback};
 use super::signing_apiserver::{ADMIN_TOKEN, RBAC_API, SignerBehavior, SigningApiServer};
 use super::{ChildGuard, CliTestEnv, DEFIB_BIN, collapse_whitespace, exit_code_stdout_stderr, read_file, wait_until};
 
-const CERTIFICATE: &str = "pki/kubernetes.crt";
-const KEY: &str = "pki/kubernetes.key";
+const CERT_PATH: &str = "pki/kubernetes.crt";
+const KEY_PATH: &str = "pki/kubernetes.key";
 /// A ClusterRole, two Roles and their bindings.
 const RBAC_OBJECT_COUNT: usize = 6;
 
@@ -56,7 +56,7 @@ impl OperatorHost {
 
     /// Runs defib, checks its exit code, and returns stdout and stderr on one line.
     #[track_caller]
-    fn run(&self, line: &str, expected_code: i32) -> String {
+    fn run_expecting_exit_code(&self, line: &str, expected_code: i32) -> String {
         let (code, stdout, stderr) = exit_code_stdout_stderr(self.command(line).output().unwrap());
         let text = stdout + &stderr;
         assert_eq!(code, expected_code, "{line}: {text}");
@@ -65,8 +65,8 @@ impl OperatorHost {
     }
 
     #[track_caller]
-    fn expect(&self, line: &str, expected_code: i32, fragments: &[&str]) {
-        let text = self.run(line, expected_code);
+    fn assert_output(&self, line: &str, expected_code: i32, fragments: &[&str]) {
+        let text = self.run_expecting_exit_code(line, expected_code);
         for fragment in fragments {
             assert!(text.contains(fragment), "{line}: no {fragment:?} in {text}");
         }
@@ -85,7 +85,7 @@ impl OperatorHost {
     }
 
     fn wait_for_request_with_current_certificate(&self) {
-        let current = CertificateDer::from_pem_file(self.env.path_in_temp_dir(CERTIFICATE)).unwrap();
+        let current = CertificateDer::from_pem_file(self.env.path_in_temp_dir(CERT_PATH)).unwrap();
         self.server.state().last_client_certificate.clear();
         wait_until("the daemon uses the certificate", || {
             self.server.state().last_client_certificate == current.as_ref()
@@ -94,20 +94,20 @@ impl OperatorHost {
 
     /// Returns the sentence about the expiry that openssl reads from the certificate.
     fn expected_expiry_text(&self) -> String {
-        let line = openssl(&self.env, &format!("x509 -in {CERTIFICATE} -noout -enddate -dateopt iso_8601"));
+        let line = openssl(&self.env, &format!("x509 -in {CERT_PATH} -noout -enddate -dateopt iso_8601"));
         let time = line.trim().trim_start_matches("notAfter=").trim_end_matches('Z');
         format!("The certificate expires on {} UTC.", time.replace(' ', " at "))
     }
 
     fn certificate_subject(&self) -> String {
-        openssl(&self.env, &format!("x509 -in {CERTIFICATE} -noout -subject -nameopt RFC2253"))
+        openssl(&self.env, &format!("x509 -in {CERT_PATH} -noout -subject -nameopt RFC2253"))
     }
 }
 
 #[test]
 fn init_creates_a_credential_and_a_configuration_that_work() {
     let Some(host) = OperatorHost::new() else { return };
-    let text = host.run("init --yes", 0);
+    let text = host.run_expecting_exit_code("init --yes", 0);
     for expected in [
         host.expected_expiry_text().as_str(),
         "less than the requested 365 days",
@@ -118,19 +118,19 @@ fn init_creates_a_credential_and_a_configuration_that_work() {
     }
     assert_eq!(host.certificate_subject(), "subject=CN=defib\n");
     assert_eq!(host.read("pki/kubernetes-ca.crt"), read_file(&host.server.pki_file("server-ca.crt")));
-    for (name, mode) in [("pki", 0o700), (KEY, 0o600), ("defib.yaml", 0o644)] {
+    for (name, mode) in [("pki", 0o700), (KEY_PATH, 0o600), ("defib.yaml", 0o644)] {
         assert_eq!(host.env.path_in_temp_dir(name).metadata().unwrap().mode() & 0o777, mode, "{name}");
     }
     let objects = host.server.state().objects.clone();
     assert!(objects.len() == RBAC_OBJECT_COUNT && objects.keys().all(|path| path.starts_with(RBAC_API)), "{objects:?}");
     // `credentials rbac` prints the same objects.
-    let manifest = host.run("credentials rbac", 0);
+    let manifest = host.run_expecting_exit_code("credentials rbac", 0);
     assert_eq!(manifest.matches("---").count(), RBAC_OBJECT_COUNT);
     for rule in objects.values().filter_map(|object| object["rules"].as_array()).flatten() {
         assert!(manifest.contains(&rule.to_string()), "{rule}: {manifest}");
     }
     std::fs::remove_file(host.env.path_in_temp_dir(".kube/config")).unwrap();
-    host.expect("check", 0, &["HEALTHY"]);
+    host.assert_output("check", 0, &["HEALTHY"]);
 }
 
 #[test]
@@ -141,8 +141,8 @@ fn user_can_run_the_daemon_after_init_as_root() {
     }
     let Some(host) = OperatorHost::new() else { return };
     std::os::unix::fs::chown(host.env.temp_dir.path(), Some(NOBODY), Some(NOBODY)).unwrap();
-    host.run("init --yes", 0);
-    host.run("credentials renew", 0);
+    host.run_expecting_exit_code("init --yes", 0);
+    host.run_expecting_exit_code("credentials renew", 0);
     host.use_reserved_dashboard_port();
     // The user may not be allowed to enter the build directory.
     let binary = host.env.path_in_temp_dir("binary");
@@ -154,22 +154,22 @@ fn user_can_run_the_daemon_after_init_as_root() {
     let daemon = ChildGuard(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
     host.wait_for_request_with_current_certificate();
     wait_until("the journal exists", || host.env.journal_dir().join("journal.sqlite").exists());
-    assert_eq!(daemon.terminate().1, 0);
+    assert_eq!(daemon.terminate_for_exit_code(), 0);
 }
 
 #[test]
 fn init_changes_nothing_without_consent() {
     let Some(host) = OperatorHost::new() else { return };
-    host.expect("init", 2, &["--yes", "--dry-run"]);
+    host.assert_output("init", 2, &["--yes", "--dry-run"]);
     let plan =
         ["create Role kube-system/defib-reader", "CertificateSigningRequest", "7 days", "write pki/kubernetes.key"];
-    host.expect("init --dry-run --days 7", 0, &plan);
+    host.assert_output("init --dry-run --days 7", 0, &plan);
 
     // With a talosconfig, these are the invocations of earlier versions.
     host.write(".talos/config", "context: prod\ncontexts: { prod: { endpoints: [127.0.0.1] } }\n");
-    host.expect("init --offline --output - --kubeconfig .kube/config", 0, &["talos: { talosconfig: "]);
-    host.expect("init --yes", 2, &["--no-talos"]);
-    host.expect("init --no-talos --dry-run", 0, &["Dry run"]);
+    host.assert_output("init --offline --output - --kubeconfig .kube/config", 0, &["talos: { talosconfig: "]);
+    host.assert_output("init --yes", 2, &["--no-talos"]);
+    host.assert_output("init --no-talos --dry-run", 0, &["Dry run"]);
     assert_eq!(host.server.state().writes, Vec::<String>::new());
     host.assert_no_files();
 }
@@ -205,75 +205,103 @@ fn init_asks_on_a_terminal() {
 #[test]
 fn init_overwrites_files_only_with_force_and_only_its_own_objects() {
     let Some(host) = OperatorHost::new() else { return };
-    host.run("init --yes", 0);
-    let key = host.read(KEY);
+    host.run_expecting_exit_code("init --yes", 0);
+    let key = host.read(KEY_PATH);
     let created = host.server.state().objects.clone();
     host.server.state().writes.clear();
-    host.expect("init --yes", 2, &["refusing to overwrite defib.yaml, pki/", "--force"]);
-    host.expect("init --yes --output other.yaml", 2, &["refusing to overwrite pki/"]);
-    host.expect("init --yes --output absent/defib.yaml", 2, &["cannot write to the directory absent"]);
-    assert!(host.read(KEY) == key && host.server.state().writes.is_empty());
+    host.assert_output("init --yes", 2, &["refusing to overwrite defib.yaml, pki/", "--force"]);
+    host.assert_output("init --yes --output other.yaml", 2, &["refusing to overwrite pki/"]);
+    host.assert_output("init --yes --output absent/defib.yaml", 2, &["cannot write to the directory absent"]);
+    assert!(host.read(KEY_PATH) == key && host.server.state().writes.is_empty());
 
     let role = format!("{RBAC_API}/clusterroles/defib-reader");
     host.server.state().objects.get_mut(&role).unwrap()["rules"][0]["verbs"] = json!(["*"]);
-    host.expect("init --yes --force", 0, &["update ClusterRole defib-reader", "keep ClusterRoleBinding"]);
-    assert!(host.read(KEY) != key && host.server.state().objects == created);
+    host.assert_output("init --yes --force", 0, &["update ClusterRole defib-reader", "keep ClusterRoleBinding"]);
+    assert!(host.read(KEY_PATH) != key && host.server.state().objects == created);
 
     let output = host.command("init --yes --output - --pki-dir second").output().unwrap();
     let (code, stdout, stderr) = exit_code_stdout_stderr(output);
     assert!(code == 0 && stdout.contains("/second/kubernetes.key"), "{stdout}{stderr}");
     host.write("defib.yaml", &stdout);
-    host.run("config check", 0);
+    host.run_expecting_exit_code("config check", 0);
 
     host.server.state().objects.insert(role, json!({ "metadata": { "name": "defib-reader" }, "rules": [] }));
     host.server.state().writes.clear();
-    host.expect("init --yes --force", 2, &["ClusterRole defib-reader already exists and was not created by defib"]);
+    host.assert_output(
+        "init --yes --force",
+        2,
+        &["ClusterRole defib-reader already exists and was not created by defib"],
+    );
     assert!(host.server.state().writes.is_empty());
 }
 
 #[test]
 fn failed_init_names_the_cause_and_writes_no_file() {
     let Some(host) = OperatorHost::new() else { return };
-    let fail = |line: &str, code: i32, fragments: &[&str]| {
-        host.expect(line, code, fragments);
+    let object_count_after_failure = |line: &str, code: i32, fragments: &[&str]| {
+        host.assert_output(line, code, fragments);
         host.assert_no_files();
         host.server.state().objects.len()
     };
     let kubeconfig = host.server.admin_kubeconfig();
     let port = host.server.port;
     host.write("rancher", &kubeconfig.replace(&format!(":{port}"), &format!(":{port}/k8s/clusters/c-m-1")));
-    assert_eq!(fail("init --yes --kubeconfig rancher", 2, &["Rancher proxy", "connects to the cluster directly"]), 0);
+    assert_eq!(
+        object_count_after_failure(
+            "init --yes --kubeconfig rancher",
+            2,
+            &["Rancher proxy", "connects to the cluster directly"]
+        ),
+        0
+    );
     host.write("stale", &kubeconfig.replace(ADMIN_TOKEN, "stale"));
-    assert_eq!(fail("init --yes --kubeconfig stale", 4, &["401"]), 0);
+    assert_eq!(object_count_after_failure("init --yes --kubeconfig stale", 4, &["401"]), 0);
 
     host.server.state().forbidden_path = Some("/approval");
-    assert_eq!(fail("init --yes", 2, &["cannot approve the Certificate", "User \"viewer\"", "cluster admin"]), 0);
+    assert_eq!(
+        object_count_after_failure(
+            "init --yes",
+            2,
+            &["cannot approve the Certificate", "User \"viewer\"", "cluster admin"]
+        ),
+        0
+    );
     host.server.state().forbidden_path = None;
     host.server.state().signer = SignerBehavior::Ignore;
-    assert_eq!(fail("init --yes --timeout 100ms", 4, &["not signed within 100ms", "kube-controller-manager"]), 0);
+    assert_eq!(
+        object_count_after_failure(
+            "init --yes --timeout 100ms",
+            4,
+            &["not signed within 100ms", "kube-controller-manager"]
+        ),
+        0
+    );
     host.server.state().signer = SignerBehavior::Deny;
-    assert_eq!(fail("init --yes", 3, &["Denied (against policy)"]), 0);
+    assert_eq!(object_count_after_failure("init --yes", 3, &["Denied (against policy)"]), 0);
 
     host.server.state().signer = SignerBehavior::Sign;
     host.server.state().forbidden_path = Some("/rolebindings");
-    assert_eq!(fail("init --yes", 2, &["cannot create RoleBinding", "delete clusterrole,"]), 3);
+    assert_eq!(object_count_after_failure("init --yes", 2, &["cannot create RoleBinding", "delete clusterrole,"]), 3);
     host.server.state().forbidden_path = None;
     host.server.state().signer = SignerBehavior::SignWithServerCa;
-    assert_eq!(fail("init --yes", 4, &["no API server accepted", "delete clusterrole,"]), RBAC_OBJECT_COUNT);
+    assert_eq!(
+        object_count_after_failure("init --yes", 4, &["no API server accepted", "delete clusterrole,"]),
+        RBAC_OBJECT_COUNT
+    );
 }
 
 #[test]
 fn running_daemon_uses_a_renewed_certificate_and_never_writes() {
     let Some(host) = OperatorHost::new() else { return };
-    host.run("init --yes --days 30", 0);
+    host.run_expecting_exit_code("init --yes --days 30", 0);
     host.use_reserved_dashboard_port();
     host.server.state().writes.clear();
     let _daemon = host.env.start_daemon();
     host.wait_for_request_with_current_certificate();
-    let key = host.read(KEY);
-    let text = host.run("credentials renew --days 60", 0);
+    let key = host.read(KEY_PATH);
+    let text = host.run_expecting_exit_code("credentials renew --days 60", 0);
     assert!(text.contains(&host.expected_expiry_text()) && !text.contains("less than"), "{text}");
-    assert!(host.read(KEY) != key && host.read(CERTIFICATE).matches("BEGIN").count() == 1);
+    assert!(host.read(KEY_PATH) != key && host.read(CERT_PATH).matches("BEGIN").count() == 1);
     host.wait_for_request_with_current_certificate();
     let writes = host.server.state().writes.clone();
     assert_eq!(Vec::from_iter(writes.iter().map(|write| write.split(' ').next().unwrap())), ["POST", "PUT", "DELETE"]);
@@ -282,27 +310,27 @@ fn running_daemon_uses_a_renewed_certificate_and_never_writes() {
 #[test]
 fn renewal_keeps_the_files_unless_the_new_certificate_works_in_the_same_cluster() {
     let Some(host) = OperatorHost::new() else { return };
-    host.run("init --yes", 0);
-    let [certificate, key] = ["crt", "key"].map(|end| host.server.pki_file(&format!("client-ca.{end}")));
-    host.run(
+    host.run_expecting_exit_code("init --yes", 0);
+    let [certificate, key] = ["crt", "key"].map(|extension| host.server.pki_file(&format!("client-ca.{extension}")));
+    host.run_expecting_exit_code(
         &format!("credentials issue --force --out pki --kubernetes {} {}", certificate.display(), key.display()),
         0,
     );
-    let issued = [CERTIFICATE, KEY].map(|name| host.read(name));
+    let issued = [CERT_PATH, KEY_PATH].map(|name| host.read(name));
     for (other, reason) in [(SigningApiServer::start(), "its CA"), (host.server.start_with_same_cas(), "another UID")] {
         host.write("other", &other.admin_kubeconfig());
-        host.expect("credentials renew --kubeconfig other", 2, &["does not belong to cluster prod", reason]);
+        host.assert_output("credentials renew --kubeconfig other", 2, &["does not belong to cluster prod", reason]);
         assert!(other.state().writes.is_empty());
     }
     host.server.state().signer = SignerBehavior::SignWithServerCa;
-    host.expect("credentials renew", 4, &["the current one was kept"]);
-    assert_eq!([CERTIFICATE, KEY].map(|name| host.read(name)), issued);
+    host.assert_output("credentials renew", 4, &["the current one was kept"]);
+    assert_eq!([CERT_PATH, KEY_PATH].map(|name| host.read(name)), issued);
 
     host.server.state().signer = SignerBehavior::Sign;
-    host.run("credentials renew", 0);
+    host.run_expecting_exit_code("credentials renew", 0);
     assert_eq!(host.certificate_subject(), "subject=CN=defib,O=system:monitoring\n");
-    host.write(CERTIFICATE, &read_file(&host.server.pki_file("server.crt")));
-    host.expect("credentials renew", 2, &["is not a certificate of the user defib"]);
+    host.write(CERT_PATH, &read_file(&host.server.pki_file("server.crt")));
+    host.assert_output("credentials renew", 2, &["is not a certificate of the user defib"]);
 }
 
 #[test]
@@ -317,7 +345,11 @@ fn init_refuses_a_proxy_and_unverified_tls_before_it_writes() {
         ("certificate-authority-data", "insecure-skip-tls-verify: true, unused".to_owned(), "the cluster's CA"),
     ] {
         host.write("other", &kubeconfig.replace(old, &new));
-        host.expect(&format!("init --yes --kubeconfig other --node 127.0.0.1:{}", host.server.port), 2, &[reason]);
+        host.assert_output(
+            &format!("init --yes --kubeconfig other --node 127.0.0.1:{}", host.server.port),
+            2,
+            &[reason],
+        );
     }
     assert!(host.server.state().writes.is_empty());
     host.assert_no_files();
@@ -326,11 +358,11 @@ fn init_refuses_a_proxy_and_unverified_tls_before_it_writes() {
 #[test]
 fn init_omits_a_vip_that_the_certificate_lacks() {
     let Some(host) = OperatorHost::new() else { return };
-    let vip = (loopback(VIP_HOST), defib_harness::reserve_port()).into();
+    let vip = (loopback(VIP_LAST_OCTET), defib_harness::reserve_port()).into();
     let _forwarder = StoppableListener::start_forwarder(vip, (loopback(1), host.server.port).into());
     let server = format!("127.0.0.1:{}\"", host.server.port);
     let kubeconfig = host.server.admin_kubeconfig().replace(&server, &format!("{vip}\", tls-server-name: 127.0.0.1"));
     host.write(".kube/config", &kubeconfig);
-    host.expect("init --yes", 0, &["has no `vip`"]);
-    host.expect("check", 0, &["HEALTHY"]);
+    host.assert_output("init --yes", 0, &["has no `vip`"]);
+    host.assert_output("check", 0, &["HEALTHY"]);
 }

@@ -43,36 +43,28 @@ fn daemon_stops_acting_after_its_journal_is_moved_until_acknowledged() {
     let again = env.run_defib(&["ack", "--journal"]).1;
     assert!(
         again.contains("has not lost any data") || again.contains("nothing to acknowledge"),
-        "once is enough: {again}"
+        "one acknowledgment is enough: {again}"
     );
     wait_until("the daemon keeps a journal again", || pause("racks again") == 0);
     assert!(env.run_defib(&["history"]).1.contains("acknowledged by"));
     assert!(
         std::fs::read_to_string(env.path_in_temp_dir("log")).unwrap().contains("defib ack --journal"),
-        "the log says it, too"
+        "the log also suggests the command"
     );
-    assert_eq!(daemon.terminate().1, 0);
+    assert_eq!(daemon.terminate_for_exit_code(), 0);
 }
 
-fn edit_config(env: &CliTestEnv, from: &str, to: &str) {
-    std::fs::write(
-        env.path_in_temp_dir("defib.yaml"),
-        read_file(&env.path_in_temp_dir("defib.yaml")).replace(from, to),
-    )
-    .unwrap();
-}
-
-/// Returns the reason of a cluster's pause and how often the playbook has run on a node.
-fn pause_reason_and_run_count(env: &CliTestEnv, cluster: &str, (playbook, node): (&str, &str)) -> (Value, Value) {
+/// Returns the reason of a cluster's pause and how often `restart-apiserver` has run on a node.
+fn pause_reason_and_run_count(env: &CliTestEnv, cluster: &str, node: &str) -> (Value, Value) {
     let mut state = Value::Null;
-    wait_until("the cluster is judged", || {
+    wait_until("the cluster is evaluated", || {
         let (_, status) = env.run_defib_json(&["status", "--output", "json"]);
         let mut clusters = status["clusters"].as_array().into_iter().flatten();
         state = clusters.find(|entry| entry["cluster"] == cluster).cloned().unwrap_or_default();
         state["limits"].as_array().is_some_and(|limits| limits.iter().any(|entry| entry["scope"] == node))
     });
     let mut limits = state["limits"].as_array().unwrap().iter();
-    let limit = limits.find(|entry| entry["scope"] == node && entry["playbook"] == playbook).unwrap();
+    let limit = limits.find(|entry| entry["scope"] == node && entry["playbook"] == "restart-apiserver").unwrap();
     (state["pauses"][0]["reason"].clone(), limit["used"].clone())
 }
 
@@ -101,14 +93,14 @@ fn pause_and_limits_of_released_versions_apply_with_or_without_renames() {
         for (cluster, node) in [("lab", "cp2"), ("lab", "second"), ("production", "cp2"), ("production", "second")] {
             let env = CliTestEnv::new();
             install_released_journal(&env, commit);
-            edit_config(&env, "name: prod", &format!("name: {cluster}"));
-            edit_config(&env, "name: cp1", &format!("name: {node}"));
+            env.replace_in_config("name: prod", &format!("name: {cluster}"));
+            env.replace_in_config("name: cp1", &format!("name: {node}"));
             // The second start reads what the first one wrote.
             for _ in 0..2 {
                 let daemon = env.start_daemon();
-                let restored = pause_reason_and_run_count(&env, cluster, ("restart-apiserver", node));
+                let restored = pause_reason_and_run_count(&env, cluster, node);
                 assert_eq!(restored, ("change of disks in rack 2".into(), 1.into()), "{commit} {cluster} {node}");
-                assert_eq!(daemon.terminate().1, 0);
+                assert_eq!(daemon.terminate_for_exit_code(), 0);
             }
         }
     }
@@ -118,18 +110,18 @@ fn pause_and_limits_of_released_versions_apply_with_or_without_renames() {
 fn a_name_that_is_reused_during_an_upgrade_takes_nothing_from_the_renamed_cluster() {
     let env = CliTestEnv::new();
     install_released_journal(&env, "bdcaaef6");
-    edit_config(&env, "name: prod", "name: lab-old");
-    edit_config(&env, "name: cp1", "name: cp2");
+    env.replace_in_config("name: prod", "name: lab-old");
+    env.replace_in_config("name: cp1", "name: cp2");
     env.append_config("  - { name: lab, nodes: [{ name: new, address: 127.0.0.2 }] }\n");
     for _ in 0..2 {
         let daemon = env.start_daemon();
-        let restored = pause_reason_and_run_count(&env, "lab-old", ("restart-apiserver", "cp2"));
+        let restored = pause_reason_and_run_count(&env, "lab-old", "cp2");
         assert_eq!(restored, ("change of disks in rack 2".into(), 1.into()));
         assert_eq!(
             env.run_defib_json(&["report", "I-1", "--cluster", "lab-old", "--output", "json"]).1["incident"],
             "I-1"
         );
-        assert_eq!(daemon.terminate().1, 0);
+        assert_eq!(daemon.terminate_for_exit_code(), 0);
     }
 }
 
@@ -137,34 +129,34 @@ fn a_name_that_is_reused_during_an_upgrade_takes_nothing_from_the_renamed_cluste
 fn reload_and_restart_keep_pauses_and_limits_across_renames() {
     let env = CliTestEnv::new();
     install_released_journal(&env, "bdcaaef6");
-    edit_config(&env, "name: prod", "name: lab");
-    edit_config(&env, "name: cp1", "name: cp2");
+    env.replace_in_config("name: prod", "name: lab");
+    env.replace_in_config("name: cp1", "name: cp2");
     let daemon = env.start_daemon();
-    let state_of = |cluster: &str, node: &str| pause_reason_and_run_count(&env, cluster, ("restart-apiserver", node));
+    let state_of = |cluster: &str, node: &str| pause_reason_and_run_count(&env, cluster, node);
     let reload = |from: &str, to: &str| {
-        edit_config(&env, from, to);
+        env.replace_in_config(from, to);
         assert_eq!(env.run_defib(&["reload"]).0, 0);
     };
     assert_eq!(env.run_defib(&["pause", "--reason", "racks", "--for", "2h"]).0, 0);
-    let spent = ("racks".into(), 1.into());
-    let unspent = ("racks".into(), 0.into());
+    let paused_with_one_run = ("racks".into(), 1.into());
+    let paused_without_runs = ("racks".into(), 0.into());
     reload("name: lab", "name: production");
-    assert_eq!(state_of("production", "cp2"), spent);
+    assert_eq!(state_of("production", "cp2"), paused_with_one_run);
     reload("name: cp2", "name: second");
-    assert_eq!(state_of("production", "second"), spent);
+    assert_eq!(state_of("production", "second"), paused_with_one_run);
     reload("clusters:\n", "clusters:\n  - { name: staging, nodes: [{ name: second, address: 127.0.0.2 }] }\n");
-    assert_eq!(state_of("staging", "second"), unspent, "a pause of all");
+    assert_eq!(state_of("staging", "second"), paused_without_runs, "a pause of all clusters covers a new one");
     assert_eq!(env.run_defib(&["resume", "--cluster", "production"]).0, 0);
     reload("name: production", "name: lab");
     assert_eq!(state_of("lab", "second"), (Value::Null, 1.into()), "the pause under that name has ended, too");
-    assert_eq!(daemon.terminate().1, 0);
+    assert_eq!(daemon.terminate_for_exit_code(), 0);
 
     // Without a daemon, a command for one cluster leaves the others as they are.
-    edit_config(&env, "name: staging", "name: test");
+    env.replace_in_config("name: staging", "name: test");
     env.run_defib(&["recover", "--cluster", "test", "--dry-run"]);
     let daemon = env.start_daemon();
-    assert_eq!((state_of("lab", "second"), state_of("test", "second")), ((Value::Null, 1.into()), unspent));
-    assert_eq!(daemon.terminate().1, 0);
+    assert_eq!((state_of("lab", "second"), state_of("test", "second")), ((Value::Null, 1.into()), paused_without_runs));
+    assert_eq!(daemon.terminate_for_exit_code(), 0);
 }
 
 #[test]
@@ -204,7 +196,7 @@ fn a_socket_that_was_deleted_is_made_again() {
     let daemon = env.start_daemon();
     std::fs::remove_file(env.journal_dir().join("defib.sock")).unwrap();
     assert_eq!(env.run_defib(&["pause", "--reason", "racks"]).0, 0);
-    assert_eq!(daemon.terminate().1, 0);
+    assert_eq!(daemon.terminate_for_exit_code(), 0);
     assert!(!env.journal_dir().join("defib.sock").exists());
 }
 
@@ -231,17 +223,20 @@ fn commands_report_an_older_daemon() {
 #[test]
 fn outage_minutes_accumulate_across_restarts() {
     let env = CliTestEnv::with_outage();
-    let mut before = 0.0;
+    let mut previous_minutes = 0.0;
     for _ in 0..2 {
         let daemon = env.start_daemon();
-        wait_until("the outage is known", || env.run_defib(&["status"]).0 == 1);
+        wait_until("the outage is detected", || env.run_defib(&["status"]).0 == 1);
         // A command makes the event loop run, which accounts for the time so far.
         assert_eq!(env.run_defib(&["pause", "--reason", "racks"]).0, 0);
-        assert_eq!(daemon.terminate().1, 0);
+        assert_eq!(daemon.terminate_for_exit_code(), 0);
         let days =
             defib_journal::JournalReader::open(&env.journal_dir()).unwrap().daily_uptime_since("prod", 0).unwrap();
         let outage: f64 = days.iter().map(|day| day.outage_minutes).sum();
-        assert!(outage > before && days.iter().all(|day| day.outage_minutes <= day.watched_minutes), "{days:?}");
-        before = outage;
+        assert!(
+            outage > previous_minutes && days.iter().all(|day| day.outage_minutes <= day.watched_minutes),
+            "{days:?}"
+        );
+        previous_minutes = outage;
     }
 }

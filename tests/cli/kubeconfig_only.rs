@@ -5,7 +5,9 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use super::fake_cluster::{FakeCluster, NODE_HOSTS, NODES_PATH, StoppableListener, TOKEN, VIP_HOST, loopback};
+use super::fake_cluster::{
+    FakeCluster, NODE_LAST_OCTETS, NODES_PATH, StoppableListener, TOKEN, VIP_LAST_OCTET, loopback,
+};
 use super::{DEFIB_BIN, exit_code_stdout_stderr, read_file};
 
 /// Runs `check`. Returns its exit code, its only report and its stderr.
@@ -81,7 +83,7 @@ fn a_dead_node_among_reachable_ones_is_a_finding_under_its_full_name() {
     let mut cluster = FakeCluster::start();
     let name = format!("cp2.{}example.org", "long-label.".repeat(6));
     cluster.set_node_names(["cp1", &name, "cp3"]);
-    cluster.stop_apiservers(&[NODE_HOSTS[1]]);
+    cluster.stop_apiservers(&[NODE_LAST_OCTETS[1]]);
     let (code, report, _) = check(&cluster, &[]);
     assert_eq!((code, &report["root"]), (5, &json!({ "finding": "apiserver-down", "scope": name })), "{report:#}");
 }
@@ -90,12 +92,12 @@ fn a_dead_node_among_reachable_ones_is_a_finding_under_its_full_name() {
 fn remembered_nodes_are_probed_while_the_endpoint_is_down() {
     let mut cluster = FakeCluster::start();
     assert_eq!(check(&cluster, &[]).0, 0);
-    cluster.stop_apiservers(&[VIP_HOST]);
+    cluster.stop_apiservers(&[VIP_LAST_OCTET]);
     let (code, report, stderr) = check(&cluster, &[]);
     assert!(code == 1 && report["root"]["finding"].as_str().unwrap().starts_with("vip-"), "{report:#}");
     assert!(stderr.contains("read the list from a node directly"), "{stderr}");
 
-    cluster.stop_apiservers(&NODE_HOSTS);
+    cluster.stop_apiservers(&NODE_LAST_OCTETS);
     let (code, report, stderr) = check(&cluster, &[]);
     assert_eq!((code, &report["nodes"]), (1, &json!(["cp1", "cp2", "cp3"])));
     assert!(stderr.contains("(kubeadm, ") && stderr.contains("uses the nodes that it found at "), "{stderr}");
@@ -117,12 +119,12 @@ fn remembered_nodes_are_probed_while_the_endpoint_is_down() {
 #[test]
 fn a_first_run_during_an_outage_suggests_a_node_flag_that_works() {
     let mut cluster = FakeCluster::start();
-    cluster.stop_apiservers(&[VIP_HOST, NODE_HOSTS[0]]);
+    cluster.stop_apiservers(&[VIP_LAST_OCTET, NODE_LAST_OCTETS[0]]);
     let (code, stdout, _) = cluster.run_defib(&["check", "--context", "my lab"]);
     assert!(code == 1 && stdout.starts_with("✗ OUTAGE my-lab"), "{stdout}");
     assert!(stdout.contains("`defib --context 'my lab' check --node ADDRESS`"), "{stdout}");
     assert!(stdout.contains("why not visible behind the API endpoint (the port is closed)"), "{stdout}");
-    let node = format!("{}:{}", loopback(NODE_HOSTS[1]), cluster.port);
+    let node = format!("{}:{}", loopback(NODE_LAST_OCTETS[1]), cluster.port);
     let (code, stdout, stderr) = cluster.run_defib(&["--context", "my lab", "check", "--node", &node]);
     assert!(code == 1 && stdout.contains("cp1") && stderr.contains("3 control plane nodes"), "{stdout} {stderr}");
     assert!(stdout.contains("`kubectl --context 'my lab' -s ") && !stdout.contains("`kubectl -s "), "{stdout}");
@@ -130,7 +132,7 @@ fn a_first_run_during_an_outage_suggests_a_node_flag_that_works() {
         assert!(!stdout.contains(&format!("{node} {command}")), "{command} needs defib.yaml: {stdout}");
     }
 
-    cluster.stop_apiservers(&NODE_HOSTS);
+    cluster.stop_apiservers(&NODE_LAST_OCTETS);
     let (code, report, stderr) = check(&cluster, &["--node", &node]);
     assert_eq!((code, &report["nodes"]), (1, &json!(["node-127-0-0-12"])), "{stderr}");
 }
@@ -142,9 +144,9 @@ fn ports_that_are_unreachable_while_the_api_works_are_no_outage() {
     let (code, report, stderr) = check(&cluster, &[]);
     assert_eq!((code, &report["nodes"]), (0, &json!(["cp1", "cp2", "cp3"])), "{report:#}");
     assert!(stderr.contains("sees etcd only through the API servers"), "{stderr}");
-    cluster.stop_apiservers(&NODE_HOSTS);
+    cluster.stop_apiservers(&NODE_LAST_OCTETS);
     assert_endpoint_only(&cluster, "nodes are not reachable from this host");
-    cluster.stop_apiservers(&[VIP_HOST]);
+    cluster.stop_apiservers(&[VIP_LAST_OCTET]);
     let (code, report, _) = check(&cluster, &[]);
     assert_eq!((code, &report["nodes"]), (1, &json!(["endpoint"])), "the nodes were never reachable");
 }
@@ -202,9 +204,9 @@ fn without_tls_verification_only_named_addresses_are_probed() {
 #[test]
 fn unreachable_nodes_that_the_node_flag_omits_are_reported() {
     let mut cluster = FakeCluster::start();
-    cluster.stop_apiservers(&NODE_HOSTS);
+    cluster.stop_apiservers(&NODE_LAST_OCTETS);
     let address = (loopback(21), cluster.port).into();
-    let _nat = StoppableListener::start_forwarder(address, (loopback(VIP_HOST), cluster.port).into());
+    let _nat = StoppableListener::start_forwarder(address, (loopback(VIP_LAST_OCTET), cluster.port).into());
     // The certificate lacks the forwarder's address, but is accepted for the kubeconfig's server.
     let (code, report, stderr) = check(&cluster, &["--node", "127.0.0.21"]);
     assert_eq!((code, &report["nodes"]), (0, &json!(["node-127-0-0-21"])), "{stderr}");
@@ -215,8 +217,8 @@ fn unreachable_nodes_that_the_node_flag_omits_are_reported() {
 fn one_failing_etcd_check_does_not_turn_a_firewall_into_an_etcd_outage() {
     let mut cluster = FakeCluster::start();
     cluster.close_etcd_ports();
-    cluster.fail_etcd_check(VIP_HOST);
-    cluster.fail_etcd_check(NODE_HOSTS[0]);
+    cluster.fail_etcd_check(VIP_LAST_OCTET);
+    cluster.fail_etcd_check(NODE_LAST_OCTETS[0]);
     let (_, report, stderr) = check(&cluster, &[]);
     assert!(stderr.contains("sees etcd only through the API servers"), "{stderr}");
     assert!(!report["root"].to_string().contains("quorum"), "{report:#}");
@@ -233,10 +235,10 @@ fn nodes_are_probed_through_a_proxy_whose_own_failure_is_unknown() {
     let _proxy = StoppableListener::start_proxy(address);
     let (code, report, stderr) = check(&cluster, &[]);
     assert_eq!((code, &report["nodes"]), (0, &json!(["cp1", "cp2", "cp3"])), "{stderr}");
-    cluster.stop_apiservers(&[NODE_HOSTS[1]]);
+    cluster.stop_apiservers(&[NODE_LAST_OCTETS[1]]);
     let (code, report, _) = check(&cluster, &[]);
     assert_eq!((code, &report["root"]["scope"]), (5, &json!("cp2")), "{report:#}");
-    cluster.stop_apiservers(&NODE_HOSTS);
+    cluster.stop_apiservers(&NODE_LAST_OCTETS);
     assert_endpoint_only(&cluster, "Requests go through a proxy");
 }
 
@@ -251,7 +253,7 @@ fn an_unreachable_managed_cluster_is_unknown_and_init_refuses_it() {
     cluster.edit_kubeconfig(&format!("token: {TOKEN}"), &format!("exec: {exec}"));
     let (code, _, stderr) = cluster.run_defib(&["init", "--yes"]);
     assert!(code == 2 && stderr.contains("GKE manages") && stderr.contains("Nothing was changed"), "{stderr}");
-    cluster.stop_apiservers(&[VIP_HOST]);
+    cluster.stop_apiservers(&[VIP_LAST_OCTET]);
     let (code, stdout, stderr) = cluster.run_defib(&["check"]);
     assert!(code == 4 && stdout.contains("its provider's endpoint") && stderr.contains("GKE manages"), "{stdout}");
 }

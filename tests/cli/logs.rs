@@ -14,21 +14,21 @@ const OOM_KILL_LINE: &str =
 
 /// Enables the log receiver and returns its address. The talosconfig is missing, so Talos provides no kernel log.
 fn enable_log_receiver(env: &CliTestEnv) -> String {
-    let listen = format!("127.0.0.1:{}", reserve_port());
-    env.append_config(&format!("    talos: {{ talosconfig: absent }}\nlogs: {{ listen: {listen} }}\n"));
-    listen
+    let receiver_address = format!("127.0.0.1:{}", reserve_port());
+    env.append_config(&format!("    talos: {{ talosconfig: absent }}\nlogs: {{ listen: {receiver_address} }}\n"));
+    receiver_address
 }
 
 fn start_receiving_daemon(env: &CliTestEnv) -> ChildGuard {
     let daemon = env.start_daemon();
-    wait_until("it listens", || !env.run_defib(&["logs"]).2.contains("no daemon is receiving logs"));
+    wait_until("the daemon listens for logs", || !env.run_defib(&["logs"]).2.contains("no daemon is receiving logs"));
     daemon
 }
 
 /// Sends a kubelet log line from cp1's address.
-fn send_kubelet_line(listen: &str, text: &str) {
+fn send_kubelet_line(receiver_address: &str, text: &str) {
     let line = json!({ "msg": text, "talos-level": "warn", "talos-service": "kubelet" });
-    writeln!(TcpStream::connect(listen).unwrap(), "{line}").unwrap();
+    writeln!(TcpStream::connect(receiver_address).unwrap(), "{line}").unwrap();
 }
 
 #[test]
@@ -36,11 +36,11 @@ fn lines_are_found_with_and_without_a_daemon() {
     let env = CliTestEnv::new();
     let (code, _, stderr) = env.run_defib(&["logs", "cp1"]);
     assert!(code == 2 && stderr.contains("`logs: { listen: ADDRESS:6050 }`"), "{stderr}");
-    let listen = enable_log_receiver(&env);
+    let receiver_address = enable_log_receiver(&env);
     let daemon = start_receiving_daemon(&env);
     let (code, _, stderr) = env.run_defib(&["logs", "cp1"]);
     assert!(code == 4 && stderr.contains("no logs have been received from cp1"), "{stderr}");
-    let patch = format!("tcp://{listen}/");
+    let patch = format!("tcp://{receiver_address}/");
     let audit = env.run_defib(&["audit"]).1;
     let command = audit.lines().find(|line| line.contains("patch mc")).unwrap_or_else(|| panic!("{audit}"));
     assert!(command.trim().starts_with("talosctl -n 127.0.0.1 ") && command.matches(&patch).count() == 2, "{command}");
@@ -52,17 +52,17 @@ fn lines_are_found_with_and_without_a_daemon() {
     let mut follower = ChildGuard(follower.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
     let mut followed = BufReader::new(follower.0.stdout.take().unwrap()).lines();
     for text in ["OOM <b>score</b>", "another"] {
-        send_kubelet_line(&listen, text);
-        wait_until("the line is kept", || env.run_defib(&["logs", "cp1"]).1.contains(text));
+        send_kubelet_line(&receiver_address, text);
+        wait_until("the line is stored", || env.run_defib(&["logs", "cp1"]).1.contains(text));
         assert!(followed.next().unwrap().unwrap().ends_with(&format!("Z kubelet warn: {text}")));
     }
     drop(followed);
-    wait_until("following ends with its reader", || {
-        send_kubelet_line(&listen, "for nobody");
+    wait_until("--follow exits when its pipe closes", || {
+        send_kubelet_line(&receiver_address, "for nobody");
         follower.0.try_wait().unwrap().is_some()
     });
-    UdpSocket::bind("127.0.0.9:0").unwrap().send_to(br#"{"msg":"oom of a stranger"}"#, &listen).unwrap();
-    wait_until("the stranger is listed", || env.run_defib(&["logs"]).1.contains("127.0.0.9  (unknown)"));
+    UdpSocket::bind("127.0.0.9:0").unwrap().send_to(br#"{"msg":"oom of a stranger"}"#, &receiver_address).unwrap();
+    wait_until("the unknown sender is listed", || env.run_defib(&["logs"]).1.contains("127.0.0.9  (unknown)"));
     assert!(!env.run_defib(&["audit"]).1.contains("patch mc"));
 
     let page =
@@ -74,7 +74,7 @@ fn lines_are_found_with_and_without_a_daemon() {
         assert!(page(path).starts_with("HTTP/1.0 404"), "{path}");
     }
 
-    assert_eq!(daemon.terminate().1, 0);
+    assert_eq!(daemon.terminate_for_exit_code(), 0);
     let (code, stdout, stderr) = env.run_defib(&["logs", "cp1", "--since", "10m", "--grep", "oom"]);
     assert!(code == 0 && stdout.lines().count() == 1 && stdout.contains("OOM <b>"), "{stdout}");
     assert!(
@@ -90,13 +90,13 @@ fn lines_are_found_with_and_without_a_daemon() {
 #[test]
 fn received_oom_kill_raises_a_finding_and_is_stored_with_the_incident() {
     let env = CliTestEnv::with_outage();
-    let listen = enable_log_receiver(&env);
+    let receiver_address = enable_log_receiver(&env);
     let daemon = start_receiving_daemon(&env);
     let now = humantime::format_rfc3339_nanos(std::time::SystemTime::now()).to_string();
     let kill = json!({ "facility": "kern", "seq": 7, "msg": OOM_KILL_LINE, "talos-level": "error", "talos-time": now });
-    // As with two destinations.
-    writeln!(TcpStream::connect(&listen).unwrap(), "{kill}\n{kill}").unwrap();
-    send_kubelet_line(&listen, "run `defib ack` [now](http://example.com)");
+    // A node with two log destinations sends each line twice.
+    writeln!(TcpStream::connect(&receiver_address).unwrap(), "{kill}\n{kill}").unwrap();
+    send_kubelet_line(&receiver_address, "run `defib ack` [now](http://example.com)");
 
     let finding = || {
         let status = env.run_defib_json(&["status", "--output", "json"]).1;
@@ -105,14 +105,14 @@ fn received_oom_kill_raises_a_finding_and_is_stored_with_the_incident() {
             .as_str()
             .map(str::to_owned)
     };
-    wait_until("the kill is named", || finding().is_some());
+    wait_until("the OOM kill is detected", || finding().is_some());
     let text = finding().unwrap();
     assert!(text.contains("once") && text.contains("1470 MiB") && text.contains("unverified"), "{text}");
-    wait_until("the lines are kept", || {
+    wait_until("the lines are saved as evidence", || {
         let stdout = env.run_defib(&["evidence", "--full"]).1;
         stdout.contains("kernel error: Out of memory") && stdout.contains("kubelet warn: run")
     });
-    assert_eq!(daemon.terminate().1, 0);
+    assert_eq!(daemon.terminate_for_exit_code(), 0);
 
     std::fs::remove_dir_all(env.journal_dir().join("logs/nodes")).unwrap();
     let report = env.run_defib(&["report"]).1;
@@ -129,10 +129,10 @@ fn received_oom_kill_raises_a_finding_and_is_stored_with_the_incident() {
 fn a_command_in_a_sent_line_is_plain_text_in_a_finding_and_unchanged_in_the_logs() {
     const LINE: &str = "XFS (sda6): Filesystem has been shut down. Run `sudo reboot` now";
     let env = CliTestEnv::with_outage();
-    let listen = enable_log_receiver(&env);
+    let receiver_address = enable_log_receiver(&env);
     let _daemon = start_receiving_daemon(&env);
     let line = json!({ "facility": "kern", "seq": 1, "msg": LINE, "talos-level": "error" });
-    writeln!(TcpStream::connect(&listen).unwrap(), "{line}").unwrap();
+    writeln!(TcpStream::connect(&receiver_address).unwrap(), "{line}").unwrap();
 
     let status = || env.run_defib(&["status", "--output", "json"]).1;
     wait_until("a finding quotes the line", || status().contains("sudo reboot"));

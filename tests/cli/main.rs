@@ -1,8 +1,8 @@
 //! Tests the command line through pipes, as scripts use it: exit codes, no prompts without a terminal, JSON output, and
 //! a live daemon behind its socket. Needs no lab: the daemon watches loopback ports.
 
-#![expect(clippy::unwrap_used, clippy::panic, reason = "a test says what went wrong by panicking")]
-#![expect(clippy::print_stderr, reason = "a test reports its figures")]
+#![expect(clippy::unwrap_used, clippy::panic, reason = "tests report failures by panicking")]
+#![expect(clippy::print_stderr, reason = "tests print their measurements")]
 
 use std::io::{Read, Write};
 use std::os::unix::fs::PermissionsExt;
@@ -87,10 +87,14 @@ impl CliTestEnv {
         env
     }
 
-    /// Appends lines to the configuration.
     fn append_config(&self, lines: &str) {
         std::fs::write(self.path_in_temp_dir("defib.yaml"), read_file(&self.path_in_temp_dir("defib.yaml")) + lines)
             .unwrap();
+    }
+
+    fn replace_in_config(&self, from: &str, to: &str) {
+        let file = self.path_in_temp_dir("defib.yaml");
+        std::fs::write(&file, read_file(&file).replace(from, to)).unwrap();
     }
 
     fn path_in_temp_dir(&self, name: &str) -> PathBuf {
@@ -127,7 +131,7 @@ impl CliTestEnv {
         let mut command = Command::new("env");
         command.arg("--default-signal=HUP").arg(run.get_program()).args(run.get_args());
         let mut daemon = ChildGuard(command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
-        wait_until("the socket is there", || {
+        wait_until("the socket exists", || {
             assert!(daemon.0.try_wait().unwrap().is_none(), "{}", daemon.read_stderr());
             self.journal_dir().join("defib.sock").exists()
                 && self.run_defib(&["status"]).1.contains("\nAutomatic repairs ")
@@ -177,10 +181,14 @@ impl ChildGuard {
 
     /// Sends SIGTERM and returns the time to exit and the exit code.
     fn terminate(mut self) -> (Duration, i32) {
-        let began = Instant::now();
+        let started_at = Instant::now();
         self.signal(nix::sys::signal::Signal::SIGTERM);
         let code = self.0.wait().unwrap().code().unwrap();
-        (began.elapsed(), code)
+        (started_at.elapsed(), code)
+    }
+
+    fn terminate_for_exit_code(self) -> i32 {
+        self.terminate().1
     }
 
     fn read_stderr(&mut self) -> String {
@@ -198,9 +206,9 @@ impl Drop for ChildGuard {
 }
 
 fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
-    let began = Instant::now();
+    let started_at = Instant::now();
     while !condition() {
-        assert!(began.elapsed() < Duration::from_secs(30), "not within 30 s: {description}");
+        assert!(started_at.elapsed() < Duration::from_secs(30), "not within 30 s: {description}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }
@@ -225,7 +233,7 @@ fn usage_errors_exit_with_2_and_give_a_hint() {
         assert_eq!((code, stdout.as_str()), (2, ""), "{args:?}: {stderr}");
         assert!(stderr.contains(hint), "{args:?}: {stderr}");
     }
-    assert!(!env.journal_dir().exists(), "misuse begins nothing");
+    assert!(!env.journal_dir().exists(), "a usage error creates no journal");
 }
 
 #[test]
@@ -295,11 +303,11 @@ fn pause_is_active_when_the_command_returns() {
     assert_eq!((code, response["answer"].as_str()), (0, Some("nothing")));
 
     std::fs::write(env.journal_dir().join("pause"), "by hand\n").unwrap();
-    wait_until("the pause file is heeded", || {
+    wait_until("the pause file takes effect", || {
         env.pauses_from_status().first().is_some_and(|pause| pause["reason"] == "by hand")
     });
     std::fs::remove_file(env.journal_dir().join("pause")).unwrap();
-    wait_until("its end is heeded", || env.pauses_from_status().is_empty());
+    wait_until("removing the file ends the pause", || env.pauses_from_status().is_empty());
     drop(daemon);
 }
 
@@ -312,9 +320,9 @@ fn sigterm_exits_promptly_and_a_stale_socket_is_replaced() {
     assert!(env.journal_dir().join("defib.sock").exists(), "a killed daemon leaves its socket");
     assert_eq!(env.run_defib(&["resume"]).0, 4);
     let daemon = env.start_daemon();
-    let (took, code) = daemon.terminate();
+    let (shutdown_time, code) = daemon.terminate();
     assert_eq!(code, 0);
-    assert_time_limit_if_enabled(took, Duration::from_secs(2));
+    assert_time_limit_if_enabled(shutdown_time, Duration::from_secs(2));
     assert!(!env.journal_dir().join("defib.sock").exists());
 }
 
@@ -365,9 +373,10 @@ fn dashboard_is_public_but_commands_need_a_login_link() {
     let (code, link, stderr) = env.run_defib(&["dashboard"]);
     assert_eq!(code, 0, "{stderr}");
     let path = link.trim().strip_prefix(&format!("http://{host}")).unwrap();
-    let opened = get(path, "");
-    let cookie = opened.lines().find_map(|line| line.strip_prefix("set-cookie: ")).unwrap().split(';').next().unwrap();
-    assert!(get(path, "").starts_with("HTTP/1.1 403"), "a link serves once");
+    let login_response = get(path, "");
+    let cookie =
+        login_response.lines().find_map(|line| line.strip_prefix("set-cookie: ")).unwrap().split(';').next().unwrap();
+    assert!(get(path, "").starts_with("HTTP/1.1 403"), "a link works only once");
     let page = get("/clusters/prod", cookie);
     let token = page.split("name=\"token\" value=\"").nth(1).unwrap().split('"').next().unwrap();
     assert!(
@@ -383,11 +392,11 @@ fn dashboard_is_public_but_commands_need_a_login_link() {
         stream.read_to_end(&mut response).unwrap();
         String::from_utf8_lossy(&response).contains("content-encoding: gzip")
     };
-    assert!(!is_compressed(cookie), "the length of what is packed would tell of the token");
+    assert!(!is_compressed(cookie), "the compressed length would leak the token");
     assert_eq!(env.pauses_from_status().len(), 0);
     assert!(post(&format!("reason=x&for=1h&number=1&token={token}"), cookie).starts_with("HTTP/1.1 303"));
-    let by = env.pauses_from_status()[0]["by"].as_str().unwrap().to_owned();
-    assert!(by.ends_with(" on the dashboard"), "{by}");
+    let paused_by = env.pauses_from_status()[0]["by"].as_str().unwrap().to_owned();
+    assert!(paused_by.ends_with(" on the dashboard"), "{paused_by}");
     drop(daemon);
 }
 
@@ -477,8 +486,8 @@ fn all_flag_lists_every_playbook() {
 fn assert_observe_only(env: &CliTestEnv, mut command: Command, reason: &str) {
     let child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let mut daemon = ChildGuard(child);
-    wait_until("readyz tells", || {
-        assert!(daemon.0.try_wait().unwrap().is_none(), "it ended: {}", daemon.read_stderr());
+    wait_until("/readyz reports that defib only observes", || {
+        assert!(daemon.0.try_wait().unwrap().is_none(), "the daemon exited: {}", daemon.read_stderr());
         env.fetch_readyz().contains("defib is only observing")
     });
     assert!(env.fetch_readyz().contains(reason), "{}", env.fetch_readyz());
@@ -498,7 +507,7 @@ fn uncreatable_or_corrupt_journal_only_disables_actions() {
     let damaged = vec![0x5a; 20_000];
     std::fs::write(env.journal_dir().join("journal.sqlite"), &damaged).unwrap();
     assert_observe_only(&env, env.defib_command(&["run"]), "journal.sqlite");
-    assert_eq!(std::fs::read(env.journal_dir().join("journal.sqlite")).unwrap(), damaged, "it is left as it was");
+    assert_eq!(std::fs::read(env.journal_dir().join("journal.sqlite")).unwrap(), damaged, "the file is unchanged");
 }
 
 #[test]
@@ -507,23 +516,23 @@ fn repaired_journal_is_reopened() {
     std::fs::write(env.journal_dir(), "a file where a folder should be").unwrap();
     let child = env.defib_command(&["run"]).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     let mut daemon = ChildGuard(child);
-    wait_until("it observes only", || env.fetch_readyz().contains("defib is only observing"));
+    wait_until("the daemon only observes", || env.fetch_readyz().contains("defib is only observing"));
     let (code, _, stderr) = env.run_defib(&["pause", "--reason", "racks", "--for", "1h"]);
-    assert_eq!(code, 4, "nothing durable can be promised: {stderr}");
+    assert_eq!(code, 4, "a pause needs a journal: {stderr}");
     std::fs::remove_file(env.journal_dir()).unwrap();
-    wait_until("it keeps a journal", || {
-        assert!(daemon.0.try_wait().unwrap().is_none(), "it starts itself anew, as the same process");
+    wait_until("the daemon reopens the journal", || {
+        assert!(daemon.0.try_wait().unwrap().is_none(), "the daemon restarts within the same process");
         env.run_defib(&["pause", "--reason", "racks", "--for", "1h"]).0 == 0
     });
     assert!(!env.fetch_readyz().contains("defib is only observing"), "{}", env.fetch_readyz());
-    assert_eq!(daemon.terminate().1, 0);
+    assert_eq!(daemon.terminate_for_exit_code(), 0);
 }
 
 #[test]
 fn full_or_read_only_disk_only_disables_actions() {
     let env = CliTestEnv::new();
     std::fs::create_dir(env.journal_dir()).unwrap();
-    let mounted = |options: &str| {
+    let daemon_on_tmpfs = |options: &str| {
         // Use a private mount namespace, so that the mount disappears with the process.
         let script = format!("mount -t tmpfs -o {options} none \"$1\" && exec \"$2\" --config \"$3\" run");
         let mut command = Command::new("unshare");
@@ -534,8 +543,8 @@ fn full_or_read_only_disk_only_disables_actions() {
     if !has_root_or_skip() {
         return;
     }
-    assert_observe_only(&env, mounted("size=8k"), "journal");
-    assert_observe_only(&env, mounted("ro,size=1m"), "journal");
+    assert_observe_only(&env, daemon_on_tmpfs("size=8k"), "journal");
+    assert_observe_only(&env, daemon_on_tmpfs("ro,size=1m"), "journal");
 }
 
 #[test]

@@ -81,24 +81,24 @@ const HANGING_PATH: &str = "/hangs";
 struct MockReceiver {
     port: u16,
     status: Arc<AtomicU16>,
-    /// Overrides the response body of a real receiver.
+    /// Replaces the default response body, which imitates the real service.
     response_body_override: Arc<Mutex<Option<&'static str>>>,
     requests: Arc<Mutex<Vec<ReceivedRequest>>>,
 }
 
 impl MockReceiver {
-    fn new(status: u16) -> MockReceiver {
+    fn with_status(status: u16) -> MockReceiver {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
-        let inbox = MockReceiver {
+        let mock_receiver = MockReceiver {
             port,
             status: Arc::new(AtomicU16::new(status)),
             response_body_override: Arc::default(),
             requests: Arc::default(),
         };
-        let server = inbox.clone();
+        let server = mock_receiver.clone();
         std::thread::spawn(move || listener.incoming().flatten().for_each(|stream| drop(server.handle(stream))));
-        inbox
+        mock_receiver
     }
 
     /// Handles one request per connection.
@@ -131,11 +131,11 @@ impl MockReceiver {
 
 /// Creates a cluster whose only API server has a closed port, with these receivers, each given as kind and path on the
 /// mock.
-fn env_with_receivers(inbox: &MockReceiver, receivers: &[(&str, &str)]) -> CliTestEnv {
+fn env_with_receivers(mock_receiver: &MockReceiver, receivers: &[(&str, &str)]) -> CliTestEnv {
     let env = CliTestEnv::with_outage();
     let mut text = "notify:\n".to_owned();
     for (kind, path) in receivers {
-        std::fs::write(env.path_in_temp_dir(kind), format!("http://127.0.0.1:{}{path}\n", inbox.port)).unwrap();
+        std::fs::write(env.path_in_temp_dir(kind), format!("http://127.0.0.1:{}{path}\n", mock_receiver.port)).unwrap();
         text.push_str(&format!("  - {{ name: {kind}, to: {kind}, url-file: {kind} }}\n"));
     }
     env.append_config(&text);
@@ -144,50 +144,63 @@ fn env_with_receivers(inbox: &MockReceiver, receivers: &[(&str, &str)]) -> CliTe
 
 #[test]
 fn outage_notice_matches_status_and_notify_test_reports_each_response() {
-    let inbox = MockReceiver::new(200);
-    let env = env_with_receivers(&inbox, &[("webhook", "/hook"), ("ntfy", "/topic"), ("heartbeat", "/uuid")]);
+    let mock_receiver = MockReceiver::with_status(200);
+    let env = env_with_receivers(&mock_receiver, &[("webhook", "/hook"), ("ntfy", "/topic"), ("heartbeat", "/uuid")]);
     let daemon = env.start_daemon();
-    wait_until("both are told", || !inbox.requests_to("/hook").is_empty() && !inbox.requests_to("/topic").is_empty());
-    let hook = &inbox.requests_to("/hook")[0];
-    let ntfy_request = &inbox.requests_to("/topic")[0];
-    let notice: Value = serde_json::from_str(&hook.body).unwrap();
-    assert_eq!((&notice["event"], &notice["state"]), (&"outage".into(), &"outage".into()), "{notice:#}");
+    wait_until("both receivers are notified", || {
+        !mock_receiver.requests_to("/hook").is_empty() && !mock_receiver.requests_to("/topic").is_empty()
+    });
+    let hook = &mock_receiver.requests_to("/hook")[0];
+    let ntfy_request = &mock_receiver.requests_to("/topic")[0];
+    let notification: Value = serde_json::from_str(&hook.body).unwrap();
+    assert_eq!(
+        (&notification["event"], &notification["state"]),
+        (&"outage".into(), &"outage".into()),
+        "{notification:#}"
+    );
     assert_eq!(
         (ntfy_request.headers["title"].as_str(), ntfy_request.headers["priority"].as_str()),
         (format!("prod: Outage - {OUTAGE_CAUSE}").as_str(), "5")
     );
-    assert_eq!(ntfy_request.body, notice["text"]);
+    assert_eq!(ntfy_request.body, notification["text"]);
     let (_, status) = env.run_defib_json(&["status", "--output", "json"]);
     let status = &status["clusters"][0];
     for expected in [&status["sentence"], &status["next"][0]] {
         assert!(ntfy_request.body.contains(expected.as_str().unwrap()), "{expected}: {}", ntfy_request.body);
     }
-    let start = &inbox.requests_to("/uuid/start")[0];
+    let start = &mock_receiver.requests_to("/uuid/start")[0];
     assert!(start.body.starts_with("prod ("), "{start:?}");
     assert!(env.run_defib(&["history"]).1.contains("notice    prod: Outage"));
 
     let (code, stdout, _) = env.run_defib(&["notify", "test"]);
     assert_eq!((code, stdout.matches(" accepted the notification").count()), (0, 3), "{stdout}");
-    assert_eq!(inbox.requests_to("/uuid/log").len(), 1);
-    inbox.status.store(403, Ordering::Relaxed);
+    assert_eq!(mock_receiver.requests_to("/uuid/log").len(), 1);
+    mock_receiver.status.store(403, Ordering::Relaxed);
     let (code, stdout, _) = env.run_defib(&["notify", "test"]);
     assert_eq!(
         (code, collapse_whitespace(&stdout).matches("failed: the receiver returned HTTP status 403").count()),
         (4, 3),
         "{stdout}"
     );
-    assert_eq!(daemon.terminate().1, 0);
+    assert_eq!(daemon.terminate_for_exit_code(), 0);
 }
 
 #[test]
 fn delivery_counts_only_if_the_response_body_confirms_it() {
-    let inbox = MockReceiver::new(200);
-    let env =
-        env_with_receivers(&inbox, &[("ntfy", "/topic"), ("alertmanager", "/api/v2/alerts/"), ("heartbeat", "/uuid")]);
+    let mock_receiver = MockReceiver::with_status(200);
+    let env = env_with_receivers(
+        &mock_receiver,
+        &[("ntfy", "/topic"), ("alertmanager", "/api/v2/alerts/"), ("heartbeat", "/uuid")],
+    );
     assert_eq!(env.run_defib(&["notify", "test"]).0, 0);
-    assert_eq!(inbox.requests_to("/api/v2/alerts").len(), 1, "the path is not added again: {:#?}", inbox.requests());
+    assert_eq!(
+        mock_receiver.requests_to("/api/v2/alerts").len(),
+        1,
+        "the path is not added again: {:#?}",
+        mock_receiver.requests()
+    );
     for body in ["<html>Sign in</html>", "{\"error\":\"forbidden\"}", "OK (not found)"] {
-        *inbox.response_body_override.lock().unwrap() = Some(body);
+        *mock_receiver.response_body_override.lock().unwrap() = Some(body);
         let (code, stdout, _) = env.run_defib(&["notify", "test"]);
         assert_eq!((code, stdout.matches("✗ delivery to ").count()), (4, 3), "{stdout}");
     }
@@ -195,14 +208,14 @@ fn delivery_counts_only_if_the_response_body_confirms_it() {
 
 #[test]
 fn rehearsal_is_notified_to_its_end_and_labelled() {
-    let inbox = MockReceiver::new(200);
-    let env = env_with_receivers(&inbox, &[("ntfy", "/topic")]);
+    let mock_receiver = MockReceiver::with_status(200);
+    let env = env_with_receivers(&mock_receiver, &[("ntfy", "/topic")]);
     // A rehearsal needs no cluster.
     std::fs::write(env.path_in_temp_dir("defib.yaml"), "notify: [{ name: ntfy, to: ntfy, url-file: ntfy }]\n").unwrap();
     let rehearse = || env.run_defib(&["rehearse", "vip-lost", "--notify"]);
     let (code, stdout, stderr) = rehearse();
     assert_eq!(code, 0, "{stdout}{stderr}");
-    let requests = inbox.requests_to("/topic");
+    let requests = mock_receiver.requests_to("/topic");
     assert!(
         requests.len() > 1 && requests.iter().all(|request| request.headers["title"].starts_with("REHEARSAL ")),
         "{requests:#?}"
@@ -228,41 +241,42 @@ fn rehearsal_is_notified_to_its_end_and_labelled() {
 
 #[test]
 fn simultaneous_outages_are_one_message_except_for_alertmanager() {
-    let inbox = MockReceiver::new(200);
-    let env = env_with_receivers(&inbox, &[("ntfy", "/topic"), ("alertmanager", "/team")]);
+    let mock_receiver = MockReceiver::with_status(200);
+    let env = env_with_receivers(&mock_receiver, &[("ntfy", "/topic"), ("alertmanager", "/team")]);
     let file = env.path_in_temp_dir("defib.yaml");
     let text = std::fs::read_to_string(&file).unwrap();
     let (clusters, receivers) = text.split_once("notify:").unwrap();
     let edge = clusters.split_once("- name: prod").unwrap().1.replace("127.0.0.1", "127.0.0.2");
     std::fs::write(file, format!("{clusters}  - name: edge{edge}notify:{receivers}")).unwrap();
     let _daemon = env.start_daemon();
-    wait_until("people are told", || !inbox.requests_to("/topic").is_empty());
-    let ntfy_request = &inbox.requests_to("/topic")[0];
+    wait_until("the notification arrives", || !mock_receiver.requests_to("/topic").is_empty());
+    let ntfy_request = &mock_receiver.requests_to("/topic")[0];
     // In the order in which they failed.
     assert!(
         ["prod, edge: Outage", "edge, prod: Outage"]
             .contains(&ntfy_request.headers["title"].split(" - ").next().unwrap()),
         "{ntfy_request:?}"
     );
-    let alerts = || inbox.requests_to("/team/api/v2/alerts").into_iter().map(|sent| sent.body).collect::<String>();
+    let alerts =
+        || mock_receiver.requests_to("/team/api/v2/alerts").into_iter().map(|sent| sent.body).collect::<String>();
     wait_until("there is an alert for each", || {
         ["prod", "edge"].iter().all(|name| alerts().contains(&format!("\"summary\":\"{name}: Outage - ")))
     });
-    assert_eq!(inbox.requests_to("/topic").len(), 1);
+    assert_eq!(mock_receiver.requests_to("/topic").len(), 1);
 }
 
 #[test]
 fn a_receiver_that_hangs_delays_nobody_and_its_address_is_in_no_log() {
-    let inbox = MockReceiver::new(200);
-    let env = env_with_receivers(&inbox, &[("webhook", HANGING_PATH), ("ntfy", "/topic")]);
+    let mock_receiver = MockReceiver::with_status(200);
+    let env = env_with_receivers(&mock_receiver, &[("webhook", HANGING_PATH), ("ntfy", "/topic")]);
     let mut daemon = env.start_daemon();
-    wait_until("the phone rings", || !inbox.requests_to("/topic").is_empty());
+    wait_until("ntfy receives the notification", || !mock_receiver.requests_to("/topic").is_empty());
     let written = JournalReader::open(&env.journal_dir()).unwrap().recent_records(1, None, &["notice"]).unwrap();
-    let took = inbox.requests_to("/topic")[0].received_at_ms - written.rows[0].at_ms;
-    assert!((0..=1_000).contains(&took), "{took} ms from the journal's row to the phone");
-    wait_until("who hangs is asked again", || inbox.requests_to(HANGING_PATH).len() > 1);
+    let delay_ms = mock_receiver.requests_to("/topic")[0].received_at_ms - written.rows[0].at_ms;
+    assert!((0..=1_000).contains(&delay_ms), "{delay_ms} ms from the journal record to the delivery");
+    wait_until("the hanging receiver is retried", || mock_receiver.requests_to(HANGING_PATH).len() > 1);
     let (_, status) = env.run_defib_json(&["status", "--output", "json"]);
-    assert!(status["clusters"][0]["age_ms"].as_u64().unwrap() < 5_000, "the loop goes round: {status:#}");
+    assert!(status["clusters"][0]["age_ms"].as_u64().unwrap() < 5_000, "the event loop keeps running: {status:#}");
     daemon.signal(Signal::SIGTERM);
     let log = daemon.read_stderr();
     assert!(
@@ -273,14 +287,12 @@ fn a_receiver_that_hangs_delays_nobody_and_its_address_is_in_no_log() {
 
 #[test]
 fn an_address_can_be_a_credential_that_systemd_hands_over() {
-    let inbox = MockReceiver::new(200);
-    let env = env_with_receivers(&inbox, &[("ntfy", "/topic")]);
-    let file = env.path_in_temp_dir("defib.yaml");
-    let text = std::fs::read_to_string(&file).unwrap();
-    std::fs::write(&file, text.replace("url-file: ntfy", "url-file: $CREDENTIALS_DIRECTORY/ntfy")).unwrap();
+    let mock_receiver = MockReceiver::with_status(200);
+    let env = env_with_receivers(&mock_receiver, &[("ntfy", "/topic")]);
+    env.replace_in_config("url-file: ntfy", "url-file: $CREDENTIALS_DIRECTORY/ntfy");
     let mut test = env.defib_command(&["notify", "test"]);
     assert!(test.env("CREDENTIALS_DIRECTORY", env.temp_dir.path()).output().unwrap().status.success());
-    assert_eq!(inbox.requests_to("/topic").len(), 1);
+    assert_eq!(mock_receiver.requests_to("/topic").len(), 1);
     let stdout = String::from_utf8(test.env_remove("CREDENTIALS_DIRECTORY").output().unwrap().stdout).unwrap();
     assert!(collapse_whitespace(&stdout).contains("systemd provides this credential only to the service"), "{stdout}");
 }
@@ -300,49 +312,53 @@ fn spawn_daemon(env: &CliTestEnv) -> ChildGuard {
 /// An earlier process left many messages undelivered. They must arrive while one process after another is killed.
 #[test]
 fn every_message_arrives_through_every_kill_in_order() {
-    let inbox = MockReceiver::new(200);
-    let env = env_with_receivers(&inbox, &[("webhook", "/hook")]);
+    let mock_receiver = MockReceiver::with_status(200);
+    let env = env_with_receivers(&mock_receiver, &[("webhook", "/hook")]);
     let kills = kill_count();
-    let began = wall_clock_now();
+    let started_at = wall_clock_now();
     let key = |number: i64| format!("left/{number}");
     let count = i64::try_from(kills * 10).unwrap().min(1_000);
-    let notice = |number: i64| {
+    let notification = |number: i64| {
         let cluster = "prod".to_owned();
-        let at_ms = began.0 - count + number;
-        let notice = NotificationBody {
+        let at_ms = started_at.0 - count + number;
+        let notification = NotificationBody {
             idempotency_key: key(number),
             cluster: cluster.clone(),
             at_ms,
             ..NotificationBody::default()
         };
-        UnsavedRecord { at_ms, cluster, body: RecordBody::Notification(notice) }
+        UnsavedRecord { at_ms, cluster, body: RecordBody::Notification(notification) }
     };
     let delivered = RecordBody::NotificationDelivered(NotificationDeliveredBody {
         receiver: "webhook".to_owned(),
         idempotency_key: String::new(),
     });
-    let delivered = UnsavedRecord { at_ms: began.0 - count, cluster: String::new(), body: delivered };
-    let records = [delivered].into_iter().chain((0..count).map(notice)).collect();
-    let journal = Journal::open(&env.journal_dir(), began).unwrap().journal;
+    let delivered = UnsavedRecord { at_ms: started_at.0 - count, cluster: String::new(), body: delivered };
+    let records = [delivered].into_iter().chain((0..count).map(notification)).collect();
+    let journal = Journal::open(&env.journal_dir(), started_at).unwrap().journal;
     let (sender, receiver) = channel();
     journal.append(WriteBatch { records, ..WriteBatch::default() }, move |result| sender.send(result).unwrap());
     receiver.recv().unwrap().unwrap();
     drop(journal);
 
-    let sent =
-        || inbox.requests().into_iter().filter(|request| request.headers["idempotency-key"].starts_with("left/"));
+    let sent = || {
+        mock_receiver.requests().into_iter().filter(|request| request.headers["idempotency-key"].starts_with("left/"))
+    };
     let all_arrived = || sent().any(|request| request.headers["idempotency-key"] == key(count - 1));
     for number in 0..kills {
         let before = sent().count();
         let daemon = spawn_daemon(&env);
         // Even-numbered daemons are killed while sending, the others at any point of their startup.
-        let life_us = if number % 2 == 0 { 20_000 } else { 300_000 };
-        let began = Instant::now();
-        while number % 2 == 0 && sent().count() == before && !all_arrived() && began.elapsed() < Duration::from_secs(30)
+        let max_lifetime_us = if number % 2 == 0 { 20_000 } else { 300_000 };
+        let started_at = Instant::now();
+        while number % 2 == 0
+            && sent().count() == before
+            && !all_arrived()
+            && started_at.elapsed() < Duration::from_secs(30)
         {
             std::thread::sleep(Duration::from_millis(1));
         }
-        std::thread::sleep(Duration::from_micros(number * 7_919 % life_us));
+        std::thread::sleep(Duration::from_micros(number * 7_919 % max_lifetime_us));
         daemon.signal(Signal::SIGKILL);
     }
     let _daemon = spawn_daemon(&env);
@@ -355,39 +371,39 @@ fn every_message_arrives_through_every_kill_in_order() {
         }
     }
     let keys: Vec<&str> = arrived.iter().map(|(key, _)| key.as_str()).collect();
-    assert_eq!(keys, (0..count).map(key).collect::<Vec<_>>(), "each has one text, and comes after the one before it");
+    assert_eq!(keys, (0..count).map(key).collect::<Vec<_>>(), "messages arrive in order, with one body per key");
     eprintln!("{kills} kills: {count} messages arrived, {} of them again", sent().count() - arrived.len());
 }
 
 #[test]
 fn a_message_arrives_through_every_kill_and_always_with_the_same_key() {
-    let inbox = MockReceiver::new(503);
-    let env = env_with_receivers(&inbox, &[("webhook", "/hook")]);
+    let mock_receiver = MockReceiver::with_status(503);
+    let env = env_with_receivers(&mock_receiver, &[("webhook", "/hook")]);
     let kills = kill_count();
     for number in 0..kills {
         // The later daemons are killed while they record the delivery.
         if number == kills / 2 {
-            inbox.status.store(200, Ordering::Relaxed);
+            mock_receiver.status.store(200, Ordering::Relaxed);
         }
-        let before = inbox.requests().len();
+        let before = mock_receiver.requests().len();
         let daemon = spawn_daemon(&env);
         if number == 0 {
             // Wait until the notice is recorded, though perhaps not sent yet.
             let written = || JournalReader::open(&env.journal_dir())?.recent_records(1, None, &["notice"]);
-            let began = Instant::now();
+            let started_at = Instant::now();
             while !written().is_ok_and(|page| !page.rows.is_empty()) {
-                assert!(began.elapsed() < Duration::from_secs(60), "no notification was recorded");
+                assert!(started_at.elapsed() < Duration::from_secs(60), "no notification was recorded");
                 std::thread::sleep(Duration::from_millis(1));
             }
         } else if number <= kills / 2 {
-            wait_until("it is sent", || inbox.requests().len() > before);
+            wait_until("the notification is sent", || mock_receiver.requests().len() > before);
         } else {
-            wait_until("it runs", || env.run_defib(&["status"]).1.contains("\nAutomatic repairs "));
+            wait_until("the daemon runs", || env.run_defib(&["status"]).1.contains("\nAutomatic repairs "));
         }
         std::thread::sleep(Duration::from_micros(number * 7_919 % 20_000));
         daemon.signal(Signal::SIGKILL);
     }
-    let sent = inbox.requests();
+    let sent = mock_receiver.requests();
     let distinct: BTreeSet<_> =
         sent.iter().map(|request| (&request.headers["idempotency-key"], &request.body)).collect();
     assert_eq!(distinct.len(), 1, "{distinct:#?}");
@@ -416,12 +432,12 @@ fn systemd_gets_watchdog_and_status_notifications() {
 }
 
 /// Starts a real Alertmanager on a loopback port that forwards to the mock receiver.
-fn start_alertmanager(dir: &Path, inbox: &MockReceiver) -> (ChildGuard, u16) {
+fn start_alertmanager(dir: &Path, mock_receiver: &MockReceiver) -> (ChildGuard, u16) {
     let port = reserve_port();
     let config = format!(
         "route: {{ receiver: inbox, group_by: [cluster], group_wait: 0s, group_interval: 1s }}\n\
          receivers: [{{ name: inbox, webhook_configs: [{{ url: 'http://127.0.0.1:{}/told' }}] }}]\n",
-        inbox.port
+        mock_receiver.port
     );
     std::fs::write(dir.join("alertmanager.yml"), config).unwrap();
     let mut command = Command::new("prometheus-alertmanager");
@@ -439,31 +455,33 @@ fn a_real_alertmanager_sees_an_outage_begin_change_and_end() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
-    let inbox = MockReceiver::new(200);
-    let (_alertmanager, port) = start_alertmanager(dir.path(), &inbox);
+    let mock_receiver = MockReceiver::with_status(200);
+    let (_alertmanager, port) = start_alertmanager(dir.path(), &mock_receiver);
     let url = dir.path().join("url");
     std::fs::write(&url, format!("http://127.0.0.1:{port}/")).unwrap();
     let kind = NotificationReceiverKind::Alertmanager;
-    let to = NotificationReceiverConfig {
+    let receiver_config = NotificationReceiverConfig {
         name: "team".to_owned(),
         kind,
         url_file: Some(url),
         ..NotificationReceiverConfig::default()
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let began = wall_clock_now();
-    let deliver = |event: NotificationEvent, state: &str| {
-        let notice = NotificationBody {
+    let started_at = wall_clock_now();
+    let deliver = |event: NotificationEvent, health_level: &str| {
+        let notification = NotificationBody {
             event,
             cluster: "prod".to_owned(),
             outage_id: "I-1".to_owned(),
-            outage_started_at_ms: began.0,
-            health_level: state.to_owned(),
-            title: format!("prod: {state}"),
+            outage_started_at_ms: started_at.0,
+            health_level: health_level.to_owned(),
+            title: format!("prod: {health_level}"),
             is_critical: event != NotificationEvent::Degraded,
             ..NotificationBody::default()
         };
-        runtime.block_on(defib_presentation::notify::send_notification(&to, &notice, wall_clock_now())).unwrap();
+        runtime
+            .block_on(defib_presentation::notify::send_notification(&receiver_config, &notification, wall_clock_now()))
+            .unwrap();
     };
     // Whether Alertmanager has forwarded an alert with this severity and status.
     let has_alert = |wanted: &str| {
@@ -474,31 +492,33 @@ fn a_real_alertmanager_sees_an_outage_begin_change_and_end() {
                 |alert: &Value| format!("{} {}", alert["labels"]["severity"], alert["status"]).replace('"', "");
             alerts.iter().map(describe).collect::<Vec<_>>()
         };
-        inbox.requests_to("/told").into_iter().flat_map(alerts).any(|alert| alert == wanted)
+        mock_receiver.requests_to("/told").into_iter().flat_map(alerts).any(|alert| alert == wanted)
     };
     deliver(NotificationEvent::Degraded, "degraded");
     wait_until("the warning fires", || has_alert("warning firing"));
     assert!(!has_alert("critical firing"));
     deliver(NotificationEvent::Outage, "outage");
-    wait_until("it is more severe", || has_alert("warning resolved") && has_alert("critical firing"));
+    wait_until("the alert becomes critical", || has_alert("warning resolved") && has_alert("critical firing"));
     deliver(NotificationEvent::Recovered, "well");
     let is_resolved =
         |sent: &ReceivedRequest| serde_json::from_str::<Value>(&sent.body).unwrap()["status"] == "resolved";
-    wait_until("it is over", || inbox.requests_to("/told").last().is_some_and(is_resolved));
+    wait_until("the alert is resolved", || mock_receiver.requests_to("/told").last().is_some_and(is_resolved));
 }
 
 #[test]
 fn a_reload_restarts_only_the_receivers_that_it_changes() {
-    let inbox = MockReceiver::new(200);
-    let env =
-        env_with_receivers(&inbox, &[("webhook", HANGING_PATH), ("heartbeat", "/uuid"), ("ntfy", "/hangs/topic")]);
+    let mock_receiver = MockReceiver::with_status(200);
+    let env = env_with_receivers(
+        &mock_receiver,
+        &[("webhook", HANGING_PATH), ("heartbeat", "/uuid"), ("ntfy", "/hangs/topic")],
+    );
     let _daemon = env.start_daemon();
-    wait_until("both messages are under way", || {
-        inbox.requests_to(HANGING_PATH).len() == 1 && inbox.requests_to("/hangs/topic").len() == 1
+    wait_until("both messages are in flight", || {
+        mock_receiver.requests_to(HANGING_PATH).len() == 1 && mock_receiver.requests_to("/hangs/topic").len() == 1
     });
-    let began = std::time::Instant::now();
+    let started_at = std::time::Instant::now();
     for (file, path) in [("moved", "/topic"), ("second", "/second")] {
-        std::fs::write(env.path_in_temp_dir(file), format!("http://127.0.0.1:{}{path}\n", inbox.port)).unwrap();
+        std::fs::write(env.path_in_temp_dir(file), format!("http://127.0.0.1:{}{path}\n", mock_receiver.port)).unwrap();
     }
     let text = super::read_file(&env.path_in_temp_dir("defib.yaml")).replace("url-file: ntfy", "url-file: moved");
     std::fs::write(
@@ -507,12 +527,12 @@ fn a_reload_restarts_only_the_receivers_that_it_changes() {
     )
     .unwrap();
     assert_eq!(env.run_defib(&["reload"]).0, 0);
-    wait_until("the changed receiver gets what it lacks", || inbox.requests_to("/topic").len() == 1);
-    wait_until("the new heartbeat begins", || inbox.requests_to("/second/start").len() == 1);
-    assert_eq!(inbox.requests_to("/uuid/start").len(), 1, "the old heartbeat goes on");
+    wait_until("the changed receiver gets the pending message", || mock_receiver.requests_to("/topic").len() == 1);
+    wait_until("the new heartbeat begins", || mock_receiver.requests_to("/second/start").len() == 1);
+    assert_eq!(mock_receiver.requests_to("/uuid/start").len(), 1, "the old heartbeat is not restarted");
     // The timeout of 10 s would send it again, too.
     assert!(
-        inbox.requests_to(HANGING_PATH).len() == 1 || began.elapsed().as_secs() >= 9,
+        mock_receiver.requests_to(HANGING_PATH).len() == 1 || started_at.elapsed().as_secs() >= 9,
         "the webhook still waits for its answer"
     );
 }

@@ -10,14 +10,14 @@ use super::{exit_code_stdout_stderr, isolated_defib_command};
 fn run_simulated_outage(journal: &Path, arguments: &[&str]) {
     let mut command = isolated_defib_command();
     command.arg("rehearse").args(arguments).args(["--speed", "max", "--journal"]).arg(journal);
-    let (_, output, errors) = exit_code_stdout_stderr(command.stdin(Stdio::null()).output().unwrap());
-    assert!(output.contains(" report\n"), "{output}{errors}");
+    let (_, output, stderr) = exit_code_stdout_stderr(command.stdin(Stdio::null()).output().unwrap());
+    assert!(output.contains(" report\n"), "{output}{stderr}");
 }
 
 fn run_json(journal: &Path, arguments: &[&str]) -> Value {
     let output = isolated_defib_command().args(arguments).args(["-o", "json"]).current_dir(journal).output().unwrap();
-    let (code, output, errors) = exit_code_stdout_stderr(output);
-    assert_eq!(code, 0, "{errors}");
+    let (code, output, stderr) = exit_code_stdout_stderr(output);
+    assert_eq!(code, 0, "{stderr}");
     serde_json::from_str(&output).unwrap()
 }
 
@@ -57,7 +57,7 @@ fn an_outage_has_the_same_start_and_end_in_status_and_in_the_report() {
         assert!(record["body"]["state"] != "outage" || record["body"]["since_ms"] == began_ms, "{record}");
         record["body"]["state"] != "outage"
     };
-    let after = states.find(is_over).unwrap();
-    let lasted_ms = after["at_ms"].as_i64().unwrap() - began_ms.as_i64().unwrap();
+    let recovery = states.find(is_over).unwrap();
+    let lasted_ms = recovery["at_ms"].as_i64().unwrap() - began_ms.as_i64().unwrap();
     assert_eq!(run_json(&journal, &["report", "I-1"])["outage_ms"], lasted_ms);
 }

@@ -41,7 +41,7 @@ fn promtool_accepts_the_alert_rules_and_their_tests_pass() {
     }
 }
 
-/// A rehearsal that keeps running after its story ends.
+/// A rehearsal that keeps running after its scenario ends.
 struct ScrapedOutageSimulation {
     port: u16,
     lines: std::io::Lines<BufReader<std::process::ChildStdout>>,
@@ -58,7 +58,6 @@ impl ScrapedOutageSimulation {
         ScrapedOutageSimulation { port, lines, _daemon: daemon }
     }
 
-    /// Waits until the story ends.
     fn await_scenario_end(&mut self) {
         assert!(self.lines.any(|line| line.unwrap().contains("The simulation continues")));
     }
@@ -116,7 +115,7 @@ fn dashboard_queries(dashboard: &Value) -> Vec<(String, String)> {
     let panels = dashboard["panels"].as_array().unwrap();
     let panel_queries = |panel: &Value| {
         let title = panel["title"].as_str().unwrap().to_owned();
-        let targets = panel["targets"].as_array().unwrap_or_else(|| panic!("{title} asks nothing"));
+        let targets = panel["targets"].as_array().unwrap_or_else(|| panic!("{title} has no query"));
         let query = |target: &Value| (title.clone(), target["expr"].as_str().unwrap().to_owned());
         targets.iter().map(query).collect::<Vec<_>>()
     };
@@ -134,7 +133,7 @@ fn assert_dashboard_has_data(prometheus: &PrometheusServer, start: f64) {
         .unwrap();
     assert_eq!(variable["query"]["query"], "label_values(defib_cluster_state, cluster)");
     let clusters = || prometheus.get("label/cluster/values?match[]=defib_cluster_state");
-    wait_until("both are scraped", || clusters() == serde_json::json!(["model", "prod"]));
+    wait_until("both clusters are scraped", || clusters() == serde_json::json!(["model", "prod"]));
     let queries = dashboard_queries(&dashboard);
     assert!(queries.len() >= 6, "{queries:?}");
     for (panel, query) in queries {
@@ -177,7 +176,7 @@ fn real_prometheus_alerts_on_an_outage_and_fills_the_dashboard() {
 
     wait_until("the outage fires", || !prometheus.firing_alerts().is_empty());
     let status = &env.run_defib_json(&["status", "--output", "json"]).1["clusters"][0];
-    let root = status["root"]["finding"].as_str().unwrap();
+    let root_cause = status["root"]["finding"].as_str().unwrap();
     rehearsal.await_scenario_end();
     let alerts = prometheus.firing_alerts();
     let [alert] = alerts.as_slice() else { panic!("one outage and one rehearsal are one alert: {alerts:#?}") };
@@ -185,7 +184,7 @@ fn real_prometheus_alerts_on_an_outage_and_fills_the_dashboard() {
     let annotations = &alert["annotations"];
     assert_eq!(
         (&labels["cluster"], &labels["severity"], &labels["root"]),
-        (&"prod".into(), &"critical".into(), &root.into())
+        (&"prod".into(), &"critical".into(), &root_cause.into())
     );
     let summary = annotations["summary"].as_str().unwrap();
     assert!(summary.starts_with("prod: ") && summary.contains("cp1") && !summary.contains("error"), "{summary}");

@@ -23,6 +23,7 @@ fn placebo_playbook(steady_s: u32) -> String {
     )
 }
 
+/// `--waive-for` skips the `for` duration of the playbook's trigger.
 const RECOVER_PLACEBO: &str = "recover --playbook placebo --waive-for";
 
 struct SimulatedOutageDaemon {
@@ -53,7 +54,7 @@ impl SimulatedOutageDaemon {
         command.arg("--all").current_dir(dir.path()).stdin(Stdio::null()).stdout(Stdio::piped());
         let mut daemon = ChildGuard(command.spawn().unwrap());
         let mut lines = BufReader::new(daemon.0.stdout.take().unwrap()).lines();
-        assert!(lines.any(|line| line.unwrap().contains("BREAK")), "the story did not begin");
+        assert!(lines.any(|line| line.unwrap().contains("BREAK")), "the scenario did not start");
         std::thread::spawn(move || lines.count());
         SimulatedOutageDaemon { _daemon: daemon, dir }
     }
@@ -69,21 +70,21 @@ impl SimulatedOutageDaemon {
         command.args(line.split(' ')).stdin(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap()
     }
 
-    fn json(&self, line: &str) -> (i32, Value) {
+    fn run_json(&self, line: &str) -> (i32, Value) {
         let (code, stdout, _) =
             exit_code_stdout_stderr(self.spawn(&format!("{line} -o json")).wait_with_output().unwrap());
         (code, serde_json::from_str(&stdout).unwrap_or_default())
     }
 
-    fn await_plans(&self, line: &str, at_least: usize) {
+    fn wait_for_runnable_plans(&self, line: &str, min_count: usize) {
         wait_until("there are plans", || {
-            let plans = self.json(&format!("{line} --dry-run")).1["plans"].take();
-            plans.as_array().is_some_and(|list| list.iter().filter(|plan| plan["would"] == true).count() >= at_least)
+            let plans = self.run_json(&format!("{line} --dry-run")).1["plans"].take();
+            plans.as_array().is_some_and(|list| list.iter().filter(|plan| plan["would"] == true).count() >= min_count)
         });
     }
 
     fn cluster_status(&self) -> Value {
-        self.json("status").1["clusters"][0].take()
+        self.run_json("status").1["clusters"][0].take()
     }
 
     /// Returns the runs that an operator requested, such as `placebo on cp1`.
@@ -97,19 +98,23 @@ impl SimulatedOutageDaemon {
         runs
     }
 
-    /// Runs the command on a terminal, calls `meanwhile` at the first prompt, and confirms. Declines any later prompt.
-    fn confirm(&self, line: &str, meanwhile: impl FnOnce()) -> (i32, String) {
+    /// Runs the command on a terminal and confirms its first prompt. Declines any later prompt.
+    fn run_and_confirm(&self, line: &str, on_first_prompt: impl FnOnce()) -> (i32, String) {
         let mut script = self.command("script");
         script.args(["--quiet", "--return", "--command", &format!("{DEFIB_BIN} {line}"), "/dev/null"]);
         let mut terminal = ChildGuard(script.stdin(Stdio::piped()).spawn().unwrap());
         let mut keys = terminal.0.stdin.take().unwrap();
         let mut screen = BufReader::new(terminal.0.stdout.take().unwrap());
         let mut output = Vec::new();
-        let mut meanwhile = Some(meanwhile);
+        let mut on_first_prompt = Some(on_first_prompt);
         while screen.read_until(b']', &mut output).unwrap() > 0 {
             if output.ends_with(b"[y/N]") {
-                let first = meanwhile.take().map(|meanwhile| meanwhile()).is_some();
-                keys.write_all(if first { b"y\n" } else { b"n\n" }).unwrap();
+                if let Some(callback) = on_first_prompt.take() {
+                    callback();
+                    keys.write_all(b"y\n").unwrap();
+                } else {
+                    keys.write_all(b"n\n").unwrap();
+                }
             }
         }
         (terminal.0.wait().unwrap().code().unwrap(), collapse_whitespace(&String::from_utf8_lossy(&output)))
@@ -119,19 +124,19 @@ impl SimulatedOutageDaemon {
 #[test]
 fn one_confirmation_restores_the_cluster() {
     let rehearsal = SimulatedOutageDaemon::start("vip-lost", "4", None);
-    rehearsal.await_plans("recover --waive-for", 2);
-    let (code, output) = rehearsal.confirm("recover --waive-for", || {});
+    rehearsal.wait_for_runnable_plans("recover --waive-for", 2);
+    let (code, output) = rehearsal.run_and_confirm("recover --waive-for", || {});
     assert_eq!((code, output.matches("[y/N]").count()), (0, 1), "{output}");
     assert!(output.contains("THEN revive-vip on cp") && output.contains("✓ HEALTHY model"), "{output}");
-    assert_eq!(rehearsal.requested_runs().len(), 1, "what is no longer needed does not run: {output}");
+    assert_eq!(rehearsal.requested_runs().len(), 1, "repairs that are no longer needed are skipped: {output}");
 }
 
 #[test]
 fn one_confirmation_covers_three_nodes_and_exit_code_reflects_the_cluster() {
     let rehearsal = SimulatedOutageDaemon::start("incident-a", "4", None);
     wait_until("cp3 is frozen", || rehearsal.cluster_status()["findings"].to_string().contains("machine-frozen"));
-    rehearsal.await_plans("recover", 3);
-    let (code, output) = rehearsal.confirm("recover --playbook prioritise-control-plane --wait 10s", || {});
+    rehearsal.wait_for_runnable_plans("recover", 3);
+    let (code, output) = rehearsal.run_and_confirm("recover --playbook prioritise-control-plane --wait 10s", || {});
     assert_eq!(
         rehearsal.requested_runs(),
         ["cp1", "cp2", "cp3"].map(|node| format!("prioritise-control-plane on {node}"))
@@ -148,8 +153,8 @@ fn one_confirmation_covers_three_nodes_and_exit_code_reflects_the_cluster() {
 #[test]
 fn yes_flag_runs_one_action_and_skips_nodes_not_in_the_plan() {
     let rehearsal = SimulatedOutageDaemon::start("vip-lost", "4", Some(&placebo_playbook(1)));
-    rehearsal.await_plans(RECOVER_PLACEBO, 3);
-    let (code, result) = rehearsal.json(&format!("{RECOVER_PLACEBO} --yes"));
+    rehearsal.wait_for_runnable_plans(RECOVER_PLACEBO, 3);
+    let (code, result) = rehearsal.run_json(&format!("{RECOVER_PLACEBO} --yes"));
     assert_eq!(
         (code, &result["result"], &result["run"]),
         (1, &"not-recovered".into(), &result["runs"][0]),
@@ -170,14 +175,14 @@ fn yes_flag_runs_one_action_and_skips_nodes_not_in_the_plan() {
 #[test]
 fn pause_revokes_the_confirmation() {
     let rehearsal = SimulatedOutageDaemon::start("vip-lost", "4", Some(&placebo_playbook(40)));
-    rehearsal.await_plans(RECOVER_PLACEBO, 3);
+    rehearsal.wait_for_runnable_plans(RECOVER_PLACEBO, 3);
     let recovering = rehearsal.spawn(&format!("{RECOVER_PLACEBO} --yes --until-well"));
     wait_until("the first action is done", || {
         exit_code_stdout_stderr(rehearsal.spawn("history --limit 1000").wait_with_output().unwrap())
             .1
             .contains(" action    R-")
     });
-    assert_eq!(rehearsal.json("pause --reason racks").0, 0);
+    assert_eq!(rehearsal.run_json("pause --reason racks").0, 0);
     let (code, output, _) = exit_code_stdout_stderr(recovering.wait_with_output().unwrap());
     assert!(
         code == 1 && collapse_whitespace(&output).contains("paused defib (racks); nothing more was done"),
@@ -189,13 +194,13 @@ fn pause_revokes_the_confirmation() {
 #[test]
 fn new_root_cause_revokes_the_confirmation() {
     // cp3 freezes, and five seconds later etcd hangs on cp2.
-    let logs = "name: placebo\nwhen: { finding: machine-unreachable, for: 60s }\nsteps:\n  - collect-evidence\n";
-    let rehearsal = SimulatedOutageDaemon::start("back-off", "0.4", Some(logs));
-    rehearsal.await_plans(RECOVER_PLACEBO, 1);
+    let playbook = "name: placebo\nwhen: { finding: machine-unreachable, for: 60s }\nsteps:\n  - collect-evidence\n";
+    let rehearsal = SimulatedOutageDaemon::start("back-off", "0.4", Some(playbook));
+    rehearsal.wait_for_runnable_plans(RECOVER_PLACEBO, 1);
     let await_hang = || {
         wait_until("etcd hangs", || rehearsal.cluster_status()["incidents"].to_string().contains("etcd-member-hung"))
     };
-    let (code, output) = rehearsal.confirm(RECOVER_PLACEBO, await_hang);
+    let (code, output) = rehearsal.run_and_confirm(RECOVER_PLACEBO, await_hang);
     assert!(code == 3 && output.contains("a new root cause was detected (etcd on cp2 is unresponsive)"), "{output}");
     assert_eq!(rehearsal.requested_runs(), [""; 0]);
 }
@@ -218,12 +223,12 @@ fn relay(mut client: UnixStream, daemon: &Path, regressed: &mut bool) {
     write!(client, "{}\r\ncontent-length: {}\r\n\r\n{body}", head[0], body.len()).unwrap();
 }
 
-/// No story regresses after an action, so a relay fakes it. The guard `no-harm` does not see that regression: the
+/// No scenario regresses after an action, so a relay fakes it. The guard `no-harm` does not see that regression: the
 /// command must stop by itself.
 #[test]
 fn regression_revokes_the_confirmation() {
     let rehearsal = SimulatedOutageDaemon::start("vip-lost", "4", Some(&placebo_playbook(1)));
-    rehearsal.await_plans(RECOVER_PLACEBO, 3);
+    rehearsal.wait_for_runnable_plans(RECOVER_PLACEBO, 3);
     let journal_dir = rehearsal.dir.path().join("kept");
     let relayed = rehearsal.dir.path().join("kept/relayed");
     std::fs::create_dir(&relayed).unwrap();

@@ -1,5 +1,8 @@
 //! Rehearsals from the command line: their output, determinism for one seed, that observing changes nothing, and that
-//! every command marks a model's data as such.
+//! every command marks simulated data as such.
+//!
+//! In the JSON output, `story` is the scenario, `model` marks a simulation, `holds` counts the checks that blocked a
+//! repair, and `alone_*` is the baseline without defib. `incident-a` is CPU starvation; `incident-b` is OOM kills.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
@@ -29,11 +32,15 @@ fn incident_a_is_traced_to_its_host_and_repaired_through_the_hypervisor() {
     let root = verdict["roots"].as_array().unwrap().iter().find(|root| root["finding"] == "host-starved");
     assert!(root.unwrap()["after_ms"].as_u64().unwrap() < 30_000, "{verdict:#}");
     let actions = verdict["actions"].as_array().unwrap().iter();
-    let mut done: Vec<&str> =
+    let mut completed_actions: Vec<&str> =
         actions.filter(|entry| entry["outcome"] == "done").map(|entry| entry["action"].as_str().unwrap()).collect();
-    assert_eq!(done.pop(), Some("reset-vm on cp3"), "{verdict:#}");
-    done.sort_unstable();
-    assert_eq!(done, ["prioritise-vm on cp1", "prioritise-vm on cp2", "prioritise-vm on cp3"], "{verdict:#}");
+    assert_eq!(completed_actions.pop(), Some("reset-vm on cp3"), "{verdict:#}");
+    completed_actions.sort_unstable();
+    assert_eq!(
+        completed_actions,
+        ["prioritise-vm on cp1", "prioritise-vm on cp2", "prioritise-vm on cp3"],
+        "{verdict:#}"
+    );
     assert!(verdict["ratio"].as_f64().unwrap() >= 10.0, "{verdict:#}");
 }
 
@@ -60,7 +67,7 @@ fn back_off_scenario_restarts_kubelet() {
     assert_eq!(count("defib", "decision"), 3);
     // The first line names the directory.
     let again = rehearse(&["back-off"]).1;
-    assert!(again["lines"].as_array().unwrap()[1..] == lines[1..], "the same seed tells the same");
+    assert!(again["lines"].as_array().unwrap()[1..] == lines[1..], "the same seed gives the same output");
     assert_eq!(again["verdict"], *verdict);
 }
 
@@ -112,7 +119,7 @@ fn broken_playbook_is_reported_with_its_location() {
 }
 
 #[test]
-fn rehearsal_journal_is_marked_as_a_model_and_refuses_probes_and_actions() {
+fn rehearsal_journal_is_marked_as_simulated_and_refuses_probes_and_actions() {
     let dir = tempfile::tempdir().unwrap();
     let journal = dir.path().join("rehearsed");
     let name = journal.to_str().unwrap();
@@ -175,7 +182,7 @@ fn scenario_list_is_marked_simulated() {
 }
 
 #[test]
-fn kept_rehearsal_serves_like_a_daemon_and_is_marked_as_a_model() {
+fn kept_rehearsal_serves_like_a_daemon_and_is_marked_as_simulated() {
     let dir = tempfile::tempdir().unwrap();
     let journal = dir.path().join("rehearsed");
     let listen = format!("127.0.0.1:{}", crate::reserve_port());
@@ -227,10 +234,10 @@ fn kept_rehearsal_serves_like_a_daemon_and_is_marked_as_a_model() {
 #[test]
 fn status_looks_the_same_with_and_without_a_daemon() {
     // A node stays frozen, and a cluster is healthy again.
-    for (story, first) in [("back-off", "▼ DEGRADED model"), ("vip-lost", "✓ HEALTHY model")] {
+    for (scenario, headline) in [("back-off", "▼ DEGRADED model"), ("vip-lost", "✓ HEALTHY model")] {
         let dir = tempfile::tempdir().unwrap();
         let mut command = isolated_defib_command();
-        command.args(["rehearse", story, "--speed", "max", "--keep", "--journal"]).arg(dir.path().join("kept"));
+        command.args(["rehearse", scenario, "--speed", "max", "--keep", "--journal"]).arg(dir.path().join("kept"));
         let mut daemon = ChildGuard(command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap());
         let mut lines = std::io::BufRead::lines(std::io::BufReader::new(daemon.0.stdout.take().unwrap()));
         assert!(lines.any(|line| line.unwrap().contains("The simulation continues")));
@@ -241,19 +248,22 @@ fn status_looks_the_same_with_and_without_a_daemon() {
         };
         // The reply arrives after all earlier rows are on disk.
         assert_eq!(defib(&["pause", "--reason", "racks", "--for", "1h"]).0, 0);
-        let with = defib(&["status"]).1;
+        let with_daemon = defib(&["status"]).1;
         daemon.0.kill().unwrap();
         daemon.0.wait().unwrap();
-        let (code, without, _) = defib(&["status"]);
-        assert!(code == 4 && without.starts_with("? The rehearsal has ended"), "{without}");
-        assert!(with.contains(first) && with.contains("PAUSED"), "{with}");
+        let (code, without_daemon, _) = defib(&["status"]);
+        assert!(code == 4 && without_daemon.starts_with("? The rehearsal has ended"), "{without_daemon}");
+        assert!(with_daemon.contains(headline) && with_daemon.contains("PAUSED"), "{with_daemon}");
         // The daemon's own lines leave less room for the list of checks that could not run, which comes last.
-        let mut from_journal = cluster_lines(&without);
-        let from_daemon = cluster_lines(&with);
+        let mut from_journal = cluster_lines(&without_daemon);
+        let from_daemon = cluster_lines(&with_daemon);
         let omitted = from_journal.split_off(from_daemon.len().min(from_journal.len()));
-        assert_eq!(from_daemon, from_journal, "\n{with}\n{without}");
-        let says_so = with.contains("not shown: checks that could not run");
-        assert!(omitted.iter().all(|line| says_so && line.starts_with("? ")), "\n{with}\n{without}");
+        assert_eq!(from_daemon, from_journal, "\n{with_daemon}\n{without_daemon}");
+        let notes_omission = with_daemon.contains("not shown: checks that could not run");
+        assert!(
+            omitted.iter().all(|line| notes_omission && line.starts_with("? ")),
+            "\n{with_daemon}\n{without_daemon}"
+        );
     }
 }
 
@@ -282,9 +292,9 @@ fn cluster_lines(screen: &str) -> Vec<String> {
 
 #[test]
 fn an_outage_fits_on_a_terminal() {
-    // Quorum and the virtual address are lost, one machine is frozen, and defib has a plan.
+    // Quorum and the VIP are lost, one machine is frozen, and defib has a plan.
     assert_fits_on_terminal(&["incident-a", "--mode", "observe"], &["status", "explain"]);
-    // The virtual address is lost, and it is too early to do anything.
+    // The VIP is lost, and it is too early to do anything.
     assert_fits_on_terminal(&["vip-lost"], &["status", "recover", "explain"]);
 }
 
@@ -302,15 +312,15 @@ fn assert_fits_on_terminal(arguments: &[&str], commands: &[&str]) {
         .unwrap();
     let lines = std::io::BufRead::lines(std::io::BufReader::new(child.stdout.take().unwrap()));
     let _daemon = ChildGuard(child);
-    let mut story = String::new();
+    let mut transcript = String::new();
     for line in lines.map_while(Result::ok) {
-        story.push_str(&format!("{line}\n"));
+        transcript.push_str(&format!("{line}\n"));
         if line.contains("detected that the Kubernetes API is unreachable") {
             break;
         }
     }
     let fits = |text: &str| text.lines().all(|line| line.chars().count() <= 80) && !text.contains('\u{1b}');
-    assert!(fits(&story) && !story.contains("cannot run "), "{story}");
+    assert!(fits(&transcript) && !transcript.contains("cannot run "), "{transcript}");
     let config = journal.join("defib.yaml");
     for command in commands {
         let (flag, expected, max_lines) = match *command {
@@ -330,14 +340,14 @@ fn assert_fits_on_terminal(arguments: &[&str], commands: &[&str]) {
 #[test]
 fn halted_vms_are_repaired_through_the_hypervisor() {
     let cases = [("vm-stopped", "start-vm"), ("vm-paused", "resume-vm"), ("vm-frozen", "reset-vm")];
-    for (story, action) in cases {
-        let (code, report) = rehearse(&[story]);
+    for (scenario, action) in cases {
+        let (code, report) = rehearse(&[scenario]);
         let actions = report["verdict"]["actions"].as_array().unwrap();
-        assert_eq!((code, actions.len()), (0, 1), "{story}: {report}");
+        assert_eq!((code, actions.len()), (0, 1), "{scenario}: {report}");
         assert_eq!(
             (&actions[0]["action"], &actions[0]["outcome"]),
             (&format!("{action} on cp1").into(), &"done".into()),
-            "{story}: {report}"
+            "{scenario}: {report}"
         );
     }
     let (code, report) = rehearse(&["vm-stopped-by-person"]);
@@ -347,37 +357,43 @@ fn halted_vms_are_repaired_through_the_hypervisor() {
 #[test]
 fn every_scenario_gets_expected_repairs() {
     let listed = rehearse(&["--list"]).1;
-    let stories: Vec<String> =
-        listed["stories"].as_array().unwrap().iter().map(|story| story["story"].as_str().unwrap().to_owned()).collect();
-    assert!(stories.len() > 40, "{stories:?}");
-    let pending = Mutex::new(stories.iter());
+    let scenarios: Vec<String> = listed["stories"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|scenario| scenario["story"].as_str().unwrap().to_owned())
+        .collect();
+    assert!(scenarios.len() > 40, "{scenarios:?}");
+    let pending = Mutex::new(scenarios.iter());
     let verdicts = Mutex::new(BTreeMap::new());
     std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().map_or(2, usize::from) {
             scope.spawn(|| {
-                while let Some(story) = { pending.lock().unwrap().next() } {
-                    let (code, report) = rehearse(&[story]);
-                    verdicts.lock().unwrap().insert(story.clone(), (code, report["verdict"].clone()));
+                while let Some(scenario) = { pending.lock().unwrap().next() } {
+                    let (code, report) = rehearse(&[scenario]);
+                    verdicts.lock().unwrap().insert(scenario.clone(), (code, report["verdict"].clone()));
                 }
             });
         }
     });
     let verdicts = verdicts.into_inner().unwrap();
     let failed: Vec<_> = verdicts.iter().filter(|(_, (code, _))| *code != 0).collect();
-    assert!(failed.is_empty() && verdicts.len() == stories.len(), "{failed:#?}");
-    let done = |story: &str| -> Vec<&str> {
-        let actions = verdicts[story].1["actions"].as_array().unwrap().iter();
+    assert!(failed.is_empty() && verdicts.len() == scenarios.len(), "{failed:#?}");
+    let completed_actions = |scenario: &str| -> Vec<&str> {
+        let actions = verdicts[scenario].1["actions"].as_array().unwrap().iter();
         actions.filter(|entry| entry["outcome"] == "done").map(|entry| entry["action"].as_str().unwrap()).collect()
     };
-    assert_eq!(done("wedge-kubelet"), ["restart-service kubelet on cp1"]);
-    assert_eq!(done("lose-pods"), ["restart-service kubelet on cp2", "reboot-node default on cp2"]);
-    assert_eq!(done("hang-runtime"), ["reboot-node default on cp2"]);
-    assert!(matches!(&done("vip-lost")[..], [entry] if entry.starts_with("restart-container kube-vip on cp")));
-    let restored_ms = |story: &str| verdicts[story].1["restored_ms"].as_u64().unwrap();
+    assert_eq!(completed_actions("wedge-kubelet"), ["restart-service kubelet on cp1"]);
+    assert_eq!(completed_actions("lose-pods"), ["restart-service kubelet on cp2", "reboot-node default on cp2"]);
+    assert_eq!(completed_actions("hang-runtime"), ["reboot-node default on cp2"]);
+    assert!(
+        matches!(&completed_actions("vip-lost")[..], [entry] if entry.starts_with("restart-container kube-vip on cp"))
+    );
+    let restored_ms = |scenario: &str| verdicts[scenario].1["restored_ms"].as_u64().unwrap();
     assert!((75_000..110_000).contains(&restored_ms("vip-lost")), "{}", verdicts["vip-lost"].1);
     // Only one agent of three is killed: the others take over the address, and no repair is needed.
     assert!(
-        done("kill-vip-agent").is_empty() && restored_ms("kill-vip-agent") < 30_000,
+        completed_actions("kill-vip-agent").is_empty() && restored_ms("kill-vip-agent") < 30_000,
         "{}",
         verdicts["kill-vip-agent"].1
     );
@@ -396,15 +412,15 @@ fn dashboard_streams_updates_during_outage() {
     let mut stream = std::net::TcpStream::connect(&listen).unwrap();
     // HTTP/1.0 avoids chunked encoding.
     write!(stream, "GET /events?cluster=model HTTP/1.0\r\nHost: {listen}\r\n\r\n").unwrap();
-    let mut sent = Vec::new();
+    let mut response = Vec::new();
     // The stream ends with the rehearsal.
-    let _ = stream.read_to_end(&mut sent);
+    let _ = stream.read_to_end(&mut response);
     drain.join().unwrap();
-    let read = String::from_utf8_lossy(&sent);
+    let events = String::from_utf8_lossy(&response);
     // A page receives one heartbeat per second, along with the parts that changed.
-    let beats = read.matches("event: beat").count();
-    let parts = read.matches("event: parts").count();
-    assert!(beats >= 5 && parts >= 5 && read.contains("<main class=\"outage\""), "{beats} {parts}");
+    let beats = events.matches("event: beat").count();
+    let parts = events.matches("event: parts").count();
+    assert!(beats >= 5 && parts >= 5 && events.contains("<main class=\"outage\""), "{beats} {parts}");
 }
 
 #[test]
@@ -415,7 +431,7 @@ fn a_node_that_only_defib_cannot_reach_is_left_alone() {
 }
 
 #[test]
-fn without_a_story_it_is_incident_a_and_in_mode_ask_nothing_runs_unless_it_is_approved() {
+fn default_scenario_is_incident_a_and_mode_ask_waits_for_approval() {
     let (code, report) = rehearse(&["--mode", "ask"]);
     assert_eq!((code, report["story"].as_str(), report["mode"].as_str()), (0, Some("incident-a"), Some("ask")));
     assert!(
@@ -425,7 +441,7 @@ fn without_a_story_it_is_incident_a_and_in_mode_ask_nothing_runs_unless_it_is_ap
 
 #[test]
 fn printed_approve_command_works_verbatim() {
-    // At this speed the whole story would be over before the command is typed.
+    // At this speed the whole scenario would be over before the command is typed.
     let mut command = isolated_defib_command();
     command.args(["rehearse", "vip-lost", "--mode", "ask", "--speed", "100000"]);
     let mut child = ChildGuard(command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap());
@@ -440,12 +456,12 @@ fn printed_approve_command_works_verbatim() {
                 .unwrap(),
         )
     };
-    // Suggested steps name `check`, which cannot probe a model.
+    // Suggested steps name `check`, which cannot probe a simulation.
     let (code, text, _) = run_in_shell(&format!("{} check", printed.split(" approve ").next().unwrap()));
     assert!(code == 1 && text.contains("SIMULATION") && text.contains("OUTAGE"), "{text}");
     let (code, text, stderr) = run_in_shell(&printed);
     assert_eq!(code, 0, "{text}{stderr}");
-    let rest = lines.collect::<Vec<_>>().join(" ").split_whitespace().collect::<Vec<_>>().join(" ");
+    let rest = collapse_whitespace(&lines.collect::<Vec<_>>().join(" "));
     assert!(
         rest.contains("ran revive-vip on cp") && rest.contains("this playbook is tested only in simulation"),
         "{rest}"
@@ -456,22 +472,22 @@ fn printed_approve_command_works_verbatim() {
 #[test]
 fn scenarios_are_grouped_by_symptom() {
     let listed = rehearse(&["--list"]).1;
-    let stories = listed["stories"].as_array().unwrap();
-    let mut groups: Vec<&str> = stories.iter().map(|entry| entry["looks"].as_str().unwrap()).collect();
+    let scenarios = listed["stories"].as_array().unwrap();
+    let mut groups: Vec<&str> = scenarios.iter().map(|entry| entry["looks"].as_str().unwrap()).collect();
     groups.dedup();
     assert_eq!(groups, ["down", "flapping", "refused", "brief", "unnoticed"]);
     let symptom_group =
-        |name: &str| stories.iter().find(|entry| entry["story"] == name).unwrap()["looks"].as_str().unwrap();
+        |name: &str| scenarios.iter().find(|entry| entry["story"] == name).unwrap()["looks"].as_str().unwrap();
     assert_eq!(["incident-a", "incident-b", "wrong-clock"].map(symptom_group), ["down", "flapping", "unnoticed"]);
 }
 
 #[test]
 fn a_summary_names_what_defib_saw_or_could_not_check_even_without_an_incident() {
-    for (story, cause) in
+    for (scenario, cause) in
         [("wrong-clock", "root cause the clock on cp1"), ("hypervisor-hung", "defib could not run the host-busy check")]
     {
         let (_, text, _) = exit_code_stdout_stderr(
-            isolated_defib_command().args(["rehearse", story, "--speed", "max"]).output().unwrap(),
+            isolated_defib_command().args(["rehearse", scenario, "--speed", "max"]).output().unwrap(),
         );
         assert!(collapse_whitespace(&text).contains(cause), "{text}");
     }

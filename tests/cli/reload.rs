@@ -19,26 +19,18 @@ fn edit_config(env: &CliTestEnv, from: &str, to: &str) {
 
 /// A cluster whose only API server has a closed port, where a kubelet was restarted a moment ago.
 fn outage_after_kubelet_restart() -> CliTestEnv {
-    let env = CliTestEnv::new();
-    let closed = crate::reserve_port();
-    let text = read_file(&env.path_in_temp_dir("defib.yaml"));
-    let port = text.split_once("apiserver: ").unwrap().1.split_once(',').unwrap().0;
-    edit_config(&env, &format!("apiserver: {port}"), &format!("apiserver: {closed}"));
+    let env = CliTestEnv::with_outage();
     let now = defib_system::clock::Clock::start().now().wall;
-    let fields = ["prod/R-1/2", "R-1", "prod", "restart-kubelet", "restart-service kubelet", "cp1", "service"];
-    let [step, run, cluster, playbook, action, node, class] = fields.map(str::to_owned);
-    let outcome = Some(StepIntentOutcome::Done);
-    let at = now.0 - 60_000;
     let intent = StepIntentRow {
-        step_id: step,
-        run_id: run,
-        cluster,
-        playbook,
-        action,
-        node,
-        action_class: class,
-        reserved_at_ms: at,
-        outcome,
+        step_id: "prod/R-1/2".to_owned(),
+        run_id: "R-1".to_owned(),
+        cluster: "prod".to_owned(),
+        playbook: "restart-kubelet".to_owned(),
+        action: "restart-service kubelet".to_owned(),
+        node: "cp1".to_owned(),
+        action_class: "service".to_owned(),
+        reserved_at_ms: now.0 - 60_000,
+        outcome: Some(StepIntentOutcome::Done),
         ..StepIntentRow::default()
     };
     let journal = Journal::open(&env.journal_dir(), UnixMs(now.0)).unwrap().journal;
@@ -49,17 +41,26 @@ fn outage_after_kubelet_restart() -> CliTestEnv {
     env
 }
 
-/// Returns what a reload must preserve: the findings' start times, the limit usage, and the pauses.
-fn preserved_state(env: &CliTestEnv) -> (Vec<Value>, Value, Value) {
+/// The state that a reload must preserve.
+#[derive(Debug, PartialEq)]
+struct PreservedState {
+    finding_start_times: Vec<Value>,
+    kubelet_restarts: Value,
+    pauses: Value,
+}
+
+fn preserved_state(env: &CliTestEnv) -> PreservedState {
     let (_, status) = env.run_defib_json(&["status", "--output", "json"]);
     let prod = status["clusters"].as_array().unwrap().iter().find(|entry| entry["cluster"] == "prod").unwrap().clone();
-    let ages = prod["findings"].as_array().unwrap().iter().map(|entry| entry["since_ms"].clone()).collect();
-    let used = prod["limits"]
+    let finding_start_times =
+        prod["findings"].as_array().unwrap().iter().map(|entry| entry["since_ms"].clone()).collect();
+    let limit = prod["limits"]
         .as_array()
         .unwrap()
         .iter()
         .find(|entry| entry["scope"] == "cp1" && entry["playbook"] == "restart-kubelet");
-    (ages, used.map_or(Value::Null, |entry| entry["used"].clone()), prod["pauses"].clone())
+    let kubelet_restarts = limit.map_or(Value::Null, |entry| entry["used"].clone());
+    PreservedState { finding_start_times, kubelet_restarts, pauses: prod["pauses"].clone() }
 }
 
 fn count_in_history(env: &CliTestEnv, text: &str) -> usize {
@@ -70,15 +71,14 @@ fn count_in_history(env: &CliTestEnv, text: &str) -> usize {
 fn reload_applies_all_changes_and_preserves_ages_limits_and_pauses() {
     let env = outage_after_kubelet_restart();
     let daemon = env.start_daemon();
-    wait_until("the outage is known", || !preserved_state(&env).0.is_empty());
+    wait_until("the outage is detected", || !preserved_state(&env).finding_start_times.is_empty());
     assert_eq!(env.run_defib(&["pause", "--reason", "moving racks", "--for", "1h"]).0, 0);
     let before = preserved_state(&env);
-    assert_eq!(before.1, 1, "{before:?}");
+    assert_eq!(before.kubelet_restarts, 1, "{before:?}");
 
     edit_config(&env, "mode: act", "mode: observe\ncanaries: [\"127.0.0.9:9\"]");
     let staging = "  - name: staging\n    nodes: [{ name: st1, address: 127.0.0.2 }]\n";
-    std::fs::write(env.path_in_temp_dir("defib.yaml"), read_file(&env.path_in_temp_dir("defib.yaml")) + staging)
-        .unwrap();
+    env.append_config(staging);
     let (code, stdout, stderr) = env.run_defib(&["reload"]);
     assert_eq!(code, 0, "{stdout}{stderr}");
     for change in ["mode: act → observe", "canaries: not set → [127.0.0.9:9]", "clusters.staging: not set → "] {
@@ -95,17 +95,17 @@ fn reload_applies_all_changes_and_preserves_ages_limits_and_pauses() {
     let (head, _) = original.split_once("  - name: prod").unwrap();
     std::fs::write(env.path_in_temp_dir("defib.yaml"), format!("{head}{staging}")).unwrap();
     daemon.signal(Signal::SIGHUP);
-    wait_until("only staging is watched", || {
+    wait_until("only staging is monitored", || {
         env.run_defib_json(&["status", "--output", "json"]).1["clusters"]
             .as_array()
             .is_some_and(|clusters| clusters.len() == 1)
     });
     std::fs::write(env.path_in_temp_dir("defib.yaml"), original).unwrap();
     assert_eq!(env.run_defib(&["reload"]).0, 0);
-    wait_until("the outage is known again", || !preserved_state(&env).0.is_empty());
+    wait_until("the outage is detected again", || !preserved_state(&env).finding_start_times.is_empty());
     let after = preserved_state(&env);
-    assert_eq!((after.1, after.2), (before.1, before.2));
-    assert_eq!(daemon.terminate().1, 0);
+    assert_eq!((after.kubelet_restarts, after.pauses), (before.kubelet_restarts, before.pauses));
+    assert_eq!(daemon.terminate_for_exit_code(), 0);
 }
 
 #[test]
@@ -156,7 +156,7 @@ fn invalid_file_changes_nothing_and_every_error_has_its_line() {
         assert!(code == 3 && stderr.contains(part), "{code}: {stderr}");
         assert!(stderr.contains("the configuration was not reloaded") && is_unchanged(), "{stderr}");
     }
-    assert_eq!(daemon.terminate().1, 0);
+    assert_eq!(daemon.terminate_for_exit_code(), 0);
 }
 
 #[test]
@@ -180,8 +180,8 @@ fn daemon_exits_with_its_terminal() {
         .stdin(Stdio::piped())
         .stdout(Stdio::null());
     let terminal = ChildGuard(terminal.spawn().unwrap());
-    wait_until("it runs", || env.run_defib(&["status"]).1.contains("\nAutomatic repairs "));
+    wait_until("the daemon runs", || env.run_defib(&["status"]).1.contains("\nAutomatic repairs "));
     terminal.signal(Signal::SIGKILL);
-    wait_until("it has ended", || defib_journal::writer_pid(&env.journal_dir()).is_none());
+    wait_until("the daemon exits", || defib_journal::writer_pid(&env.journal_dir()).is_none());
     assert_eq!(count_in_history(&env, "shut down (SIGHUP)"), 1);
 }

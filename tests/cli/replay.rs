@@ -1,4 +1,5 @@
-//! Replays flight recordings that the binary wrote through the engine.
+//! Tests `defib replay`, which feeds an incident's recording through the engine again. In its JSON output, `then` is
+//! the recorded decision, `now` the replayed one, and `held` lists the checks that blocked a repair.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -13,10 +14,10 @@ fn run(arguments: &[&str]) -> (i32, String, String) {
 }
 
 /// Returns the recordings of a rehearsal, ordered by incident.
-fn recordings(dir: &Path, story: &str) -> Vec<PathBuf> {
+fn recordings(dir: &Path, scenario: &str) -> Vec<PathBuf> {
     let journal = dir.join("journal");
     let (code, stdout, stderr) =
-        run(&["rehearse", story, "--speed", "max", "--journal", &journal.display().to_string(), "--output", "json"]);
+        run(&["rehearse", scenario, "--speed", "max", "--journal", &journal.display().to_string(), "--output", "json"]);
     assert_eq!(code, 0, "{stdout}{stderr}");
     let entries = std::fs::read_dir(journal.join("recordings")).unwrap();
     let mut files: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
@@ -63,7 +64,7 @@ fn replay_reproduces_the_recording_and_reports_differences() {
     let text = std::fs::read_to_string(file).unwrap();
     let lines: Vec<&str> = text.split_inclusive('\n').collect();
     for order in [&[0, 2, 3][..], &[0, 1, 1, 2, 3], &[0, 2, 1, 3]] {
-        let changed: String = order.iter().map(|at| lines[*at]).chain(lines[4..].iter().copied()).collect();
+        let changed: String = order.iter().map(|index| lines[*index]).chain(lines[4..].iter().copied()).collect();
         let file = dir.path().join("changed.recording");
         std::fs::write(&file, changed).unwrap();
         let (code, _, stderr) = run(&["replay", &file.display().to_string()]);
@@ -83,7 +84,7 @@ fn replay_reproduces_the_recording_and_reports_differences() {
 fn earlier_action_is_reported_with_its_recorded_blocker() {
     let dir = tempfile::tempdir().unwrap();
     let file = recordings(dir.path(), "hang-apiserver").remove(0);
-    // The journal says nothing about a playbook while its finding is young, but the replay still reports what blocked
+    // The journal says nothing about a playbook while its finding is new, but the replay still reports what blocked
     // it. The preflight completes at the next recorded run of its slowest probe, because a recording holds no other
     // results.
     let short_wait_args = ["--set", "restart-apiserver.for=1s"];
@@ -91,7 +92,7 @@ fn earlier_action_is_reported_with_its_recorded_blocker() {
     let Value::Object(differs) = &report["differs"] else { panic!("{report:#}") };
     assert_eq!((code, &differs["now"]["act"]["playbook"]), (1, &Value::from("restart-apiserver")), "{report:#}");
     assert!(differs["now"]["passed"].as_array().is_some_and(|passed| passed.len() > 5), "{report:#}");
-    // How long the finding had been open depends on the model's randomness.
+    // How long the finding had been open depends on the simulation's randomness.
     let blocker = differs["then"]["held"]
         .as_array()
         .filter(|blocker| blocker.len() == 1)
@@ -118,8 +119,8 @@ fn earlier_action_is_reported_with_its_recorded_blocker() {
     let (_, text, _) = run(&["playbook", "show", "restart-apiserver"]);
     let new = text.replace("name: restart-apiserver", "name: mine").replace("for: 30s", "for: 1s");
     std::fs::write(custom_dir.join("mine.yaml"), new).unwrap();
-    let elsewhere = text.replace("finding: apiserver-hung", "finding: apiserver-not-ready");
-    std::fs::write(custom_dir.join("restart-apiserver.yaml"), elsewhere).unwrap();
+    let with_other_trigger = text.replace("finding: apiserver-hung", "finding: apiserver-not-ready");
+    std::fs::write(custom_dir.join("restart-apiserver.yaml"), with_other_trigger).unwrap();
     let (code, report) = replay(&file, &["--playbooks", &custom_dir.display().to_string(), "--arm", "mine"]);
     let differs = &report["differs"];
     assert_eq!((code, &differs["now"]["act"]["playbook"]), (1, &Value::from("mine")), "{report:#}");
@@ -172,7 +173,7 @@ fn overrides_that_fail_the_lint_are_rejected() {
     }
     let both = ["--set", "restart-kubelet.per-cluster=1 per 6h", "--set", "restart-kubelet.per-node=1 per 6h"];
     let (code, _, stderr) = run(&[&["replay", &file], &both[..]].concat());
-    assert!(code < 2, "they are right together: {stderr}");
+    assert!(code < 2, "the two overrides are valid together: {stderr}");
 }
 
 #[test]

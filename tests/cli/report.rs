@@ -9,7 +9,7 @@ use defib_engine::time::UnixMs;
 use defib_journal::{Journal, RecordBody, UnsavedRecord, WriteBatch};
 use serde_json::{Value, json};
 
-use super::{exit_code_stdout_stderr, isolated_defib_command};
+use super::{collapse_whitespace, exit_code_stdout_stderr, isolated_defib_command};
 
 /// Runs a rehearsal, and returns its journal in a new directory.
 fn journal_of_simulated_outage(dir: &Path, arguments: &[&str]) -> PathBuf {
@@ -37,7 +37,7 @@ fn run_json(journal: &Path, arguments: &[&str]) -> Value {
 #[test]
 fn report_summarizes_the_outage() {
     let dir = tempfile::tempdir().unwrap();
-    let starved = [
+    let cpu_starvation_summary = [
         "# Incident I-1 in cluster model on 2026-02-17: outage",
         "- Outage of 11 seconds",
         "\"The Kubernetes API is down because etcd has lost quorum\"",
@@ -45,7 +45,7 @@ fn report_summarizes_the_outage() {
         "- defib ran prioritise-control-plane on cp1, cp2 and cp3; reset-frozen-vm on cp3 (all runs succeeded).",
         "- The incident was resolved by 00:14:",
     ];
-    let waiting = [
+    let back_off_summary = [
         "# Incident I-1 in cluster model on 2026-02-17: outage",
         "- Outage of 5 minutes 57 seconds",
         "\"The Kubernetes API is unreachable at 192.0.2.100:6443 because etcd has lost quorum\"",
@@ -53,13 +53,13 @@ fn report_summarizes_the_outage() {
         "- defib ran restart-kubelet on cp2 (the run succeeded).",
         "- The cluster had not fully recovered when the journal ended at 00:17:15 UTC. The API is up, but",
     ];
-    for (scenario, summary) in [("incident-a", starved), ("back-off", waiting)] {
+    for (scenario, summary) in [("incident-a", cpu_starvation_summary), ("back-off", back_off_summary)] {
         let journal = journal_of_simulated_outage(dir.path(), &[scenario]);
         let (code, stdout, stderr) = defib(&journal, &["report", "I-1"]);
         assert_eq!((code, stderr.as_str()), (0, ""));
-        let first = stdout.split("\n## ").next().unwrap().split_whitespace().collect::<Vec<_>>().join(" ");
+        let first_section = collapse_whitespace(stdout.split("\n## ").next().unwrap());
         for expected in summary {
-            assert!(first.contains(expected), "{expected}: {stdout}");
+            assert!(first_section.contains(expected), "{expected}: {stdout}");
         }
         let (code, stdout, _) = defib(&journal, &["evidence", "I-1"]);
         assert!(code == 0 && stdout.starts_with("SIMULATION: ") && stdout.contains("NEXT  defib replay "), "{stdout}");
@@ -70,7 +70,7 @@ fn report_summarizes_the_outage() {
 fn a_slow_disk_is_the_cause_and_its_failed_requests_are_not_denied() {
     let dir = tempfile::tempdir().unwrap();
     let journal = journal_of_simulated_outage(dir.path(), &["slow-disk"]);
-    let stdout = defib(&journal, &["report"]).1.split_whitespace().collect::<Vec<_>>().join(" ");
+    let stdout = collapse_whitespace(&defib(&journal, &["report"]).1);
     assert!(stdout.contains("- Root cause: etcd on cp1 has high disk latency."), "{stdout}");
     assert!(stdout.contains("requests repeatedly failed") && !stdout.contains("remained available"), "{stdout}");
 }
@@ -122,15 +122,16 @@ fn every_statement_cites_existing_rows() {
 
 /// Writes a journal with an incident `I-1` in each of these clusters.
 fn write_journal(dir: &Path, clusters: &[&str]) {
-    let node = |number: usize, name: &str| {
+    let cluster_entry = |number: usize, name: &str| {
         format!("  - {{ name: {name}, nodes: [{{ name: {name}1, address: 192.0.2.{number} }}] }}\n")
     };
-    let nodes: String = ["prod", "lab"].iter().enumerate().map(|(number, name)| node(number + 1, name)).collect();
-    std::fs::write(dir.join("defib.yaml"), format!("journal: journal\nclusters:\n{nodes}")).unwrap();
+    let cluster_entries: String =
+        ["prod", "lab"].iter().enumerate().map(|(number, name)| cluster_entry(number + 1, name)).collect();
+    std::fs::write(dir.join("defib.yaml"), format!("journal: journal\nclusters:\n{cluster_entries}")).unwrap();
     let journal = Journal::open(&dir.join("journal"), UnixMs(0)).unwrap().journal;
     let body = json!({"incident": "I-1", "state": "open", "root": "vip-lost", "root_scope": "cluster", "text": "new"});
-    let record = |(at, cluster): (usize, &&str)| UnsavedRecord {
-        at_ms: 1_000 * i64::try_from(at).unwrap(),
+    let record = |(index, cluster): (usize, &&str)| UnsavedRecord {
+        at_ms: 1_000 * i64::try_from(index).unwrap(),
         cluster: (*cluster).to_owned(),
         body: RecordBody::from_columns("incident", &body),
     };
@@ -196,8 +197,11 @@ fn history_shows_undo_commands_hides_blockers_and_notes_truncation() {
         let label = |line: &str| Some(line.strip_prefix("  ")?.split_whitespace().nth(1)?.to_owned());
         (text.lines().filter_map(label).collect::<Vec<_>>(), text.matches("undo with `qm set").count(), notes)
     };
-    let (labels, undo, notes) = history(&[]);
-    assert!(undo == 3 && !labels.contains(&"blocked".to_owned()) && notes.contains("`--blocks`"), "{labels:?} {notes}");
+    let (labels, undo_count, notes) = history(&[]);
+    assert!(
+        undo_count == 3 && !labels.contains(&"blocked".to_owned()) && notes.contains("`--blocks`"),
+        "{labels:?} {notes}"
+    );
 
     let (all_labels, _, notes) = history(&["--blocks", "--limit", "1000"]);
     assert!(all_labels.contains(&"blocked".to_owned()) && notes.is_empty(), "{all_labels:?} {notes}");
@@ -205,8 +209,11 @@ fn history_shows_undo_commands_hides_blockers_and_notes_truncation() {
     assert!(labels.len() == 5 && notes.contains(&format!("the last 5 of {} entries", all_labels.len())), "{notes}");
     assert_eq!(history(&["--blocks", "--limit", &all_labels.len().to_string()]).2, "");
 
-    let (labels, undo, _) = history(&["--actions"]);
-    assert!(undo == 3 && labels.iter().all(|label| ["decision", "action", "run"].contains(&&**label)), "{labels:?}");
+    let (labels, undo_count, _) = history(&["--actions"]);
+    assert!(
+        undo_count == 3 && labels.iter().all(|label| ["decision", "action", "run"].contains(&&**label)),
+        "{labels:?}"
+    );
     let has_blocker_rows = |flags: &[&str]| {
         let history = run_json(&journal, &[&["history"], flags].concat());
         history["records"].as_array().unwrap().iter().any(|row| row["kind"] == "hold")

@@ -18,9 +18,9 @@ use serde_json::{Value, json};
 
 pub(super) const ADMIN_TOKEN: &str = "token-of-the-admin";
 pub(super) const RBAC_API: &str = "/apis/rbac.authorization.k8s.io/v1";
-const REQUESTS_PATH: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
+const CSR_PATH: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 /// The `--cluster-signing-duration`.
-const MAX_DAYS: u64 = 90;
+const MAX_VALIDITY_DAYS: u64 = 90;
 
 /// What happens to a CertificateSigningRequest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -192,7 +192,7 @@ impl ClusterState {
                 assert!(self.objects.insert(path, body.clone()).is_none(), "{body} already exists");
                 Some(body)
             }
-            "PUT" if path.starts_with(REQUESTS_PATH) => return self.approve(path, body),
+            "PUT" if path.starts_with(CSR_PATH) => return self.approve(path, body),
             "PUT" => self.objects.insert(path.to_owned(), body),
             "DELETE" => self.objects.remove(path),
             _ => self.read_object(path.split('?').next().unwrap()),
@@ -239,7 +239,7 @@ impl ClusterState {
         let request = STANDARD.decode(spec["request"].as_str().unwrap()).unwrap();
         assert!(!String::from_utf8_lossy(&request).contains("PRIVATE KEY"));
         std::fs::write(self.pki_dir.join("client.csr"), request).unwrap();
-        let days = MAX_DAYS.min(spec["expirationSeconds"].as_u64().unwrap() / 86_400);
+        let days = MAX_VALIDITY_DAYS.min(spec["expirationSeconds"].as_u64().unwrap() / 86_400);
         let signer = format!("-CA {ca}.crt -CAkey {ca}.key -set_serial {} -days {days}", self.writes.len());
         openssl(&self.pki_dir, &format!("x509 -req -in client.csr {signer} -extfile client.ext -out client.crt"));
         json!(STANDARD.encode(std::fs::read(self.pki_dir.join("client.crt")).unwrap()))

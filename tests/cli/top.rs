@@ -9,11 +9,11 @@ use std::sync::{Arc, Mutex};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::fake_cluster::{FakeCluster, NODE_HOSTS};
+use super::fake_cluster::{FakeCluster, NODE_LAST_OCTETS};
 use super::{ChildGuard, CliTestEnv, DEFIB_BIN, read_file, wait_until};
 
 /// Runs `defib top`, and saves the terminal's settings before and after.
-const SESSION: &str = "stty cols 80 rows 24; tty > tty; stty -g > before; \
+const SESSION_SCRIPT: &str = "stty cols 80 rows 24; tty > tty; stty -g > before; \
     sh -c 'echo $$ > pid; exec \"$DEFIB\" top'; echo $? > code; stty -g > after";
 
 struct Pty<'a> {
@@ -23,14 +23,14 @@ struct Pty<'a> {
 }
 
 impl Pty<'_> {
-    fn open<'a>(stage: &'a CliTestEnv, no_color: &str) -> Pty<'a> {
-        Pty::open_in(stage.temp_dir.path(), no_color)
+    fn open<'a>(env: &'a CliTestEnv, no_color: &str) -> Pty<'a> {
+        Pty::open_in(env.temp_dir.path(), no_color)
     }
 
     /// `dir` is the working directory and the home directory.
     fn open_in<'a>(dir: &'a Path, no_color: &str) -> Pty<'a> {
         let mut command = Command::new("script");
-        command.args(["--quiet", "--command", SESSION, "/dev/null"]).current_dir(dir);
+        command.args(["--quiet", "--command", SESSION_SCRIPT, "/dev/null"]).current_dir(dir);
         command.env("HOME", dir).env_remove("KUBECONFIG").env_remove("XDG_CACHE_HOME");
         command.envs([("DEFIB", DEFIB_BIN), ("SHELL", "/bin/sh"), ("TERM", "xterm"), ("NO_COLOR", no_color)]);
         let mut script = ChildGuard(
@@ -87,10 +87,10 @@ impl Pty<'_> {
 
     /// Asserts exit code 0 and restored terminal settings. Returns all output.
     fn assert_clean_exit(mut self) -> String {
-        wait_until("it ends", || self.script.0.try_wait().unwrap().is_some());
+        wait_until("the command exits", || self.script.0.try_wait().unwrap().is_some());
         let file = |name: &str| read_file(&self.dir.join(name));
         assert_eq!((file("code").trim(), file("after")), ("0", file("before")));
-        wait_until("the cursor and the first screen are back", || self.received().ends_with("\x1b[?25h\x1b[?1049l"));
+        wait_until("the cursor and the main screen are restored", || self.received().ends_with("\x1b[?25h\x1b[?1049l"));
         self.received()
     }
 }
@@ -100,43 +100,43 @@ fn top_follows_a_daemon_restart_and_restores_the_terminal() {
     if !defib_harness::has_program_or_skip("script") {
         return;
     }
-    let stage = CliTestEnv::with_outage();
-    let mut pty = Pty::open(&stage, "");
+    let env = CliTestEnv::with_outage();
+    let mut pty = Pty::open(&env, "");
     pty.await_text("defib is not running");
-    let daemon = stage.start_daemon();
+    let daemon = env.start_daemon();
     pty.await_text("✗ OUTAGE  prod for ");
     wait_until("the keys are in the last row", || pty.rows()[23].ends_with("q quit"));
-    let tty = read_file(&stage.path_in_temp_dir("tty"));
+    let tty = read_file(&env.path_in_temp_dir("tty"));
     assert!(Command::new("stty").args(["-F", tty.trim(), "cols", "120", "rows", "40"]).status().unwrap().success());
-    wait_until("it fills the larger terminal", || pty.rows()[39].chars().count() == 119);
+    wait_until("top fills the larger terminal", || pty.rows()[39].chars().count() == 119);
     pty.send_keys("3");
     pty.await_text("Z finding ");
     daemon.terminate();
     pty.await_text("STALE: last updated ");
-    let _daemon = stage.start_daemon();
+    let _daemon = env.start_daemon();
     pty.await_text("● live");
     pty.send_keys("q");
     assert!(pty.assert_clean_exit().contains(";31m"), "an outage is red");
 }
 
 #[test]
-fn top_restores_the_terminal_after_ctrl_c_and_signals_and_honours_no_color() {
+fn top_restores_the_terminal_after_ctrl_c_and_signals_and_honors_no_color() {
     if !defib_harness::has_program_or_skip("script") {
         return;
     }
-    let stage = CliTestEnv::with_outage();
-    let _daemon = stage.start_daemon();
+    let env = CliTestEnv::with_outage();
+    let _daemon = env.start_daemon();
     for signal in [None, Some(Signal::SIGTERM), Some(Signal::SIGQUIT)] {
-        let mut pty = Pty::open(&stage, "1");
+        let mut pty = Pty::open(&env, "1");
         pty.await_text("OUTAGE");
         match signal {
             Some(signal) => {
-                kill(Pid::from_raw(read_file(&stage.path_in_temp_dir("pid")).trim().parse().unwrap()), signal).unwrap()
+                kill(Pid::from_raw(read_file(&env.path_in_temp_dir("pid")).trim().parse().unwrap()), signal).unwrap()
             }
             None => pty.send_keys("\x03"),
         }
         let received = pty.assert_clean_exit();
-        assert!(!(31..=36).any(|colour| received.contains(&format!(";{colour}m"))), "{received:?}");
+        assert!(!(31..=36).any(|color| received.contains(&format!(";{color}m"))), "{received:?}");
     }
 }
 
@@ -149,7 +149,7 @@ fn top_with_only_a_kubeconfig_monitors_the_cluster_itself() {
     let home = cluster.home.path().to_owned();
     let mut pty = Pty::open_in(&home, "");
     pty.await_text("✓ HEALTHY  prod");
-    cluster.stop_apiservers(&[NODE_HOSTS[2]]);
+    cluster.stop_apiservers(&[NODE_LAST_OCTETS[2]]);
     pty.await_text("DEGRADED  prod");
     pty.send_keys("3");
     pty.await_text("Z finding ");

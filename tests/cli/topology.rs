@@ -13,8 +13,13 @@ const READY: (u16, &str) = (200, "ok");
 const DATASTORE_FAILS: (u16, &str) = (500, "[+]ping ok\n[-]etcd failed: reason withheld\nreadyz check failed\n");
 
 /// Starts an API server on 127.0.0.1 with this version and this response to `/readyz`. Returns a configuration in
-/// which it is the API server of the cluster with these keys.
-fn cluster_with_apiserver(version: &str, readyz: (u16, &'static str), etcd_port: u16, keys: &str) -> CliTestEnv {
+/// which it is the API server of the cluster that `cluster_yaml` describes.
+fn cluster_with_apiserver(
+    version: &str,
+    readyz: (u16, &'static str),
+    etcd_port: u16,
+    cluster_yaml: &str,
+) -> CliTestEnv {
     let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     let key = rustls::pki_types::PrivateKeyDer::Pkcs8(identity.signing_key.serialize_der().into());
     let config = rustls::ServerConfig::builder().with_no_client_auth();
@@ -32,7 +37,7 @@ fn cluster_with_apiserver(version: &str, readyz: (u16, &'static str), etcd_port:
     let env = CliTestEnv { temp_dir: tempfile::tempdir().unwrap(), daemon_port: reserve_port() };
     let text = format!(
         "clusters:\n  - name: prod\n    ports: {{ apiserver: {port}, etcd: {etcd_port} }}\n    \
-         kubernetes: {{ ca: tls.crt, certificate: tls.crt, key: tls.key }}\n    {keys}\n"
+         kubernetes: {{ ca: tls.crt, certificate: tls.crt, key: tls.key }}\n    {cluster_yaml}\n"
     );
     let files =
         [("defib.yaml", text), ("tls.crt", identity.cert.pem()), ("tls.key", identity.signing_key.serialize_pem())];
@@ -92,8 +97,8 @@ const SINGLE_NODE: &str = "nodes: [{ name: cp1, address: 127.0.0.1 }]";
 fn sql_cluster_has_no_etcd_probe_row_or_hint() {
     let etcd_port = reserve_port();
     let etcd = TcpListener::bind(("127.0.0.1", etcd_port)).unwrap();
-    let keys = format!("datastore: sql\n    {SINGLE_NODE}");
-    let env = cluster_with_apiserver("v1.34.1+k3s1", READY, etcd_port, &keys);
+    let cluster_yaml = format!("datastore: sql\n    {SINGLE_NODE}");
+    let env = cluster_with_apiserver("v1.34.1+k3s1", READY, etcd_port, &cluster_yaml);
     let (code, screen, _) = env.run_defib(&["check"]);
     assert!(code == 0 && screen.contains("HEALTHY") && !screen.contains("etcd"), "{screen}");
     let (_, audit, _) = env.run_defib(&["audit"]);

@@ -23,7 +23,7 @@ fn watch_prints_a_line_per_change_until_the_pipe_closes() {
     assert!(changes.any(|status| status["clusters"].is_null()));
     drop(changes);
     let _daemon = env.start_daemon();
-    super::wait_until("it ends", || watch.0.try_wait().unwrap().is_some());
+    super::wait_until("the command exits", || watch.0.try_wait().unwrap().is_some());
 }
 
 #[test]

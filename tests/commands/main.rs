@@ -3,7 +3,7 @@
 //! Each command runs in its own namespaces, against a closed loopback port. The only error allowed is *no connection*.
 //! Requires root. `tests/e2e` runs the read-only commands on a real cluster.
 
-#![expect(clippy::unwrap_used, reason = "a test says what went wrong by panicking")]
+#![expect(clippy::unwrap_used, reason = "tests report failures by panicking")]
 
 mod printed_commands;
 mod sandbox;
@@ -46,18 +46,16 @@ fn validate(sandbox: &CommandSandbox, args: &[String]) -> Result<(), String> {
         return Err(format!("{url}: an IPv6 address in a URL needs brackets"));
     }
     let (code, output) = sandbox.run(args);
-    let unconnected = CONNECTION_ERRORS
+    let failed_to_connect = CONNECTION_ERRORS
         .iter()
         .filter(|(name, _)| *name == program)
         .flat_map(|(_, messages)| *messages)
         .any(|message| output.contains(message));
-    match (program, code) {
-        (_, 0) => Ok(()),
-        // No line matches.
-        ("grep", 1) => Ok(()),
-        _ if unconnected => Ok(()),
-        _ => Err(format!("exit code {code}: {}", output.trim())),
+    let grep_found_nothing = program == "grep" && code == 1;
+    if code == 0 || grep_found_nothing || failed_to_connect {
+        return Ok(());
     }
+    Err(format!("exit code {code}: {}", output.trim()))
 }
 
 #[test]
@@ -91,7 +89,7 @@ fn every_printed_command_is_accepted_by_its_binary() {
 
 #[test]
 fn every_path_and_unit_of_k3s_rke2_and_k0s_is_in_their_sources() {
-    let steps = printed_commands::steps_of_all_environments();
+    let steps = printed_commands::suggested_steps_of_all_rules();
     let code = steps.keys().flat_map(|step| step.split('`').skip(1).step_by(2));
     let words = code.flat_map(|code| code.split([' ', '=', ':', ';', '(']));
     let unknown: BTreeSet<&str> = words.filter(|word| synopses::is_unknown_distribution_name(word)).collect();

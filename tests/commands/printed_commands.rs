@@ -1,4 +1,4 @@
-//! Extracts the commands from the rules, defib's other texts and the documents, and fills in their placeholders.
+//! Extracts the commands from the diagnosis rules, other messages and the docs, and fills in their placeholders.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -77,18 +77,17 @@ pub(crate) fn command_lines_with_origin() -> BTreeMap<String, String> {
         }
     };
     for address in ["127.0.0.1", "::1", "localhost"] {
-        let at = Some(address);
-        let both = format!("{address},{address}");
+        let address_list = format!("{address},{address}");
         let vars = TemplateVars {
             node: Some("cp1"),
-            node_address: at,
-            control_plane_addresses: Some(&both),
-            ready_node_address: at,
-            vip_holder_address: at,
-            vip: at,
+            node_address: Some(address),
+            control_plane_addresses: Some(&address_list),
+            ready_node_address: Some(address),
+            vip_holder_address: Some(address),
+            vip: Some(address),
             ..TemplateVars::default()
         };
-        for (step, rule_name) in &steps_of_all_environments() {
+        for (step, rule_name) in &suggested_steps_of_all_rules() {
             quoted_spans(&vars.render(step), '`').for_each(|text| add(text, address, rule_name));
         }
         for step in ClusterEnvironment::all().into_iter().flat_map(ClusterEnvironment::restore_steps) {
@@ -99,7 +98,7 @@ pub(crate) fn command_lines_with_origin() -> BTreeMap<String, String> {
     for file in ["src", "docs", "README.md"].iter().flat_map(|top| walk_files(&root.join(top))) {
         let name = file.strip_prefix(root).unwrap().display().to_string();
         let text = std::fs::read_to_string(&file).unwrap_or_default();
-        let texts = match file.extension().and_then(|end| end.to_str()) {
+        let texts = match file.extension().and_then(|extension| extension.to_str()) {
             Some("rs") if !name.contains("tests") && !has_rule_steps(&name) => extract_from_source(&text),
             // The reference is generated from the rules.
             Some("md") if !name.starts_with("docs/reference") => extract_from_document(&text),
@@ -111,7 +110,7 @@ pub(crate) fn command_lines_with_origin() -> BTreeMap<String, String> {
 }
 
 /// Returns every step that a rule can show, with the name of one such rule.
-pub(crate) fn steps_of_all_environments() -> BTreeMap<&'static str, &'static str> {
+pub(crate) fn suggested_steps_of_all_rules() -> BTreeMap<&'static str, &'static str> {
     let mut steps = BTreeMap::new();
     for environment in ClusterEnvironment::all() {
         for rule in diagnosis::ALL_RULES {

@@ -52,9 +52,9 @@ impl CommandSandbox {
             "defib" if args.get(1) == Some(&"help") => {}
             // defib parses every argument before this one. `tests/cli` runs its commands.
             "defib" => args.push("--help"),
-            // It would try to connect for minutes.
+            // etcdctl would try to connect for minutes.
             "etcdctl" => args.push("--command-timeout=1s"),
-            // It tries again for up to two minutes, and logs why each try fails only at this level.
+            // kubeadm retries for up to two minutes, and logs why each attempt fails only at this level.
             "kubeadm" => args.push("--v=9"),
             _ => {}
         }
@@ -65,7 +65,8 @@ impl CommandSandbox {
         (if code == 0 && args[0] != "defib" && output.contains("Usage:") { 2 } else { code }, output)
     }
 
-    fn run_in_namespaces(&self, files: &str, args: &[&str], accept_marker: Option<&str>) -> (i32, String) {
+    /// `files_mode` is `keep` to preserve the command's changes to the sandbox files, or `copy` to discard them.
+    fn run_in_namespaces(&self, files_mode: &str, args: &[&str], accept_marker: Option<&str>) -> (i32, String) {
         let mut command = Command::new("unshare");
         command.args([
             "--net",
@@ -78,7 +79,7 @@ impl CommandSandbox {
             "--propagation",
             "private",
         ]);
-        command.args(["bash", "-euc", include_str!("enter.sh"), files]).args(args).current_dir(self.0.path());
+        command.args(["bash", "-euc", include_str!("enter.sh"), files_mode]).args(args).current_dir(self.0.path());
         let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
         let mut output = String::new();
         for line in BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok) {

@@ -113,20 +113,20 @@ pub(crate) fn validate_against_synopsis(args: &[String]) -> Result<(), String> {
         rest = flags
             .iter()
             .find_map(|flag| strip_synopsis_prefix(flag, rest))
-            .ok_or(format!("it does not take {rest:?}"))?;
+            .ok_or(format!("unexpected arguments {rest:?}"))?;
     }
     Ok(())
 }
 
-/// If the arguments begin with `form`, returns the rest.
-fn strip_synopsis_prefix<'a>(form: &str, args: &'a [String]) -> Option<&'a [String]> {
-    let (head, rest) = args.split_at_checked(form.split(' ').count())?;
-    let matches = |(form, arg): (&str, &String)| match form.split_once("..") {
+/// If the arguments begin with `pattern`, returns the rest.
+fn strip_synopsis_prefix<'a>(pattern: &str, args: &'a [String]) -> Option<&'a [String]> {
+    let (head, rest) = args.split_at_checked(pattern.split(' ').count())?;
+    let matches = |(pattern, arg): (&str, &String)| match pattern.split_once("..") {
         Some((min, max)) => {
             arg.parse::<u64>().is_ok_and(|number| (min.parse().unwrap()..=max.parse().unwrap()).contains(&number))
         }
-        None if form == "TEXT" => !arg.starts_with('-'),
-        None => form.split('|').any(|choice| choice == arg),
+        None if pattern == "TEXT" => !arg.starts_with('-'),
+        None => pattern.split('|').any(|choice| choice == arg),
     };
-    form.split(' ').zip(head).all(matches).then_some(rest)
+    pattern.split(' ').zip(head).all(matches).then_some(rest)
 }

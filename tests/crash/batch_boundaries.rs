@@ -1,4 +1,7 @@
 //! kill −9 before and after every batch that a run writes, and a write-ahead log cut at every frame.
+//!
+//! `run_daemon_process` takes the crash point, the virtual start time and the duration, and returns the fatal signal.
+//! A reservation (step intent) is the journal row that is written before a repair step runs.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -26,47 +29,48 @@ fn kill_at_every_batch_repeats_nothing_and_keeps_limits() {
         let mut survived = 0;
         for moment in ["before", "after"] {
             let dir = tempfile::tempdir().unwrap();
-            let crash = format!("{moment}:{batch}");
-            if run_daemon_process(dir.path(), &crash, 0, FIRST_PROCESS_DURATION_S).is_none() {
+            let crash_point = format!("{moment}:{batch}");
+            if run_daemon_process(dir.path(), &crash_point, 0, FIRST_PROCESS_DURATION_S).is_none() {
                 survived += 1;
                 continue;
             }
             boundaries += 1;
-            assert_invariants(dir.path(), &crash);
+            assert_invariants(dir.path(), &crash_point);
             // Killed again right after its start, while it writes the recovered state.
             assert_eq!(
                 run_daemon_process(dir.path(), "after:1", FIRST_PROCESS_DURATION_S, FIRST_PROCESS_DURATION_S),
                 KILLED_BY_SIGKILL,
-                "{crash}"
+                "{crash_point}"
             );
-            assert_invariants(dir.path(), &crash);
+            assert_invariants(dir.path(), &crash_point);
             assert_eq!(
                 run_daemon_process(dir.path(), "nowhere", 2 * FIRST_PROCESS_DURATION_S, SECOND_PROCESS_DURATION_S),
                 None,
-                "{crash}"
+                "{crash_point}"
             );
-            assert_invariants(dir.path(), &crash);
-            assert!(step_outcomes(dir.path()).iter().all(Option::is_some), "{crash}: what was open is settled");
+            assert_invariants(dir.path(), &crash_point);
+            assert!(step_outcomes(dir.path()).iter().all(Option::is_some), "{crash_point}: every step has an outcome");
         }
         if survived == 2 {
-            assert!(boundaries >= 10, "only {boundaries} boundaries in a run that falls ill and acts");
+            assert!(boundaries >= 10, "only {boundaries} boundaries in a run with a fault and a repair");
             return;
         }
     }
     panic!("a run writes more than {MAX_BATCHES} batches");
 }
 
-/// Asserts the invariants: the journal is readable; every call was reserved first, once; at most two per hour.
-fn assert_invariants(dir: &Path, crash: &str) {
+/// Asserts the invariants: the journal is readable; every step was reserved first, once; at most two per hour.
+fn assert_invariants(dir: &Path, crash_point: &str) {
     let intents = JournalReader::open(&dir.join("journal")).unwrap().recent_step_intents(100).unwrap();
-    assert_eq!(intents.unreadable_rows.count, 0, "{crash}");
-    assert!(intents.rows.len() <= 2, "{crash}: {} reservations within an hour", intents.rows.len());
+    assert_eq!(intents.unreadable_rows.count, 0, "{crash_point}");
+    assert!(intents.rows.len() <= 2, "{crash_point}: {} reservations within an hour", intents.rows.len());
     let reserved: BTreeSet<String> = intents.rows.iter().map(|intent| intent.step_id.clone()).collect();
-    let called = std::fs::read_to_string(dir.join("calls")).unwrap_or_default();
-    let steps: Vec<String> = called.lines().map(|line| line.split(' ').next().unwrap_or_default().to_owned()).collect();
+    let executed_steps = std::fs::read_to_string(dir.join("calls")).unwrap_or_default();
+    let steps: Vec<String> =
+        executed_steps.lines().map(|line| line.split(' ').next().unwrap_or_default().to_owned()).collect();
     let distinct: BTreeSet<String> = steps.iter().cloned().collect();
-    assert_eq!(distinct.len(), steps.len(), "{crash}: a step was carried out twice: {called}");
-    assert!(distinct.is_subset(&reserved), "{crash}: a step was carried out that nobody reserved: {called}");
+    assert_eq!(distinct.len(), steps.len(), "{crash_point}: a step ran twice: {executed_steps}");
+    assert!(distinct.is_subset(&reserved), "{crash_point}: a step ran without a reservation: {executed_steps}");
 }
 
 #[test]
@@ -75,12 +79,13 @@ fn a_pause_that_was_confirmed_outlives_every_crash() {
     for batch in 1..=MAX_BATCHES {
         let dir = tempfile::tempdir().unwrap();
         // Paused while the cluster is healthy; the fault begins at 311 s.
+        let pause_at_s = Some(200);
         let killed = run_daemon_with_operator_pause(
             dir.path(),
             &format!("after:{batch}"),
             0,
             FIRST_PROCESS_DURATION_S,
-            Some(200),
+            pause_at_s,
         );
         let acknowledged = dir.path().join("reply").exists();
         assert_eq!(run_daemon_process(dir.path(), "nowhere", FIRST_PROCESS_DURATION_S, FIRST_PROCESS_DURATION_S), None);
@@ -100,7 +105,7 @@ fn a_pause_that_was_confirmed_outlives_every_crash() {
 fn truncated_wal_opens_with_its_complete_transactions() {
     let temp = tempfile::tempdir().unwrap();
     let dir = temp.path().join("journal");
-    assert_eq!(run_daemon_process(temp.path(), "started", 0, FIRST_PROCESS_DURATION_S), KILLED_BY_SIGKILL);
+    assert_eq!(run_daemon_process(temp.path(), "after-step", 0, FIRST_PROCESS_DURATION_S), KILLED_BY_SIGKILL);
     let opened = Journal::open(&dir, UnixMs(START_UNIX_MS)).unwrap();
     for number in 0..20 {
         let record = engine_output_to_rows::new_daemon_wide_record(
@@ -138,5 +143,5 @@ fn truncated_wal_opens_with_its_complete_transactions() {
             previous = count;
         }
     }
-    assert_eq!(previous, 20, "the whole log holds them all");
+    assert_eq!(previous, 20, "the complete WAL has every record");
 }

@@ -3,10 +3,11 @@
 //! start repeats no step and resets no limit.
 //!
 //! Each case re-runs this test binary as a child with the real driver, engine and journal, in virtual time, and lets
-//! the child kill itself. Each call is one line in a file, synced to disk before anything else happens.
+//! the child kill itself. Each executed step is one line in a file, synced to disk before anything else happens.
+//! A reservation (step intent) is the journal row that is written before a step runs. It counts against the limits.
 
-#![expect(clippy::unwrap_used, reason = "a test says what went wrong by panicking")]
-#![expect(clippy::print_stdout, reason = "a child tells its parent what it found")]
+#![expect(clippy::unwrap_used, reason = "tests report failures by panicking")]
+#![expect(clippy::print_stdout, reason = "a child process reports to its parent on stdout")]
 
 mod batch_boundaries;
 mod random_kills;
@@ -44,23 +45,23 @@ const START_UNIX_MS: i64 = 1_700_000_000_000;
 enum CrashPoint {
     Nowhere,
     /// The reservation is on disk, and the engine has not been notified.
-    Durable,
+    AfterReservation,
     /// The step was carried out, its outcome is not written.
-    Started,
+    AfterStep,
     /// The batch of this number, from 1, is about to be handed to the journal.
-    Before(u64),
+    BeforeBatch(u64),
     /// The batch of this number is on disk, and the engine has not been notified.
-    After(u64),
+    AfterBatch(u64),
 }
 
 impl CrashPoint {
     fn parse(name: &str) -> CrashPoint {
         let number = |digits: &str| digits.parse().unwrap();
-        match name.split_once(':') {
-            Some(("before", batch)) => CrashPoint::Before(number(batch)),
-            Some(("after", batch)) => CrashPoint::After(number(batch)),
-            _ if name == "durable" => CrashPoint::Durable,
-            _ if name == "started" => CrashPoint::Started,
+        match name.split(':').collect::<Vec<_>>()[..] {
+            ["before", batch] => CrashPoint::BeforeBatch(number(batch)),
+            ["after", batch] => CrashPoint::AfterBatch(number(batch)),
+            ["after-reservation"] => CrashPoint::AfterReservation,
+            ["after-step"] => CrashPoint::AfterStep,
             _ => CrashPoint::Nowhere,
         }
     }
@@ -69,7 +70,7 @@ impl CrashPoint {
 /// The child's configuration from the environment; absent in the parent.
 struct ChildConfig {
     dir: PathBuf,
-    crash: CrashPoint,
+    crash_point: CrashPoint,
     starts_at_s: u64,
     run_duration_s: u64,
     /// When an operator pauses the cluster for an hour.
@@ -80,50 +81,50 @@ fn child_config() -> Option<ChildConfig> {
     let text = |name: &str| std::env::var(name).ok();
     Some(ChildConfig {
         dir: text("CRASH_FOLDER")?.into(),
-        crash: CrashPoint::parse(&text("CRASH_AT")?),
+        crash_point: CrashPoint::parse(&text("CRASH_AT")?),
         starts_at_s: text("CRASH_START_S")?.parse().unwrap(),
         run_duration_s: text("CRASH_RUN_S")?.parse().unwrap(),
         pauses_at_s: text("CRASH_PAUSE_S").map(|text| text.parse().unwrap()),
     })
 }
 
-fn die() -> ! {
+fn kill_self() -> ! {
     nix::sys::signal::kill(nix::unistd::Pid::this(), nix::sys::signal::Signal::SIGKILL).unwrap();
     unreachable!("SIGKILL cannot be survived")
 }
 
-struct CrashingPorts {
+struct CrashingIo {
     journal: Journal,
-    crash: CrashPoint,
+    crash_point: CrashPoint,
     dir: PathBuf,
-    batches: u64,
+    batch_count: u64,
     executed_steps_file: std::fs::File,
     batch_stored_channel: (Sender<EngineEvent>, Receiver<EngineEvent>),
     pending_events: Vec<EngineEvent>,
 }
 
-impl EngineIo for CrashingPorts {
+impl EngineIo for CrashingIo {
     fn write_journal_batch(&mut self, batch: JournalBatch) {
-        self.batches += 1;
-        if self.crash == CrashPoint::Before(self.batches) {
-            die();
+        self.batch_count += 1;
+        if self.crash_point == CrashPoint::BeforeBatch(self.batch_count) {
+            kill_self();
         }
-        let last = self.crash == CrashPoint::After(self.batches);
-        let crash = self.crash;
-        let intents = !batch.step_intents.is_empty();
+        let crash_after_batch = self.crash_point == CrashPoint::AfterBatch(self.batch_count);
+        let crash_point = self.crash_point;
+        let has_reservation = !batch.step_intents.is_empty();
         let sender = self.batch_stored_channel.0.clone();
         let cluster = batch.cluster.clone();
-        let id = batch.id;
+        let batch_id = batch.id;
         self.journal.append(engine_output_to_rows::to_write_batch(&batch, None), move |result| {
-            if (last || crash == CrashPoint::Durable && intents) && result.is_ok() {
-                die();
+            if (crash_after_batch || crash_point == CrashPoint::AfterReservation && has_reservation) && result.is_ok() {
+                kill_self();
             }
             let result = result.map_err(|error| error.to_string());
-            sender.send(EngineEvent::JournalBatchStored { cluster, batch_id: id, result }).unwrap();
+            sender.send(EngineEvent::JournalBatchStored { cluster, batch_id, result }).unwrap();
         });
         // Waits for the journal's thread, so that virtual time stands still during disk writes.
-        let answer = self.batch_stored_channel.1.recv().unwrap();
-        self.pending_events.push(answer);
+        let stored_event = self.batch_stored_channel.1.recv().unwrap();
+        self.pending_events.push(stored_event);
     }
 
     fn request_probe(&mut self, _: ProbeTarget, _: ProbeKind) {}
@@ -132,8 +133,8 @@ impl EngineIo for CrashingPorts {
         if step.action().risk_level() > ActionRiskLevel::ReadOnly {
             writeln!(self.executed_steps_file, "{} {}", step.id(), step.action()).unwrap();
             self.executed_steps_file.sync_all().unwrap();
-            if self.crash == CrashPoint::Started {
-                die();
+            if self.crash_point == CrashPoint::AfterStep {
+                kill_self();
             }
         }
         let outcome = StepOutcome::Done("restarted".to_owned());
@@ -153,8 +154,8 @@ impl EngineIo for CrashingPorts {
 }
 
 /// During the fault, cp1's API server is in back-off; the others run and are not ready. etcd serves. No repair helps.
-fn probe_outcome(node: &str, kind: ProbeKind, faulty: bool) -> ProbeOutcome {
-    let dead = faulty && node == "cp1";
+fn probe_outcome(node: &str, kind: ProbeKind, is_fault_active: bool) -> ProbeOutcome {
+    let is_crash_looping = is_fault_active && node == "cp1";
     ProbeOutcome::Healthy(match kind {
         ProbeKind::NodeServices => ProbeData::NodeServices(NodeServices {
             os_version: "v1.13.0".to_owned(),
@@ -174,34 +175,36 @@ fn probe_outcome(node: &str, kind: ProbeKind, faulty: bool) -> ProbeOutcome {
             pod: format!("kube-system/kube-apiserver-{node}"),
             pod_uid: "1".to_owned(),
             id: "a".to_owned(),
-            is_running: !dead,
+            is_running: !is_crash_looping,
         }]),
         ProbeKind::KubeletLog => {
-            let wait = Duration::from_secs(160);
+            let wait_duration = Duration::from_secs(160);
             let back_off = CrashLoopBackOff {
-                wait_duration: wait,
+                wait_duration,
                 first_log_line_age: Duration::ZERO,
                 last_log_line_age: Duration::ZERO,
             };
             // A transient cause: no other cause permits a second restart.
-            let ended = ContainerExit {
+            let container_exit = ContainerExit {
                 cause: ExitCause::EtcdUnreachable,
                 log_line: String::new(),
                 age: Duration::from_secs(1),
             };
             ProbeData::KubeletLog(KubeletLog {
-                apiserver_back_off: dead.then_some(back_off),
+                apiserver_back_off: is_crash_looping.then_some(back_off),
                 pod_start_failure: None,
-                last_container_exit: dead.then_some(ended),
+                last_container_exit: is_crash_looping.then_some(container_exit),
             })
         }
         ProbeKind::EtcdStatus => {
             ProbeData::EtcdStatus(EtcdStatus { cluster_id: 1, leader_id: 1, raft_term: 2, ..EtcdStatus::default() })
         }
-        ProbeKind::Apiserver if dead => return ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused),
-        ProbeKind::Apiserver => {
-            ProbeData::Apiserver(ApiserverStatus { is_ready: !faulty, is_live: true, ..ApiserverStatus::default() })
-        }
+        ProbeKind::Apiserver if is_crash_looping => return ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused),
+        ProbeKind::Apiserver => ProbeData::Apiserver(ApiserverStatus {
+            is_ready: !is_fault_active,
+            is_live: true,
+            ..ApiserverStatus::default()
+        }),
         ProbeKind::BootStage => ProbeData::BootStage(BootStage::Running),
         ProbeKind::MachineIdentity => {
             ProbeData::MachineIdentity(MachineIdentity { host_name: node.to_owned(), ..MachineIdentity::default() })
@@ -211,15 +214,16 @@ fn probe_outcome(node: &str, kind: ProbeKind, faulty: bool) -> ProbeOutcome {
 }
 
 fn run_driver(config: &ChildConfig) {
-    let now = |s: u64| ClockReading {
-        monotonic: MonotonicTime((s - config.starts_at_s) * 1_000),
-        wall: UnixMs(START_UNIX_MS + i64::try_from(s * 1_000).unwrap()),
+    let now = |second: u64| ClockReading {
+        monotonic: MonotonicTime((second - config.starts_at_s) * 1_000),
+        wall: UnixMs(START_UNIX_MS + i64::try_from(second * 1_000).unwrap()),
     };
     let opened = Journal::open(&config.dir.join("journal"), now(config.starts_at_s).wall).unwrap();
     let saved = restore::load_saved_state(&opened, None);
-    let calls = std::fs::OpenOptions::new().append(true).create(true).open(config.dir.join("calls")).unwrap();
+    let executed_steps_file =
+        std::fs::OpenOptions::new().append(true).create(true).open(config.dir.join("calls")).unwrap();
     let kinds: Vec<_> =
-        ProbeKind::ALL.into_iter().filter(|k| !matches!(k, ProbeKind::Vip | ProbeKind::Canary)).collect();
+        ProbeKind::ALL.into_iter().filter(|kind| !matches!(kind, ProbeKind::Vip | ProbeKind::Canary)).collect();
     let settings = FleetSettings {
         mode: OperatingMode::Act,
         clusters: [(
@@ -235,18 +239,18 @@ fn run_driver(config: &ChildConfig) {
         playbooks: defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None).unwrap(),
         ..FleetSettings::default()
     };
-    let ports = CrashingPorts {
+    let ports = CrashingIo {
         journal: opened.journal,
-        crash: config.crash,
+        crash_point: config.crash_point,
         dir: config.dir.clone(),
-        batches: 0,
-        executed_steps_file: calls,
+        batch_count: 0,
+        executed_steps_file,
         batch_stored_channel: channel(),
         pending_events: Vec::new(),
     };
     let mut driver = EngineDriver::new(&settings, &saved, now(config.starts_at_s), ports);
-    for s in config.starts_at_s..config.starts_at_s + config.run_duration_s {
-        let faulty = s - config.starts_at_s > 310;
+    for second in config.starts_at_s..config.starts_at_s + config.run_duration_s {
+        let is_fault_active = second - config.starts_at_s > 310;
         let mut events = std::mem::take(&mut driver.ports.pending_events);
         for node in NODES {
             for &kind in &kinds {
@@ -254,13 +258,13 @@ fn run_driver(config: &ChildConfig) {
                     target: ProbeTarget::Node(CLUSTER.to_owned(), node.to_owned()),
                     path: ProbeAccessRoute::NodeAddress,
                     kind,
-                    sent_at: now(s).monotonic,
-                    finished_at: now(s).monotonic,
-                    outcome: probe_outcome(node, kind, faulty),
+                    sent_at: now(second).monotonic,
+                    finished_at: now(second).monotonic,
+                    outcome: probe_outcome(node, kind, is_fault_active),
                 }));
             }
         }
-        if config.pauses_at_s == Some(s) {
+        if config.pauses_at_s == Some(second) {
             let cluster = Some(CLUSTER.to_owned());
             let reason = "maintenance".to_owned();
             let request = OperatorCommandPayload::Pause { cluster, reason, duration: Duration::from_secs(3_600) };
@@ -270,7 +274,7 @@ fn run_driver(config: &ChildConfig) {
                 action: request,
             }));
         }
-        driver.run_iteration(events, now(s));
+        driver.run_iteration(events, now(second));
     }
 }
 
@@ -281,14 +285,15 @@ fn as_child() {
     }
 }
 
-fn run_daemon_process(dir: &Path, crash: &str, start_s: u64, run_s: u64) -> Option<i32> {
-    run_daemon_with_operator_pause(dir, crash, start_s, run_s, None)
+/// Runs a child for `run_s` virtual seconds from `start_s`. Returns the signal that killed it, if any.
+fn run_daemon_process(dir: &Path, crash_point: &str, start_s: u64, run_s: u64) -> Option<i32> {
+    run_daemon_with_operator_pause(dir, crash_point, start_s, run_s, None)
 }
 
 /// Like [`run_daemon_process`], with an operator who pauses the cluster at `pause_s`.
 fn run_daemon_with_operator_pause(
     dir: &Path,
-    crash: &str,
+    crash_point: &str,
     start_s: u64,
     run_s: u64,
     pause_s: Option<u64>,
@@ -296,10 +301,10 @@ fn run_daemon_with_operator_pause(
     let status = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "as_child", "--nocapture"])
         .env("CRASH_FOLDER", dir)
-        .env("CRASH_AT", crash)
+        .env("CRASH_AT", crash_point)
         .env("CRASH_START_S", start_s.to_string())
         .env("CRASH_RUN_S", run_s.to_string())
-        .envs(pause_s.map(|s| ("CRASH_PAUSE_S", s.to_string())))
+        .envs(pause_s.map(|second| ("CRASH_PAUSE_S", second.to_string())))
         .output()
         .unwrap();
     let output = String::from_utf8_lossy(&status.stdout);
@@ -335,19 +340,19 @@ fn without_a_crash_acts_exactly_twice_per_hour() {
 #[test]
 fn kill_between_reservation_and_step_repeats_nothing_and_keeps_limits() {
     let dir = tempfile::tempdir().unwrap();
-    assert_eq!(run_daemon_process(dir.path(), "durable", 0, FIRST_PROCESS_DURATION_S), KILLED_BY_SIGKILL);
+    assert_eq!(run_daemon_process(dir.path(), "after-reservation", 0, FIRST_PROCESS_DURATION_S), KILLED_BY_SIGKILL);
     assert_eq!(executed_step_count(dir.path()), 0, "nothing was started");
     assert_eq!(step_outcomes(dir.path()), [None], "the reservation is on the disk");
 
     assert_eq!(run_daemon_process(dir.path(), "nowhere", FIRST_PROCESS_DURATION_S, SECOND_PROCESS_DURATION_S), None);
-    assert_eq!(executed_step_count(dir.path()), 1, "one of two is left in the hour");
+    assert_eq!(executed_step_count(dir.path()), 1, "the hourly limit allows one more run");
     assert_eq!(step_outcomes(dir.path()), [Some(StepIntentOutcome::Unknown), Some(StepIntentOutcome::Done)]);
 }
 
 #[test]
 fn kill_between_step_and_outcome_repeats_nothing_and_keeps_limits() {
     let dir = tempfile::tempdir().unwrap();
-    assert_eq!(run_daemon_process(dir.path(), "started", 0, FIRST_PROCESS_DURATION_S), KILLED_BY_SIGKILL);
+    assert_eq!(run_daemon_process(dir.path(), "after-step", 0, FIRST_PROCESS_DURATION_S), KILLED_BY_SIGKILL);
     assert_eq!(executed_step_count(dir.path()), 1);
     assert_eq!(step_outcomes(dir.path()), [None]);
 
@@ -355,7 +360,7 @@ fn kill_between_step_and_outcome_repeats_nothing_and_keeps_limits() {
     assert_eq!(
         executed_step_count(dir.path()),
         2,
-        "one of two is left in the hour, and the first is not repeated at once"
+        "the hourly limit allows one more run, and the first is not repeated at once"
     );
     assert_eq!(step_outcomes(dir.path()), [Some(StepIntentOutcome::Unknown), Some(StepIntentOutcome::Done)]);
 }
@@ -363,9 +368,9 @@ fn kill_between_step_and_outcome_repeats_nothing_and_keeps_limits() {
 #[test]
 fn two_kills_exhaust_the_hourly_limit() {
     let dir = tempfile::tempdir().unwrap();
-    assert_eq!(run_daemon_process(dir.path(), "durable", 0, FIRST_PROCESS_DURATION_S), KILLED_BY_SIGKILL);
-    assert_eq!(run_daemon_process(dir.path(), "durable", 800, FIRST_PROCESS_DURATION_S), KILLED_BY_SIGKILL);
+    assert_eq!(run_daemon_process(dir.path(), "after-reservation", 0, FIRST_PROCESS_DURATION_S), KILLED_BY_SIGKILL);
+    assert_eq!(run_daemon_process(dir.path(), "after-reservation", 800, FIRST_PROCESS_DURATION_S), KILLED_BY_SIGKILL);
     assert_eq!(run_daemon_process(dir.path(), "nowhere", 1_300, 2_200), None);
-    assert_eq!(executed_step_count(dir.path()), 0, "both of the hour are spent, though nothing was ever started");
+    assert_eq!(executed_step_count(dir.path()), 0, "the two reservations exhaust the hourly limit");
     assert_eq!(step_outcomes(dir.path()), [Some(StepIntentOutcome::Unknown), Some(StepIntentOutcome::Unknown)]);
 }

@@ -16,15 +16,12 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// The number of passes per route.
 const PASSES_PER_ROUTE: usize = 2;
 
-pub(crate) fn works_through_api_fallback(e2e_context: &E2eContext) {
-    let config = e2e_context.write_config("traffic", &[]);
-    let mut daemon = e2e_context.spawn_daemon(&config);
-    wait_until("the daemon knows that all is well", TIMEOUT, || {
-        e2e_context.run_defib(&config, &["status"]).status.code() == Some(0)
-    });
-    e2e_context.run_on_defib_host(async || {
-        let fixtures =
-            TrafficFixture::create(e2e_context.lab.layout(), LabNode::Cp1.api_server_address()).await.unwrap();
+pub(crate) fn works_through_api_fallback(e2e: &E2eContext) {
+    let config = e2e.write_config("traffic", &[]);
+    let mut daemon = e2e.spawn_daemon(&config);
+    wait_until("the cluster is healthy", TIMEOUT, || e2e.run_defib(&config, &["status"]).status.code() == Some(0));
+    e2e.run_on_defib_host(async || {
+        let fixtures = TrafficFixture::create(e2e.lab.layout(), LabNode::Cp1.api_server_address()).await.unwrap();
         let mut client_groups = Vec::new();
         for address in [SocketAddr::from(FALLBACK_API_PROXY_ADDRESS), LabNode::Cp1.api_server_address()] {
             client_groups.push(ListWatchClientPool::connect(&fixtures, address).await.unwrap());

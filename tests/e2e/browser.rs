@@ -35,8 +35,8 @@ pub(crate) fn has_browser_or_skip() -> bool {
 
 impl HeadlessBrowser {
     /// Opens a page of this size. What Chromium prints is in the test's output.
-    pub(crate) fn open(e2e_context: &E2eContext, width: u32, height: u32) -> HeadlessBrowser {
-        let mut browser = HeadlessBrowser::start(e2e_context);
+    pub(crate) fn open(e2e: &E2eContext, width: u32, height: u32) -> HeadlessBrowser {
+        let mut browser = HeadlessBrowser::start(e2e);
         let target = browser.call_devtools("Target.createTarget", json!({"url": "about:blank"}));
         let session =
             browser.call_devtools("Target.attachToTarget", json!({"targetId": target["targetId"], "flatten": true}));
@@ -48,16 +48,17 @@ impl HeadlessBrowser {
         browser
     }
 
-    fn start(e2e_context: &E2eContext) -> HeadlessBrowser {
+    fn start(e2e: &E2eContext) -> HeadlessBrowser {
         let profile = tempfile::tempdir().unwrap();
         let line = format!(
-            "for program in {BROWSER_BINARIES}; do command -v $program > /dev/null && exec $program --headless --no-sandbox \
+            "for program in {BROWSER_BINARIES}; do command -v $program > /dev/null && exec $program \
+             --headless --no-sandbox \
              --disable-gpu --disable-quic --no-first-run --disable-background-networking --disable-component-update \
              --disable-sync --remote-debugging-pipe --user-data-dir={} 3<&0 4>&1 1>&2; done; \
              echo 'no Chromium: deploy/setup.sh judges installs it' >&2; exit 1",
             profile.path().display()
         );
-        let mut command = e2e_context.lab.command_on_defib_host(std::path::Path::new("/bin/sh")).unwrap();
+        let mut command = e2e.lab.command_on_defib_host(std::path::Path::new("/bin/sh")).unwrap();
         let command = command.args(["-c", &line]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::inherit());
         let mut child = command.spawn().unwrap();
         let stdin = child.stdin.take().unwrap();
@@ -122,7 +123,7 @@ impl HeadlessBrowser {
     pub(crate) fn navigate(&mut self, url: &str) {
         self.call_devtools("Page.navigate", json!({"url": url}));
         self.wait_until(
-            "the page is whole",
+            "the page has loaded",
             RESPONSE_TIMEOUT,
             "document.readyState === 'complete' && location.href !== 'about:blank'",
         );
@@ -140,12 +141,12 @@ impl HeadlessBrowser {
     pub(crate) fn wait_until(&mut self, description: &str, timeout: Duration, expression: &str) -> Duration {
         let started = Instant::now();
         while self.evaluate_js(expression) != json!(true) {
-            let page_text = || "document.body ? document.body.innerText : ''";
+            let page_text_js = "document.body ? document.body.innerText : ''";
             if started.elapsed() >= timeout {
                 panic!(
                     "not within {} s: {description}; the page says {}",
                     timeout.as_secs(),
-                    self.evaluate_js(page_text())
+                    self.evaluate_js(page_text_js)
                 );
             }
             std::thread::sleep(Duration::from_millis(100));
@@ -163,7 +164,7 @@ impl HeadlessBrowser {
     pub(crate) fn assert_fits_width(&mut self, width: u32) {
         self.set_viewport(width, 844);
         let scroll_width = self.evaluate_js("document.documentElement.scrollWidth");
-        assert!(scroll_width.as_u64().unwrap() <= u64::from(width), "it scrolls sideways: {scroll_width} of {width}");
+        assert!(scroll_width.as_u64().unwrap() <= u64::from(width), "horizontal scroll: {scroll_width} of {width}");
     }
 
     /// Asserts that axe-core finds no accessibility violation, in light and in dark mode.
@@ -177,8 +178,10 @@ impl HeadlessBrowser {
             self.call_devtools("Emulation.setEmulatedMedia", json!({"features": features}));
             self.evaluate_js(&format!("{}; true", *SCRIPT));
             let violations = self.evaluate_js(
-                "axe.run({runOnly: ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa', 'best-practice']}).then((result) => JSON.stringify(\
-                 result.violations.map((one) => [one.id, one.help, one.nodes.map((node) => node.html + node.failureSummary)]), null, 1))",
+                "axe.run({runOnly: ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa', 'best-practice']})\
+                 .then((result) => JSON.stringify(\
+                 result.violations.map((one) => [one.id, one.help, \
+                 one.nodes.map((node) => node.html + node.failureSummary)]), null, 1))",
             );
             assert_eq!(violations, json!("[]"), "{description}, {scheme}");
         }

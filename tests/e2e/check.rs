@@ -33,19 +33,19 @@ pub(crate) fn unknown_without_credentials(e2e: &E2eContext) {
 pub(crate) fn finds_stale_lease_without_talos(e2e: &E2eContext) {
     let config = e2e.write_config("kubeadm", &[("    talos: { talosconfig: talosconfig, context: lab }\n", "")]);
     let is_healthy = |report: &serde_json::Value| ["well", "risk"].iter().any(|state| report["state"] == *state);
-    wait_until("the cluster is well without Talos", Duration::from_secs(60), || {
+    wait_until("the cluster is healthy without Talos", Duration::from_secs(60), || {
         is_healthy(&e2e.run_check_json(&config).1)
     });
     let faults =
         LabNode::CONTROL_PLANES.map(|node| LabFault::Hang(node, Some(defib_lab::LabComponent::KubeControllerManager)));
     faults.iter().for_each(|hung| e2e.lab.inject_fault(*hung).unwrap());
-    let root = serde_json::json!({"finding": "controller-manager-down", "scope": "cluster"});
-    wait_until("nobody renews the controller manager's lease", Duration::from_secs(120), || {
+    let root_cause = serde_json::json!({"finding": "controller-manager-down", "scope": "cluster"});
+    wait_until("the controller manager's lease is stale", Duration::from_secs(120), || {
         let (code, report) = e2e.run_check_json(&config);
-        (code, &report["root"]) == (1, &root)
+        (code, &report["root"]) == (1, &root_cause)
     });
     faults.iter().for_each(|hung| e2e.lab.remove_fault(*hung).unwrap());
-    wait_until("it is renewed again", Duration::from_secs(60), || is_healthy(&e2e.run_check_json(&config).1));
+    wait_until("the lease is renewed again", Duration::from_secs(60), || is_healthy(&e2e.run_check_json(&config).1));
 }
 
 pub(crate) fn finds_hung_etcd_member(e2e: &E2eContext) {
@@ -53,11 +53,11 @@ pub(crate) fn finds_hung_etcd_member(e2e: &E2eContext) {
     let hung = LabFault::Hang(LabNode::Cp2, Some(defib_lab::LabComponent::Etcd));
     e2e.lab.inject_fault(hung).unwrap();
     // An outage if the VIP is on that node at this moment; unknown while the others elect a leader.
-    let known = [(5, "degraded".into()), (1, "outage".into())];
-    let root = serde_json::json!({"finding": "etcd-member-hung", "scope": "cp2"});
-    wait_until("the hung member is named as the root", Duration::from_secs(60), || {
+    let expected_results = [(5, "degraded".into()), (1, "outage".into())];
+    let root_cause = serde_json::json!({"finding": "etcd-member-hung", "scope": "cp2"});
+    wait_until("the hung member is the root cause", Duration::from_secs(60), || {
         let (code, report) = e2e.run_check_json(&config);
-        known.contains(&(code, report["state"].clone())) && report["root"] == root
+        expected_results.contains(&(code, report["state"].clone())) && report["root"] == root_cause
     });
     e2e.lab.remove_fault(hung).unwrap();
 }
@@ -66,19 +66,23 @@ pub(crate) fn finds_frozen_machine(e2e: &E2eContext) {
     let config = e2e.write_config("frozen", &[]);
     e2e.lab.inject_fault(fault::LabFault::FreezeAndDisconnect(LabNode::Cp3)).unwrap();
     // The VIP may have been on the frozen node; it moves to another one when the lease expires.
-    let mut last = serde_json::Value::Null;
-    wait_until("the VIP is served by a living node", Duration::from_secs(90), || {
+    let mut last_report = serde_json::Value::Null;
+    wait_until("the VIP is served by a healthy node", Duration::from_secs(90), || {
         let (code, report) = e2e.run_check_json(&config);
-        last = report;
+        last_report = report;
         let count_degraded = |findings: &Vec<serde_json::Value>| {
             findings.iter().filter(|finding| finding["class"] == "degraded").count()
         };
-        code == 5 && last["findings"].as_array().is_some_and(|findings| count_degraded(findings) == 1)
+        code == 5 && last_report["findings"].as_array().is_some_and(|findings| count_degraded(findings) == 1)
     });
     e2e.lab.remove_fault(LabFault::FreezeAndDisconnect(LabNode::Cp3)).unwrap();
-    assert_eq!(last["root"], serde_json::json!({"finding": "machine-unreachable", "scope": "cp3"}), "{last:#}");
-    let unknown = last["unknown"].to_string();
-    assert!(unknown.contains("apiserver-down"), "what runs on a silent machine is unknown, not down: {unknown}");
+    assert_eq!(
+        last_report["root"],
+        serde_json::json!({"finding": "machine-unreachable", "scope": "cp3"}),
+        "{last_report:#}"
+    );
+    let unknown = last_report["unknown"].to_string();
+    assert!(unknown.contains("apiserver-down"), "an unreachable node's API server is unknown, not down: {unknown}");
 }
 
 /// An API server with an unknown flag: the cause of its exit is in the last lines of its dead container's log.
@@ -103,36 +107,37 @@ pub(crate) fn reports_apiserver_exit_reason(e2e: &E2eContext) {
         std::fs::rename(&temp, &manifest).unwrap();
     };
     write_manifest(&invalid);
-    let mut last = serde_json::Value::Null;
-    let quoted = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+    let mut last_report = serde_json::Value::Null;
+    let wait_result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         wait_until("the unknown flag is quoted", Duration::from_secs(120), || {
-            last = e2e.run_check_json(&config).1;
-            let findings = last["findings"].as_array().into_iter().flatten();
+            last_report = e2e.run_check_json(&config).1;
+            let findings = last_report["findings"].as_array().into_iter().flatten();
             findings
                 .into_iter()
                 .any(|finding| finding["text"].as_str().is_some_and(|text| text.contains("no-such-flag")))
         });
     }));
     write_manifest(&valid);
-    assert!(quoted.is_ok(), "{last:#}");
+    assert!(wait_result.is_ok(), "{last_report:#}");
 }
 
 /// As on kubeadm: the runtime stops, while the kubelet renews its lease and the API server runs on.
 pub(crate) fn finds_not_ready_node(e2e: &E2eContext) {
-    let talos = ("    talos: { talosconfig: talosconfig, context: lab }\n", "");
-    let config = e2e.write_config("not-ready", &[talos]);
-    let only_kubernetes = e2e.write_config("only-kubernetes", &[talos, ("    etcd: {", "    # etcd: {")]);
+    let remove_talos = ("    talos: { talosconfig: talosconfig, context: lab }\n", "");
+    let config = e2e.write_config("not-ready", &[remove_talos]);
+    let only_kubernetes = e2e.write_config("only-kubernetes", &[remove_talos, ("    etcd: {", "    # etcd: {")]);
     wait_until("the cluster is healthy without a credential for etcd", Duration::from_secs(60), || {
         let (code, report) = e2e.run_check_json(&only_kubernetes);
-        let is_named = report["sentence"].as_str().is_some_and(|text| text.contains("etcd is not monitored directly"));
-        (code, &report["state"]) == (0, &"well".into()) && is_named
+        let mentions_etcd =
+            report["sentence"].as_str().is_some_and(|text| text.contains("etcd is not monitored directly"));
+        (code, &report["state"]) == (0, &"well".into()) && mentions_etcd
     });
     // containerd cannot start while a directory has its socket's name. A hung runtime would not do: the kubelet sends
     // no status until its request times out, after two minutes.
     let socket = e2e.lab.layout().containerd_socket(LabNode::Cp2);
     std::fs::remove_file(&socket).unwrap();
     std::fs::create_dir(&socket).unwrap();
-    let root = serde_json::json!({"finding": "node-not-ready", "scope": "cp2"});
+    let root_cause = serde_json::json!({"finding": "node-not-ready", "scope": "cp2"});
     let mut report = serde_json::Value::Null;
     let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         e2e.lab.inject_fault(LabFault::Kill(LabNode::Cp2, defib_lab::LabComponent::Containerd)).unwrap();
@@ -141,7 +146,7 @@ pub(crate) fn finds_not_ready_node(e2e: &E2eContext) {
             std::thread::sleep(Duration::from_secs(1));
             let code;
             (code, report) = e2e.run_check_json(&config);
-            (code, &report["root"]) == (5, &root)
+            (code, &report["root"]) == (5, &root_cause)
         });
     }));
     std::fs::remove_dir(&socket).unwrap();

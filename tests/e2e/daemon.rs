@@ -11,7 +11,7 @@ pub(crate) fn serves_health_and_metrics(e2e: &E2eContext) {
         let url = format!("http://127.0.0.1:9870{path}");
         e2e.run_on_defib_host(async move || http_get(&url).await)
     };
-    wait_until("every cluster was judged", Duration::from_secs(60), || {
+    wait_until("every cluster was evaluated", Duration::from_secs(60), || {
         get("/readyz").is_some_and(|(code, _)| code == 200)
     });
     assert_eq!(get("/healthz"), Some((200, "ok\n".to_owned())));
@@ -52,9 +52,7 @@ pub(crate) async fn http_get(url: &str) -> Option<(u16, String)> {
 pub(crate) fn rejects_second_instance(e2e: &E2eContext) {
     let config = e2e.write_config("second", &[]);
     let mut first = e2e.spawn_daemon(&config);
-    wait_until("the first daemon holds the journal", Duration::from_secs(30), || {
-        !first.journal_records("start").is_empty()
-    });
+    wait_until("the first daemon holds the journal", Duration::from_secs(30), || first.has_started());
     let output = e2e.run_defib(&config, &["run"]);
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(3), "{stderr}");

@@ -12,57 +12,57 @@ use crate::support::{DaemonProcess, E2eContext, TestConfig, wait_until};
 const CLUSTER_PAGE_URL: &str = "http://127.0.0.1:9870/clusters/lab";
 const DESKTOP_VIEWPORT: (u32, u32) = (1280, 800);
 const PHONE_VIEWPORT: (u32, u32) = (390, 844);
-/// The narrowest phone.
 const NARROWEST_PHONE_WIDTH: u32 = 320;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn page_contains(needle: &str) -> String {
+fn page_contains_js(needle: &str) -> String {
     format!("(document.body?.innerText ?? '').includes({})", json!(needle))
 }
 
-/// On a busy machine a member of etcd may be slow, which is a risk and no outage.
-fn page_is_healthy() -> String {
+/// On a busy machine an etcd member may be slow, which is a risk but not an outage.
+fn page_is_healthy_js() -> String {
     "/Healthy|At risk/.test(document.body?.innerText ?? '')".to_owned()
 }
 
-pub(crate) fn works_in_browser(context: &E2eContext) {
+pub(crate) fn works_in_browser(e2e: &E2eContext) {
     if !crate::browser::has_browser_or_skip() {
         return;
     }
-    let config = context.write_config("dashboard", &[]);
-    let daemon = context.spawn_daemon(&config);
-    wait_until("the daemon started", TIMEOUT, || !daemon.journal_records("start").is_empty());
+    let config = e2e.write_config("dashboard", &[]);
+    let daemon = e2e.spawn_daemon(&config);
+    wait_until("the daemon started", TIMEOUT, || daemon.has_started());
 
-    let mut browser = HeadlessBrowser::open(context, DESKTOP_VIEWPORT.0, DESKTOP_VIEWPORT.1);
+    let mut browser = HeadlessBrowser::open(e2e, DESKTOP_VIEWPORT.0, DESKTOP_VIEWPORT.1);
     browser.navigate(CLUSTER_PAGE_URL);
     browser.wait_until(
         "the page is live and healthy",
         TIMEOUT,
-        &format!("{} && {}", page_is_healthy(), page_contains("● live")),
+        &format!("{} && {}", page_is_healthy_js(), page_contains_js("● live")),
     );
     // Each of the lab's API servers has its own certificate, so the VIP is shown on one node.
     let vip_on_one_node_js = "document.querySelectorAll('tr.vip td.well').length === 1";
     browser.wait_until(
-        "the address stands on its holder",
+        "the VIP is shown on its holder",
         TIMEOUT,
-        &format!("{vip_on_one_node_js} && {}", page_contains("ok on cp")),
+        &format!("{vip_on_one_node_js} && {}", page_contains_js("ok on cp")),
     );
     assert_eq!(browser.evaluate_js("document.querySelectorAll('meter').length"), json!(0), "no limit is in use");
-    let card = format!("{} && {}", page_contains("API server certificate"), page_contains("earliest expiry date"));
+    let card =
+        format!("{} && {}", page_contains_js("API server certificate"), page_contains_js("earliest expiry date"));
     browser.wait_until("the next certificate is named", TIMEOUT, &card);
     let days = "[...document.querySelectorAll('#days .days i')].slice(0, -2).map((day) => day.className)";
-    assert_eq!(browser.evaluate_js(days), json!(vec!["gap"; 28]), "days that defib did not watch");
+    assert_eq!(browser.evaluate_js(days), json!(vec!["gap"; 28]), "days that defib did not monitor");
     browser.assert_accessible("healthy");
     browser.screenshot("healthy");
 
     // A fault shows on the open page, with its name.
     let fault: LabFaultKind = "hang-etcd".parse().unwrap();
     let fault: LabFault = fault.to_fault_on_node(Some(defib_lab::LabNode::Cp2)).unwrap();
-    context.lab.inject_fault(fault).unwrap();
+    e2e.lab.inject_fault(fault).unwrap();
     browser.wait_until(
         "the open page shows the outage",
         TIMEOUT,
-        &format!("{} && {}", "/Outage|Degraded/.test(document.body.innerText)", page_contains("etcd-member-hung")),
+        &format!("{} && {}", "/Outage|Degraded/.test(document.body.innerText)", page_contains_js("etcd-member-hung")),
     );
     browser.screenshot("outage");
     // What matters most is seen without scrolling.
@@ -74,40 +74,40 @@ pub(crate) fn works_in_browser(context: &E2eContext) {
     browser.assert_fits_width(NARROWEST_PHONE_WIDTH);
     browser.screenshot("outage-on-a-phone");
     check_next_steps_on_phone(&mut browser);
-    let report = browser.evaluate_js("document.querySelector('#headline a[href*=incidents]').href");
+    let report_url = browser.evaluate_js("document.querySelector('#headline a[href*=incidents]').href");
     browser.set_viewport(DESKTOP_VIEWPORT.0, DESKTOP_VIEWPORT.1);
-    context.lab.clear_faults_and_recover().unwrap();
-    browser.wait_until("the open page shows that it is over", TIMEOUT, &page_is_healthy());
+    e2e.lab.clear_faults_and_recover().unwrap();
+    browser.wait_until("the open page shows the recovery", TIMEOUT, &page_is_healthy_js());
 
-    check_report_and_recovery_pages(&mut browser, report.as_str().unwrap());
+    check_report_and_recovery_pages(&mut browser, report_url.as_str().unwrap());
 
-    check_vip_loss(context, &mut browser);
+    check_vip_loss(e2e, &mut browser);
 
     check_phone_and_no_script(&mut browser);
-    check_pause_form(context, &config, &daemon, &mut browser);
+    check_pause_form(e2e, &config, &daemon, &mut browser);
 
-    check_stale_page(context, &config, daemon, &mut browser);
+    check_stale_page(e2e, &config, daemon, &mut browser);
 }
 
 /// After the VIP is lost, the page shows the direct route until the VIP has been healthy for a while.
-fn check_vip_loss(context: &E2eContext, browser: &mut HeadlessBrowser) {
+fn check_vip_loss(e2e: &E2eContext, browser: &mut HeadlessBrowser) {
     for node in defib_lab::LabNode::CONTROL_PLANES {
-        context.lab.inject_fault(LabFault::LoseVip(node)).unwrap();
+        e2e.lab.inject_fault(LabFault::LoseVip(node)).unwrap();
     }
     browser.wait_until(
-        "the page says where to go",
+        "the page shows the direct route",
         TIMEOUT,
         &format!(
             "{} && {}",
-            page_contains("Meanwhile, connect directly to cp"),
-            page_contains("defib has been bypassing the VIP since ")
+            page_contains_js("Meanwhile, connect directly to cp"),
+            page_contains_js("defib has been bypassing the VIP since ")
         ),
     );
     browser.screenshot("vip-lost");
-    context.lab.clear_faults_and_recover().unwrap();
+    e2e.lab.clear_faults_and_recover().unwrap();
     let vip_route_restored_js =
-        format!("{} && !{}", page_is_healthy(), page_contains("Meanwhile, connect directly to"));
-    browser.wait_until("the page goes back to the address", 2 * TIMEOUT, &vip_route_restored_js);
+        format!("{} && !{}", page_is_healthy_js(), page_contains_js("Meanwhile, connect directly to"));
+    browser.wait_until("the page shows the VIP route again", 2 * TIMEOUT, &vip_route_restored_js);
 }
 
 /// On a phone the first step is in the first screen, and its command is one line that a button copies.
@@ -125,13 +125,13 @@ fn check_next_steps_on_phone(browser: &mut HeadlessBrowser) {
 }
 
 /// The report of an incident is still at its address after the cluster is healthy again.
-fn check_report_and_recovery_pages(browser: &mut HeadlessBrowser, report: &str) {
+fn check_report_and_recovery_pages(browser: &mut HeadlessBrowser, report_url: &str) {
     let recovery = format!("{CLUSTER_PAGE_URL}/recover");
-    for (address, needle) in [(report, "Timeline (UTC)"), (recovery.as_str(), "No automatic repair available")] {
+    for (address, needle) in [(report_url, "Timeline (UTC)"), (recovery.as_str(), "No automatic repair available")] {
         // These pages do not update themselves, and defib may see late that healing has restarted the kubelets.
         wait_until(needle, TIMEOUT, || {
             browser.navigate(address);
-            browser.evaluate_js(&page_contains(needle)) == true
+            browser.evaluate_js(&page_contains_js(needle)) == true
         });
         browser.assert_accessible(address);
         browser.assert_fits_width(NARROWEST_PHONE_WIDTH);
@@ -141,32 +141,28 @@ fn check_report_and_recovery_pages(browser: &mut HeadlessBrowser, report: &str) 
 }
 
 /// When defib is killed, an open page marks itself stale, and recovers by itself.
-fn check_stale_page(
-    context: &E2eContext,
-    config: &TestConfig,
-    mut daemon: DaemonProcess,
-    browser: &mut HeadlessBrowser,
-) {
+fn check_stale_page(e2e: &E2eContext, config: &TestConfig, mut daemon: DaemonProcess, browser: &mut HeadlessBrowser) {
     browser.navigate(CLUSTER_PAGE_URL);
-    browser.wait_until("the page is live", TIMEOUT, &page_contains("● live"));
+    browser.wait_until("the page is live", TIMEOUT, &page_contains_js("● live"));
     daemon.child.kill().unwrap();
     daemon.child.wait().unwrap();
-    let tab = |stale: bool| {
+    let tab_is_stale_js = |stale: bool| {
         let icon = "document.querySelector('link[rel=icon]').href.includes('/stale.')";
         format!("document.title.startsWith('stale: ') === {stale} && {icon} === {stale}")
     };
-    let stale = format!("{} && {}", page_contains("Stale data. The daemon has not responded since"), tab(true));
+    let stale =
+        format!("{} && {}", page_contains_js("Stale data. The daemon has not responded since"), tab_is_stale_js(true));
     browser.wait_until("the page and its tab say that it is stale", Duration::from_secs(20), &stale);
     browser.screenshot("stale");
-    let forbidden: Vec<_> =
+    let csp_violations: Vec<_> =
         browser.console_errors.iter().filter(|error| error.contains("Content Security Policy")).collect();
-    assert!(forbidden.is_empty(), "{forbidden:?}");
-    let daemon = context.spawn_daemon(config);
+    assert!(csp_violations.is_empty(), "{csp_violations:?}");
+    let daemon = e2e.spawn_daemon(config);
     let live = format!(
         "{} && !{} && {}",
-        page_contains("● live"),
-        page_contains("Stale data. The daemon has not responded since"),
-        tab(false)
+        page_contains_js("● live"),
+        page_contains_js("Stale data. The daemon has not responded since"),
+        tab_is_stale_js(false)
     );
     browser.wait_until("the page and its tab are live again", TIMEOUT, &live);
     drop(daemon);
@@ -178,8 +174,17 @@ fn check_phone_and_no_script(browser: &mut HeadlessBrowser) {
     browser.screenshot("phone");
     browser.call_devtools("Emulation.setScriptExecutionDisabled", json!({"value": true}));
     browser.navigate(CLUSTER_PAGE_URL);
-    for shown in [page_is_healthy(), page_contains("as of"), page_contains("Events"), page_contains("Health history")] {
-        browser.wait_until("the page is whole without a script", TIMEOUT, &shown.replace("innerText", "textContent"));
+    for shown in [
+        page_is_healthy_js(),
+        page_contains_js("as of"),
+        page_contains_js("Events"),
+        page_contains_js("Health history"),
+    ] {
+        browser.wait_until(
+            "the page is complete without JavaScript",
+            TIMEOUT,
+            &shown.replace("innerText", "textContent"),
+        );
     }
     let has_visible_script_button_js =
         "[...document.querySelectorAll('button[type=button]')].some((button) => button.offsetParent)";
@@ -189,9 +194,9 @@ fn check_phone_and_no_script(browser: &mut HeadlessBrowser) {
 }
 
 /// Anyone who reaches the address may read; the link from `defib dashboard` lets this browser act.
-fn check_pause_form(context: &E2eContext, config: &TestConfig, daemon: &DaemonProcess, browser: &mut HeadlessBrowser) {
-    assert_eq!(browser.evaluate_js("document.querySelectorAll('form').length"), json!(0), "nothing can be sent");
-    let link = context.run_defib(config, &["dashboard"]).stdout;
+fn check_pause_form(e2e: &E2eContext, config: &TestConfig, daemon: &DaemonProcess, browser: &mut HeadlessBrowser) {
+    assert_eq!(browser.evaluate_js("document.querySelectorAll('form').length"), json!(0), "no forms before login");
+    let link = e2e.run_defib(config, &["dashboard"]).stdout;
     browser.navigate(String::from_utf8_lossy(&link).trim());
     browser.wait_until("the page has its forms", TIMEOUT, "document.querySelector('form.pause') !== null");
 
@@ -206,14 +211,14 @@ fn check_pause_form(context: &E2eContext, config: &TestConfig, daemon: &DaemonPr
     browser.wait_until(
         "the pause is shown with its author",
         TIMEOUT,
-        &page_contains("on the dashboard: a <b>drill</b>"),
+        &page_contains_js("on the dashboard: a <b>drill</b>"),
     );
     browser.screenshot("paused");
-    assert_eq!(daemon.journal_records("command").len(), 1, "sent twice, done once");
+    assert_eq!(daemon.journal_records("command").len(), 1, "a double submit pauses once");
     browser.evaluate_js("document.querySelector('button.resume').click()");
     browser.wait_until(
-        "it goes on",
+        "the pause has ended",
         TIMEOUT,
-        &format!("{} && !{}", page_is_healthy(), page_contains("on the dashboard: a <b>drill</b>")),
+        &format!("{} && !{}", page_is_healthy_js(), page_contains_js("on the dashboard: a <b>drill</b>")),
     );
 }

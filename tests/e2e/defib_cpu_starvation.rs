@@ -14,7 +14,7 @@ use crate::proxmox::hypervisor_config_edits;
 use crate::support::{DaemonProcess, E2eContext, wait_until};
 
 /// The defib host has a fifth of a CPU, shared by these burners and defib: 5 % each.
-const BURNERS: usize = 3;
+const CPU_BURNER_COUNT: usize = 3;
 /// `make nightly` sets `STARVED_MINUTES=10`.
 const DEFAULT_STARVATION_MINUTES: u64 = 1;
 /// The 30-second averages are known after this time.
@@ -33,7 +33,7 @@ impl<'a> CpuStarvation<'a> {
             let mut burner = lab.command_on_defib_host("sh".as_ref()).unwrap();
             burner.args(["-c", "while :; do :; done"]).stdin(Stdio::null()).spawn().unwrap()
         };
-        CpuStarvation { lab, burners: (0..BURNERS).map(burner).collect() }
+        CpuStarvation { lab, burners: (0..CPU_BURNER_COUNT).map(burner).collect() }
     }
 }
 
@@ -69,41 +69,42 @@ fn healthy_probe_count(e2e: &E2eContext) -> f64 {
 pub(crate) fn raises_no_false_findings(e2e: &E2eContext) {
     let minutes =
         std::env::var("STARVED_MINUTES").map_or(DEFAULT_STARVATION_MINUTES, |minutes| minutes.parse().unwrap());
-    // defib also monitors the host that runs all of them.
+    // defib also monitors the hypervisor that runs the nodes.
     let hypervisor_edits = hypervisor_config_edits();
-    let mut changes: Vec<(&str, &str)> =
-        hypervisor_edits.iter().map(|(from, to)| (from.as_str(), to.as_str())).collect();
-    changes.push(("mode: observe", "mode: act"));
-    let config = e2e.write_config("starved", &changes);
+    let mut edits: Vec<(&str, &str)> = hypervisor_edits.iter().map(|(from, to)| (from.as_str(), to.as_str())).collect();
+    edits.push(("mode: observe", "mode: act"));
+    let config = e2e.write_config("starved", &edits);
     let mut daemon = e2e.spawn_daemon(&config);
-    wait_until("the daemon hears answers", Duration::from_secs(60), || healthy_probe_count(e2e) > 0.0);
+    wait_until("the daemon's probes succeed", Duration::from_secs(60), || healthy_probe_count(e2e) > 0.0);
     std::thread::sleep(SETTLED_AFTER);
     // This finding is true for the lab's host, and opens a little later.
     let overcommitted =
         || raised_findings(&daemon).keys().filter(|finding| finding.contains("host-overcommitted")).count();
     wait_until("defib knows that the host is overcommitted", Duration::from_secs(60), || overcommitted() == 3);
-    let known = raised_findings(&daemon);
-    let changes = e2e.mutating_talos_call_count();
+    let initial_findings = raised_findings(&daemon);
+    let mutating_calls_before = e2e.mutating_talos_call_count();
     let probe_count = healthy_probe_count(e2e);
 
     let starved = CpuStarvation::new(&e2e.lab);
     let started = Instant::now();
     while started.elapsed() < Duration::from_secs(minutes * 60) {
         std::thread::sleep(Duration::from_secs(1));
-        let new: Vec<_> =
-            raised_findings(&daemon).into_iter().filter(|(finding, _)| !known.contains_key(finding)).collect();
-        assert!(new.is_empty(), "after {} s without processor time: {new:#?}", started.elapsed().as_secs());
+        let new: Vec<_> = raised_findings(&daemon)
+            .into_iter()
+            .filter(|(finding, _)| !initial_findings.contains_key(finding))
+            .collect();
+        assert!(new.is_empty(), "after {} s of CPU starvation: {new:#?}", started.elapsed().as_secs());
     }
     assert!(
         e2e.lab.active_faults().unwrap().contains(&LabFault::StarveDefibHostCpu),
-        "it had its processor all the time"
+        "the starvation fault was not active"
     );
     drop(starved);
 
-    wait_until("the daemon answers again", Duration::from_secs(60), || healthy_probe_count(e2e) > 0.0);
+    wait_until("the daemon responds again", Duration::from_secs(60), || healthy_probe_count(e2e) > 0.0);
     let probe_count = healthy_probe_count(e2e) - probe_count;
-    println!("{probe_count} answers in {minutes} min at 5 % of a processor");
-    assert!(probe_count > 0.0, "it saw nothing, so it could accuse nobody");
-    assert_eq!((e2e.mutating_talos_call_count(), daemon.journaled_action_count()), (changes, 0));
+    println!("{probe_count} healthy probes in {minutes} min at 5% of a CPU");
+    assert!(probe_count > 0.0, "no probe succeeded, so the test proves nothing");
+    assert_eq!((e2e.mutating_talos_call_count(), daemon.journaled_action_count()), (mutating_calls_before, 0));
     assert!(daemon.terminate().success());
 }

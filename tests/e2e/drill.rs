@@ -1,4 +1,4 @@
-//! Runs each drill once, and checks the lab's verdict.
+//! Runs each drill (a scripted outage on real components) once, and checks its verdict, the lab's JSON result.
 
 use std::path::Path;
 use std::process::Command;
@@ -21,8 +21,8 @@ fn verdict_duration(verdict: &serde_json::Value, key: &str) -> Duration {
 
 pub(crate) fn apiserver_crash_loop_back_off(_: &E2eContext) {
     let dir = tempfile::tempdir().unwrap();
-    let keep_dir = dir.path().join("kept");
-    let (verdict, log) = run_drill("back-off", &["--keep", &keep_dir.display().to_string()]);
+    let artifacts_dir = dir.path().join("kept");
+    let (verdict, log) = run_drill("back-off", &["--keep", &artifacts_dir.display().to_string()]);
     assert!(verdict["ok"] == true, "{verdict:#}\n{log}");
     assert_eq!(verdict["root"], "apiserver-crash-looping", "{verdict:#}");
     assert_eq!(verdict["violations"], serde_json::json!([]), "{verdict:#}");
@@ -34,7 +34,7 @@ pub(crate) fn apiserver_crash_loop_back_off(_: &E2eContext) {
     assert!(node == "cp1" || node == "cp2", "{verdict:#}");
     assert_time_limit_if_enabled(verdict_duration(&verdict, "api_ready_ms"), API_READY_WITHIN);
     assert_time_limit_if_enabled(verdict_duration(&verdict, "restored_ms"), RESTORED_WITHIN);
-    assert_replays(&keep_dir.join("drill-journal/recordings"), action);
+    assert_replays(&artifacts_dir.join("drill-journal/recordings"), action);
 }
 
 /// Asserts that the recordings of real components replay to the same result, row by row.
@@ -54,7 +54,7 @@ fn assert_replays(recordings: &Path, action: &serde_json::Value) {
     assert_eq!(actions, std::slice::from_ref(action), "{files:?}");
 }
 
-/// Six kubelet restarts lose their caller, each at another instant and in another way.
+/// Six kubelet restarts lose their gRPC client, each at a different time and in a different way.
 pub(crate) fn client_disconnect(_: &E2eContext) {
     let output = Command::new(defib_lab::find_lab_binary().unwrap())
         .args(["lost-caller", "--rounds", "6", "--output", "json", "--defib", env!("CARGO_BIN_EXE_defib")])
@@ -67,7 +67,7 @@ pub(crate) fn client_disconnect(_: &E2eContext) {
     assert!(result["rounds"].as_array().unwrap().iter().any(|round| round["repaired"] == true), "{stderr}");
 }
 
-/// Neighbours starve the control plane, and defib raises its CPU share while their load continues.
+/// Other VMs starve the control plane, and defib raises its CPU share while their load continues.
 pub(crate) fn cpu_starved_by_host(_: &E2eContext) {
     let (verdict, log) = run_drill("host-starved", &[]);
     assert!(verdict["ok"] == true, "{verdict:#}\n{log}");
@@ -92,7 +92,7 @@ pub(crate) fn cpu_starvation_and_frozen_machine(_: &E2eContext) {
 
 /// The outage of 2025-04: the kernel kills an API server and a worker's kubelet, nodes flap, and more memory ends it.
 pub(crate) fn oom_outage(_: &E2eContext) {
-    // It starts a lab with workers, beside the one that is up.
+    // This drill starts a lab with workers, beside the one that is up.
     let lab = format!("{}b", std::env::var(LAB_NAME_VAR).unwrap_or_default());
     let (verdict, log) = run_for_verdict(drill_command("incident-b").env(LAB_NAME_VAR, &lab));
     assert!(verdict["ok"] == true, "{verdict:#}\n{log}");

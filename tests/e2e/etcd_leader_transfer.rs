@@ -44,15 +44,15 @@ pub(crate) fn transfers_leadership(e2e: &E2eContext) {
 
         leader.move_leader(before.member_id, StallExcludingInstant::now() + TIMEOUT).await.unwrap();
         let after = status(successor).await;
-        assert_eq!(after.leader_id, after.member_id, "it leads");
+        assert_eq!(after.leader_id, after.member_id, "the successor is the leader");
         assert!(
             after.raft_term > before.raft_term && after.raft_index >= before.raft_index,
-            "by an election, and with everything"
+            "the term advanced and no entry was lost"
         );
-        assert_eq!(status(leader).await.leader_id, after.member_id, "the other follows");
+        assert_eq!(status(leader).await.leader_id, after.member_id, "the old leader follows the successor");
 
         let again = leader.move_leader(before.member_id, StallExcludingInstant::now() + TIMEOUT).await.unwrap_err();
         assert!(again.to_string().contains("not leader"), "{again}");
-        assert_eq!(status(successor).await.raft_term, after.raft_term, "nothing more happened");
+        assert_eq!(status(successor).await.raft_term, after.raft_term, "no further election took place");
     });
 }

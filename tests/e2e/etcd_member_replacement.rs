@@ -15,21 +15,32 @@ use etcd_client::{AlarmAction, AlarmOptions, AlarmType, GetOptions};
 use crate::etcd_quota::EtcdTestClient;
 use crate::support::{E2eContext, TestConfig, wait_until};
 
-const NODE: LabNode = LabNode::Cp3;
+const CORRUPTED_NODE: LabNode = LabNode::Cp3;
 const KEY: &str = "defib/e2e/replaced";
 const VALUE: &[u8] = b"what every member of this etcd keeps";
-const CHANGED: &[u8] = b"what one member of this etcd changed";
+const CORRUPTED_VALUE: &[u8] = b"what one member of this etcd changed";
 /// The time for a member to come back, on a busy machine.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A member by its name and id, and whether it is a learner.
-type ListedMember = (String, u64, bool);
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct ListedMember {
+    name: String,
+    id: u64,
+    is_learner: bool,
+}
 
 fn members(e2e: &E2eContext) -> Vec<ListedMember> {
     let mut members: Vec<ListedMember> = e2e.run_on_defib_host(async || {
         let list = |client: etcd_client::Client| async move { client.cluster_client().member_list().await };
         let list = EtcdTestClient::new(e2e, LabNode::Cp1).request(list).await.unwrap();
-        list.members().iter().map(|member| (member.name().to_owned(), member.id(), member.is_learner())).collect()
+        list.members()
+            .iter()
+            .map(|member| ListedMember {
+                name: member.name().to_owned(),
+                id: member.id(),
+                is_learner: member.is_learner(),
+            })
+            .collect()
     });
     members.sort();
     members
@@ -68,29 +79,35 @@ fn find_offsets(database: &PathBuf, text: &[u8]) -> Vec<usize> {
 fn corrupt_database(e2e: &E2eContext) {
     use std::os::unix::fs::FileExt;
 
-    let database = e2e.lab.layout().node_dir(NODE).join("etcd/member/snap/db");
+    let database = e2e.lab.layout().node_dir(CORRUPTED_NODE).join("etcd/member/snap/db");
     // Until then a restart would rewrite the value from the WAL.
     wait_until("the member's database has the value", RECOVERY_TIMEOUT, || !find_offsets(&database, VALUE).is_empty());
-    e2e.lab.inject_fault(LabFault::Kill(NODE, LabComponent::Etcd)).unwrap();
+    e2e.lab.inject_fault(LabFault::Kill(CORRUPTED_NODE, LabComponent::Etcd)).unwrap();
     let file = std::fs::File::options().write(true).open(&database).unwrap();
     let offsets = find_offsets(&database, VALUE);
-    offsets.iter().for_each(|offset| file.write_all_at(CHANGED, *offset as u64).unwrap());
+    offsets.iter().for_each(|offset| file.write_all_at(CORRUPTED_VALUE, *offset as u64).unwrap());
     file.sync_all().unwrap();
-    wait_until("the member serves what nobody wrote", RECOVERY_TIMEOUT, || {
-        local_value(e2e, NODE).as_deref() == Some(CHANGED)
+    wait_until("the member serves the corrupted value", RECOVERY_TIMEOUT, || {
+        local_value(e2e, CORRUPTED_NODE).as_deref() == Some(CORRUPTED_VALUE)
     });
 }
 
 pub(crate) fn replaces_corrupt_member(e2e: &E2eContext) {
-    assert_eq!(VALUE.len(), CHANGED.len());
+    assert_eq!(VALUE.len(), CORRUPTED_VALUE.len());
     let config = |name| e2e.write_config(name, &[("context: lab", "context: admin")]);
-    let reset_calls =
-        || e2e.lab.read_talos_calls(NODE).unwrap().into_iter().filter(|call| call.rpc == "Reset").collect::<Vec<_>>();
+    let reset_calls = || {
+        e2e.lab
+            .read_talos_calls(CORRUPTED_NODE)
+            .unwrap()
+            .into_iter()
+            .filter(|call| call.rpc == "Reset")
+            .collect::<Vec<_>>()
+    };
     let before = members(e2e);
-    let earlier = reset_calls().len();
+    let earlier_reset_count = reset_calls().len();
     let (others, target): (Vec<ListedMember>, Vec<ListedMember>) =
-        before.iter().cloned().partition(|(name, ..)| *name != NODE.name());
-    let [(_, id, false)] = target.as_slice() else { panic!("{before:?}") };
+        before.iter().cloned().partition(|member| member.name != CORRUPTED_NODE.name());
+    let [ListedMember { id, is_learner: false, .. }] = target.as_slice() else { panic!("{before:?}") };
     e2e.run_on_defib_host(async || {
         let put = |client: etcd_client::Client| async move { client.kv_client().put(KEY, VALUE, None).await.map(drop) };
         EtcdTestClient::new(e2e, LabNode::Cp1).request(put).await.unwrap();
@@ -108,10 +125,10 @@ pub(crate) fn replaces_corrupt_member(e2e: &E2eContext) {
     };
 
     raise_corrupt_alarm(e2e, *id);
-    let first = config("replace-called");
-    let (code, result, details) = recover(&first, " --yes");
-    assert_eq!((code, result.as_str()), (Some(2), "declined"), "nobody typed the node's name: {details}");
-    let (code, result, details) = recover(&first, " --yes --confirm cp3");
+    let first_config = config("replace-called");
+    let (code, result, details) = recover(&first_config, " --yes");
+    assert_eq!((code, result.as_str()), (Some(2), "declined"), "--confirm is required: {details}");
+    let (code, result, details) = recover(&first_config, " --yes --confirm cp3");
     assert_eq!((code, result.as_str()), (Some(1), "not-recovered"), "{details}");
     assert!(
         details.contains("matches its peers, so it is not corrupt") && details.contains("Completed so far: no changes"),
@@ -119,31 +136,32 @@ pub(crate) fn replaces_corrupt_member(e2e: &E2eContext) {
     );
     assert_eq!(
         (members(e2e), reset_calls().len()),
-        (before.clone(), earlier),
-        "a member that is called corrupt and is not"
+        (before.clone(), earlier_reset_count),
+        "a false alarm replaces no member"
     );
 
     corrupt_database(e2e);
     // The first journal has used up its one run per six hours.
-    let second = config("replace");
-    let (code, result, details) = recover(&second, " --yes --confirm cp3");
+    let second_config = config("replace");
+    let (code, result, details) = recover(&second_config, " --yes --confirm cp3");
     assert_eq!((code, result.as_str()), (Some(0), "recovered"), "{details}");
-    wait_until("it votes", RECOVERY_TIMEOUT, || {
-        members(e2e).len() == 3 && members(e2e).iter().all(|(.., learner)| !learner)
+    wait_until("the new member is a voting member", RECOVERY_TIMEOUT, || {
+        members(e2e).len() == 3 && members(e2e).iter().all(|member| !member.is_learner)
     });
     let after = members(e2e);
     assert!(others.iter().all(|member| after.contains(member)), "{before:?} {after:?}");
-    assert!(after.iter().all(|(_, member_id, _)| member_id != id), "it is another member: {after:?}");
-    assert_eq!(local_value(e2e, NODE).as_deref(), Some(VALUE), "with the others' data");
+    assert!(after.iter().all(|member| member.id != *id), "the member has a new ID: {after:?}");
+    assert_eq!(local_value(e2e, CORRUPTED_NODE).as_deref(), Some(VALUE), "the member has its peers' data");
     let calls: Vec<_> = reset_calls()
-        .split_off(earlier)
+        .split_off(earlier_reset_count)
         .into_iter()
         .map(|call| (call.argument, call.caller_roles, call.grpc_status))
         .collect();
     assert_eq!(calls, [("EPHEMERAL".to_owned(), "os:admin".to_owned(), "OK".to_owned())]);
-    let evidence = std::fs::read_dir(second.journal_dir.join("evidence")).unwrap().flatten().map(|entry| entry.path());
+    let evidence =
+        std::fs::read_dir(second_config.journal_dir.join("evidence")).unwrap().flatten().map(|entry| entry.path());
     let snapshots: Vec<PathBuf> =
         evidence.filter(|path| path.extension().is_some_and(|extension| extension == "db")).collect();
     let [snapshot] = snapshots.as_slice() else { panic!("{snapshots:?}") };
-    assert!(!find_offsets(snapshot, VALUE).is_empty(), "the snapshot has it");
+    assert!(!find_offsets(snapshot, VALUE).is_empty(), "the snapshot has the original value");
 }

@@ -10,7 +10,7 @@ use defib_lab::LabNode;
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::CredentialCache;
 use defib_transport::tls::PemCredentialLoader;
-use etcd_client::{Channel, Client, Error};
+use etcd_client::{AlarmAction, AlarmType, Channel, Client, Error};
 use tonic::Status;
 
 use crate::support::{E2eContext, wait_until};
@@ -28,8 +28,8 @@ pub(crate) struct EtcdTestClient {
 }
 
 impl EtcdTestClient {
-    pub(crate) fn new(e2e_context: &E2eContext, node: LabNode) -> EtcdTestClient {
-        let config = defib_config::load_config(&e2e_context.lab.layout().observe_mode_config_file()).unwrap();
+    pub(crate) fn new(e2e: &E2eContext, node: LabNode) -> EtcdTestClient {
+        let config = defib_config::load_config(&e2e.lab.layout().observe_mode_config_file()).unwrap();
         let cluster = &config.clusters[0];
         let credential =
             Arc::new(CredentialCache::new(PemCredentialLoader::new(cluster.etcd_credential.as_ref().unwrap())));
@@ -44,7 +44,7 @@ impl EtcdTestClient {
         &self,
         operation: impl Fn(Client) -> F,
     ) -> Result<T, ProbeError> {
-        let config = |until| self.credential.client_config(until);
+        let config = |deadline| self.credential.client_config(deadline);
         let to_status = |error| match error {
             Error::GRpcStatus(status) => status,
             other => Status::internal(other.to_string()),
@@ -64,9 +64,7 @@ impl EtcdTestClient {
     async fn alarms_and_size(&self) -> (usize, i64) {
         self.request(|client| async move {
             let mut maintenance = client.maintenance_client();
-            let get = etcd_client::AlarmAction::Get;
-            let none = etcd_client::AlarmType::None;
-            let alarms = maintenance.alarm(get, none, None).await?.alarms().len();
+            let alarms = maintenance.alarm(AlarmAction::Get, AlarmType::None, None).await?.alarms().len();
             Ok((alarms, maintenance.status().await?.db_size()))
         })
         .await
@@ -74,41 +72,39 @@ impl EtcdTestClient {
     }
 }
 
-pub(crate) fn reclaims_space(e2e_context: &E2eContext) {
-    let config = e2e_context.write_config(
+pub(crate) fn reclaims_space(e2e: &E2eContext) {
+    let config = e2e.write_config(
         "reclaim-space",
         &[("mode: observe", "mode: act"), ("arm: [restart-kubelet]", "arm: [reclaim-space]")],
     );
-    let mut daemon = e2e_context.spawn_daemon(&config);
-    wait_until("the daemon watches", Duration::from_secs(30), || !daemon.journal_records("start").is_empty());
+    let mut daemon = e2e.spawn_daemon(&config);
+    wait_until("the daemon has started", Duration::from_secs(30), || daemon.has_started());
 
-    let full_size = e2e_context.run_on_defib_host(async || {
-        let store = EtcdTestClient::new(e2e_context, LabNode::Cp1);
+    let full_size = e2e.run_on_defib_host(async || {
+        let etcd = EtcdTestClient::new(e2e, LabNode::Cp1);
         for _ in 0..MAX_WRITES {
-            if let Err(refused) = store.put(VALUE_BYTES).await {
-                assert!(matches!(&refused, ProbeError::ServerFailed(ProbeFailure::ErrorStatus { .. })), "{refused}");
-                assert!(refused.to_string().contains("space exceeded"), "{refused}");
-                let (alarms, size) = store.alarms_and_size().await;
+            if let Err(error) = etcd.put(VALUE_BYTES).await {
+                assert!(matches!(&error, ProbeError::ServerFailed(ProbeFailure::ErrorStatus { .. })), "{error}");
+                assert!(error.to_string().contains("space exceeded"), "{error}");
+                let (alarms, size) = etcd.alarms_and_size().await;
                 assert!(alarms > 0);
                 return size;
             }
         }
         panic!("{MAX_WRITES} writes of {VALUE_BYTES} bytes do not fill etcd")
     });
-    wait_until("etcd-no-space is found", Duration::from_secs(60), || {
+    wait_until("etcd-no-space is detected", Duration::from_secs(60), || {
         daemon.has_finding_change("etcd-no-space", "raised")
     });
     // For five minutes after the lab starts, its machines count as freshly booted.
-    wait_until("the run recovers it", Duration::from_secs(600), || {
-        daemon.journal_records("run").iter().any(|row| row.raw_body["state"] == "recovered")
-    });
+    wait_until("the repair succeeds", Duration::from_secs(600), || daemon.has_successful_repair());
 
-    let (alarms, size) = e2e_context.run_on_defib_host(async || {
-        let store = EtcdTestClient::new(e2e_context, LabNode::Cp1);
-        store.put(1).await.unwrap();
-        store.alarms_and_size().await
+    let (alarms, size) = e2e.run_on_defib_host(async || {
+        let etcd = EtcdTestClient::new(e2e, LabNode::Cp1);
+        etcd.put(1).await.unwrap();
+        etcd.alarms_and_size().await
     });
-    assert_eq!(alarms, 0, "no member tells of an alarm, and a write is taken");
+    assert_eq!(alarms, 0, "all alarms are cleared");
     assert!(size < full_size / 2, "{size} of {full_size} bytes are left");
     assert_eq!(daemon.journaled_action_count(), 1);
     let snapshots = std::fs::read_dir(config.journal_dir.join("evidence")).unwrap().flatten();

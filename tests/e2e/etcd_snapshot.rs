@@ -9,70 +9,70 @@ use ring::digest::{SHA256, digest};
 use crate::daemon::http_get;
 use crate::support::{E2eContext, wait_until};
 
-pub(crate) fn contains_cluster_data(e2e_context: &E2eContext) {
-    let config = e2e_context.write_config("snapshot", &[]);
+pub(crate) fn contains_cluster_data(e2e: &E2eContext) {
+    let config = e2e.write_config("snapshot", &[]);
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("lab.db");
     let name = file.to_str().unwrap();
-    let before = e2e_context.mutating_talos_call_count();
-    let output = e2e_context.run_defib(&config, &["snapshot", name]);
+    let mutating_calls_before = e2e.mutating_talos_call_count();
+    let output = e2e.run_defib(&config, &["snapshot", name]);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 
     let bytes = std::fs::read(&file).unwrap();
-    let (store, hash) = bytes.split_at(bytes.len() - 32);
-    assert_eq!(digest(&SHA256, store).as_ref(), hash, "the hash that etcd sent last fits");
+    let (database, hash) = bytes.split_at(bytes.len() - 32);
+    assert_eq!(digest(&SHA256, database).as_ref(), hash, "the trailing hash matches");
     let key = b"/registry/namespaces/kube-system";
-    assert!(store.windows(key.len()).any(|bytes| bytes == key), "the API servers' own objects are in it");
-    assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600, "it holds every secret");
+    assert!(database.windows(key.len()).any(|bytes| bytes == key), "the snapshot has Kubernetes objects");
+    assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600, "it contains Secrets");
 
-    let again = e2e_context.run_defib(&config, &["snapshot", name]);
-    assert_eq!(again.status.code(), Some(2), "nothing is written over");
+    let again = e2e.run_defib(&config, &["snapshot", name]);
+    assert_eq!(again.status.code(), Some(2), "an existing file is not overwritten");
     assert_eq!(std::fs::read(&file).unwrap(), bytes);
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1, "no partial file is left");
-    assert_eq!(e2e_context.mutating_talos_call_count(), before);
+    assert_eq!(e2e.mutating_talos_call_count(), mutating_calls_before);
 }
 
 /// The snapshot directory is a file at first, as with a wrong path. Then it becomes a directory with older snapshots
 /// and unrelated files.
-pub(crate) fn takes_scheduled_snapshots(e2e_context: &E2eContext) {
+pub(crate) fn takes_scheduled_snapshots(e2e: &E2eContext) {
     let schedule = "    snapshots: { every: 1m, keep: 2, folder: e2e-kept }\n    etcd: {";
-    let config = e2e_context.write_config("schedule", &[("    etcd: {", schedule)]);
+    let config = e2e.write_config("schedule", &[("    etcd: {", schedule)]);
     let dir = config.config_file.with_file_name("e2e-kept");
     let _ = std::fs::remove_dir_all(&dir);
     std::fs::write(&dir, "").unwrap();
-    let before = e2e_context.mutating_talos_call_count();
-    let mut daemon = e2e_context.spawn_daemon(&config);
-    wait_until("a snapshot that cannot be kept is told", Duration::from_secs(120), || {
+    let mutating_calls_before = e2e.mutating_talos_call_count();
+    let mut daemon = e2e.spawn_daemon(&config);
+    wait_until("the failed snapshot is reported", Duration::from_secs(120), || {
         daemon.has_finding_change("backup-failed", "raised")
     });
 
     std::fs::remove_file(&dir).unwrap();
     std::fs::create_dir(&dir).unwrap();
-    let others = ["lab-before-upgrade.db", "lab2-2020-01-01T00-00-00Z.db"].map(|name| dir.join(name));
+    let unrelated_files = ["lab-before-upgrade.db", "lab2-2020-01-01T00-00-00Z.db"].map(|name| dir.join(name));
     let old = ["01", "02", "03"].map(|day| dir.join(format!("lab-2020-01-{day}T00-00-00Z.db")));
-    others.iter().chain(&old).for_each(|file| std::fs::write(file, "old").unwrap());
-    wait_until("the next try keeps one", Duration::from_secs(240), || {
+    unrelated_files.iter().chain(&old).for_each(|file| std::fs::write(file, "old").unwrap());
+    wait_until("the next attempt succeeds", Duration::from_secs(240), || {
         daemon.has_finding_change("backup-failed", "cleared")
     });
     wait_until("only the newest two are left", Duration::from_secs(60), || !old[0].exists() && !old[1].exists());
     let has_metric = || {
-        let page = e2e_context.run_on_defib_host(async || http_get("http://127.0.0.1:9870/metrics").await);
+        let page = e2e.run_on_defib_host(async || http_get("http://127.0.0.1:9870/metrics").await);
         let (_, text) = page.unwrap_or_default();
         text.lines().any(|line| line.starts_with("defib_snapshot_timestamp_seconds{cluster=\"lab\"} 1"))
     };
-    wait_until("the metrics tell of the newest", Duration::from_secs(120), has_metric);
+    wait_until("the metrics report the newest snapshot", Duration::from_secs(120), has_metric);
     assert!(daemon.terminate().success());
 
-    let retained: Vec<PathBuf> = list_files(&dir).into_iter().filter(|file| !others.contains(file)).collect();
+    let retained: Vec<PathBuf> = list_files(&dir).into_iter().filter(|file| !unrelated_files.contains(file)).collect();
     assert_eq!(retained.len(), 2, "{retained:?}");
     let bytes = std::fs::read(retained.last().unwrap()).unwrap();
-    let (store, hash) = bytes.split_at(bytes.len() - 32);
-    assert_eq!(digest(&SHA256, store).as_ref(), hash, "the hash that etcd sent last fits");
-    assert!(others.iter().all(|file| file.exists()), "nobody else's file is touched");
+    let (database, hash) = bytes.split_at(bytes.len() - 32);
+    assert_eq!(digest(&SHA256, database).as_ref(), hash, "the trailing hash matches");
+    assert!(unrelated_files.iter().all(|file| file.exists()), "unrelated files are kept");
     assert_eq!(
-        (daemon.journaled_action_count(), e2e_context.mutating_talos_call_count()),
-        (0, before),
-        "it reads, and changes nothing"
+        (daemon.journaled_action_count(), e2e.mutating_talos_call_count()),
+        (0, mutating_calls_before),
+        "snapshots are read-only"
     );
     std::fs::remove_dir_all(&dir).unwrap();
 }

@@ -39,36 +39,32 @@ fn lost_connection_count(e2e: &E2eContext, node: LabNode, kind: &str) -> f64 {
 pub(crate) fn detects_exit_and_hang(e2e: &E2eContext) {
     let config = e2e.write_config("detect", &[]);
     let mut daemon = e2e.spawn_daemon(&config);
-    let killed = LabNode::Cp2;
-    let hung = LabNode::Cp3;
-    wait_until("both are known to be well", TIMEOUT, || {
-        metric(e2e, "defib_probe_duration_seconds", killed, "etcd.status") > 0.0
-            && metric(e2e, "defib_probe_duration_seconds", hung, "apiserver") > 0.0
+    let killed_node = LabNode::Cp2;
+    let hung_node = LabNode::Cp3;
+    wait_until("both nodes were probed", TIMEOUT, || {
+        metric(e2e, "defib_probe_duration_seconds", killed_node, "etcd.status") > 0.0
+            && metric(e2e, "defib_probe_duration_seconds", hung_node, "apiserver") > 0.0
     });
-    let before = lost_connection_count(e2e, killed, "etcd.status");
+    let before = lost_connection_count(e2e, killed_node, "etcd.status");
 
-    e2e.lab.inject_fault(LabFault::Kill(killed, LabComponent::Etcd)).unwrap();
-    let hang = LabFault::Hang(hung, Some(LabComponent::KubeApiserver));
+    e2e.lab.inject_fault(LabFault::Kill(killed_node, LabComponent::Etcd)).unwrap();
+    let hang = LabFault::Hang(hung_node, Some(LabComponent::KubeApiserver));
     e2e.lab.inject_fault(hang).unwrap();
     let guard = FaultGuard(&e2e.lab, hang);
-    wait_until("the death is a finding", TIMEOUT, || {
-        daemon.has_node_finding_change("etcd-member-down", killed.name(), "raised")
+    wait_until("the etcd exit is detected", TIMEOUT, || {
+        daemon.has_node_finding_change("etcd-member-down", killed_node.name(), "raised")
     });
-    wait_until("the silence is a finding", TIMEOUT, || {
-        daemon.has_node_finding_change("apiserver-hung", hung.name(), "raised")
+    wait_until("the API server hang is detected", TIMEOUT, || {
+        daemon.has_node_finding_change("apiserver-hung", hung_node.name(), "raised")
     });
     // An exit closes the open connection, which is detected first; the kernel keeps a hung process's connection open.
-    assert!(lost_connection_count(e2e, killed, "etcd.status") > before, "the end of the held connection was heard");
-    assert_eq!(lost_connection_count(e2e, hung, "apiserver"), 0.0, "who stands still ends nothing");
+    assert!(lost_connection_count(e2e, killed_node, "etcd.status") > before, "the closed connection was noticed");
+    assert_eq!(lost_connection_count(e2e, hung_node, "apiserver"), 0.0, "a hung process closes no connection");
     drop(guard);
-    wait_until("both are well again", TIMEOUT * 2, || {
-        daemon.has_node_finding_change("etcd-member-down", killed.name(), "cleared")
-            && daemon.has_node_finding_change("apiserver-hung", hung.name(), "cleared")
+    wait_until("both findings are resolved", TIMEOUT * 2, || {
+        daemon.has_node_finding_change("etcd-member-down", killed_node.name(), "cleared")
+            && daemon.has_node_finding_change("apiserver-hung", hung_node.name(), "cleared")
     });
-    assert_eq!(
-        daemon.journaled_action_count(),
-        0,
-        "nothing was done: what stands still has no playbook, and etcd came back"
-    );
+    assert_eq!(daemon.journaled_action_count(), 0, "defib took no action");
     assert!(daemon.terminate().success());
 }

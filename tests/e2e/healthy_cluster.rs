@@ -21,8 +21,8 @@ fn raised_findings(daemon: &DaemonProcess) -> Vec<String> {
     raised.filter(|body| !body["finding"].as_str().is_some_and(is_advice)).map(Value::to_string).collect()
 }
 
-/// Returns the first result in which no API server is slow. One that has just started on a busy machine really is.
-fn await_warm<T>(check: impl Fn() -> T, is_slow: impl Fn(&T) -> bool) -> T {
+/// Returns the first result in which no API server is slow. A newly started one is slow on a busy machine.
+fn retry_while_slow<T>(check: impl Fn() -> T, is_slow: impl Fn(&T) -> bool) -> T {
     let mut result = None;
     wait_until("the API servers have warmed up", Duration::from_secs(120), || {
         result = Some(check()).filter(|result| !is_slow(result));
@@ -31,30 +31,30 @@ fn await_warm<T>(check: impl Fn() -> T, is_slow: impl Fn(&T) -> bool) -> T {
     result.unwrap()
 }
 
-/// Checks once, then monitors for minutes. `layers` has the expected cell of each layer's row in `check`. Returns the
-/// daemon, which still runs.
+/// Checks once, then monitors for minutes. `expected_rows` pairs row labels in the table of `check` with their
+/// expected cells. Returns the running daemon.
 pub(crate) fn assert_stays_healthy(
-    e2e_context: &E2eContext,
+    e2e: &E2eContext,
     config: &TestConfig,
-    layers: [(&str, &str); 3],
+    expected_rows: [(&str, &str); 3],
 ) -> DaemonProcess {
-    let (code, report) = await_warm(
-        || e2e_context.run_check_json(config),
+    let (code, report) = retry_while_slow(
+        || e2e.run_check_json(config),
         |(_, report)| report.to_string().contains("/readyz latency is"),
     );
     assert_eq!((code, &report["state"]), (0, &"well".into()), "{report:#}");
-    let text = || String::from_utf8(e2e_context.run_defib(config, &["check"]).stdout).unwrap();
-    let text = await_warm(text, |text| text.starts_with("! AT RISK") && text.contains("slow"));
+    let text = || String::from_utf8(e2e.run_defib(config, &["check"]).stdout).unwrap();
+    let text = retry_while_slow(text, |text| text.starts_with("! AT RISK") && text.contains("slow"));
     assert!(text.starts_with("✓ HEALTHY lab"), "{text}");
-    for (layer, cell) in layers {
-        let line = text.lines().find(|line| line.starts_with(layer)).unwrap_or_else(|| panic!("{text}"));
+    for (row_label, cell) in expected_rows {
+        let line = text.lines().find(|line| line.starts_with(row_label)).unwrap_or_else(|| panic!("{text}"));
         assert_eq!(line.matches(cell).count(), LabNode::CONTROL_PLANES.len(), "{text}");
     }
 
     let minutes = std::env::var("HEALTHY_MINUTES").map_or(DEFAULT_MINUTES, |minutes| minutes.parse().unwrap());
-    let daemon = e2e_context.spawn_daemon(config);
-    let state = || e2e_context.run_status_json(config)["state"].clone();
-    wait_until("the cluster was judged", Duration::from_secs(60), || state() == "well");
+    let daemon = e2e.spawn_daemon(config);
+    let state = || e2e.run_status_json(config)["state"].clone();
+    wait_until("the cluster was evaluated", Duration::from_secs(60), || state() == "well");
     let since = Instant::now();
     while since.elapsed() < Duration::from_secs(minutes * 60) {
         let found = raised_findings(&daemon);
@@ -66,13 +66,10 @@ pub(crate) fn assert_stays_healthy(
     daemon
 }
 
-/// As on kubeadm, k3s or rke2: nobody listens at port 50000, and the configuration has no `talos`.
-pub(crate) fn stays_healthy_without_talos(e2e_context: &E2eContext) {
-    LabNode::CONTROL_PLANES
-        .into_iter()
-        .for_each(|node| e2e_context.lab.inject_fault(LabFault::CloseTalosPort(node)).unwrap());
-    let config =
-        e2e_context.write_config("no-talos", &[("    talos: { talosconfig: talosconfig, context: lab }\n", "")]);
-    let layers = [("machine", "- not monitored"), ("etcd", "✓ ok"), ("apiserver", "✓ ok")];
-    assert!(assert_stays_healthy(e2e_context, &config, layers).terminate().success());
+/// As on kubeadm, k3s or rke2: nothing listens on port 50000, and the configuration has no `talos`.
+pub(crate) fn stays_healthy_without_talos(e2e: &E2eContext) {
+    LabNode::CONTROL_PLANES.into_iter().for_each(|node| e2e.lab.inject_fault(LabFault::CloseTalosPort(node)).unwrap());
+    let config = e2e.write_config("no-talos", &[("    talos: { talosconfig: talosconfig, context: lab }\n", "")]);
+    let expected_rows = [("machine", "- not monitored"), ("etcd", "✓ ok"), ("apiserver", "✓ ok")];
+    assert!(assert_stays_healthy(e2e, &config, expected_rows).terminate().success());
 }

@@ -9,11 +9,13 @@ mod slow_faults;
 
 use cluster::KubeadmCluster;
 
+/// Selects the version that the lab pins.
+const DEFAULT_KUBERNETES: Option<&str> = None;
 /// The oldest version that README.md names.
 const OLDEST_KUBERNETES: &str = "1.29.4";
 
 pub(crate) fn sets_up_and_diagnoses() {
-    KubeadmCluster::run_with(None, |cluster| {
+    KubeadmCluster::run_on_new_cluster(DEFAULT_KUBERNETES, |cluster| {
         setup::check_with_admin_kubeconfig(cluster);
         setup::init_creates_read_only_credential(cluster);
         let mut daemon = setup::start_healthy_daemon(cluster);
@@ -28,7 +30,7 @@ pub(crate) fn sets_up_and_diagnoses() {
 }
 
 pub(crate) fn diagnoses_slow_node_faults() {
-    KubeadmCluster::run_with(None, |cluster| {
+    KubeadmCluster::run_on_new_cluster(DEFAULT_KUBERNETES, |cluster| {
         setup::init_creates_read_only_credential(cluster);
         let mut daemon = setup::start_healthy_daemon(cluster);
         slow_faults::vip_holder_fails(cluster);
@@ -41,7 +43,7 @@ pub(crate) fn diagnoses_slow_node_faults() {
 }
 
 pub(crate) fn diagnoses_etcd_and_certificate_faults() {
-    KubeadmCluster::run_with(None, |cluster| {
+    KubeadmCluster::run_on_new_cluster(DEFAULT_KUBERNETES, |cluster| {
         setup::init_creates_read_only_credential(cluster);
         let mut daemon = setup::start_healthy_daemon(cluster);
         slow_faults::etcd_disk_fills_up(cluster);
@@ -52,7 +54,7 @@ pub(crate) fn diagnoses_etcd_and_certificate_faults() {
 }
 
 pub(crate) fn oldest_kubernetes_is_healthy() {
-    KubeadmCluster::run_with(Some(OLDEST_KUBERNETES), |cluster| {
+    KubeadmCluster::run_on_new_cluster(Some(OLDEST_KUBERNETES), |cluster| {
         let version = cluster.run_on_node(defib_lab::LabNode::Cp1, "kubectl get --raw /version");
         assert!(version.contains(&format!("\"v{OLDEST_KUBERNETES}")), "{version}");
         setup::check_with_admin_kubeconfig(cluster);

@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 struct HaProxy(Child);
 
 impl HaProxy {
-    /// It listens at the API servers' own port, so only its behaviour shows that it is a load balancer.
+    /// Listens on the API servers' own port, so only its behavior shows that it is a load balancer.
     fn start(e2e: &E2eContext) -> HaProxy {
         let servers = LabNode::CONTROL_PLANES.map(|node| format!("  server {node} {}:6443\n", node.address())).concat();
         let timeouts = "  timeout connect 5s\n  timeout client 35s\n  timeout server 35s\n";
@@ -67,7 +67,7 @@ pub(crate) fn detects_haproxy_failure(e2e: &E2eContext) {
     assert_eq!(status()["vip_holder"], serde_json::Value::Null);
 
     drop(haproxy);
-    wait_until("the load balancer is the root", TIMEOUT, || status()["root"]["finding"] == "load-balancer-down");
+    wait_until("the load balancer is the root cause", TIMEOUT, || status()["root"]["finding"] == "load-balancer-down");
     assert_eq!(status()["state"], "outage");
     let _haproxy = HaProxy::start(e2e);
     wait_until("the outage is over", TIMEOUT, || daemon.has_finding_change("load-balancer-down", "cleared"));

@@ -23,11 +23,11 @@ use crate::talos_client::{TALOS_CALL_TIMEOUT, talos_call_deadline};
 type ExpectedCall = (&'static str, &'static str, Value, &'static str, &'static str);
 
 /// Makes calls with Talos's client, and returns the responses as decoded by Talos's own types.
-pub(crate) fn call_talos(e2e: &E2eContext, context: &str, node: LabNode, calls: &[Value]) -> Vec<Value> {
+pub(crate) fn call_talos(e2e: &E2eContext, talos_context: &str, node: LabNode, calls: &[Value]) -> Vec<Value> {
     let layout = e2e.lab.layout();
     let input = json!({
         "talosconfig": layout.talosconfig_file(),
-        "context": context,
+        "context": talos_context,
         "node": node.address().to_string(),
         "calls": calls,
     });
@@ -39,12 +39,12 @@ pub(crate) fn call_talos(e2e: &E2eContext, context: &str, node: LabNode, calls: 
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
-fn assert_calls(e2e: &E2eContext, context: &str, node: LabNode, calls: &[ExpectedCall]) -> Vec<Value> {
+fn assert_calls(e2e: &E2eContext, talos_context: &str, node: LabNode, calls: &[ExpectedCall]) -> Vec<Value> {
     let requests: Vec<Value> = calls
         .iter()
         .map(|(service, call, request, ..)| json!({ "method": format!("{service}/{call}"), "request": request }))
         .collect();
-    let responses = call_talos(e2e, context, node, &requests);
+    let responses = call_talos(e2e, talos_context, node, &requests);
     let mut failures = Vec::new();
     for ((_, _, request, code, text), response) in calls.iter().zip(&responses) {
         let matches = response["code"] == *code
@@ -52,7 +52,7 @@ fn assert_calls(e2e: &E2eContext, context: &str, node: LabNode, calls: &[Expecte
             && response["unknown"] == json!([])
             && response.get("unreadable").is_none();
         if !matches {
-            failures.push(format!("{request}: {code} {text:?} was due, and this came: {response}"));
+            failures.push(format!("{request}: expected {code} {text:?}, got {response}"));
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
@@ -133,20 +133,25 @@ fn assert_response_contents(responses: &[Value]) {
     assert_eq!(
         response_to("/Version")["messages"][0]["messages"][0]["metadata"],
         Value::Null,
-        "as of a node that is asked itself"
+        "a direct response has no proxy metadata"
     );
 }
 
 /// Asserts that a reboot call results in a later boot time.
 fn assert_reboot_changes_boot_time(e2e: &E2eContext) {
-    let booted =
+    let parse_boot_time =
         |responses: &[Value]| responses[0]["messages"][0]["messages"][0]["boot_time"].as_str().map(str::to_owned);
     let boot_time = || {
-        booted(&call_talos(e2e, "reader", LabNode::Cp3, &[json!({ "method": "machine.MachineService/SystemStat" })]))
+        parse_boot_time(&call_talos(
+            e2e,
+            "reader",
+            LabNode::Cp3,
+            &[json!({ "method": "machine.MachineService/SystemStat" })],
+        ))
     };
     let before = boot_time();
     assert_calls(e2e, "lab", LabNode::Cp3, &[("machine.MachineService", "Reboot", json!({}), "OK", "")]);
-    wait_until("cp3 boots anew", Duration::from_secs(60), || boot_time().is_some_and(|now| Some(now) != before));
+    wait_until("cp3 has rebooted", Duration::from_secs(60), || boot_time().is_some_and(|now| Some(now) != before));
 }
 
 fn talosctl(e2e: &E2eContext, arguments: &[&str]) -> Output {
@@ -193,7 +198,7 @@ pub(crate) fn talosctl_commands(e2e: &E2eContext) {
 
 /// Waits until every probe through Talos succeeds; on a busy machine one may time out at first.
 pub(crate) fn await_successful_talos_probes(e2e: &E2eContext, config: &TestConfig) {
-    wait_until("every question through Talos is answered", Duration::from_secs(60), || {
+    wait_until("every Talos probe succeeds", Duration::from_secs(60), || {
         let (_, report) = e2e.run_check_json(config);
         let talos = |probe: &&Value| probe["kind"].as_str().is_some_and(|kind| kind.starts_with("talos."));
         let mut probes = report["probes"].as_array().into_iter().flatten().filter(talos).peekable();
@@ -206,7 +211,7 @@ pub(crate) fn initial_talosconfig_suffices(e2e: &E2eContext) {
     let layout = e2e.lab.layout();
     let path = |name: &str| layout.run_dir().join(format!("e2e-first-{name}"));
     let talosconfig = path("talosconfig");
-    let written = path("defib.yaml");
+    let config_file = path("defib.yaml");
     let text = |path: PathBuf| path.display().to_string();
     let code_and_output = |output: Output| {
         let combined = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
@@ -225,15 +230,15 @@ pub(crate) fn initial_talosconfig_suffices(e2e: &E2eContext) {
     assert_eq!(code, 0, "{combined}");
 
     let mut init = e2e.lab.command_on_defib_host(DEFIB_BIN.as_ref()).unwrap();
-    init.args(["init", "--force", "--talosconfig", &file, "--output"]).arg(&written);
+    init.args(["init", "--force", "--talosconfig", &file, "--output"]).arg(&config_file);
     let (code, combined) = code_and_output(init.output().unwrap());
     assert!(code == 0 && !combined.contains("guess"), "{combined}");
-    let generated = std::fs::read_to_string(&written).unwrap();
+    let generated = std::fs::read_to_string(&config_file).unwrap();
     for node in LabNode::CONTROL_PLANES {
         assert!(generated.contains(&format!("{{ name: \"{node}\", address: \"{}\" }}", node.address())), "{generated}");
     }
 
-    let config = TestConfig { config_file: written, journal_dir: path("journal") };
+    let config = TestConfig { config_file, journal_dir: path("journal") };
     await_successful_talos_probes(e2e, &config);
 
     e2e.run_on_defib_host(async || {

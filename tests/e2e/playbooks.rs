@@ -28,7 +28,7 @@ pub(crate) fn restarts_container_via_rpc(e2e: &E2eContext) {
             if running_apiserver(&talos).await.is_some_and(|current| current.id != before.id) {
                 break;
             }
-            assert!(started.elapsed() < Duration::from_secs(120), "the kubelet makes no other container");
+            assert!(started.elapsed() < Duration::from_secs(120), "the kubelet created no new container");
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
         let response = talos.start_service("kubelet", talos_call_deadline(), TALOS_CALL_TIMEOUT).await.unwrap();
@@ -49,20 +49,18 @@ pub(crate) fn restarts_hung_apiserver(e2e: &E2eContext) {
         &[("mode: observe", "mode: act"), ("arm: [restart-kubelet]", "arm: [restart-apiserver]")],
     );
     let mut daemon = e2e.spawn_daemon(&config);
-    wait_until("the daemon watches", Duration::from_secs(30), || !daemon.journal_records("start").is_empty());
+    wait_until("the daemon has started", Duration::from_secs(30), || daemon.has_started());
     let prometheus = Prometheus::start(e2e);
     let before = e2e.mutating_talos_call_count();
     e2e.lab.inject_fault(LabFault::Hang(LabNode::Cp2, Some(LabComponent::KubeApiserver))).unwrap();
-    wait_until("apiserver-hung is found", Duration::from_secs(60), || {
+    wait_until("apiserver-hung is detected", Duration::from_secs(60), || {
         daemon.has_node_finding_change("apiserver-hung", "cp2", "raised")
     });
-    wait_until("the run recovers it", Duration::from_secs(240), || {
-        daemon.journal_records("run").iter().any(|row| row.raw_body["state"] == "recovered")
-    });
+    wait_until("the repair succeeds", Duration::from_secs(240), || daemon.has_successful_repair());
     assert_eq!(
         (daemon.journaled_action_count(), e2e.mutating_talos_call_count() - before),
         (1, 1),
-        "one intent, one call that changes something"
+        "one journaled action and one mutating call"
     );
     let calls = e2e.lab.read_talos_calls(LabNode::Cp2).unwrap();
     assert!(
@@ -79,19 +77,19 @@ pub(crate) fn restarts_hung_apiserver(e2e: &E2eContext) {
 pub(crate) fn acts_with_talosconfig_only(e2e: &E2eContext) {
     let before = e2e.mutating_talos_call_count();
     start_kubelet_with_talosconfig_only(e2e);
-    assert_eq!(e2e.mutating_talos_call_count() - before, 2, "the restart that was left, and one start");
+    assert_eq!(e2e.mutating_talos_call_count() - before, 2, "the interrupted restart and one start");
 }
 
 /// defib has only a talosconfig, so Talos alone tells it the node's identity and that etcd serves without the node. It
 /// starts a kubelet that an interrupted restart left stopped.
 pub(crate) fn start_kubelet_with_talosconfig_only(e2e: &E2eContext) {
     leave_kubelet_stopped(e2e, LabNode::Cp2);
-    let run = e2e.lab.layout().run_dir();
-    let file = run.join("e2e-talos-alone.yaml");
-    let journal = run.join("e2e-talos-alone");
-    let playbooks = run.join("e2e-talos-alone-playbooks");
-    let _ = std::fs::remove_dir_all(&journal);
-    let _ = std::fs::remove_file(journal.with_extension("mark"));
+    let run_dir = e2e.lab.layout().run_dir();
+    let config_file = run_dir.join("e2e-talos-alone.yaml");
+    let journal_dir = run_dir.join("e2e-talos-alone");
+    let playbooks = run_dir.join("e2e-talos-alone-playbooks");
+    let _ = std::fs::remove_dir_all(&journal_dir);
+    let _ = std::fs::remove_file(journal_dir.with_extension("mark"));
     std::fs::create_dir_all(&playbooks).unwrap();
     // The shipped playbook, with a shorter wait.
     let text = defib_config::playbook::builtin_playbook_yaml("start-kubelet").unwrap();
@@ -108,11 +106,9 @@ pub(crate) fn start_kubelet_with_talosconfig_only(e2e: &E2eContext) {
          arm-unproven: [start-kubelet]\n    \
          nodes:\n{nodes}    talos: {{ talosconfig: talosconfig, context: lab }}\n"
     );
-    std::fs::write(&file, text).unwrap();
-    let mut daemon = e2e.spawn_daemon(&TestConfig { config_file: file, journal_dir: journal });
-    wait_until("the kubelet is started and stays", Duration::from_secs(180), || {
-        daemon.journal_records("run").iter().any(|row| row.raw_body["state"] == "recovered")
-    });
+    std::fs::write(&config_file, text).unwrap();
+    let mut daemon = e2e.spawn_daemon(&TestConfig { config_file, journal_dir });
+    wait_until("the kubelet is started and stays up", Duration::from_secs(180), || daemon.has_successful_repair());
     assert_eq!(daemon.journaled_action_count(), 1);
     let decision = daemon.journal_records("decision");
     let quorum =

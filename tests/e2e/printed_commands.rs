@@ -13,7 +13,7 @@ use crate::talos_client::{TALOS_CALL_TIMEOUT, talos_client};
 
 /// On real Talos. Its containers have no time server, no scheduler and no watchdog.
 pub(crate) fn run_on_talos(e2e: &E2eContext) {
-    let reads = [
+    let read_only_fragments = [
         " logs ",
         " get ",
         " containers ",
@@ -24,8 +24,9 @@ pub(crate) fn run_on_talos(e2e: &E2eContext) {
         " etcd status",
         " etcd members",
     ];
-    let is_read_only =
-        |line: &str| reads.iter().any(|fragment| line.contains(fragment)) || line.ends_with("service kubelet");
+    let is_read_only = |line: &str| {
+        read_only_fragments.iter().any(|fragment| line.contains(fragment)) || line.ends_with("service kubelet")
+    };
     // Only an unconfigured node responds to `--insecure`.
     run_commands(
         e2e,
@@ -34,14 +35,16 @@ pub(crate) fn run_on_talos(e2e: &E2eContext) {
     );
 }
 
-/// As on kubeadm. Here etcd is no container, and there is neither a scheduler nor a container of kube-vip.
+/// As on kubeadm. Here etcd is not a container, and there is no scheduler or kube-vip container.
 pub(crate) fn run_without_talos(e2e: &E2eContext) {
-    let reads = ["crictl logs", "crictl ps", "etcdctl member list", "etcdctl endpoint", "kubectl ", "nc "];
+    let read_only_fragments =
+        ["crictl logs", "crictl ps", "etcdctl member list", "etcdctl endpoint", "kubectl ", "nc "];
     let absent = ["^etcd$", "scheduler", "kube-vip"];
-    let wanted = |line: &str| {
-        reads.iter().any(|fragment| line.starts_with(fragment)) && !absent.iter().any(|name| line.contains(name))
+    let should_run = |line: &str| {
+        read_only_fragments.iter().any(|fragment| line.starts_with(fragment))
+            && !absent.iter().any(|name| line.contains(name))
     };
-    run_commands(e2e, |rule| rule.kubeadm_next_steps, wanted);
+    run_commands(e2e, |rule| rule.kubeadm_next_steps, should_run);
 }
 
 /// Whether a command needs a mirror pod, which this lab's kubelets create late or never. [`crate::kubeadm`] runs those.
@@ -49,7 +52,11 @@ pub(crate) fn needs_kubeadm_pods(line: &str) -> bool {
     line.starts_with("kubectl ") && (line.contains(" describe pod ") || line.ends_with(" --previous POD"))
 }
 
-fn run_commands(e2e: &E2eContext, steps: fn(&DiagnosisRule) -> &'static [&'static str], wanted: impl Fn(&str) -> bool) {
+fn run_commands(
+    e2e: &E2eContext,
+    steps: fn(&DiagnosisRule) -> &'static [&'static str],
+    should_run: impl Fn(&str) -> bool,
+) {
     let layout = e2e.lab.layout();
     let node_addresses = LabNode::CONTROL_PLANES.map(|node| node.address().to_string());
     let first_address = Some(node_addresses[0].as_str());
@@ -70,17 +77,17 @@ fn run_commands(e2e: &E2eContext, steps: fn(&DiagnosisRule) -> &'static [&'stati
     let container =
         containers.iter().find(|container| container.name == "kube-apiserver" && container.is_running).unwrap();
     let id = format!("-k {}:{}:{}", container.pod, container.name, &container.id[..12]);
-    let filled = |step: &&str| {
+    let fill_placeholders = |step: &&str| {
         vars.render(step)
             .replace("ADDRESS", &node_addresses[0])
             .replace("OTHER", &node_addresses[1])
             .replace("-k ID", &id)
     };
-    let steps: Vec<String> = diagnosis::ALL_RULES.iter().flat_map(|rule| steps(rule)).map(filled).collect();
+    let steps: Vec<String> = diagnosis::ALL_RULES.iter().flat_map(|rule| steps(rule)).map(fill_placeholders).collect();
     let lines: BTreeSet<&str> = steps
         .iter()
         .flat_map(|step| step.split('`').skip(1).step_by(2))
-        .filter(|line| wanted(line) && !needs_kubeadm_pods(line))
+        .filter(|line| should_run(line) && !needs_kubeadm_pods(line))
         .collect();
     assert!(lines.len() > 5, "{lines:?}");
     let clients = defib_lab::provide_kubernetes_and_etcd_clis(&|_| {}).unwrap();

@@ -27,8 +27,8 @@ fn call_proxmox(e2e: &E2eContext, calls: &[ProxmoxCall<'_>]) -> Vec<Value> {
     let clients = CLIENTS.get_or_init(|| fetch_or_build_proxmox_clients(&|line| eprintln!("lab: {line}")).unwrap());
     let tokens: Value = LAB_API_TOKENS.into_iter().map(|(name, secret, _)| (name.to_owned(), json!(secret))).collect();
     let calls = calls.iter().map(|(method, path, parameters)| {
-        json!({ "address": LabHypervisorHost::Pve2.address().to_string(), "token": "defib@pve!act", "method": method, "path": path,
-            "parameters": parameters, "wait": *method == "post" })
+        json!({ "address": LabHypervisorHost::Pve2.address().to_string(), "token": "defib@pve!act", "method": method,
+            "path": path, "parameters": parameters, "wait": *method == "post" })
     });
     let ca = e2e.lab.layout().certificate_file("pve-root-ca");
     let request = json!({ "ca": ca, "tokens": tokens, "calls": calls.collect::<Value>() });
@@ -51,7 +51,7 @@ fn vm_status(e2e: &E2eContext, node: LabNode) -> Value {
     call_proxmox(e2e, &[("get", vm_path(node, "status/current"), json!({}))])[0]["data"].clone()
 }
 
-/// Gives the control planes the share that lets them work beside noisy neighbours.
+/// Gives the control planes enough CPU weight to work beside noisy neighbors.
 pub(crate) fn raise_control_plane_cpu_weight(e2e: &E2eContext) {
     call_proxmox(
         e2e,
@@ -59,8 +59,7 @@ pub(crate) fn raise_control_plane_cpu_weight(e2e: &E2eContext) {
     );
 }
 
-/// How many API servers are ready.
-fn ready_apiservers(e2e: &E2eContext) -> usize {
+fn ready_apiserver_count(e2e: &E2eContext) -> usize {
     status::collect_lab_status(&e2e.lab).unwrap().nodes.iter().filter(|node| node.readyz_result == "200").count()
 }
 
@@ -75,9 +74,9 @@ pub(crate) fn hypervisor_config_edits() -> Vec<(String, String)> {
          act: {{ token-id: defib@pve!act, token-secret-file: pki/pve-act.secret }} }} }} }}\n\
          {clusters}    hypervisor: rack1\n"
     );
-    let node_entry = |node_entry: LabNode| format!("name: {node_entry}, address: {}", node_entry.address());
-    let with_vm_ids = LabNode::CONTROL_PLANES
-        .map(|member| (node_entry(member), format!("{}, vm: {}", node_entry(member), member.vm_id())));
+    let node_entry = |node: LabNode| format!("name: {node}, address: {}", node.address());
+    let with_vm_ids =
+        LabNode::CONTROL_PLANES.map(|node| (node_entry(node), format!("{}, vm: {}", node_entry(node), node.vm_id())));
     [(clusters.to_owned(), hypervisor)].into_iter().chain(with_vm_ids).collect()
 }
 
@@ -87,7 +86,7 @@ fn playbook_config(
     e2e: &E2eContext,
     playbook: &str,
     playbook_edits: &[(&str, &str)],
-    changes: &[(&str, &str)],
+    config_edits: &[(&str, &str)],
 ) -> TestConfig {
     let dir = format!("e2e-{playbook}-playbooks");
     let file = e2e.lab.layout().run_dir().join(&dir).join(format!("{playbook}.yaml"));
@@ -99,17 +98,17 @@ fn playbook_config(
     });
     std::fs::write(file, edited).unwrap();
     let listen = "listen: 127.0.0.1:9870\n";
-    let listens = format!("{listen}playbooks: {dir}\n");
+    let listen_and_playbooks = format!("{listen}playbooks: {dir}\n");
     let hypervisor_edits = hypervisor_config_edits();
     let mut edits: Vec<(&str, &str)> = hypervisor_edits.iter().map(|(from, to)| (from.as_str(), to.as_str())).collect();
-    edits.push((listen, &listens));
-    edits.extend(changes);
+    edits.push((listen, &listen_and_playbooks));
+    edits.extend(config_edits);
     e2e.write_config(playbook, &edits)
 }
 
 /// Waits until defib has observed the node's VM running and matched it to the node by its UUID.
 fn await_vm_observed(e2e: &E2eContext, config: &TestConfig, node: LabNode) {
-    wait_until("defib has seen the machine run", TIMEOUT, || {
+    wait_until("defib has seen the VM running", TIMEOUT, || {
         let stdout = e2e.run_defib(config, &["status", "--output", "json"]).stdout;
         let states: Value = serde_json::from_slice(&stdout).unwrap_or_default();
         states["clusters"][0]["figures"][node.name()]["vm"] == node.vm_id()
@@ -123,14 +122,14 @@ pub(crate) fn resumes_paused_vm(e2e: &E2eContext) {
     let node = LabNode::Cp3;
     await_vm_observed(e2e, &config, node);
     e2e.lab.inject_fault(LabFault::Hypervisor(HypervisorFault::PauseVm, Some(node))).unwrap();
-    // A guard waits for five minutes after any machine has booted.
+    // A safety check waits for five minutes after any machine has booted.
     let line = "recover --playbook resume-vm --node cp3 --yes --confirm cp3 --wait 6m --output json";
     let output = e2e.run_defib(&config, &line.split(' ').collect::<Vec<_>>());
     let stdout = String::from_utf8_lossy(&output.stdout);
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{stdout}{stderr}");
     assert_eq!(vm_status(e2e, node)["qmpstatus"], "running");
-    wait_until("every API server is ready", TIMEOUT, || ready_apiservers(e2e) == LabNode::CONTROL_PLANES.len());
+    wait_until("every API server is ready", TIMEOUT, || ready_apiserver_count(e2e) == LabNode::CONTROL_PLANES.len());
     assert!(daemon.terminate().success());
 }
 
@@ -144,20 +143,18 @@ pub(crate) fn restarts_crashed_vm(e2e: &E2eContext) {
     await_vm_observed(e2e, &config, node);
     let before = vm_status(e2e, node)["pid"].clone();
     e2e.lab.inject_fault(LabFault::Hypervisor(HypervisorFault::KillQemu, Some(node))).unwrap();
-    // A guard waits for five minutes after any machine has booted.
-    wait_until("defib starts it", Duration::from_secs(8 * 60), || {
-        daemon.journal_records("run").iter().any(|row| row.raw_body["state"] == "recovered")
-    });
+    // A safety check waits for five minutes after any machine has booted.
+    wait_until("defib starts the VM", Duration::from_secs(8 * 60), || daemon.has_successful_repair());
     assert_eq!(daemon.journaled_action_count(), 1);
-    assert_ne!(vm_status(e2e, node)["pid"], before, "its process is another one");
-    wait_until("every API server is ready", TIMEOUT, || ready_apiservers(e2e) == LabNode::CONTROL_PLANES.len());
+    assert_ne!(vm_status(e2e, node)["pid"], before, "the VM has a new QEMU process");
+    wait_until("every API server is ready", TIMEOUT, || ready_apiserver_count(e2e) == LabNode::CONTROL_PLANES.len());
     assert!(daemon.terminate().success());
 }
 
 /// Checks the effects of Proxmox tasks from inside the machine.
 pub(crate) fn tasks_affect_machine(e2e: &E2eContext) {
     let node = LabNode::Cp3;
-    let act = |operation: &str| {
+    let run_vm_task = |operation: &str| {
         let response =
             call_proxmox(e2e, &[("post", vm_path(node, &format!("status/{operation}")), json!({}))]).remove(0);
         assert_eq!(response["task"]["exitstatus"], "OK", "{operation}: {response:#}");
@@ -175,14 +172,14 @@ pub(crate) fn tasks_affect_machine(e2e: &E2eContext) {
     let boot_time =
         || talos("machine.MachineService/SystemStat", json!({}))["messages"][0]["messages"][0]["boot_time"].clone();
     let before = boot_time();
-    let process = vm_status(e2e, node)["pid"].clone();
-    act("reset");
-    wait_until("the machine boots anew", TIMEOUT, || boot_time().is_string() && boot_time() != before);
-    assert_eq!(vm_status(e2e, node)["pid"], process, "its process is the same");
+    let qemu_pid = vm_status(e2e, node)["pid"].clone();
+    run_vm_task("reset");
+    wait_until("the machine has rebooted", TIMEOUT, || boot_time().is_string() && boot_time() != before);
+    assert_eq!(vm_status(e2e, node)["pid"], qemu_pid, "a reset keeps the QEMU process");
 
-    act("stop");
+    run_vm_task("stop");
     assert!(!e2e.lab.is_component_running(node, defib_lab::LabComponent::Machined));
-    act("start");
-    wait_until("every API server is ready", TIMEOUT, || ready_apiservers(e2e) == LabNode::CONTROL_PLANES.len());
-    assert_ne!(vm_status(e2e, node)["pid"], process, "its process is another one");
+    run_vm_task("start");
+    wait_until("every API server is ready", TIMEOUT, || ready_apiserver_count(e2e) == LabNode::CONTROL_PLANES.len());
+    assert_ne!(vm_status(e2e, node)["pid"], qemu_pid, "the VM has a new QEMU process");
 }

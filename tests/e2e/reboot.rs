@@ -1,4 +1,6 @@
 //! Reboots a machine through the RPC, and through a playbook on an operator's request.
+//!
+//! The talosconfig context `reader` has the role os:reader, and `lab` has os:operator.
 
 use std::time::Duration;
 
@@ -40,16 +42,22 @@ fn boot_times(e2e: &E2eContext) -> Vec<u64> {
     })
 }
 
-/// The reboot calls that a node has received, as (mode, role, response).
-fn reboot_calls(e2e: &E2eContext, node: LabNode) -> Vec<(String, String, String)> {
+#[derive(Debug)]
+struct RebootCall {
+    mode: String,
+    roles: String,
+    status: String,
+}
+
+fn reboot_calls(e2e: &E2eContext, node: LabNode) -> Vec<RebootCall> {
     let calls = e2e.lab.read_talos_calls(node).unwrap().into_iter().filter(|call| call.rpc == "Reboot");
-    calls.map(|call| (call.argument, call.caller_roles, call.grpc_status)).collect()
+    calls.map(|call| RebootCall { mode: call.argument, roles: call.caller_roles, status: call.grpc_status }).collect()
 }
 
 pub(crate) fn reboots_via_rpc(e2e: &E2eContext) {
     let node = LabNode::Cp2;
     let before = boot_times(e2e);
-    let earlier = reboot_calls(e2e, node).len();
+    let earlier_call_count = reboot_calls(e2e, node).len();
     e2e.run_on_defib_host(async || {
         let error = talos_client(e2e, node, "reader")
             .reboot(RebootMode::Default, talos_call_deadline(), TALOS_CALL_TIMEOUT)
@@ -62,16 +70,16 @@ pub(crate) fn reboots_via_rpc(e2e: &E2eContext) {
             ),
             "{error:?}"
         );
-        let actor = talos_client(e2e, node, "lab")
+        let actor_id = talos_client(e2e, node, "lab")
             .reboot(RebootMode::Powercycle, talos_call_deadline(), TALOS_CALL_TIMEOUT)
             .await
             .unwrap();
-        assert!(!actor.is_empty());
+        assert!(!actor_id.is_empty());
     });
-    let received = reboot_calls(e2e, node).split_off(earlier);
-    let modes_and_roles: Vec<_> = received.iter().map(|(mode, role, _)| (mode.as_str(), role.as_str())).collect();
+    let received = reboot_calls(e2e, node).split_off(earlier_call_count);
+    let modes_and_roles: Vec<_> = received.iter().map(|call| (call.mode.as_str(), call.roles.as_str())).collect();
     assert_eq!(modes_and_roles, [("DEFAULT", "os:reader"), ("POWERCYCLE", "os:operator")]);
-    assert!(received[0].2.contains("not authorized") && received[1].2 == "OK", "{received:?}");
+    assert!(received[0].status.contains("not authorized") && received[1].status == "OK", "{received:?}");
     wait_until("the machine has booted and its services run", RECOVERY_TIMEOUT, || {
         e2e.run_on_defib_host(async || {
             let talos = talos_client(e2e, node, "reader");
@@ -87,7 +95,7 @@ pub(crate) fn reboots_via_rpc(e2e: &E2eContext) {
     });
     e2e.heal_lab();
     let after = boot_times(e2e);
-    assert_eq!((after[0], after[2]), (before[0], before[2]), "the others went on");
+    assert_eq!((after[0], after[2]), (before[0], before[2]), "the other nodes did not reboot");
 }
 
 pub(crate) fn reboots_on_operator_request(e2e: &E2eContext) {
@@ -104,13 +112,13 @@ pub(crate) fn reboots_on_operator_request(e2e: &E2eContext) {
     let fault: LabFaultKind = "hang-etcd".parse().unwrap();
     let fault: LabFault = fault.to_fault_on_node(Some(node)).unwrap();
     e2e.lab.inject_fault(fault).unwrap();
-    // One source of evidence is not enough to take a machine down, and machined checks its etcd every 20 s.
-    wait_until("the node's own Talos calls its etcd unhealthy", RECOVERY_TIMEOUT, || {
+    // One source of evidence is not enough to reboot a node, and machined checks its etcd every 20 s.
+    wait_until("Talos reports etcd as unhealthy", RECOVERY_TIMEOUT, || {
         let services =
             e2e.run_on_defib_host(async || talos_client(e2e, node, "reader").services(TALOS_CALL_TIMEOUT).await);
         services.is_ok_and(|services| services.etcd().is_some_and(|etcd| etcd.is_healthy == Some(false)))
     });
-    // A guard blocks while any machine has booted within five minutes; the command then waits.
+    // A safety check blocks while any machine has booted within five minutes; the command then waits.
     let line = "recover --playbook reboot-hung-etcd --node cp3 --yes --confirm cp3 --wait 6m --output json";
     let output = e2e.run_defib(&config, &line.split(' ').collect::<Vec<_>>());
     let stdout = String::from_utf8_lossy(&output.stdout);
@@ -120,7 +128,7 @@ pub(crate) fn reboots_on_operator_request(e2e: &E2eContext) {
     assert_eq!((output.status.code(), &result["result"]), (Some(0), &"recovered".into()), "{result:#}\n{stderr}");
 
     let after = boot_times(e2e);
-    assert_eq!((after[0], after[1]), (before[0], before[1]), "the others went on");
+    assert_eq!((after[0], after[1]), (before[0], before[1]), "the other nodes did not reboot");
     assert!(after[2] > before[2], "{before:?} {after:?}");
     let new_calls: Vec<usize> = LabNode::CONTROL_PLANES
         .iter()
@@ -128,6 +136,6 @@ pub(crate) fn reboots_on_operator_request(e2e: &E2eContext) {
         .map(|(node, old)| reboot_calls(e2e, *node).len() - old)
         .collect();
     assert_eq!(new_calls, [0, 0, 1], "one machine was rebooted, once");
-    assert_eq!(reboot_calls(e2e, node).last().unwrap().0, "POWERCYCLE");
-    assert_eq!(e2e.mutating_talos_call_count(), mutating_calls_before + 1, "and nothing else was done");
+    assert_eq!(reboot_calls(e2e, node).last().unwrap().mode, "POWERCYCLE");
+    assert_eq!(e2e.mutating_talos_call_count(), mutating_calls_before + 1, "the reboot was the only mutating call");
 }

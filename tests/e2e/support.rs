@@ -1,4 +1,5 @@
-//! Test support: a case's lab, running defib on its defib host, and waiting for conditions.
+//! Test support: access to the lab (a real control plane on this machine), running defib on the lab's defib host (a
+//! network namespace outside the cluster), and waiting for conditions.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
@@ -16,7 +17,7 @@ pub(crate) struct E2eContext {
 }
 
 impl E2eContext {
-    /// Heals the lab, so that it serves and nothing in it is broken.
+    /// Removes all faults and waits until the cluster is ready.
     pub(crate) fn heal_lab(&self) {
         self.lab.clear_faults_and_recover().expect("the lab heals");
     }
@@ -25,17 +26,17 @@ impl E2eContext {
     pub(crate) fn write_config(&self, name: &str, edits: &[(&str, &str)]) -> TestConfig {
         let layout = self.lab.layout();
         let mut text = std::fs::read_to_string(layout.observe_mode_config_file()).unwrap();
-        let journal = layout.run_dir().join(format!("e2e-{name}"));
-        let _ = std::fs::remove_dir_all(&journal);
-        let _ = std::fs::remove_file(journal.with_extension("mark"));
+        let journal_dir = layout.run_dir().join(format!("e2e-{name}"));
+        let _ = std::fs::remove_dir_all(&journal_dir);
+        let _ = std::fs::remove_file(journal_dir.with_extension("mark"));
         for (from, to) in edits.iter().copied().chain([("journal: journal", format!("journal: e2e-{name}").as_str())]) {
             assert!(text.contains(from), "the lab's configuration has no {from:?}:\n{text}");
             text = text.replace(from, to);
         }
         let file = layout.observe_mode_config_file().with_file_name(format!("e2e-{name}.yaml"));
         std::fs::write(&file, text).unwrap();
-        let journal = file.with_file_name(format!("e2e-{name}"));
-        TestConfig { config_file: file, journal_dir: journal }
+        let journal_dir = file.with_file_name(format!("e2e-{name}"));
+        TestConfig { config_file: file, journal_dir }
     }
 
     /// Builds a defib command that runs on the defib host.
@@ -68,7 +69,7 @@ impl E2eContext {
     pub(crate) fn spawn_daemon(&self, config: &TestConfig) -> DaemonProcess {
         let child =
             self.defib_command(config, &["run"]).stdout(Stdio::null()).stderr(Stdio::inherit()).spawn().unwrap();
-        DaemonProcess { child, journal: config.journal_dir.clone() }
+        DaemonProcess { child, journal_dir: config.journal_dir.clone() }
     }
 
     /// Counts the mutating calls to all machineds since the lab came up.
@@ -100,18 +101,27 @@ pub(crate) struct TestConfig {
 /// A daemon; killed when dropped, so that a failed test leaves none.
 pub(crate) struct DaemonProcess {
     pub(crate) child: Child,
-    pub(crate) journal: PathBuf,
+    pub(crate) journal_dir: PathBuf,
 }
 
 impl DaemonProcess {
     /// The newest records of a kind, newest first; empty while there is no journal.
     pub(crate) fn journal_records(&self, kind: &str) -> Vec<RecordRow> {
-        let read = || JournalReader::open(&self.journal)?.recent_records(1000, None, &[kind]);
+        let read = || JournalReader::open(&self.journal_dir)?.recent_records(1000, None, &[kind]);
         read().map(|page| page.rows).unwrap_or_default()
     }
 
+    pub(crate) fn has_started(&self) -> bool {
+        !self.journal_records("start").is_empty()
+    }
+
+    /// Whether a playbook run has ended with the outcome `recovered`.
+    pub(crate) fn has_successful_repair(&self) -> bool {
+        self.journal_records("run").iter().any(|row| row.raw_body["state"] == "recovered")
+    }
+
     pub(crate) fn journaled_action_count(&self) -> usize {
-        JournalReader::open(&self.journal).unwrap().recent_step_intents(1000).unwrap().rows.len()
+        JournalReader::open(&self.journal_dir).unwrap().recent_step_intents(1000).unwrap().rows.len()
     }
 
     /// Whether the finding was `raised` or `cleared` (see `change`) at least once.
@@ -141,7 +151,7 @@ impl DaemonProcess {
         let pid = nix::unistd::Pid::from_raw(i32::try_from(self.child.id()).unwrap());
         nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM).unwrap();
         let mut status = None;
-        wait_until("the daemon ends after SIGTERM", Duration::from_secs(20), || {
+        wait_until("the daemon exits after SIGTERM", Duration::from_secs(20), || {
             status = self.child.try_wait().unwrap();
             status.is_some()
         });

@@ -15,13 +15,13 @@ const TIMEOUT: Duration = Duration::from_secs(240);
 /// Calls to one healthy node in a minute.
 const MAX_CALLS_PER_MINUTE: usize = 20;
 /// The configuration edit that makes defib receive logs on every address of its host.
-const RECEIVE_LOGS: (&str, &str) = ("\nclusters:", "\nlogs: { listen: \"0.0.0.0:6050\" }\nclusters:");
+const LOG_RECEIVER_EDIT: (&str, &str) = ("\nclusters:", "\nlogs: { listen: \"0.0.0.0:6050\" }\nclusters:");
 
 pub(crate) fn repairs_real_nodes(e2e: &E2eContext) {
-    let layers = [("machine", "✓ ok"), ("etcd", "✓ ok"), ("apiserver", "✓ ok")];
-    let config = e2e.write_config("real-talos", &[RECEIVE_LOGS]);
+    let expected_rows = [("machine", "✓ ok"), ("etcd", "✓ ok"), ("apiserver", "✓ ok")];
+    let config = e2e.write_config("real-talos", &[LOG_RECEIVER_EDIT]);
     apply_log_patch(e2e, &config);
-    let mut daemon = assert_stays_healthy(e2e, &config, layers);
+    let mut daemon = assert_stays_healthy(e2e, &config, expected_rows);
     check_logs_arrive(e2e, &config);
     // On a busy machine a health check fails occasionally, and defib correctly probes more often for a while.
     wait_until("a node had a minute of few calls", TIMEOUT, || {
@@ -41,11 +41,11 @@ pub(crate) fn repairs_real_nodes(e2e: &E2eContext) {
 /// Real Talos lets a reader run the queries that defib sends to a worker through a control plane node. talosctl gives
 /// the same result.
 fn check_worker_queries(e2e: &E2eContext) {
-    let by_talosctl = || {
+    let version_from_talosctl = || {
         let record = e2e.lab.talosctl(LabNode::Cp3, &["get", "nodestatus", "cp3", "-o", "json"]).unwrap();
         serde_json::from_str::<serde_json::Value>(&record).unwrap()["metadata"]["version"].as_u64()
     };
-    let before = by_talosctl();
+    let before = version_from_talosctl();
     let version = e2e.run_on_defib_host(async || {
         let talos =
             talos_client::talos_client(e2e, LabNode::Cp1, "reader").with_proxy_target(LabNode::Cp3.address().into());
@@ -55,7 +55,7 @@ fn check_worker_queries(e2e: &E2eContext) {
         assert!(talos.boot_time_unix_s(talos_client::TALOS_CALL_TIMEOUT).await.unwrap() > 0);
         talos.node_status_version("cp3", talos_client::TALOS_CALL_TIMEOUT).await.unwrap()
     });
-    assert!(before.is_some() && (before..=by_talosctl()).contains(&version), "{before:?}, {version:?}");
+    assert!(before.is_some() && (before..=version_from_talosctl()).contains(&version), "{before:?}, {version:?}");
 }
 
 fn stdout_of(e2e: &E2eContext, config: &TestConfig, arguments: &[&str]) -> String {
@@ -113,42 +113,43 @@ fn min_talos_calls_per_minute(e2e: &E2eContext, node: LabNode) -> Option<usize> 
 /// Returns the node that holds the VIP; `None` while it moves.
 fn vip_holder(e2e: &E2eContext) -> Option<LabNode> {
     let holders = status::collect_lab_status(&e2e.lab).unwrap().vip_holders;
-    holders.first().filter(|_| holders.len() == 1).and_then(|name| name.parse().ok())
+    let [holder] = holders.as_slice() else { return None };
+    holder.parse().ok()
 }
 
 /// Talos's election ignores the API server: while the holder's API server is in back-off, nobody reaches the API,
 /// although two others are ready. defib makes the holder release the VIP, and changes nothing else.
 fn check_vip_leaves_dead_apiserver(e2e: &E2eContext) {
-    let edits = [("mode: observe", "mode: act"), ("arm: [restart-kubelet]", "arm: [release-vip]"), RECEIVE_LOGS];
+    let edits = [("mode: observe", "mode: act"), ("arm: [restart-kubelet]", "arm: [release-vip]"), LOG_RECEIVER_EDIT];
     let config = e2e.write_config("release-vip", &edits);
     let mut daemon = e2e.spawn_daemon(&config);
-    wait_until("the daemon watches", TIMEOUT, || !daemon.journal_records("start").is_empty());
-    let first = vip_holder(e2e).expect("a node holds the VIP");
-    wait_until("the VIP has left the node whose API server ends at each start", TIMEOUT, || {
+    wait_until("the daemon has started", TIMEOUT, || daemon.has_started());
+    let initial_holder = vip_holder(e2e).expect("a node holds the VIP");
+    wait_until("the VIP has left the node whose API server is crash-looping", TIMEOUT, || {
         // Kill the API server as soon as it runs. Between two starts there is none to kill.
-        if vip_holder(e2e) == Some(first) {
-            let _ = e2e.lab.inject_fault(LabFault::Kill(first, LabComponent::KubeApiserver));
+        if vip_holder(e2e) == Some(initial_holder) {
+            let _ = e2e.lab.inject_fault(LabFault::Kill(initial_holder, LabComponent::KubeApiserver));
         }
-        vip_holder(e2e).is_some_and(|current| current != first)
+        vip_holder(e2e).is_some_and(|current| current != initial_holder)
     });
-    wait_until("the repair is proven", TIMEOUT, || {
-        daemon.journal_records("run").iter().any(|row| row.raw_body["state"] == "recovered")
-    });
+    wait_until("the repair is verified", TIMEOUT, || daemon.has_successful_repair());
     assert_eq!(status::collect_lab_status(&e2e.lab).unwrap().vip_readyz_result, "200");
     let decisions = daemon.journal_records("decision");
     let [decision] = decisions.as_slice() else { panic!("{decisions:?}") };
     assert_eq!(
         (&decision.raw_body["playbook"], &decision.raw_body["node"]),
-        (&"release-vip".into(), &first.name().into())
+        (&"release-vip".into(), &initial_holder.name().into())
     );
     assert_eq!(daemon.journaled_action_count(), 1);
     assert!(daemon.terminate().success());
     let report = stdout_of(e2e, &config, &["report"]);
     let logged = report.split_once("## Node logs").map_or("", |(_, rest)| rest);
-    let is_summary = |line: &str| line.starts_with(&format!("- {}: ", first.name())) && line.contains(" saved, ");
+    let is_summary =
+        |line: &str| line.starts_with(&format!("- {}: ", initial_holder.name())) && line.contains(" saved, ");
     assert!(logged.lines().any(is_summary) && logged.contains(" `["), "{report}");
     let evidence = stdout_of(e2e, &config, &["evidence", "--full"]);
-    let sent = evidence.split_once(&format!("== logs received from {}", first.name())).map_or("", |(_, rest)| rest);
+    let sent =
+        evidence.split_once(&format!("== logs received from {}", initial_holder.name())).map_or("", |(_, rest)| rest);
     assert!(sent.contains("restarting failed container=kube-apiserver"), "{evidence}");
     await_all_ready(e2e);
 }
@@ -173,7 +174,7 @@ pub(crate) fn run_long_outage_tests(e2e: &E2eContext) {
     ];
     let config = e2e.write_config("long-drills", &edits);
     let mut daemon = e2e.spawn_daemon(&config);
-    wait_until("the cluster is well", TIMEOUT, || e2e.run_status_json(&config)["state"] == "well");
+    wait_until("the cluster is healthy", TIMEOUT, || e2e.run_status_json(&config)["state"] == "well");
     drill_all_in_back_off(e2e, &config, &daemon);
     drill_two_nodes_shut_down(e2e, &config, &daemon);
     drill_kubelet_fails_at_boot(e2e, &config);
@@ -183,7 +184,7 @@ pub(crate) fn run_long_outage_tests(e2e: &E2eContext) {
 /// Every API server is killed at each start. Then a restart of a kubelet brings one back, and the VIP is elsewhere.
 fn drill_all_in_back_off(e2e: &E2eContext, config: &TestConfig, daemon: &DaemonProcess) {
     assert!(e2e.run_defib(config, &["pause", "--reason", "drill"]).status.success());
-    wait_until("every kubelet waits for minutes", TIMEOUT * 2, || {
+    wait_until("every API server has a backoff of minutes", TIMEOUT * 2, || {
         let is_backing_off = |node| {
             // Between two starts there is no API server to kill.
             let _ = e2e.lab.inject_fault(LabFault::Kill(node, LabComponent::KubeApiserver));
@@ -196,10 +197,10 @@ fn drill_all_in_back_off(e2e: &E2eContext, config: &TestConfig, daemon: &DaemonP
         e2e.run_status_json(config).to_string().contains("exit code 137")
     });
     assert!(e2e.run_defib(config, &["resume"]).status.success());
-    wait_until("people reach the API", TIMEOUT, || {
+    wait_until("the API is reachable", TIMEOUT, || {
         let status = e2e.run_status_json(config).to_string();
         assert!(!status.contains("credential was rejected"), "{status}");
-        daemon.journal_records("run").iter().any(|row| row.raw_body["state"] == "recovered")
+        daemon.has_successful_repair()
     });
     assert_eq!(status::collect_lab_status(&e2e.lab).unwrap().vip_readyz_result, "200");
     // Talos decides how many broken nodes get the VIP first.
@@ -230,14 +231,14 @@ fn drill_kubelet_fails_at_boot(e2e: &E2eContext, config: &TestConfig) {
     let patch = r#"{"machine":{"kubelet":{"image":"lab.test/missing:v1.34.4"}}}"#;
     e2e.lab.talosctl(LabNode::Cp3, &["patch", "mc", "--mode", "staged", "-p", patch]).unwrap();
     e2e.lab.shut_down_talos_node(LabNode::Cp3).unwrap();
-    wait_until("it is off", TIMEOUT, || !e2e.lab.is_component_running(LabNode::Cp3, LabComponent::Machined));
+    wait_until("cp3 is off", TIMEOUT, || !e2e.lab.is_component_running(LabNode::Cp3, LabComponent::Machined));
     e2e.lab.start_talos_node(LabNode::Cp3).unwrap();
     wait_until("Talos has given up", TIMEOUT * 2, || talosctl(&["service", "kubelet"]).contains("[Failed]"));
     wait_until("the reason is quoted", TIMEOUT, || {
         e2e.run_status_json(config).to_string().contains("failed to pull image")
     });
     assert!(talosctl(&["get", "machinestatus"]).contains("booting"));
-    wait_until("no guard blocks its start", TIMEOUT, || {
+    wait_until("no safety check blocks start-kubelet", TIMEOUT, || {
         let plan = e2e
             .run_defib(config, &["recover", "--playbook", "start-kubelet", "--waive-for", "--dry-run", "-o", "json"]);
         plan.status.success()

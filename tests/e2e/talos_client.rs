@@ -1,4 +1,6 @@
 //! Tests the Talos client against the lab's machineds, which manage real components.
+//!
+//! The talosconfig context `reader` has the role os:reader, and `lab` has os:operator.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -119,7 +121,7 @@ pub(crate) fn rejects_foreign_certificate(e2e: &E2eContext) {
             .services(TALOS_CALL_TIMEOUT)
             .await
             .unwrap_err();
-        // The alert may be overtaken by the reset of the connection that it ends.
+        // The connection reset may arrive before the TLS alert.
         let refused = matches!(
             &error,
             ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(_))
@@ -163,7 +165,9 @@ pub(crate) async fn await_kubelet_state(talos: &TalosClient, state: &str) {
 /// Requests a kubelet restart, and disconnects as soon as `watcher` sees that Talos has begun it.
 pub(crate) async fn disconnect_during_kubelet_restart(caller: &TalosClient, watcher: &TalosClient) {
     tokio::select! {
-        result = caller.restart_service("kubelet", talos_call_deadline(), Duration::from_secs(60)) => panic!("its caller heard the end: {result:?}"),
+        result = caller.restart_service("kubelet", talos_call_deadline(), Duration::from_secs(60)) => {
+            panic!("the restart finished before the disconnect: {result:?}")
+        }
         () = await_kubelet_state(watcher, "Stopping") => {}
     }
 }
@@ -208,7 +212,7 @@ pub(crate) fn disconnect_leaves_kubelet_stopped(e2e: &E2eContext) {
         assert_eq!(
             kubelet_state(&talos).await,
             "Finished",
-            "Talos starts again what ends by itself, after 5 s, and not this"
+            "Talos restarts a crashed service after 5 s, but not a stopped one"
         );
         talos.start_service("kubelet", talos_call_deadline(), TALOS_CALL_TIMEOUT).await.unwrap();
         await_kubelet_state(&talos, "Running").await;
@@ -239,7 +243,9 @@ pub(crate) fn reports_etcd_failures_through_talos(e2e: &E2eContext) {
         let started = std::time::Instant::now();
         loop {
             let error = survivor.etcd_members(timeout).await.unwrap_err();
-            if matches!(&error, ProbeError::ServerFailed(ProbeFailure::ErrorStatus { code: 2, detail }) if detail == "etcdserver: no leader") {
+            if let ProbeError::ServerFailed(ProbeFailure::ErrorStatus { code: 2, detail }) = &error
+                && detail == "etcdserver: no leader"
+            {
                 break;
             }
             assert!(started.elapsed() < Duration::from_secs(60), "{error:?}");
@@ -258,8 +264,8 @@ pub(crate) fn watch_reports_exited_container(e2e: &E2eContext) {
         let clusters = defib_config::load_config(&e2e.lab.layout().observe_mode_config_file()).unwrap().clusters;
         let observer = Arc::new(ClusterObserver::new(&clusters, &[], Clock::start()));
         let (_sender, requests) = tokio::sync::mpsc::channel(1);
-        let (out, mut events) = tokio::sync::mpsc::channel(64);
-        tokio::spawn(scheduler::run_probe_scheduler(observer, requests, out));
+        let (event_sender, mut events) = tokio::sync::mpsc::channel(64);
+        tokio::spawn(scheduler::run_probe_scheduler(observer, requests, event_sender));
         let detection = async {
             let mut killed = None;
             while let Some(event) = events.recv().await {
@@ -282,11 +288,9 @@ pub(crate) fn watch_reports_exited_container(e2e: &E2eContext) {
                             "a dead container was seen after {:?}",
                             observation.finished_at.duration_since(before.finished_at)
                         );
-                        return assert!(
-                            Some(observation.sent_at.duration_since(before.sent_at))
-                                < observation.kind.max_age_with_talos_watch(),
-                            "{observation:?}"
-                        );
+                        let probe_gap = observation.sent_at.duration_since(before.sent_at);
+                        assert!(Some(probe_gap) < observation.kind.max_age_with_talos_watch(), "{observation:?}");
+                        return;
                     }
                     _ => {}
                 }
@@ -295,6 +299,6 @@ pub(crate) fn watch_reports_exited_container(e2e: &E2eContext) {
         };
         tokio::time::timeout(Duration::from_secs(240), detection)
             .await
-            .expect("an answer is repeated, and then changes");
+            .expect("a cached result is followed by a changed one");
     });
 }

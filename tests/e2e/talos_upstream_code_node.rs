@@ -58,18 +58,18 @@ impl Drop for TalosStandIn {
 
 fn write_config(e2e: &E2eContext) -> TestConfig {
     let layout = e2e.lab.layout();
-    let file = layout.run_dir().join("e2e-stand-in.yaml");
-    let journal = layout.run_dir().join("e2e-stand-in");
-    let _ = std::fs::remove_dir_all(&journal);
-    let _ = std::fs::remove_file(journal.with_extension("mark"));
+    let config_file = layout.run_dir().join("e2e-stand-in.yaml");
+    let journal_dir = layout.run_dir().join("e2e-stand-in");
+    let _ = std::fs::remove_dir_all(&journal_dir);
+    let _ = std::fs::remove_file(journal_dir.with_extension("mark"));
     // Only Talos is there: the other ports are closed.
     let text = format!(
         "mode: observe\njournal: e2e-stand-in\nlisten: 127.0.0.1:9870\nclusters:\n  - name: own\n    \
          nodes: [{{ name: cp1, address: 127.0.0.1 }}]\n    ports: {{ apiserver: 1, etcd: 2, talos: {PORT} }}\n    \
          talos: {{ talosconfig: talosconfig, context: lab }}\n"
     );
-    std::fs::write(&file, text).unwrap();
-    TestConfig { config_file: file, journal_dir: journal }
+    std::fs::write(&config_file, text).unwrap();
+    TestConfig { config_file, journal_dir }
 }
 
 pub(crate) fn probes_node_and_restarts_kubelet(e2e: &E2eContext) {
@@ -96,13 +96,13 @@ pub(crate) fn probes_node_and_restarts_kubelet(e2e: &E2eContext) {
     });
     // A start request before the kubelet has exited has no effect.
     e2e.run_on_defib_host(async || await_kubelet_state(&talos(), "Finished").await);
-    wait_until("a kubelet that was left stopped is found", Duration::from_secs(60), || {
+    wait_until("a kubelet that was left stopped is detected", Duration::from_secs(60), || {
         daemon.last_node_finding_change("kubelet-down", "cp1") == "raised"
     });
     e2e.run_on_defib_host(async || {
         talos().start_service("kubelet", talos_call_deadline(), TALOS_CALL_TIMEOUT).await.unwrap()
     });
-    wait_until("it is seen that the kubelet runs again", Duration::from_secs(60), || {
+    wait_until("the finding is resolved", Duration::from_secs(60), || {
         daemon.last_node_finding_change("kubelet-down", "cp1") == "cleared"
     });
 }

@@ -21,26 +21,26 @@ pub(crate) fn cleans_up_killed_lab_startup(_: &E2eContext) {
     wait_until("a kubelet runs", Duration::from_secs(60), || kubelet.exists());
     up.kill().unwrap();
     up.wait().unwrap();
-    assert_ne!(leftover_lab_resources(LAB), Vec::<String>::new(), "there was something to clear away");
+    assert_ne!(leftover_lab_resources(LAB), Vec::<String>::new(), "the killed lab left resources");
 
     assert!(lab("down").status().unwrap().success());
-    assert_eq!(leftover_lab_resources(LAB), Vec::<String>::new(), "after `down` of what was killed");
+    assert_eq!(leftover_lab_resources(LAB), Vec::<String>::new(), "`down` removes all resources");
 }
 
 /// Lists the files, mounts, cgroups, namespaces and processes of the lab with this `DEFIB_LAB` name.
 pub(crate) fn leftover_lab_resources(name: &str) -> Vec<String> {
     let lab = if name.is_empty() { "defib-lab".to_owned() } else { format!("defib-lab-{name}") };
-    let run = format!("/run/{lab}/");
+    let run_dir = format!("/run/{lab}/");
     let mounts = std::fs::read_to_string("/proc/mounts").unwrap();
-    let mut found: Vec<String> = mounts.lines().filter(|line| line.contains(&run)).map(str::to_owned).collect();
+    let mut found: Vec<String> = mounts.lines().filter(|line| line.contains(&run_dir)).map(str::to_owned).collect();
     let hierarchies = std::fs::read_dir("/sys/fs/cgroup").unwrap().flatten().map(|entry| entry.path());
     let cgroups = hierarchies.chain([Path::new("/sys/fs/cgroup").to_owned()]).map(|hierarchy| hierarchy.join(&lab));
-    let files = cgroups.chain([Path::new(&run).to_owned()]);
+    let files = cgroups.chain([Path::new(&run_dir).to_owned()]);
     found.extend(files.filter(|file| file.exists()).map(|file| file.display().to_string()));
     for process in std::fs::read_dir("/proc").unwrap().flatten() {
         let command = std::fs::read(process.path().join("cmdline")).unwrap_or_default();
         let command = String::from_utf8_lossy(&command).replace('\0', " ");
-        if command.contains(&run) {
+        if command.contains(&run_dir) {
             found.push(command);
         }
     }

@@ -17,8 +17,8 @@ const TIMEOUT: Duration = Duration::from_secs(240);
 const WORKER_COUNT: u64 = 200;
 
 /// The evidence of an open finding; empty while there is none.
-fn evidence(stage: &E2eContext, config: &TestConfig, finding: &str) -> String {
-    let status = stage.run_status_json(config);
+fn finding_evidence(e2e: &E2eContext, config: &TestConfig, finding: &str) -> String {
+    let status = e2e.run_status_json(config);
     let found = status["findings"].as_array().into_iter().flatten().find(|entry| entry["finding"] == finding);
     found.and_then(|entry| entry["text"].as_str()).unwrap_or_default().to_owned()
 }
@@ -30,48 +30,49 @@ struct FakeWorkers<'a> {
 }
 
 impl FakeWorkers<'_> {
-    fn new(stage: &E2eContext) -> FakeWorkers<'_> {
+    fn new(e2e: &E2eContext) -> FakeWorkers<'_> {
         let kubectl =
             defib_lab::provide_kubernetes_and_etcd_clis(&|_| {}).unwrap().remove(0).path.with_file_name("kubectl");
         let objects = (1..=WORKER_COUNT).flat_map(|number| {
             let labels = json!({ "registered": if number <= WORKER_COUNT / 2 { "first" } else { "second" } });
             let name = format!("many-{number:03}");
             let status = json!({ "conditions": [{ "type": "Ready", "status": "True" }] });
+            let node_metadata = json!({ "name": name, "labels": labels });
             let lease_metadata = json!({ "name": name, "namespace": "kube-node-lease", "labels": labels });
             [
-                json!({ "apiVersion": "v1", "kind": "Node", "metadata": { "name": name, "labels": labels }, "status": status }),
+                json!({ "apiVersion": "v1", "kind": "Node", "metadata": node_metadata, "status": status }),
                 json!({ "apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": lease_metadata }),
             ]
         });
-        let file = stage.lab.layout().run_dir().join("e2e-workers.json");
+        let file = e2e.lab.layout().run_dir().join("e2e-workers.json");
         let list = json!({ "apiVersion": "v1", "kind": "List", "items": objects.collect::<Value>() });
         std::fs::write(&file, list.to_string()).unwrap();
-        let workers = FakeWorkers { e2e: stage, kubectl };
-        workers.run(&format!("create --validate=false -f {}", file.display()));
+        let workers = FakeWorkers { e2e, kubectl };
+        workers.run_kubectl(&format!("create --validate=false -f {}", file.display()));
         workers
     }
 
-    fn try_run(&self, line: &str) -> std::io::Result<Output> {
+    fn try_kubectl(&self, line: &str) -> std::io::Result<Output> {
         let layout = self.e2e.lab.layout();
         let mut kubectl =
             self.e2e.lab.command_on_defib_host(Path::new(&self.kubectl)).map_err(std::io::Error::other)?;
         kubectl.args(line.split(' ')).env("KUBECONFIG", layout.kubeconfig_file()).env("HOME", layout.run_dir()).output()
     }
 
-    fn run(&self, line: &str) {
-        let output = self.try_run(line).unwrap();
+    fn run_kubectl(&self, line: &str) {
+        let output = self.try_kubectl(line).unwrap();
         assert!(output.status.success(), "kubectl {line}: {}", String::from_utf8_lossy(&output.stderr));
     }
 
     /// Writes the leases with this label every 10 s, as kubelets do, until the condition holds.
-    fn renew_until(&self, label: &str, description: &str, mut condition: impl FnMut() -> bool) {
+    fn renew_leases_until(&self, label: &str, description: &str, mut condition: impl FnMut() -> bool) {
         let mut last = 0;
         wait_until(description, TIMEOUT, || {
             let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() / 10;
             if std::mem::replace(&mut last, now) == now {
                 return false;
             }
-            self.run(&format!("annotate leases -n kube-node-lease -l {label} --overwrite renewed={now}"));
+            self.run_kubectl(&format!("annotate leases -n kube-node-lease -l {label} --overwrite renewed={now}"));
             condition()
         });
     }
@@ -79,20 +80,20 @@ impl FakeWorkers<'_> {
 
 impl Drop for FakeWorkers<'_> {
     fn drop(&mut self) {
-        let _ = self.try_run("delete nodes,leases -n kube-node-lease -l registered --wait=false");
-        let _ = self.try_run("delete clusterrole,clusterrolebinding defib");
+        let _ = self.try_kubectl("delete nodes,leases -n kube-node-lease -l registered --wait=false");
+        let _ = self.try_kubectl("delete clusterrole,clusterrolebinding defib");
     }
 }
 
-/// The half that stops has the last keys. Nothing marks these nodes NotReady here, so only the leases reveal it.
-pub(crate) fn detects_half_of_workers_lost(stage: &E2eContext) {
-    let workers = FakeWorkers::new(stage);
-    let config = stage.write_config("many-workers", &[]);
-    let mut daemon = stage.spawn_daemon(&config);
-    let reporting = |count: u64| stage.run_status_json(&config)["workers"]["reporting"] == count;
-    workers.renew_until("registered", "all report", || reporting(WORKER_COUNT));
-    let lost = || evidence(stage, &config, "nodes-lost");
-    workers.renew_until("registered=first", "half are lost", || lost().starts_with("100 of 200"));
+/// The workers that stop sort last in etcd. Nothing marks them NotReady here, so only their leases show the loss.
+pub(crate) fn detects_half_of_workers_lost(e2e: &E2eContext) {
+    let workers = FakeWorkers::new(e2e);
+    let config = e2e.write_config("many-workers", &[]);
+    let mut daemon = e2e.spawn_daemon(&config);
+    let reporting = |count: u64| e2e.run_status_json(&config)["workers"]["reporting"] == count;
+    workers.renew_leases_until("registered", "all workers report", || reporting(WORKER_COUNT));
+    let lost = || finding_evidence(e2e, &config, "nodes-lost");
+    workers.renew_leases_until("registered=first", "half are lost", || lost().starts_with("100 of 200"));
     let names = "many-101, many-102, many-103, many-104, many-105 and 95 more";
     assert_eq!(
         lost(),
@@ -101,49 +102,49 @@ pub(crate) fn detects_half_of_workers_lost(stage: &E2eContext) {
              reporting within the same minute"
         )
     );
-    workers.renew_until("registered", "all are back", || reporting(WORKER_COUNT) && lost().is_empty());
+    workers.renew_leases_until("registered", "all are back", || reporting(WORKER_COUNT) && lost().is_empty());
     assert_eq!(daemon.journaled_action_count(), 0);
     assert!(daemon.terminate().success());
 
     // A one-shot check cannot see leases being renewed. It needs permission to list nodes.
-    assert_eq!(stage.run_check_json(&config).1["workers"], Value::Null);
-    workers.run("create clusterrole defib --verb=list --resource=nodes");
-    workers.run("create clusterrolebinding defib --clusterrole=defib --user=defib");
-    wait_until("one look lists them", TIMEOUT, || {
-        stage.run_check_json(&config).1["workers"]["reporting"] == WORKER_COUNT
+    assert_eq!(e2e.run_check_json(&config).1["workers"], Value::Null);
+    workers.run_kubectl("create clusterrole defib --verb=list --resource=nodes");
+    workers.run_kubectl("create clusterrolebinding defib --clusterrole=defib --user=defib");
+    wait_until("a one-time check lists the workers", TIMEOUT, || {
+        e2e.run_check_json(&config).1["workers"]["reporting"] == WORKER_COUNT
     });
 }
 
-/// Their host starves one worker, and then kills both. defib may start VMs, and leaves these alone.
-pub(crate) fn reports_starved_and_killed_workers(stage: &E2eContext) {
+/// The Proxmox host starves one worker, then kills both. defib may start VMs, but never those of workers.
+pub(crate) fn reports_starved_and_killed_workers(e2e: &E2eContext) {
     let hypervisor_edits = proxmox::hypervisor_config_edits();
     let mut edits: Vec<(&str, &str)> = hypervisor_edits.iter().map(|(from, to)| (from.as_str(), to.as_str())).collect();
     edits.extend([("mode: observe", "mode: act"), ("arm: [restart-kubelet]", "arm-unproven: [revive-vm]")]);
-    let config = stage.write_config("workers", &edits);
-    let mut daemon = stage.spawn_daemon(&config);
-    let evidence_of = |finding| evidence(stage, &config, finding);
-    wait_until("both report", TIMEOUT, || stage.run_status_json(&config)["workers"]["reporting"] == 2);
+    let config = e2e.write_config("workers", &edits);
+    let mut daemon = e2e.spawn_daemon(&config);
+    let evidence_of = |finding| finding_evidence(e2e, &config, finding);
+    wait_until("both report", TIMEOUT, || e2e.run_status_json(&config)["workers"]["reporting"] == 2);
 
     // A kubelet keeps reporting with a hundredth of a CPU, so this one is stopped as well.
     let noisy = LabFault::Hypervisor(HypervisorFault::NoisyNeighbours, None);
-    proxmox::raise_control_plane_cpu_weight(stage);
-    stage.lab.inject_fault(noisy).unwrap();
-    stage.lab.inject_fault(LabFault::Hang(LabNode::Worker1, Some(LabComponent::Kubelet))).unwrap();
-    wait_until("its CPU pressure is reported", TIMEOUT, || {
+    proxmox::raise_control_plane_cpu_weight(e2e);
+    e2e.lab.inject_fault(noisy).unwrap();
+    e2e.lab.inject_fault(LabFault::Hang(LabNode::Worker1, Some(LabComponent::Kubelet))).unwrap();
+    wait_until("worker1's CPU pressure is reported", TIMEOUT, || {
         let text = evidence_of("workers-starved");
         text.contains("worker1 on pve1 has ") && text.contains("% CPU pressure")
     });
-    stage.lab.remove_fault(noisy).unwrap();
-    stage.lab.remove_fault(LabFault::Hang(LabNode::Worker1, Some(LabComponent::Kubelet))).unwrap();
+    e2e.lab.remove_fault(noisy).unwrap();
+    e2e.lab.remove_fault(LabFault::Hang(LabNode::Worker1, Some(LabComponent::Kubelet))).unwrap();
 
     LabNode::WORKERS
         .into_iter()
-        .for_each(|node| stage.lab.inject_fault(LabFault::Hypervisor(HypervisorFault::KillQemu, Some(node))).unwrap());
+        .for_each(|node| e2e.lab.inject_fault(LabFault::Hypervisor(HypervisorFault::KillQemu, Some(node))).unwrap());
     let expected =
         "worker1 (VM 201 on pve1) is stopped, worker2 (VM 202 on pve1) is stopped; no stop was requested in Proxmox";
-    wait_until("both VMs have ended", TIMEOUT, || evidence_of("workers-vm-ended") == expected);
-    wait_until("what they share is named", TIMEOUT, || evidence_of("nodes-lost").contains("These workers run on pve1"));
-    let screen = String::from_utf8(stage.run_defib(&config, &["status"]).stdout).unwrap();
+    wait_until("both VMs are reported as stopped", TIMEOUT, || evidence_of("workers-vm-ended") == expected);
+    wait_until("the shared host is named", TIMEOUT, || evidence_of("nodes-lost").contains("These workers run on pve1"));
+    let screen = String::from_utf8(e2e.run_defib(&config, &["status"]).stdout).unwrap();
     assert!(screen.contains("qm start 201"), "{screen}");
     assert_eq!(daemon.journaled_action_count(), 0);
     assert!(daemon.terminate().success());

@@ -12,13 +12,13 @@ use crate::{send_raw_http, send_raw_http_to_port};
 
 const TOKEN: &str = "tk_of-defib";
 
-/// A fake ntfy with the topics `outages` and `seen`, modelled on `server/server.go` of ntfy 2.21. Anyone may write to
+/// A fake ntfy with the topics `outages` and `seen`, modeled on `server/server.go` of ntfy 2.21. Anyone may write to
 /// `seen`; everything else needs the token.
 #[derive(Default)]
 struct FakeNtfy {
     outages_topic_requests: Vec<ReceivedRequest>,
-    /// The messages of `seen`, and its subscribers.
-    seen_topic_messages: Vec<String>,
+    /// The messages in `seen`, the topic to which the Acknowledge button posts.
+    ack_topic_messages: Vec<String>,
     subscribers: Vec<TcpStream>,
 }
 
@@ -30,28 +30,28 @@ impl FakeNtfy {
         let shared = Arc::clone(&ntfy);
         std::thread::spawn(move || {
             for mut reader in listener.incoming().flatten().map(BufReader::new) {
-                let Ok(Some(sent)) = read_request(&mut reader) else { continue };
-                let _ = shared.lock().unwrap().handle(sent, reader.into_inner());
+                let Ok(Some(request)) = read_request(&mut reader) else { continue };
+                let _ = shared.lock().unwrap().handle(request, reader.into_inner());
             }
         });
         (ntfy, port)
     }
 
-    fn handle(&mut self, sent: ReceivedRequest, mut stream: TcpStream) -> std::io::Result<()> {
-        let line =
-            json!({ "id": format!("id{}", self.seen_topic_messages.len()), "event": "message", "message": sent.body });
-        if sent.path != "/seen" && sent.headers.get("authorization") != Some(&format!("Bearer {TOKEN}")) {
+    fn handle(&mut self, request: ReceivedRequest, mut stream: TcpStream) -> std::io::Result<()> {
+        let id = format!("id{}", self.ack_topic_messages.len());
+        let line = json!({ "id": id, "event": "message", "message": request.body });
+        if request.path != "/seen" && request.headers.get("authorization") != Some(&format!("Bearer {TOKEN}")) {
             return write!(stream, "HTTP/1.1 403 Forbidden\r\n\r\n{{\"code\":40301,\"error\":\"forbidden\"}}");
         }
         write!(stream, "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n")?;
-        match sent.path.as_str() {
-            "/outages" => self.outages_topic_requests.push(sent),
+        match request.path.as_str() {
+            "/outages" => self.outages_topic_requests.push(request),
             "/seen" => {
                 self.subscribers.retain_mut(|stream| writeln!(stream, "{line}").is_ok());
-                self.seen_topic_messages.push(format!("{line}\n"));
+                self.ack_topic_messages.push(format!("{line}\n"));
             }
             path => {
-                write!(stream, "{{\"id\":\"open\",\"event\":\"open\"}}\n{}", self.seen_topic_messages.concat())?;
+                write!(stream, "{{\"id\":\"open\",\"event\":\"open\"}}\n{}", self.ack_topic_messages.concat())?;
                 if path.starts_with("/seen/json?since=") {
                     self.subscribers.push(stream);
                 }
@@ -67,25 +67,25 @@ fn post(port: u16, path: &str, host: &str, body: &str) -> String {
     send_raw_http_to_port(port, &format!("{head}\r\n\r\n{body}"))
 }
 
-fn acknowledged_by(test_env: &CliTestEnv) -> Value {
-    test_env.run_defib_json(&["status", "--output", "json"]).1["clusters"][0]["seen"]["by"].clone()
+fn acknowledged_by(env: &CliTestEnv) -> Value {
+    env.run_defib_json(&["status", "--output", "json"]).1["clusters"][0]["seen"]["by"].clone()
 }
 
 #[test]
 fn ntfy_button_acknowledges_the_outage_and_survives_a_restart() {
-    let test_env = CliTestEnv::with_outage();
+    let env = CliTestEnv::with_outage();
     let (ntfy, port) = FakeNtfy::start();
     for topic in ["outages", "seen"] {
-        std::fs::write(test_env.path_in_temp_dir(topic), format!("http://127.0.0.1:{port}/{topic}")).unwrap();
+        std::fs::write(env.path_in_temp_dir(topic), format!("http://127.0.0.1:{port}/{topic}")).unwrap();
     }
-    std::fs::write(test_env.path_in_temp_dir("token"), TOKEN).unwrap();
-    test_env.append_config(
+    std::fs::write(env.path_in_temp_dir("token"), TOKEN).unwrap();
+    env.append_config(
         "notify: [{ name: phone, to: ntfy, url-file: outages, token-file: token, seen-url-file: seen, people: [Kim, \
          Zoë] }]\n",
     );
     let notifications = || ntfy.lock().unwrap().outages_topic_requests.clone();
-    let daemon = test_env.start_daemon();
-    wait_until("the phone rings", || !notifications().is_empty());
+    let daemon = env.start_daemon();
+    wait_until("ntfy receives the notification", || !notifications().is_empty());
     let actions = &notifications()[0].headers["actions"];
     let buttons: Value = serde_json::from_str(actions).unwrap();
     assert_eq!((&buttons[1]["label"], &buttons[1]["action"]), (&json!("Acknowledge as Zoë"), &json!("http")));
@@ -97,56 +97,58 @@ fn ntfy_button_acknowledges_the_outage_and_survives_a_restart() {
         post(port, "/seen", "ntfy", payload);
     }
     let title = format!("prod: Outage, acknowledged by Zoë - {}", super::OUTAGE_CAUSE);
-    wait_until("everybody is told", || notifications().iter().any(|message| message.headers["title"] == title));
+    wait_until("the acknowledgment is announced", || {
+        notifications().iter().any(|message| message.headers["title"] == title)
+    });
     let last = notifications().pop().unwrap();
     assert!(last.headers["title"] == title && !last.headers.contains_key("actions"), "{last:#?}");
-    assert!(test_env.run_defib(&["status"]).1.contains("acked   by Zoë at "));
-    assert!(test_env.pauses_from_status().is_empty());
+    assert!(env.run_defib(&["status"]).1.contains("acked   by Zoë at "));
+    assert!(env.pauses_from_status().is_empty());
 
-    assert_eq!(daemon.terminate().1, 0);
-    ntfy.lock().unwrap().seen_topic_messages.clear();
-    let _daemon = test_env.start_daemon();
-    wait_until("the next process knows it", || acknowledged_by(&test_env) == "Zoë");
+    assert_eq!(daemon.terminate_for_exit_code(), 0);
+    ntfy.lock().unwrap().ack_topic_messages.clear();
+    let _daemon = env.start_daemon();
+    wait_until("the acknowledgment survives the restart", || acknowledged_by(&env) == "Zoë");
 
-    let (code, stdout, _) = test_env.run_defib(&["notify", "test"]);
+    let (code, stdout, _) = env.run_defib(&["notify", "test"]);
     assert!(code == 0 && stdout.contains("defib can read the topic"), "{stdout}");
     // The token is not sent to another server's name.
-    std::fs::write(test_env.path_in_temp_dir("seen"), format!("http://localhost:{port}/seen")).unwrap();
-    let (code, stdout, _) = test_env.run_defib(&["notify", "test"]);
+    std::fs::write(env.path_in_temp_dir("seen"), format!("http://localhost:{port}/seen")).unwrap();
+    let (code, stdout, _) = env.run_defib(&["notify", "test"]);
     assert!(code == 4 && stdout.contains("cannot read the topic") && stdout.contains("403"), "{stdout}");
 }
 
 #[test]
 fn link_survives_previews_and_a_restart_and_works_once() {
-    let test_env = CliTestEnv::with_outage();
-    let services = FakeNotificationServices::start(false);
-    test_env.append_config(&format!("names: [ops.example]\n{}", services.write_receiver_config(&test_env)));
-    let daemon = test_env.start_daemon();
-    wait_until("the chat is told", || !services.accepted_bodies("slack").is_empty());
+    let env = CliTestEnv::with_outage();
+    let services = FakeNotificationServices::start();
+    env.append_config(&format!("names: [ops.example]\n{}", services.write_receiver_config(&env)));
+    let daemon = env.start_daemon();
+    wait_until("Slack is notified", || !services.accepted_bodies("slack").is_empty());
     let message = services.accepted_bodies("slack").remove(0);
     let path = message.split_once("https://ops.example").unwrap().1.split('"').next().unwrap();
     let get = |path: &str| {
-        send_raw_http(&test_env, &format!("GET {path} HTTP/1.1\r\nHost: ops.example\r\nConnection: close\r\n\r\n"))
+        send_raw_http(&env, &format!("GET {path} HTTP/1.1\r\nHost: ops.example\r\nConnection: close\r\n\r\n"))
     };
     for _preview in 0..2 {
         assert!(get(path).contains("Acknowledge the outage in prod?"), "{}", get(path));
     }
-    assert_eq!(daemon.terminate().1, 0);
-    let _daemon = test_env.start_daemon();
+    assert_eq!(daemon.terminate_for_exit_code(), 0);
+    let _daemon = env.start_daemon();
     wait_until("the link still works", || get(path).contains("<form"));
 
-    assert!(post(test_env.daemon_port, "/seen/0123", "ops.example", "name=Eve").starts_with("HTTP/1.1 410"));
-    assert!(post(test_env.daemon_port, path, "other.example", "name=Eve").starts_with("HTTP/1.1 421"));
-    assert_eq!(acknowledged_by(&test_env), Value::Null);
+    assert!(post(env.daemon_port, "/seen/0123", "ops.example", "name=Eve").starts_with("HTTP/1.1 410"));
+    assert!(post(env.daemon_port, path, "other.example", "name=Eve").starts_with("HTTP/1.1 421"));
+    assert_eq!(acknowledged_by(&env), Value::Null);
     for form in ["name=%40Kim+%3CLee%3E", "name=Ann"] {
-        let page = post(test_env.daemon_port, path, "ops.example", form);
+        let page = post(env.daemon_port, path, "ops.example", form);
         assert!(page.contains("Kim Lee acknowledged the outage in prod") && !page.contains("<form"), "{page}");
     }
-    wait_until("the state has it", || acknowledged_by(&test_env) == "Kim Lee");
+    wait_until("the status shows the acknowledgment", || acknowledged_by(&env) == "Kim Lee");
     assert!(get("/clusters/prod").contains("Kim Lee"));
     for name in &SERVICE_NAMES[..4] {
         wait_until(name, || services.accepted_bodies(name).concat().contains("prod: Outage, acknowledged by Kim Lee"));
         assert!(!services.accepted_bodies(name).pop().unwrap().contains("/seen/"), "{name}");
     }
-    wait_until("PagerDuty knows", || services.pagerduty_alerts() == ["critical acknowledged"]);
+    wait_until("the PagerDuty alert is acknowledged", || services.pagerduty_alerts() == ["critical acknowledged"]);
 }

@@ -17,8 +17,8 @@ fn edit_config(env: &CliTestEnv, from: &str, to: &str) {
 
 fn edit_and_reload(env: &CliTestEnv, from: &str, to: &str) {
     edit_config(env, from, to);
-    let (code, _, errors) = env.run_defib(&["reload"]);
-    assert_eq!(code, 0, "{errors}");
+    let (code, _, stderr) = env.run_defib(&["reload"]);
+    assert_eq!(code, 0, "{stderr}");
 }
 
 /// The cluster and the ID of each incident in the journal, in the order of their first rows.
@@ -35,29 +35,30 @@ fn incident_names(env: &CliTestEnv) -> Vec<String> {
 #[test]
 fn an_alert_continues_under_a_new_name_and_is_resolved_when_the_cluster_is_removed() {
     let env = CliTestEnv::with_outage();
-    let services = FakeNotificationServices::start(false);
-    let inbox = MockReceiver::new(200);
+    let services = FakeNotificationServices::start();
+    let mock_receiver = MockReceiver::with_status(200);
     env.append_config(&services.write_receiver_config(&env));
     for kind in ["webhook", "alertmanager"] {
-        std::fs::write(env.path_in_temp_dir(kind), format!("http://127.0.0.1:{}/{kind}", inbox.port)).unwrap();
+        std::fs::write(env.path_in_temp_dir(kind), format!("http://127.0.0.1:{}/{kind}", mock_receiver.port)).unwrap();
         env.append_config(&format!("  - {{ name: {kind}, to: {kind}, url-file: {kind} }}\n"));
     }
-    let bodies =
-        |path| -> Vec<Value> { inbox.requests_to(path).iter().map(|sent| sent.body.parse().unwrap()).collect() };
+    let bodies = |path| -> Vec<Value> {
+        mock_receiver.requests_to(path).iter().map(|request| request.body.parse().unwrap()).collect()
+    };
     let daemon = env.start_daemon();
     wait_until("the alert is open", || {
         services.pagerduty_alerts() == ["critical triggered"] && bodies("/webhook").len() == 1
     });
     wait_until("the incident is recorded", || incident_names(&env) == ["prod I-1"]);
     let assert_continues = || {
-        let open =
+        let open_incident_id =
             || env.run_defib_json(&["status", "--output", "json"]).1["clusters"][0]["incidents"][0]["incident"].clone();
-        wait_until("the outage is known again", || !open().is_null());
-        assert_eq!(open(), "I-1");
+        wait_until("the outage is detected again", || !open_incident_id().is_null());
+        assert_eq!(open_incident_id(), "I-1");
     };
     edit_and_reload(&env, "name: prod\n", "name: production\n");
     assert_continues();
-    assert_eq!(daemon.terminate().1, 0);
+    assert_eq!(daemon.terminate_for_exit_code(), 0);
 
     edit_config(&env, "name: production\n", "name: main\n");
     let _daemon = env.start_daemon();
@@ -69,13 +70,13 @@ fn an_alert_continues_under_a_new_name_and_is_resolved_when_the_cluster_is_remov
     wait_until("the alert is resolved", || services.pagerduty_alerts()[0] == "critical resolved");
 
     let last_message = || bodies("/webhook").into_iter().find(|body| body["event"] == "recovered");
-    wait_until("people are told", || last_message().is_some());
+    wait_until("the notification arrives", || last_message().is_some());
     let last = last_message().unwrap();
     assert_eq!((&last["title"], &last["renamed_from"]), (&json!("again: no longer monitored"), &json!("prod")));
     assert_eq!(last["since_ms"], bodies("/webhook")[0]["since_ms"]);
     let alerts = || bodies("/alertmanager/api/v2/alerts").into_iter().map(|body| body[0].clone());
     let resolved = || alerts().find(|alert| alert["annotations"]["summary"] == last["title"]);
-    wait_until("Alertmanager is told", || resolved().is_some());
+    wait_until("Alertmanager is notified", || resolved().is_some());
     assert_eq!(resolved().unwrap()["labels"], alerts().next().unwrap()["labels"]);
 }
 
@@ -115,7 +116,7 @@ fn incidents_and_received_logs_open_under_the_new_name_and_the_old_name() {
     edit_and_reload(&env, "name: prod\n", "name: production\n");
     assert_readable("production", "cp1");
     receive("cp1", "after the rename");
-    assert_eq!(daemon.terminate().1, 0);
+    assert_eq!(daemon.terminate_for_exit_code(), 0);
 
     edit_config(&env, "name: production\n", "name: main\n");
     edit_config(&env, "name: cp1", "name: first");

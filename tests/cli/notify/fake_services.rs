@@ -38,19 +38,23 @@ fn is_url(value: &Value) -> bool {
 fn validate_slack(message: &Value) -> Validation {
     ensure(has_valid_length(&message["text"], 40_000), "no_text")?;
     ensure(!message["text"].to_string().contains(['<', '>']), "invalid_payload")?;
-    let inline = |element: &Value| match element["type"].as_str() {
+    let is_valid_inline = |element: &Value| match element["type"].as_str() {
         Some("text") => has_valid_length(&element["text"], 12_000),
         Some("link") => is_url(&element["url"]),
         _ => false,
     };
-    let section =
-        |element: &Value| element["type"] == "rich_text_section" && items(&element["elements"]).iter().all(inline);
-    let block = |element: &Value| match element["type"].as_str() {
+    let is_valid_section = |element: &Value| {
+        element["type"] == "rich_text_section" && items(&element["elements"]).iter().all(is_valid_inline)
+    };
+    let is_valid_block = |element: &Value| match element["type"].as_str() {
         Some("header") => element["text"]["type"] == "plain_text" && has_valid_length(&element["text"]["text"], 150),
-        Some("rich_text") => items(&element["elements"]).iter().all(section),
+        Some("rich_text") => items(&element["elements"]).iter().all(is_valid_section),
         _ => false,
     };
-    ensure(items(&message["blocks"]).len() <= 50 && items(&message["blocks"]).iter().all(block), "invalid_blocks")
+    ensure(
+        items(&message["blocks"]).len() <= 50 && items(&message["blocks"]).iter().all(is_valid_block),
+        "invalid_blocks",
+    )
 }
 
 fn validate_discord(message: &Value) -> Validation {
@@ -72,9 +76,12 @@ fn validate_teams(message: &Value) -> Validation {
     let card = &attachment["content"];
     ensure(card["type"] == "AdaptiveCard" && card["version"].as_str().is_some_and(|version| version >= "1.2"), "card")?;
     ensure(card["msteams"]["entities"].is_null(), "it would mention people")?;
-    let run = |element: &Value| element["type"] == "TextRun" && has_valid_length(&element["text"], 28_000);
-    let block = |element: &Value| element["type"] == "RichTextBlock" && items(&element["inlines"]).iter().all(run);
-    ensure(!items(&card["body"]).is_empty() && items(&card["body"]).iter().all(block), "body")?;
+    let is_valid_text_run =
+        |element: &Value| element["type"] == "TextRun" && has_valid_length(&element["text"], 28_000);
+    let is_valid_block = |element: &Value| {
+        element["type"] == "RichTextBlock" && items(&element["inlines"]).iter().all(is_valid_text_run)
+    };
+    ensure(!items(&card["body"]).is_empty() && items(&card["body"]).iter().all(is_valid_block), "body")?;
     ensure(
         items(&card["actions"]).iter().all(|element| element["type"] == "Action.OpenUrl" && is_url(&element["url"])),
         "actions",
@@ -120,36 +127,41 @@ fn validate_pagerduty(event: &Value) -> Validation {
     ensure(items(&event["links"]).iter().all(|link| is_url(&link["href"])), "'href' is missing")
 }
 
-/// Returns the status, extra headers and body of the response. A `busy` service responds with 429.
-pub(super) fn fake_service_response(sent: &ReceivedRequest, rate_limited: bool) -> (u16, String, String) {
-    let body: Value = serde_json::from_str(&sent.body).unwrap_or_default();
-    let is_json = sent.headers.get("content-type").is_some_and(|kind| kind == "application/json");
-    let is_bot = sent.headers.get("user-agent").is_some_and(|agent| agent.starts_with("DiscordBot ("));
+pub(super) struct FakeResponse {
+    pub(super) status: u16,
+    extra_headers: String,
+    body: String,
+}
+
+/// Responds as the service that the request's path names.
+pub(super) fn fake_service_response(request: &ReceivedRequest, rate_limited: bool) -> FakeResponse {
+    let body: Value = serde_json::from_str(&request.body).unwrap_or_default();
+    let is_json = request.headers.get("content-type").is_some_and(|kind| kind == "application/json");
+    let is_bot = request.headers.get("user-agent").is_some_and(|agent| agent.starts_with("DiscordBot ("));
     let validate =
         |validator: fn(&Value) -> Validation| ensure(is_json, "invalid_payload").and_then(|()| validator(&body));
-    let plain = |status, text: &str| (status, String::new(), text.to_owned());
+    let plain = |status, text: &str| FakeResponse { status, extra_headers: String::new(), body: text.to_owned() };
     let retry_header = format!("retry-after: {RETRY_AFTER_S}\r\n");
     let json = |status, body: Value| plain(status, &body.to_string());
-    match sent.path.replace(SERVICE_SECRET, "SECRET").as_str() {
+    match request.path.replace(SERVICE_SECRET, "SECRET").as_str() {
         "/slack/SECRET" | "/teams/invoke?sig=SECRET" | "/pagerduty/v2/enqueue" if rate_limited => {
-            (429, retry_header, String::new())
+            FakeResponse { status: 429, extra_headers: retry_header, body: String::new() }
         }
         "/slack/SECRET" => validate(validate_slack).map_or_else(|error| plain(400, error), |()| plain(200, "ok")),
         path if path.starts_with("/discord/") && !is_bot => json(403, json!({ "code": 40_333 })),
+        "/discord/api/v10/webhooks/1/SECRET?wait=true" if rate_limited => {
+            json(429, json!({ "message": "You are being rate limited.", "retry_after": RETRY_AFTER_S as f64 + 0.25 }))
+        }
         "/discord/api/v10/webhooks/1/SECRET?wait=true" => match validate(validate_discord) {
-            _ if rate_limited => json(
-                429,
-                json!({ "message": "You are being rate limited.", "retry_after": RETRY_AFTER_S as f64 + 0.25 }),
-            ),
             Ok(()) => json(200, json!({ "id": "1", "type": 0 })),
             Err(error) => json(400, json!({ "message": "Invalid Form Body", "code": 50_035, "errors": error })),
         },
         "/teams/invoke?sig=SECRET" => validate(validate_teams)
             .map_or_else(|error| json(400, json!({ "error": { "code": error } })), |()| plain(202, "")),
+        "/telegram/bot1:SECRET/sendMessage" if rate_limited => {
+            json(429, json!({ "ok": false, "error_code": 429, "parameters": { "retry_after": RETRY_AFTER_S } }))
+        }
         "/telegram/bot1:SECRET/sendMessage" => match validate(validate_telegram) {
-            _ if rate_limited => {
-                json(429, json!({ "ok": false, "error_code": 429, "parameters": { "retry_after": RETRY_AFTER_S } }))
-            }
             Ok(()) => json(200, json!({ "ok": true, "result": { "message_id": 1 } })),
             Err(error) => json(400, json!({ "ok": false, "error_code": 400, "description": error })),
         },
@@ -157,7 +169,7 @@ pub(super) fn fake_service_response(sent: &ReceivedRequest, rate_limited: bool) 
             Ok(()) => json(202, json!({ "status": "success", "message": "Event processed" })),
             Err(error) => json(400, json!({ "status": "invalid event", "errors": [error] })),
         },
-        _ => plain(404, &format!("no_service {}", sent.path)),
+        _ => plain(404, &format!("no_service {}", request.path)),
     }
 }
 
@@ -170,8 +182,16 @@ pub(super) struct FakeNotificationServices {
 }
 
 impl FakeNotificationServices {
-    /// If `busy`, each service responds to its first request with status 429.
-    pub(super) fn start(rate_limited: bool) -> FakeNotificationServices {
+    pub(super) fn start() -> FakeNotificationServices {
+        FakeNotificationServices::listen(false)
+    }
+
+    /// Each service responds to its first request with status 429.
+    pub(super) fn start_rate_limited() -> FakeNotificationServices {
+        FakeNotificationServices::listen(true)
+    }
+
+    fn listen(rate_limited: bool) -> FakeNotificationServices {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let services =
             FakeNotificationServices { port: listener.local_addr().unwrap().port(), requests: Arc::default() };
@@ -179,12 +199,14 @@ impl FakeNotificationServices {
         let mut seen_paths = BTreeSet::new();
         std::thread::spawn(move || {
             for mut reader in listener.incoming().flatten().map(BufReader::new) {
-                let Ok(Some(sent)) = read_request(&mut reader) else { continue };
-                let (status, headers, body) =
-                    fake_service_response(&sent, rate_limited && seen_paths.insert(sent.path.clone()));
-                requests.lock().unwrap().push((status, sent));
-                let head =
-                    format!("HTTP/1.1 {status} x\r\n{headers}content-length: {}\r\nconnection: close", body.len());
+                let Ok(Some(request)) = read_request(&mut reader) else { continue };
+                let FakeResponse { status, extra_headers, body } =
+                    fake_service_response(&request, rate_limited && seen_paths.insert(request.path.clone()));
+                requests.lock().unwrap().push((status, request));
+                let head = format!(
+                    "HTTP/1.1 {status} x\r\n{extra_headers}content-length: {}\r\nconnection: close",
+                    body.len()
+                );
                 let _ = write!(reader.get_mut(), "{head}\r\n\r\n{body}");
             }
         });
@@ -207,7 +229,13 @@ impl FakeNotificationServices {
 
     /// Returns the requests to one service, each with the status of its response.
     pub(super) fn requests_with_status(&self, name: &str) -> Vec<(u16, ReceivedRequest)> {
-        self.requests.lock().unwrap().iter().filter(|(_, sent)| sent.path[1..].starts_with(name)).cloned().collect()
+        self.requests
+            .lock()
+            .unwrap()
+            .iter()
+            .filter(|(_, request)| request.path[1..].starts_with(name))
+            .cloned()
+            .collect()
     }
 
     /// Returns the bodies that one service accepted.
@@ -215,24 +243,32 @@ impl FakeNotificationServices {
         self.requests_with_status(name)
             .into_iter()
             .filter(|(status, _)| *status < 300)
-            .map(|(_, sent)| sent.body)
+            .map(|(_, request)| request.body)
             .collect()
     }
 
     /// PagerDuty's alerts, the oldest first: each with its severity and its last state.
     pub(super) fn pagerduty_alerts(&self) -> Vec<String> {
-        let mut alerts: Vec<(Value, Value, &str)> = Vec::new();
+        struct Alert {
+            dedup_key: Value,
+            severity: Value,
+            state: &'static str,
+        }
+        let mut alerts: Vec<Alert> = Vec::new();
         for event in self.accepted_bodies("pagerduty").iter().map(|body| serde_json::from_str::<Value>(body).unwrap()) {
-            let open = alerts.iter_mut().find(|(key, _, state)| *key == event["dedup_key"] && *state != "resolved");
+            let open =
+                alerts.iter_mut().find(|alert| alert.dedup_key == event["dedup_key"] && alert.state != "resolved");
             match (event["event_action"].as_str().unwrap(), open) {
-                ("trigger", None) => {
-                    alerts.push((event["dedup_key"].clone(), event["payload"]["severity"].clone(), "triggered"))
-                }
-                ("acknowledge", Some(alert)) => alert.2 = "acknowledged",
-                ("resolve", Some(alert)) => alert.2 = "resolved",
+                ("trigger", None) => alerts.push(Alert {
+                    dedup_key: event["dedup_key"].clone(),
+                    severity: event["payload"]["severity"].clone(),
+                    state: "triggered",
+                }),
+                ("acknowledge", Some(alert)) => alert.state = "acknowledged",
+                ("resolve", Some(alert)) => alert.state = "resolved",
                 _ => {}
             }
         }
-        alerts.iter().map(|(_, severity, state)| format!("{} {state}", severity.as_str().unwrap())).collect()
+        alerts.iter().map(|Alert { severity, state, .. }| format!("{} {state}", severity.as_str().unwrap())).collect()
     }
 }

@@ -13,9 +13,9 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use super::{CliTestEnv, MockReceiver, ReceivedRequest, env_with_receivers, read_request, wait_until};
 
 /// Returns the exit code, and stdout and stderr joined on one line.
-fn run_flattened(command: &mut Command) -> (i32, String) {
+fn exit_code_and_output(command: &mut Command) -> (i32, String) {
     let (code, stdout, stderr) = crate::exit_code_stdout_stderr(command.output().unwrap());
-    (code, format!("{stdout} {stderr}").split_whitespace().collect::<Vec<_>>().join(" "))
+    (code, crate::collapse_whitespace(&format!("{stdout} {stderr}")))
 }
 
 /// Starts a proxy that impersonates `host`. Returns its port, the certificate, and the requests that it receives.
@@ -46,9 +46,9 @@ fn start_proxy(host: &str) -> (u16, String, Receiver<ReceivedRequest>) {
 
 #[test]
 fn a_message_passes_the_proxy_and_trusts_ssl_cert_file() {
-    let inbox = MockReceiver::new(200);
+    let mock_receiver = MockReceiver::with_status(200);
     let (port, certificate, requests) = start_proxy("receiver.invalid");
-    let env = env_with_receivers(&inbox, &[("webhook", ""), ("ntfy", "/topic")]);
+    let env = env_with_receivers(&mock_receiver, &[("webhook", ""), ("ntfy", "/topic")]);
     std::fs::write(env.path_in_temp_dir("webhook"), "https://receiver.invalid/hook").unwrap();
     std::fs::write(env.path_in_temp_dir("ca.pem"), certificate).unwrap();
     let mut test = env.defib_command(&["notify", "test"]);
@@ -56,61 +56,62 @@ fn a_message_passes_the_proxy_and_trusts_ssl_cert_file() {
         test.env(name, format!("http://kim:s3cret@127.0.0.1:{port}"));
     }
     test.env_remove("NO_PROXY").env_remove("no_proxy").env_remove("SSL_CERT_DIR");
-    let (code, output) = run_flattened(test.env("SSL_CERT_FILE", env.path_in_temp_dir("ca.pem")));
-    assert_eq!((code, inbox.requests_to("/topic").len()), (0, 1), "{output}");
+    let (code, output) = exit_code_and_output(test.env("SSL_CERT_FILE", env.path_in_temp_dir("ca.pem")));
+    assert_eq!((code, mock_receiver.requests_to("/topic").len()), (0, 1), "{output}");
     let [connect, message]: [ReceivedRequest; 2] = Vec::from_iter(requests.try_iter()).try_into().unwrap();
     assert_eq!((connect.path.as_str(), message.path.as_str()), ("receiver.invalid:443", "/hook"));
     assert_eq!(connect.headers["proxy-authorization"], "Basic a2ltOnMzY3JldA==");
     assert!(!message.headers.contains_key("proxy-authorization"));
 
-    let (code, output) = run_flattened(test.env("SSL_CERT_FILE", env.path_in_temp_dir("missing.pem")));
+    let (code, output) = exit_code_and_output(test.env("SSL_CERT_FILE", env.path_in_temp_dir("missing.pem")));
     assert!(code == 4 && output.contains("SSL_CERT_FILE"), "{output}");
     let mut check = env.defib_command(&["config", "check"]);
-    let (_, output) = run_flattened(check.env("HTTPS_PROXY", "socks5://127.0.0.1").env("NO_PROXY", "other.invalid"));
+    let (_, output) =
+        exit_code_and_output(check.env("HTTPS_PROXY", "socks5://127.0.0.1").env("NO_PROXY", "other.invalid"));
     assert!(output.contains("warning: receiver webhook: HTTPS_PROXY") && !output.contains("receiver ntfy"), "{output}");
 }
 
 #[test]
 fn a_password_in_the_address_is_sent_as_basic_authentication_and_never_shown() {
-    let inbox = MockReceiver::new(200);
-    let env = env_with_receivers(&inbox, &[("alertmanager", "")]);
-    let address = format!("http://kim:s3cret%2F@127.0.0.1:{}", inbox.port);
+    let mock_receiver = MockReceiver::with_status(200);
+    let env = env_with_receivers(&mock_receiver, &[("alertmanager", "")]);
+    let address = format!("http://kim:s3cret%2F@127.0.0.1:{}", mock_receiver.port);
     std::fs::write(env.path_in_temp_dir("alertmanager"), &address).unwrap();
-    *inbox.response_body_override.lock().unwrap() = Some("{\"echo\":\"s3cret/ a2ltOnMzY3JldC8=\"}");
-    let (code, output) = run_flattened(&mut env.defib_command(&["notify", "test"]));
+    *mock_receiver.response_body_override.lock().unwrap() = Some("{\"echo\":\"s3cret/ a2ltOnMzY3JldC8=\"}");
+    let (code, output) = exit_code_and_output(&mut env.defib_command(&["notify", "test"]));
     assert!(code == 0 && output.contains("echo") && !output.contains("s3cret") && !output.contains("a2lt"), "{output}");
-    let headers = &inbox.requests_to("/api/v2/alerts")[0].headers;
+    let headers = &mock_receiver.requests_to("/api/v2/alerts")[0].headers;
     assert_eq!(headers["authorization"], "Basic a2ltOnMzY3JldC8=");
-    assert_eq!(headers["host"], format!("127.0.0.1:{}", inbox.port));
+    assert_eq!(headers["host"], format!("127.0.0.1:{}", mock_receiver.port));
 
     std::fs::write(env.path_in_temp_dir("token"), "tk_abc123").unwrap();
-    std::fs::write(env.path_in_temp_dir("plain"), format!("http://127.0.0.1:{}/topic", inbox.port)).unwrap();
+    std::fs::write(env.path_in_temp_dir("plain"), format!("http://127.0.0.1:{}/topic", mock_receiver.port)).unwrap();
     env.append_config(
         "  - { name: both, to: webhook, url-file: alertmanager, token-file: token }\n  \
          - { name: button, to: ntfy, url-file: plain, seen-url-file: alertmanager }\n",
     );
     for command in [["config", "check"], ["notify", "test"]] {
-        let (_, output) = run_flattened(&mut env.defib_command(&command));
+        let (_, output) = exit_code_and_output(&mut env.defib_command(&command));
         assert!(output.contains("use only one of them") && output.contains("the button would expose"), "{output}");
     }
-    assert!(!inbox.requests_to("/topic")[0].headers.contains_key("actions"));
+    assert!(!mock_receiver.requests_to("/topic")[0].headers.contains_key("actions"));
 }
 
 #[test]
 fn quoted_secret_signs_verbatim_with_a_warning() {
-    let inbox = MockReceiver::new(200);
+    let mock_receiver = MockReceiver::with_status(200);
     let env = CliTestEnv::new();
-    std::fs::write(env.path_in_temp_dir("url"), format!("http://127.0.0.1:{}/hook", inbox.port)).unwrap();
+    std::fs::write(env.path_in_temp_dir("url"), format!("http://127.0.0.1:{}/hook", mock_receiver.port)).unwrap();
     std::fs::write(env.path_in_temp_dir("secret"), "\"s3cret\"\n").unwrap();
     env.append_config("notify: [{ name: hook, to: webhook, url-file: url, secret-file: secret }]\n");
     for command in [["config", "check"], ["notify", "test"]] {
-        let (code, output) = run_flattened(&mut env.defib_command(&command));
+        let (code, output) = exit_code_and_output(&mut env.defib_command(&command));
         assert!(
             code == 0 && output.contains("warning: receiver hook:") && output.contains("the value is quoted"),
             "{output}"
         );
     }
-    let sent = &inbox.requests_to("/hook")[0];
+    let sent = &mock_receiver.requests_to("/hook")[0];
     let signature =
         ring::hmac::sign(&ring::hmac::Key::new(ring::hmac::HMAC_SHA256, b"\"s3cret\""), sent.body.as_bytes());
     let signature: String = signature.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
@@ -119,10 +120,10 @@ fn quoted_secret_signs_verbatim_with_a_warning() {
 
 #[test]
 fn plain_ok_counts_as_accepted_with_a_warning() {
-    let inbox = MockReceiver::new(200);
-    let env = env_with_receivers(&inbox, &[("alertmanager", ""), ("ntfy", "/topic")]);
-    *inbox.response_body_override.lock().unwrap() = Some("ok\n");
-    let (code, output) = run_flattened(&mut env.defib_command(&["notify", "test"]));
+    let mock_receiver = MockReceiver::with_status(200);
+    let env = env_with_receivers(&mock_receiver, &[("alertmanager", ""), ("ntfy", "/topic")]);
+    *mock_receiver.response_body_override.lock().unwrap() = Some("ok\n");
+    let (code, output) = exit_code_and_output(&mut env.defib_command(&["notify", "test"]));
     assert_eq!(
         (code, output.matches(" accepted the notification").count(), output.matches("warning").count()),
         (0, 2, 2),
@@ -132,11 +133,11 @@ fn plain_ok_counts_as_accepted_with_a_warning() {
 
 #[test]
 fn unexpected_response_ends_retries_and_receiver_stays_reported() {
-    let inbox = MockReceiver::new(200);
-    let env = env_with_receivers(&inbox, &[("slack", "/hook")]);
-    *inbox.response_body_override.lock().unwrap() = Some("thanks");
+    let mock_receiver = MockReceiver::with_status(200);
+    let env = env_with_receivers(&mock_receiver, &[("slack", "/hook")]);
+    *mock_receiver.response_body_override.lock().unwrap() = Some("thanks");
     let _daemon = env.start_daemon();
-    let is_settled = || {
+    let is_recorded_as_delivered = || {
         let rows =
             defib_journal::JournalReader::open(&env.journal_dir()).unwrap().recent_records(9, None, &["delivered"]);
         let mut bodies = rows.unwrap().rows.into_iter().map(|row| row.body);
@@ -145,8 +146,8 @@ fn unexpected_response_ends_retries_and_receiver_stays_reported() {
             _ => false,
         })
     };
-    wait_until("the message is given up", is_settled);
-    let sent = inbox.requests_to("/hook");
+    wait_until("the retries end", is_recorded_as_delivered);
+    let sent = mock_receiver.requests_to("/hook");
     assert_eq!(sent.iter().filter(|copy| copy.body == sent[0].body).count(), 3);
     wait_until("the receiver is reported", || {
         env.run_defib(&["status", "--output", "json"]).1.contains("unexpected response for a receiver of type slack")

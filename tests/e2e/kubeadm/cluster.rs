@@ -16,12 +16,12 @@ use crate::teardown::leftover_lab_resources;
 pub(super) const TIMEOUT: Duration = Duration::from_secs(240);
 /// The time for a container that has just started to log why it exits, on a busy machine.
 const LOG_TIMEOUT: Duration = Duration::from_secs(30);
-/// Each `check` opens new connections to every server, which a busy cluster should not get all the time.
+/// Each `check` opens new connections to every server, so faster polling would overload a busy cluster.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A command with one of these changes a node, so it is run only as a repair.
 const REPAIR_FRAGMENTS: [&str; 4] = ["systemctl restart", "systemctl start", "crictl stop", "certs renew"];
 
-/// The error of `crictl logs` without a container. It is a result only if the steps say what it means.
+/// The error of `crictl logs` without a container. It is acceptable only if the suggested steps explain it.
 const NO_CONTAINER_ERROR: &str = "ID cannot be empty";
 
 pub(super) struct KubeadmCluster {
@@ -33,7 +33,7 @@ pub(super) struct KubeadmCluster {
 
 impl KubeadmCluster {
     /// Starts a cluster, runs the test and removes the cluster. Checks that the host stays unchanged.
-    pub(super) fn run_with(kubernetes_version: Option<&str>, test: impl FnOnce(&KubeadmCluster)) {
+    pub(super) fn run_on_new_cluster(kubernetes_version: Option<&str>, test: impl FnOnce(&KubeadmCluster)) {
         let host = HostState::read();
         let started = Instant::now();
         let lab = Lab::up_with_kubeadm(kubernetes_version, |line| println!("{line}")).expect("the lab comes up");
@@ -71,7 +71,7 @@ impl KubeadmCluster {
     /// Runs a shell command as root on a node, and returns its stdout. It must succeed.
     pub(super) fn run_on_node(&self, node: LabNode, line: &str) -> String {
         let output = self.node_shell(node, &format!("set -e; {line}"));
-        assert!(output.status.success(), "{node}# {line}\n{}", combined_text(&output));
+        assert!(output.status.success(), "{node}# {line}\n{}", stdout_and_stderr(&output));
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
@@ -82,7 +82,7 @@ impl KubeadmCluster {
     }
 
     /// Repeats a shell command on a node until it succeeds.
-    pub(super) fn await_on_node(&self, node: LabNode, line: &str) {
+    pub(super) fn retry_on_node(&self, node: LabNode, line: &str) {
         wait_until(&format!("{node}# {line}"), TIMEOUT, || {
             let succeeded = self.node_shell(node, line).status.success();
             std::thread::sleep(if succeeded { Duration::ZERO } else { POLL_INTERVAL });
@@ -91,7 +91,7 @@ impl KubeadmCluster {
     }
 
     /// Returns a command for the defib host that sees none of the developer's environment.
-    pub(super) fn user_command(&self, program: &Path) -> Command {
+    pub(super) fn command_on_defib_host(&self, program: &Path) -> Command {
         let mut command = self.lab.command_on_defib_host(program).unwrap();
         let defib_dir = Path::new(DEFIB_BIN).with_file_name("");
         let programs_dir = self.lab.layout().binary_symlink("");
@@ -102,22 +102,22 @@ impl KubeadmCluster {
     }
 
     /// Returns a defib command that finds `defib.yaml` but no kubeconfig.
-    pub(super) fn defib(&self, arguments: &[&str]) -> Command {
-        let mut command = self.user_command(Path::new(DEFIB_BIN));
+    pub(super) fn defib_command(&self, arguments: &[&str]) -> Command {
+        let mut command = self.command_on_defib_host(Path::new(DEFIB_BIN));
         command.args(arguments);
         command
     }
 
     /// Returns a defib command that finds `admin.conf` in `KUBECONFIG`, but no `defib.yaml`.
     pub(super) fn defib_with_admin_kubeconfig(&self, arguments: &[&str]) -> Command {
-        let mut command = self.defib(arguments);
+        let mut command = self.defib_command(arguments);
         command.env("KUBECONFIG", self.lab.layout().kubeconfig_file()).current_dir("/");
         command
     }
 
     pub(super) fn spawn_daemon(&self) -> DaemonProcess {
-        let child = self.defib(&["run"]).stdout(Stdio::null()).spawn().unwrap();
-        DaemonProcess { child, journal: self.home.join("journal") }
+        let child = self.defib_command(&["run"]).stdout(Stdio::null()).spawn().unwrap();
+        DaemonProcess { child, journal_dir: self.home.join("journal") }
     }
 
     /// Polls `check` or `status` until the report on the cluster satisfies the condition, and returns that report.
@@ -144,8 +144,8 @@ impl KubeadmCluster {
         let has_findings = |report: &Value| {
             report["state"] == state && expected.iter().all(|(name, scope)| find_finding(report, name, scope).is_some())
         };
-        self.await_report(self.defib(&["status"]), &goal, has_findings);
-        let report = self.await_report(self.defib(&["check"]), &goal, |report| {
+        self.await_report(self.defib_command(&["status"]), &goal, has_findings);
+        let report = self.await_report(self.defib_command(&["check"]), &goal, |report| {
             has_findings(report) && expected.iter().any(|(name, scope)| is_finding(&report["root"], name, scope))
         });
         self.log(&format!("{goal}, root {}\n  {}\n  {}", report["root"], report["sentence"], report["cause"]));
@@ -164,7 +164,7 @@ impl KubeadmCluster {
             _ => false,
         };
         for command in ["status", "check"] {
-            self.await_report(self.defib(&[command]), "the cluster has recovered", is_recovered);
+            self.await_report(self.defib_command(&[command]), "the cluster has recovered", is_recovered);
         }
         self.log("recovered");
     }
@@ -172,8 +172,14 @@ impl KubeadmCluster {
     /// Runs the read-only commands in a finding's steps on `node`, or on the defib host if they belong there. Each must
     /// work, and together their output must show `cause`. A crash-looping container has no log at the moment when it
     /// starts, so this waits for that condition.
-    pub(super) fn run_printed_commands(&self, report: &Value, finding: (&str, &str), node: LabNode, cause: &str) {
-        let mut lines = printed_commands(report, finding);
+    pub(super) fn assert_suggested_commands_show(
+        &self,
+        report: &Value,
+        finding: (&str, &str),
+        node: LabNode,
+        cause: &str,
+    ) {
+        let mut lines = suggested_commands(report, finding.0, finding.1);
         lines.retain(|line| !REPAIR_FRAGMENTS.iter().any(|fragment| line.contains(fragment)));
         let steps = find_finding(report, finding.0, finding.1).unwrap()["next"].to_string();
         let started = Instant::now();
@@ -181,11 +187,11 @@ impl KubeadmCluster {
             let mut transcript = String::new();
             let mut failures = Vec::new();
             for line in &lines {
-                let output = self.run_where_it_belongs(node, line);
+                let output = self.run_on_node_or_defib_host(node, line);
                 self.log(&format!("{node}# {line} ({})", output.status));
-                let text = combined_text(&output);
+                let text = stdout_and_stderr(&output);
                 let is_explained = text.contains(NO_CONTAINER_ERROR) && steps.contains(NO_CONTAINER_ERROR);
-                if !has_worked(line, &output) && !is_explained {
+                if !has_expected_exit_code(line, &output) && !is_explained {
                     failures.push(line);
                 }
                 transcript += &text;
@@ -201,11 +207,11 @@ impl KubeadmCluster {
         }
     }
 
-    fn run_where_it_belongs(&self, node: LabNode, line: &str) -> Output {
+    fn run_on_node_or_defib_host(&self, node: LabNode, line: &str) -> Output {
         if line.starts_with("defib ") || line.starts_with("ping ") {
             // As with Ctrl-C. After SIGTERM, ping would not write its buffered output.
             return self
-                .user_command(Path::new("timeout"))
+                .command_on_defib_host(Path::new("timeout"))
                 .args(["--signal=INT", "2", "bash", "-c", line])
                 .output()
                 .unwrap();
@@ -214,8 +220,8 @@ impl KubeadmCluster {
     }
 
     /// Runs the command in a finding's steps that contains `fragment`.
-    pub(super) fn run_printed_repair(&self, report: &Value, finding: (&str, &str), node: LabNode, fragment: &str) {
-        let commands = printed_commands(report, finding);
+    pub(super) fn run_suggested_repair(&self, report: &Value, finding: (&str, &str), node: LabNode, fragment: &str) {
+        let commands = suggested_commands(report, finding.0, finding.1);
         let line = commands.iter().find(|line| line.contains(fragment));
         let line = line.unwrap_or_else(|| panic!("{finding:?} does not suggest {fragment:?}: {commands:#?}"));
         self.log(&format!("{node}# {line}"));
@@ -223,7 +229,7 @@ impl KubeadmCluster {
     }
 }
 
-pub(super) fn combined_text(output: &Output) -> String {
+pub(super) fn stdout_and_stderr(output: &Output) -> String {
     [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes)).concat()
 }
 
@@ -236,7 +242,7 @@ fn find_finding<'a>(report: &'a Value, name: &str, scope: &str) -> Option<&'a Va
 }
 
 /// Returns the commands in a finding's steps. Other text in backticks is a single word, such as a path.
-fn printed_commands(report: &Value, (name, scope): (&str, &str)) -> Vec<String> {
+fn suggested_commands(report: &Value, name: &str, scope: &str) -> Vec<String> {
     let finding = find_finding(report, name, scope).unwrap_or_else(|| panic!("no {name} on {scope}: {report:#}"));
     let steps = finding["next"].as_array().unwrap().iter().filter_map(Value::as_str);
     let quoted = steps.flat_map(|step| step.split('`').skip(1).step_by(2));
@@ -244,7 +250,7 @@ fn printed_commands(report: &Value, (name, scope): (&str, &str)) -> Vec<String> 
 }
 
 /// Some commands report what they found by their exit code.
-fn has_worked(line: &str, output: &Output) -> bool {
+fn has_expected_exit_code(line: &str, output: &Output) -> bool {
     match output.status.code() {
         Some(0) => true,
         // No line matches, or no reply came.

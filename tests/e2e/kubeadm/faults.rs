@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 use serde_json::json;
 
-use super::cluster::{KubeadmCluster, combined_text};
+use super::cluster::{KubeadmCluster, stdout_and_stderr};
 use crate::printed_commands::needs_kubeadm_pods;
 
 /// Returns the shell expression for the ID of a static pod's process.
@@ -30,16 +30,16 @@ pub(super) fn kubelet_and_containerd_stopped(cluster: &KubeadmCluster) {
     cluster.run_on_node(Cp3, "systemctl stop containerd");
     let not_ready = [("node-not-ready", "cp2"), ("node-not-ready", "cp3")];
     let report = cluster.await_diagnosis("degraded", &not_ready);
-    cluster.run_printed_commands(&report, not_ready[0], Cp2, "Stopped kubelet.service");
-    cluster.run_printed_commands(&report, not_ready[1], Cp3, "active\ninactive");
+    cluster.assert_suggested_commands_show(&report, not_ready[0], Cp2, "Stopped kubelet.service");
+    cluster.assert_suggested_commands_show(&report, not_ready[1], Cp3, "active\ninactive");
     cluster.run_on_node(Cp3, "systemctl start containerd");
 
     cluster.run_on_node(Cp2, &format!("kill -KILL {}", container_pid("kube-apiserver")));
     let down = ("apiserver-down", "cp2");
     let report = cluster.await_diagnosis("degraded", &[not_ready[0], down]);
     assert_eq!(report["root"]["finding"], "node-not-ready", "the kubelet stopped first: {report:#}");
-    cluster.run_printed_commands(&report, down, Cp2, "inactive\nactive");
-    cluster.run_printed_repair(&report, down, Cp2, "systemctl restart kubelet");
+    cluster.assert_suggested_commands_show(&report, down, Cp2, "inactive\nactive");
+    cluster.run_suggested_repair(&report, down, Cp2, "systemctl restart kubelet");
     cluster.await_recovery();
 }
 
@@ -53,7 +53,7 @@ pub(super) fn pod_commands_work(cluster: &KubeadmCluster) {
     assert!(lines.len() >= 2, "{lines:?}");
     for line in lines {
         // The kubelet reports the restart a few seconds later.
-        cluster.await_on_node(Cp1, &line.replace("{node}", "cp2").replace(" POD", " kube-apiserver-cp2"));
+        cluster.retry_on_node(Cp1, &line.replace("{node}", "cp2").replace(" POD", " kube-apiserver-cp2"));
     }
 }
 
@@ -64,13 +64,13 @@ pub(super) fn controller_managers_crash(cluster: &KubeadmCluster) {
     let down = ("controller-manager-down", "cluster");
     let [cp1, cp2, cp3] = LabNode::CONTROL_PLANES.map(|node| ("controller-manager-crash-looping", node.name()));
     let report = cluster.await_diagnosis("outage", &[down, cp1, cp2, cp3]);
-    cluster.run_printed_commands(&report, down, Cp1, "unknown flag: --leader-elekt");
-    cluster.run_printed_commands(&report, cp2, Cp2, "unknown flag: --leader-elekt");
+    cluster.assert_suggested_commands_show(&report, down, Cp1, "unknown flag: --leader-elekt");
+    cluster.assert_suggested_commands_show(&report, cp2, Cp2, "unknown flag: --leader-elekt");
 
     // The controller manager is also the signer of certificates.
-    let mut renew = cluster.defib(&["credentials", "renew", "--timeout", "2s"]);
+    let mut renew = cluster.defib_command(&["credentials", "renew", "--timeout", "2s"]);
     let output = renew.env("KUBECONFIG", cluster.lab.layout().kubeconfig_file()).output().unwrap();
-    let text = combined_text(&output);
+    let text = stdout_and_stderr(&output);
     assert!(output.status.code() == Some(4) && text.contains("kube-controller-manager"), "{text}");
     for node in LabNode::CONTROL_PLANES {
         restore_manifest(cluster, node, "kube-controller-manager");
@@ -83,7 +83,7 @@ pub(super) fn endpoint_services_stopped(cluster: &KubeadmCluster) {
         cluster.run_on_all_nodes(&format!("systemctl stop {service}"));
         let down = ("load-balancer-down", "cluster");
         let report = cluster.await_diagnosis("outage", &[down]);
-        cluster.run_printed_commands(&report, down, Cp1, &format!("Stopped {service}.service"));
+        cluster.assert_suggested_commands_show(&report, down, Cp1, &format!("Stopped {service}.service"));
         cluster.run_on_all_nodes(&format!("systemctl start {service}"));
         cluster.await_recovery();
     }
@@ -95,10 +95,10 @@ pub(super) fn two_nodes_powered_off(cluster: &KubeadmCluster) {
     cluster.lab.power_off(Cp3).unwrap();
     let unreachable = [("machine-unreachable", "cp2"), ("machine-unreachable", "cp3")];
     let report = cluster.await_diagnosis("outage", &unreachable);
-    cluster.run_printed_commands(&report, unreachable[0], Cp1, "PING 192.0.2.2");
+    cluster.assert_suggested_commands_show(&report, unreachable[0], Cp1, "PING 192.0.2.2");
 
-    // The API cannot list the nodes, so this check depends on those that an earlier one remembered.
-    cluster.await_on_node(Cp1, "! kubectl get nodes --request-timeout=2s");
+    // The API cannot list the nodes, so this check depends on the nodes that an earlier check cached.
+    cluster.retry_on_node(Cp1, "! kubectl get nodes --request-timeout=2s");
     let check = cluster.defib_with_admin_kubeconfig(&["check"]);
     let report = cluster.await_report(check, "an outage with an unreachable node as its cause", |report| {
         report["state"] == "outage" && report["root"]["finding"] == "machine-unreachable"

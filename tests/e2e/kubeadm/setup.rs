@@ -9,12 +9,12 @@ use defib_lab::LabNode;
 use defib_lab::layout::{HAPROXY_PORT, VIP};
 use serde_json::{Value, json};
 
-use super::cluster::{KubeadmCluster, combined_text};
+use super::cluster::{KubeadmCluster, stdout_and_stderr};
 use crate::support::DaemonProcess;
 
 fn run_successfully(mut command: Command) -> String {
     let output = command.output().unwrap();
-    assert!(output.status.success(), "{command:?}: {}\n{}", output.status, combined_text(&output));
+    assert!(output.status.success(), "{command:?}: {}\n{}", output.status, stdout_and_stderr(&output));
     String::from_utf8(output.stdout).unwrap()
 }
 
@@ -27,7 +27,7 @@ pub(super) fn check_with_admin_kubeconfig(cluster: &KubeadmCluster) {
     let report = cluster.await_report(cluster.defib_with_admin_kubeconfig(&["check"]), "healthy", is_healthy);
     assert_eq!(report["nodes"], json!(["cp1", "cp2", "cp3"]));
 
-    // The first run of a user remembers no nodes.
+    // A user's first run has no cached nodes.
     let mut first_check = cluster.defib_with_admin_kubeconfig(&["check"]);
     first_check.env("XDG_CACHE_HOME", cluster.home.join("empty-cache"));
     let started = Instant::now();
@@ -44,28 +44,31 @@ pub(super) fn check_with_admin_kubeconfig(cluster: &KubeadmCluster) {
 }
 
 pub(super) fn init_creates_read_only_credential(cluster: &KubeadmCluster) {
-    let mut init = cluster.defib(&["init", "--yes"]);
+    let mut init = cluster.defib_command(&["init", "--yes"]);
     init.env("KUBECONFIG", cluster.lab.layout().kubeconfig_file());
     let text = run_successfully(init);
     cluster.log(&text);
     assert!(text.contains("expires on"), "{text}");
 
     for namespace in ["default", "kube-system", "kube-node-lease"] {
-        let rights = run_successfully(kubectl_as_defib(cluster, &["auth", "can-i", "--list", "-n", namespace]));
-        assert!(rights.lines().any(|row| row.starts_with("nodes ")), "{rights}");
+        let permissions = run_successfully(kubectl_as_defib(cluster, &["auth", "can-i", "--list", "-n", namespace]));
+        assert!(permissions.lines().any(|row| row.starts_with("nodes ")), "{permissions}");
         // Every authenticated user may create the reviews of its own identity and rights.
-        for row in rights.lines().skip(1).filter(|row| !row.starts_with("selfsubject")) {
+        for row in permissions.lines().skip(1).filter(|row| !row.starts_with("selfsubject")) {
             let verbs = row.rsplit_once('[').unwrap().1.trim_end().trim_end_matches(']');
-            assert!(verbs.split(' ').all(|verb| ["get", "list"].contains(&verb)), "{rights}");
-            assert!(!row.starts_with("secrets") && !row.starts_with('*') && !row.starts_with("nodes/"), "{rights}");
+            assert!(verbs.split(' ').all(|verb| ["get", "list"].contains(&verb)), "{permissions}");
+            assert!(
+                !row.starts_with("secrets") && !row.starts_with('*') && !row.starts_with("nodes/"),
+                "{permissions}"
+            );
         }
     }
     let secrets = kubectl_as_defib(cluster, &["get", "secrets", "-n", "kube-system"]).output().unwrap();
-    assert!(combined_text(&secrets).contains("Forbidden"), "{}", combined_text(&secrets));
+    assert!(stdout_and_stderr(&secrets).contains("Forbidden"), "{}", stdout_and_stderr(&secrets));
 }
 
 fn kubectl_as_defib(cluster: &KubeadmCluster, arguments: &[&str]) -> Command {
-    let mut command = cluster.user_command(Path::new("kubectl"));
+    let mut command = cluster.command_on_defib_host(Path::new("kubectl"));
     command.arg(format!("--server=https://{VIP}:{HAPROXY_PORT}")).arg("--certificate-authority=pki/kubernetes-ca.crt");
     command.args(["--client-certificate=pki/kubernetes.crt", "--client-key=pki/kubernetes.key"]).args(arguments);
     command
@@ -74,7 +77,7 @@ fn kubectl_as_defib(cluster: &KubeadmCluster, arguments: &[&str]) -> Command {
 /// Runs the daemon with the unchanged files of `defib init`.
 pub(super) fn start_healthy_daemon(cluster: &KubeadmCluster) -> DaemonProcess {
     let daemon = cluster.spawn_daemon();
-    let report = cluster.await_report(cluster.defib(&["status"]), "healthy", is_healthy);
+    let report = cluster.await_report(cluster.defib_command(&["status"]), "healthy", is_healthy);
     assert_eq!(report["nodes"], json!(["cp1", "cp2", "cp3"]));
     assert_eq!(report["vip"], format!("{VIP}:{HAPROXY_PORT}"));
     cluster.log("the daemon reports a healthy cluster");
@@ -84,13 +87,13 @@ pub(super) fn start_healthy_daemon(cluster: &KubeadmCluster) -> DaemonProcess {
 pub(super) fn renew_credential(cluster: &KubeadmCluster) {
     let certificate = || std::fs::read(cluster.home.join("pki/kubernetes.crt")).unwrap();
     let old_certificate = certificate();
-    let mut renew = cluster.defib(&["credentials", "renew"]);
+    let mut renew = cluster.defib_command(&["credentials", "renew"]);
     renew.env("KUBECONFIG", cluster.lab.layout().kubeconfig_file());
     cluster.log(&run_successfully(renew));
     assert!(certificate() != old_certificate, "the certificate is unchanged");
     run_successfully(kubectl_as_defib(cluster, &["get", "nodes"]));
     for command in ["check", "status"] {
-        cluster.await_report(cluster.defib(&[command]), "healthy with the new certificate", is_healthy);
+        cluster.await_report(cluster.defib_command(&[command]), "healthy with the new certificate", is_healthy);
     }
     let requests = cluster.run_on_node(LabNode::Cp1, "kubectl get certificatesigningrequests --output name");
     assert!(!requests.contains("defib"), "{requests}");

@@ -14,20 +14,20 @@ const ETCDCTL: &str = "etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') e
 /// keepalived prefers cp1. Without keepalived the VIP moves at once, and without HAProxy after 30 s.
 pub(super) fn vip_holder_fails(cluster: &KubeadmCluster) {
     let holds_vip = format!("ip address | grep -F ' {VIP}/'");
-    cluster.await_on_node(Cp1, &holds_vip);
+    cluster.retry_on_node(Cp1, &holds_vip);
     cluster.run_on_node(Cp1, "systemctl stop keepalived");
-    cluster.await_on_node(Cp1, &format!("! {holds_vip}"));
+    cluster.retry_on_node(Cp1, &format!("! {holds_vip}"));
     cluster.await_recovery();
     cluster.run_on_node(Cp1, "systemctl start keepalived");
-    cluster.await_on_node(Cp1, &holds_vip);
+    cluster.retry_on_node(Cp1, &holds_vip);
 
     cluster.run_on_node(Cp1, "systemctl stop haproxy");
     let down = ("load-balancer-down", "cluster");
     let report = cluster.await_diagnosis("outage", &[down]);
-    cluster.run_printed_commands(&report, down, Cp1, "Stopped haproxy.service");
+    cluster.assert_suggested_commands_show(&report, down, Cp1, "Stopped haproxy.service");
     cluster.await_recovery();
     cluster.run_on_node(Cp1, "systemctl start haproxy");
-    cluster.await_on_node(Cp1, &holds_vip);
+    cluster.retry_on_node(Cp1, &holds_vip);
 }
 
 /// The kubelet on cp2 has an unknown flag. cp3 reboots with swap enabled, so it starts no static pod.
@@ -36,18 +36,18 @@ pub(super) fn kubelets_fail_to_start(cluster: &KubeadmCluster) {
     cluster.run_on_node(Cp2, bad_flag);
     let not_ready = ("node-not-ready", "cp2");
     let report = cluster.await_diagnosis("degraded", &[not_ready]);
-    cluster.run_printed_commands(&report, not_ready, Cp2, "unknown flag: --network-plugin");
+    cluster.assert_suggested_commands_show(&report, not_ready, Cp2, "unknown flag: --network-plugin");
     cluster.run_on_node(Cp2, "rm /etc/default/kubelet; systemctl restart kubelet");
     cluster.await_recovery();
 
     cluster.run_on_node(Cp3, "cp /etc/lab-swaps no-swaps; echo '/swapfile file 1048572 0 -2' >> /etc/lab-swaps");
     cluster.lab.reboot_node(Cp3).unwrap();
-    cluster.await_on_node(Cp3, "journalctl -b -u kubelet | grep 'Failed with result'");
+    cluster.retry_on_node(Cp3, "journalctl -b -u kubelet | grep 'Failed with result'");
     let down = ("etcd-member-down", "cp3");
     let report = cluster.await_diagnosis("degraded", &[down, ("apiserver-down", "cp3")]);
-    cluster.run_printed_commands(&report, down, Cp3, "running with swap on is not supported");
+    cluster.assert_suggested_commands_show(&report, down, Cp3, "running with swap on is not supported");
     cluster.run_on_node(Cp3, "cat no-swaps > /etc/lab-swaps");
-    cluster.run_printed_repair(&report, down, Cp3, "systemctl restart kubelet");
+    cluster.run_suggested_repair(&report, down, Cp3, "systemctl restart kubelet");
     cluster.await_recovery();
 }
 
@@ -56,7 +56,7 @@ pub(super) fn apiserver_dies_without_containerd(cluster: &KubeadmCluster) {
     cluster.run_on_node(Cp3, &format!("pid={pid}; systemctl stop containerd; kill -KILL $pid"));
     let down = ("apiserver-down", "cp3");
     let report = cluster.await_diagnosis("degraded", &[down]);
-    cluster.run_printed_commands(&report, down, Cp3, "active\ninactive");
+    cluster.assert_suggested_commands_show(&report, down, Cp3, "active\ninactive");
     cluster.run_on_node(Cp3, "systemctl start containerd");
     cluster.await_recovery();
 }
@@ -65,12 +65,12 @@ pub(super) fn apiserver_dies_without_containerd(cluster: &KubeadmCluster) {
 pub(super) fn manifests_have_typos(cluster: &KubeadmCluster) {
     edit_manifest(cluster, Cp2, "kube-apiserver", "s/--allow-privileged/--allow-priviledged/");
     edit_manifest(cluster, Cp3, "kube-apiserver", "s/^ \\( *- --allow-privileged\\)/\\1/");
-    cluster.await_on_node(Cp2, "grep -r priviledged /var/log/pods");
-    cluster.await_on_node(Cp3, "! crictl ps | grep kube-apiserver");
+    cluster.retry_on_node(Cp2, "grep -r priviledged /var/log/pods");
+    cluster.retry_on_node(Cp3, "! crictl ps | grep kube-apiserver");
     let down = [("apiserver-down", "cp2"), ("apiserver-down", "cp3")];
     let report = cluster.await_diagnosis("degraded", &down);
-    cluster.run_printed_commands(&report, down[0], Cp2, "unknown flag: --allow-priviledged");
-    cluster.run_printed_commands(&report, down[1], Cp3, "Could not process manifest file");
+    cluster.assert_suggested_commands_show(&report, down[0], Cp2, "unknown flag: --allow-priviledged");
+    cluster.assert_suggested_commands_show(&report, down[1], Cp3, "Could not process manifest file");
     restore_manifest(cluster, Cp2, "kube-apiserver");
     restore_manifest(cluster, Cp3, "kube-apiserver");
     cluster.await_recovery();
@@ -80,12 +80,12 @@ pub(super) fn etcd_disk_fills_up(cluster: &KubeadmCluster) {
     cluster.run_on_node(Cp3, "cat /dev/zero > /var/lib/etcd/filler || true; head -c 900000 /dev/urandom > data");
     // etcd fails when its database has to grow.
     let write = "kubectl create configmap filler-$RANDOM --from-file data --request-timeout=5s";
-    cluster.await_on_node(Cp3, &format!("grep -r 'no space left' /var/log/pods/*etcd* || ! {{ {write} || true; }}"));
+    cluster.retry_on_node(Cp3, &format!("grep -r 'no space left' /var/log/pods/*etcd* || ! {{ {write} || true; }}"));
     let down = ("etcd-member-down", "cp3");
     let report = cluster.await_diagnosis("degraded", &[down]);
-    cluster.run_printed_commands(&report, down, Cp3, "no space left on device");
+    cluster.assert_suggested_commands_show(&report, down, Cp3, "no space left on device");
     cluster.run_on_node(Cp3, "rm /var/lib/etcd/filler");
-    cluster.run_printed_repair(&report, down, Cp3, "systemctl restart kubelet");
+    cluster.run_suggested_repair(&report, down, Cp3, "systemctl restart kubelet");
     cluster.await_recovery();
 }
 
@@ -98,16 +98,16 @@ pub(super) fn etcd_data_is_removed(cluster: &KubeadmCluster) {
         cluster.run_on_node(Cp2, &format!("{ETCDCTL}; etcdctl --endpoints {endpoints} move-leader {}", member_id(Cp2)));
         cluster
             .run_on_node(node, &format!("pid={}; rm -r /var/lib/etcd/member; kill -KILL $pid", container_pid("etcd")));
-        cluster.await_on_node(node, "grep -r 'Was the raft log corrupted' /var/log/pods/*etcd*");
+        cluster.retry_on_node(node, "grep -r 'Was the raft log corrupted' /var/log/pods/*etcd*");
         let down = ("etcd-member-down", node.name());
         let report = cluster.await_diagnosis("degraded", &[down]);
-        cluster.run_printed_commands(&report, down, node, "Was the raft log corrupted");
+        cluster.assert_suggested_commands_show(&report, down, node, "Was the raft log corrupted");
 
         cluster.run_on_node(Cp2, &format!("{ETCDCTL}; etcdctl member remove {}", member_id(node)));
         cluster.run_on_node(node, "rm /etc/kubernetes/manifests/etcd.yaml");
-        cluster.await_on_node(node, "! crictl pods | grep etcd");
+        cluster.retry_on_node(node, "! crictl pods | grep etcd");
         cluster.run_on_node(node, "rm -rf /var/lib/etcd/member; kubeadm join phase etcd-join --control-plane");
-        cluster.run_printed_repair(&report, down, node, "systemctl restart kubelet");
+        cluster.run_suggested_repair(&report, down, node, "systemctl restart kubelet");
         cluster.await_recovery();
     }
 }
@@ -116,13 +116,13 @@ pub(super) fn etcd_data_is_removed(cluster: &KubeadmCluster) {
 pub(super) fn back_off_outlives_cause(cluster: &KubeadmCluster) {
     let pid = container_pid("kube-apiserver");
     cluster.run_on_all_nodes(&format!("mv /etc/kubernetes/pki/sa.pub .; kill -KILL {pid}"));
-    cluster.await_on_node(Cp1, "journalctl -u kubelet -n 20 | grep -E 'back-off [1-5]m.* container=kube-apiserver'");
+    cluster.retry_on_node(Cp1, "journalctl -u kubelet -n 20 | grep -E 'back-off [1-5]m.* container=kube-apiserver'");
     let down = [("apiserver-down", "cp1"), ("apiserver-down", "cp2"), ("apiserver-down", "cp3")];
     let report = cluster.await_diagnosis("outage", &down);
-    cluster.run_printed_commands(&report, down[0], Cp1, "sa.pub: no such file or directory");
+    cluster.assert_suggested_commands_show(&report, down[0], Cp1, "sa.pub: no such file or directory");
     cluster.run_on_all_nodes("mv sa.pub /etc/kubernetes/pki/");
     for (finding, node) in down.into_iter().zip(LabNode::CONTROL_PLANES) {
-        cluster.run_printed_repair(&report, finding, node, "systemctl restart kubelet");
+        cluster.run_suggested_repair(&report, finding, node, "systemctl restart kubelet");
     }
     cluster.await_recovery();
 }
@@ -136,19 +136,21 @@ pub(super) fn certificates_expire(cluster: &KubeadmCluster) {
     let serves_new_certificate =
         "openssl s_client -connect 127.0.0.1:6443 | openssl x509 -checkend 999 | grep 'will expire'";
     for node in LabNode::CONTROL_PLANES {
-        cluster.await_on_node(node, serves_new_certificate);
+        cluster.retry_on_node(node, serves_new_certificate);
     }
     let mut daemon = cluster.spawn_daemon();
-    cluster.await_report(cluster.defib(&["status"]), "a warning before the expiry", |report| report["state"] == "risk");
+    cluster.await_report(cluster.defib_command(&["status"]), "a warning before the expiry", |report| {
+        report["state"] == "risk"
+    });
     let expired = ("certificate-expired", "cluster");
     let report = cluster.await_diagnosis("outage", &[expired]);
-    cluster.run_printed_commands(&report, expired, Cp1, "<invalid>");
+    cluster.assert_suggested_commands_show(&report, expired, Cp1, "<invalid>");
     for node in LabNode::CONTROL_PLANES {
-        cluster.run_printed_repair(&report, expired, node, "certs renew");
+        cluster.run_suggested_repair(&report, expired, node, "certs renew");
     }
     for node in LabNode::CONTROL_PLANES {
-        cluster.run_printed_repair(&report, expired, node, "crictl stop");
-        cluster.await_on_node(node, &format!("kubectl --server https://{}:6443 get --raw /readyz", node.address()));
+        cluster.run_suggested_repair(&report, expired, node, "crictl stop");
+        cluster.retry_on_node(node, &format!("kubectl --server https://{}:6443 get --raw /readyz", node.address()));
     }
     cluster.await_recovery();
     assert!(daemon.terminate().success());
