@@ -1,7 +1,7 @@
 //! Fuzzes the input format that `TARGET` names. `tests/bad_input/targets.rs` defines the invariants.
 
 #![no_main]
-#![expect(clippy::unwrap_used, clippy::panic, reason = "a fuzz target says what it found by panicking")]
+#![expect(clippy::unwrap_used, clippy::panic, reason = "a fuzz target reports failures by panicking")]
 
 mod targets;
 
