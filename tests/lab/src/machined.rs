@@ -54,7 +54,7 @@ use crate::layout::{LabComponent, LabLayout, LabNode, TALOS_PORT};
 use crate::system::cgroup::{CgroupError, CgroupHierarchies};
 use crate::{etcd_rejoin, node_components, pki};
 
-/// The messages of the protocols, compiled from their .proto files.
+/// The gRPC messages and services, generated from the .proto files.
 #[expect(unreachable_pub, clippy::allow_attributes, clippy::allow_attributes_without_reason, reason = "generated")]
 mod proto {
     mod machine {
@@ -125,20 +125,21 @@ pub fn run_machined(node: LabNode, binary: &Path) -> Result<(), MachinedError> {
         let listener = TcpListener::bind((node.address(), TALOS_PORT)).await.map_err(listen_error)?;
         let acceptor = tls_acceptor(&layout, node)?;
         let proxy = apid::ApidProxy::new(&layout, node)?;
-        let etcd = etcd::EtcdGatewayClient::new(&layout, node).map_err(MachinedError::Etcd)?;
+        let etcd_client = etcd::EtcdGatewayClient::new(&layout, node).map_err(MachinedError::Etcd)?;
         let path = layout.talos_call_log_file(node);
-        let calls = call_log::TalosCallLog::open(&path).map_err(|e| MachinedError::File { path, source: e.into() })?;
-        let services = NodeServices::boot(process_services(&layout, node, binary, &etcd));
-        let stats = NodeStatsReader::new(&layout, node, CgroupHierarchies::detect()?);
-        let resources = CosiResourceStore::new(node, Arc::clone(&services), etcd.clone());
+        let call_log =
+            call_log::TalosCallLog::open(&path).map_err(|e| MachinedError::File { path, source: e.into() })?;
+        let services = NodeServices::boot(process_services(&layout, node, binary, &etcd_client));
+        let stats_reader = NodeStatsReader::new(&layout, node, CgroupHierarchies::detect()?);
+        let cosi_resources = CosiResourceStore::new(node, Arc::clone(&services), etcd_client.clone());
         let machined = MachinedServer {
             node,
             layout,
             services,
-            etcd_client: etcd,
-            call_log: Arc::new(calls),
-            stats_reader: stats,
-            cosi_resources: resources,
+            etcd_client,
+            call_log: Arc::new(call_log),
+            stats_reader,
+            cosi_resources,
         };
         let (accepted, connections) = mpsc::channel(CONNECTION_QUEUE_LEN);
         tokio::spawn(accept_loop(listener, acceptor, accepted));
@@ -158,9 +159,9 @@ fn process_services(
     layout: &LabLayout,
     node: LabNode,
     binary: &Path,
-    etcd: &etcd::EtcdGatewayClient,
+    etcd_client: &etcd::EtcdGatewayClient,
 ) -> Vec<SupervisedService> {
-    let service_definition = |component: LabComponent, command: Vec<String>, runner, health| ServiceDefinition {
+    let service_definition = |component: LabComponent, command: Vec<String>, runner, health_check| ServiceDefinition {
         command_line: [
             binary.display().to_string(),
             "exec".into(),
@@ -174,26 +175,26 @@ fn process_services(
         .collect(),
         runner,
         log_file: layout.component_log_file(node, component),
-        health_check: health,
+        health_check,
         depends_on: None,
         pre_start_command: None,
         pre_start_done: OnceCell::new(),
     };
-    let health = ServiceHealthCheck::Cri(layout.containerd_socket(node));
+    let health_check = ServiceHealthCheck::Cri(layout.containerd_socket(node));
     let cri = service_definition(
         LabComponent::Containerd,
         node_components::containerd::command_line(layout, node),
         ServiceRunner::Process,
-        health,
+        health_check,
     );
     let cri = SupervisedService::new("cri", cri);
 
-    let health = ServiceHealthCheck::Kubelet(([127, 0, 0, 1], 10248).into());
+    let health_check = ServiceHealthCheck::Kubelet(([127, 0, 0, 1], 10248).into());
     let mut kubelet = service_definition(
         LabComponent::Kubelet,
         node_components::kubelet::command_line(layout, node),
         ServiceRunner::Container,
-        health,
+        health_check,
     );
     kubelet.depends_on = Some(cri.clone());
     kubelet.pre_start_command = Some(node_components::containerd::image_import_command_line(layout, node));
@@ -201,19 +202,18 @@ fn process_services(
     if node.is_worker() {
         return vec![cri, SupervisedService::new("kubelet", kubelet)];
     }
-    let health = ServiceHealthCheck::Etcd(etcd.clone());
-    let mut member = service_definition(
+    let health_check = ServiceHealthCheck::Etcd(etcd_client.clone());
+    let mut etcd = service_definition(
         LabComponent::Etcd,
         node_components::etcd::command_line(layout, node),
         ServiceRunner::Container,
-        health,
+        health_check,
     );
     if etcd_rejoin::must_rejoin_etcd(layout, node) {
-        member.pre_start_command =
-            Some([&binary.display().to_string(), "join", node.name()].map(str::to_owned).to_vec());
-        tokio::spawn(etcd_rejoin::promote_learner(etcd.clone(), node));
+        etcd.pre_start_command = Some([&binary.display().to_string(), "join", node.name()].map(str::to_owned).to_vec());
+        tokio::spawn(etcd_rejoin::promote_learner(etcd_client.clone(), node));
     }
-    vec![cri, SupervisedService::new("kubelet", kubelet), SupervisedService::new("etcd", member)]
+    vec![cri, SupervisedService::new("kubelet", kubelet), SupervisedService::new("etcd", etcd)]
 }
 
 fn tls_acceptor(layout: &LabLayout, node: LabNode) -> Result<TlsAcceptor, MachinedError> {

@@ -18,13 +18,19 @@ use crate::{etcd_rejoin, teardown};
 impl Lab {
     /// Reboots a node. Returns when it boots, before it serves.
     pub fn reboot_node(&self, node: LabNode) -> Result<(), LabError> {
-        self.power_cycle(node, false)
+        let _lock = lock_node_power(self.layout(), node)?;
+        self.cut_power(node)?;
+        self.restore_power(node)
     }
 
     /// Reboots a node, erasing its etcd data while it is off.
     pub fn erase_etcd_and_reboot(&self, node: LabNode) -> Result<(), LabError> {
         self.reject_kubeadm()?;
-        self.power_cycle(node, true)
+        let _lock = lock_node_power(self.layout(), node)?;
+        self.cut_power(node)?;
+        etcd_rejoin::wipe_etcd_data(self.layout(), node)
+            .map_err(|(path, source)| LabError::FileWrite { path, source })?;
+        self.restore_power(node)
     }
 
     /// Powers a node off until [`Lab::power_on`].
@@ -39,21 +45,11 @@ impl Lab {
         self.restore_power(node)
     }
 
-    fn power_cycle(&self, node: LabNode, erase: bool) -> Result<(), LabError> {
-        let _lock = lock_node_power(self.layout(), node)?;
-        self.cut_power(node)?;
-        if erase {
-            etcd_rejoin::wipe_etcd_data(self.layout(), node)
-                .map_err(|(path, source)| LabError::FileWrite { path, source })?;
-        }
-        self.restore_power(node)
-    }
-
     fn cut_power(&self, node: LabNode) -> Result<(), LabError> {
         network::set_link_up(self.layout(), LabNamespace::Node(node), false)?;
         self.cgroups().kill_all(&node_cgroup(node, None))?;
         network::remove_address(self.layout(), LabNamespace::Node(node), VIP)?;
-        // From its next boot on, the machine reports its real boot time.
+        // After a reboot, the node reports its real boot time instead of a backdated one.
         let _ = std::fs::remove_file(self.layout().boot_time_backdating_flag_file(node));
         Ok(teardown::clear_volatile_state(&self.layout().node_dir(node))?)
     }

@@ -44,7 +44,8 @@ pub(crate) enum PrivateKeyError {
 /// The input of the generator.
 #[derive(Serialize)]
 struct PkiRequest {
-    holders: Vec<CertificateSpec>,
+    #[serde(rename = "holders")]
+    certificates: Vec<CertificateSpec>,
     talosconfig: PathBuf,
     endpoints: Vec<IpAddr>,
     /// The first is the current context.
@@ -73,15 +74,15 @@ struct CertificateSpec {
 
 /// Generates all certificates and keys of the lab in [`LabLayout::pki_dir`], which must exist, and the talosconfig.
 pub(crate) fn generate_credentials(layout: &LabLayout) -> Result<(), LabPkiError> {
-    let mut holders = Vec::new();
+    let mut certificates = Vec::new();
     for node in LabNode::CONTROL_PLANES {
-        holders.extend(node_certificates(node));
+        certificates.extend(node_certificates(node));
     }
     for worker in LabNode::WORKERS {
         let [_, machined, _, kubelet] = node_certificates(worker);
-        holders.extend([machined, kubelet]);
+        certificates.extend([machined, kubelet]);
     }
-    holders.extend([
+    certificates.extend([
         // A control plane node uses this to proxy a call on behalf of its caller.
         client_certificate("talos", "apid", "apid", "os:impersonator"),
         client_certificate("etcd", "apiserver-etcd", "kube-apiserver-etcd-client", ""),
@@ -94,7 +95,7 @@ pub(crate) fn generate_credentials(layout: &LabLayout) -> Result<(), LabPkiError
         client_certificate("kubernetes", "defib-kubernetes", "defib", "system:monitoring"),
     ]);
     let request = PkiRequest {
-        holders,
+        certificates,
         talosconfig: layout.talosconfig_file(),
         endpoints: LabNode::CONTROL_PLANES.map(|node| node.address().into()).to_vec(),
         contexts: vec![

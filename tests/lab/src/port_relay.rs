@@ -38,18 +38,18 @@ pub fn run_port_relay(port: u16) -> Result<(), PortRelayError> {
         component: None,
         detaches_from_terminal: false,
     })?;
-    let open = Arc::new(AtomicUsize::new(0));
+    let open_connections = Arc::new(AtomicUsize::new(0));
     for client in listener.incoming().flatten() {
-        if open.fetch_add(1, Ordering::Relaxed) >= MAX_CONNECTIONS {
-            open.fetch_sub(1, Ordering::Relaxed);
+        if open_connections.fetch_add(1, Ordering::Relaxed) >= MAX_CONNECTIONS {
+            open_connections.fetch_sub(1, Ordering::Relaxed);
             continue;
         }
-        let open = Arc::clone(&open);
+        let open_connections = Arc::clone(&open_connections);
         std::thread::spawn(move || {
             if let Ok(upstream) = TcpStream::connect(address) {
                 copy_bidirectional(&client, &upstream);
             }
-            open.fetch_sub(1, Ordering::Relaxed);
+            open_connections.fetch_sub(1, Ordering::Relaxed);
         });
     }
     Ok(())

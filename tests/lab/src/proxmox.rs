@@ -5,7 +5,7 @@
 //! tests, the guests are simulated and reported as such. The state is in one inventory file ([`inventory`]), which
 //! faults and tests modify while the server runs.
 //!
-//! Responses, messages and timing follow the Perl code of qemu-server 9.2 and pve-manager 9.2, which was run and read.
+//! Responses, messages and timing follow the Perl code of qemu-server 9.2 and pve-manager 9.2.
 //! Not implemented: creating or removing anything, live migration, passwords, pools, historical data (`rrddata`), and
 //! disk and network counters, which are 0.
 
@@ -115,28 +115,33 @@ pub struct ProxmoxConnectionDetails {
     pub simulated: bool,
 }
 
-/// Serves simulated guests until the process is killed. Calls `ready` once it listens.
+/// Serves simulated guests until the process is killed. Calls `on_ready` once it listens.
 ///
 /// # Errors
 /// Startup failed.
 pub fn run_standalone(
     options: StandaloneProxmoxOptions,
-    ready: impl FnOnce(&ProxmoxConnectionDetails),
+    on_ready: impl FnOnce(&ProxmoxConnectionDetails),
 ) -> Result<(), MockProxmoxError> {
     let bind = |address| TcpListener::bind(address).map_err(|source| MockProxmoxError::Listen { address, source });
     let listeners = [bind(options.pve1_listen_address)?, bind(options.pve2_listen_address)?];
-    let inventory = InventoryFile::new(options.inventory_file);
-    inventory.write(&ProxmoxInventory::healthy())?;
-    let endpoints = |addresses: [SocketAddr; 2]| ProxmoxConnectionDetails {
+    let inventory_file = InventoryFile::new(options.inventory_file);
+    inventory_file.write(&ProxmoxInventory::healthy())?;
+    let connection_details = |addresses: [SocketAddr; 2]| ProxmoxConnectionDetails {
         host_addresses: LabHypervisorHost::ALL.into_iter().zip(addresses).collect(),
         ca_file: options.ca_file.clone(),
-        inventory_file: inventory.path().to_owned(),
+        inventory_file: inventory_file.path().to_owned(),
         token_secrets: LAB_API_TOKENS.into_iter().map(|(name, secret, _)| (name, secret)).collect(),
         simulated: true,
     };
-    let backend = ProxmoxUsageBackend::Simulated(UsageSimulation::new());
-    let config = ProxmoxServerConfig { inventory: inventory.clone(), lab: None, backend, release: options.release };
-    run_server(config, listeners, &options.ca_file, |addresses| ready(&endpoints(addresses)))
+    let resource_usage_source = ProxmoxUsageBackend::Simulated(UsageSimulation::new());
+    let config = ProxmoxServerConfig {
+        inventory_file: inventory_file.clone(),
+        lab: None,
+        resource_usage_source,
+        release: options.release,
+    };
+    run_server(config, listeners, &options.ca_file, |addresses| on_ready(&connection_details(addresses)))
 }
 
 /// Serves the lab's hosts until the process is killed.
@@ -154,58 +159,58 @@ pub fn serve_mock_proxmox_hosts() -> Result<(), MockProxmoxError> {
         bound.map_err(|source| MockProxmoxError::Listen { address, source })
     };
     let listeners = [bind(LabHypervisorHost::Pve1)?, bind(LabHypervisorHost::Pve2)?];
-    let inventory = InventoryFile::new(lab.layout().proxmox_inventory_file());
-    let ca = lab.layout().certificate_file("pve-root-ca");
-    let backend = ProxmoxUsageBackend::RealCgroups(lab.cgroups().clone());
+    let inventory_file = InventoryFile::new(lab.layout().proxmox_inventory_file());
+    let ca_file = lab.layout().certificate_file("pve-root-ca");
+    let resource_usage_source = ProxmoxUsageBackend::RealCgroups(lab.cgroups().clone());
     run_server(
-        ProxmoxServerConfig { inventory, lab: Some(lab), backend, release: ProxmoxRelease::V9 },
+        ProxmoxServerConfig { inventory_file, lab: Some(lab), resource_usage_source, release: ProxmoxRelease::V9 },
         listeners,
-        &ca,
+        &ca_file,
         |_| {},
     )
 }
 
 struct ProxmoxServerConfig {
-    inventory: InventoryFile,
+    inventory_file: InventoryFile,
     lab: Option<Lab>,
-    backend: ProxmoxUsageBackend,
+    resource_usage_source: ProxmoxUsageBackend,
     release: ProxmoxRelease,
 }
 
 fn run_server(
     config: ProxmoxServerConfig,
     listeners: [TcpListener; 2],
-    ca: &Path,
-    ready: impl FnOnce([SocketAddr; 2]),
+    ca_file: &Path,
+    on_ready: impl FnOnce([SocketAddr; 2]),
 ) -> Result<(), MockProxmoxError> {
     let cert_authority = ProxmoxCa::new()?;
     let [pve1, pve2] = &listeners;
     let addresses = [local_address(pve1)?, local_address(pve2)?];
     let host_server = |host, address: SocketAddr| {
-        let HostTlsIdentity { tls_acceptor: acceptor, certificate_fingerprint: fingerprint } =
+        let HostTlsIdentity { tls_acceptor, certificate_fingerprint } =
             cert_authority.issue_host_certificate(host, address.ip())?;
         let proxy_workers = ApiWorkerPool::new();
         let root_workers = ApiWorkerPool::new();
         Ok::<_, MockProxmoxError>(HostServer {
             address: address.ip(),
-            tls_acceptor: acceptor,
-            certificate_fingerprint: fingerprint,
+            tls_acceptor,
+            certificate_fingerprint,
             proxy_workers,
             root_workers,
         })
     };
     let host_servers =
         [host_server(LabHypervisorHost::Pve1, addresses[0])?, host_server(LabHypervisorHost::Pve2, addresses[1])?];
-    std::fs::write(ca, &cert_authority.certificate_pem)
-        .map_err(|source| MockProxmoxError::File { path: ca.to_owned(), source })?;
-    let ProxmoxServerConfig { inventory, lab, backend, release } = config;
+    std::fs::write(ca_file, &cert_authority.certificate_pem)
+        .map_err(|source| MockProxmoxError::File { path: ca_file.to_owned(), source })?;
+    let ProxmoxServerConfig { inventory_file, lab, resource_usage_source, release } = config;
     let statistics = StatisticsCache::default();
     let tasks = TaskHistory::default();
     let guest_locks = Mutex::default();
     let cluster = Arc::new(ProxmoxCluster {
-        inventory_file: inventory,
+        inventory_file,
         lab,
-        resource_usage_source: backend,
+        resource_usage_source,
         release,
         host_servers,
         statistics,
@@ -220,7 +225,7 @@ fn run_server(
             tokio::spawn(https_server::serve_host(Arc::clone(&cluster), host, nonblocking.map_err(listen_error)?));
             tokio::spawn(statistics::run_metrics_broadcasts(Arc::clone(&cluster), host));
         }
-        ready(addresses);
+        on_ready(addresses);
         std::future::pending().await
     })
 }

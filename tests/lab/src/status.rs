@@ -13,7 +13,7 @@ use crate::{kubeadm, readiness};
 
 #[derive(Clone, Debug, Serialize)]
 pub struct LabStatus {
-    /// Since when it is up, and what it runs.
+    /// The lab's start time, cgroup version and binaries.
     #[serde(rename = "about")]
     pub info: Option<LabMetadata>,
     pub nodes: Vec<LabNodeStatus>,
@@ -30,7 +30,7 @@ pub struct LabStatus {
 pub struct LabNodeStatus {
     pub node: String,
     pub address: String,
-    /// Whether each component has a process. A frozen one does.
+    /// Whether each component has a process. A frozen process counts as running.
     #[serde(rename = "runs")]
     pub running: BTreeMap<&'static str, bool>,
     /// The result of its API server's `/readyz`: a status code or an error.
@@ -48,7 +48,7 @@ pub fn collect_lab_status(lab: &Lab) -> Result<LabStatus, LabError> {
         Err(error) => error,
     });
     let mut next_result = || results.next().unwrap_or_default();
-    // Real Talos holds the VIP by itself.
+    // Real Talos manages the VIP itself, without the lab's agent.
     let is_present = |component: &LabComponent| *component != LabComponent::VipAgent || !lab.layout().uses_real_talos();
     let node_status = |node: LabNode| LabNodeStatus {
         node: node.to_string(),
@@ -66,17 +66,17 @@ pub fn collect_lab_status(lab: &Lab) -> Result<LabStatus, LabError> {
         readyz_result: if node.is_worker() { "-".to_owned() } else { next_result() },
     };
     let nodes = lab.layout().nodes().map(node_status).collect();
-    let mut holders = Vec::new();
+    let mut vip_holders = Vec::new();
     for node in LabNode::CONTROL_PLANES {
         if holds_vip(lab, node)? {
-            holders.push(node.to_string());
+            vip_holders.push(node.to_string());
         }
     }
     let faults = if uses_kubeadm { Vec::new() } else { lab.active_faults()? };
     Ok(LabStatus {
         info: lab.metadata(),
         nodes,
-        vip_holders: holders,
+        vip_holders,
         vip_readyz_result: next_result(),
         faults: faults.iter().map(LabFault::to_string).collect(),
     })
@@ -107,9 +107,10 @@ impl LabStatus {
             let stopped = if stopped.is_empty() { "-".to_owned() } else { stopped.join(", ") };
             text.push_str(&format!("{:<7} {:<10} {stopped:<26} {}\n", node.node, node.address, node.readyz_result));
         }
-        let holders = if self.vip_holders.is_empty() { "nobody".to_owned() } else { self.vip_holders.join(" and ") };
+        let vip_holders =
+            if self.vip_holders.is_empty() { "nobody".to_owned() } else { self.vip_holders.join(" and ") };
         let faults = if self.faults.is_empty() { "none".to_owned() } else { self.faults.join(", ") };
-        text.push_str(&format!("\nvip {VIP} on {holders}: readyz {}\nfaults: {faults}\n", self.vip_readyz_result));
+        text.push_str(&format!("\nvip {VIP} on {vip_holders}: readyz {}\nfaults: {faults}\n", self.vip_readyz_result));
         text
     }
 }

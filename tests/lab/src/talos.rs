@@ -66,11 +66,11 @@ pub enum TalosLabError {
 /// Builds the root file system and the machine config, serves the images, starts the nodes, and bootstraps etcd.
 pub(crate) fn start_cluster(
     lab: &Lab,
-    programs: &[AvailableLabBinary],
+    binaries: &[AvailableLabBinary],
     progress: &dyn Fn(&str),
 ) -> Result<(), TalosLabError> {
     let layout = lab.layout();
-    rootfs::build_rootfs(layout, programs)?;
+    rootfs::build_rootfs(layout, binaries)?;
     machine_config::generate_machine_config(layout, lab.cgroups())?;
     image_registry::spawn_registry(lab)?;
     progress("the images are served; starting three nodes of Talos");
@@ -114,15 +114,15 @@ pub(crate) fn start_node(lab: &Lab, node: LabNode) -> Result<(), TalosLabError> 
 
 /// Runs the real talosctl against a node, from the defib host and as an administrator.
 pub(crate) fn talosctl(layout: &LabLayout, node: LabNode, arguments: &[&str]) -> Result<String, TalosLabError> {
-    let program = layout.binary_symlink("talosctl");
+    let binary = layout.binary_symlink("talosctl");
     let config = layout.talosconfig_file();
-    let program = program.to_string_lossy().into_owned();
+    let binary = binary.to_string_lossy().into_owned();
     let config = config.to_string_lossy().into_owned();
     let address = node.address().to_string();
     let flags = ["--talosconfig", &config, "--context", "admin", "-e", &address, "-n", &address];
     let defib_host_namespace = layout.namespace_file(LabNamespace::DefibHost);
     Ok(namespace::run_in_namespace(&defib_host_namespace, || {
-        run_for_stdout(&program, &[&flags[..], arguments].concat())
+        run_for_stdout(&binary, &[&flags[..], arguments].concat())
     })??)
 }
 
@@ -147,13 +147,13 @@ impl Lab {
     /// Starts a lab of real Talos nodes.
     pub(crate) fn start_talos_cluster(
         &self,
-        programs: &[AvailableLabBinary],
+        binaries: &[AvailableLabBinary],
         progress: &dyn Fn(&str),
     ) -> Result<(), LabError> {
-        Ok(start_cluster(self, programs, progress)?)
+        Ok(start_cluster(self, binaries, progress)?)
     }
 }
 
-/// Where the image server runs.
+/// The image registry runs in the network namespace of the lab's bridge.
 pub(crate) const IMAGE_REGISTRY_EXEC_TARGET: ExecTarget =
     ExecTarget { namespace: LabNamespace::Bridge, component: None, detaches_from_terminal: true };

@@ -35,7 +35,7 @@ pub(crate) fn tear_down(layout: &LabLayout, cgroups: &CgroupHierarchies) -> Resu
     for node in layout.nodes() {
         clear_volatile_state(&layout.node_dir(node))?;
     }
-    // This ends the namespaces: only a mount keeps each alive.
+    // This also destroys the namespaces, which only their bind mounts keep alive.
     unmount_below(layout.run_dir())?;
     for link in entries(Path::new(CONTAINER_LOG_LINKS_DIR)) {
         if std::fs::read_link(&link).is_ok_and(|target| target.starts_with(layout.run_dir())) {
@@ -46,16 +46,15 @@ pub(crate) fn tear_down(layout: &LabLayout, cgroups: &CgroupHierarchies) -> Resu
     HostStateBeforeLab::restore()
 }
 
-/// Removes what a machine keeps only in memory: mounts and runtime state. `node` is the node's directory, and its
-/// processes must be dead.
-pub(crate) fn clear_volatile_state(node: &Path) -> Result<(), TeardownError> {
+/// Removes what a machine keeps only in memory: mounts and runtime state. The node's processes must be dead.
+pub(crate) fn clear_volatile_state(node_dir: &Path) -> Result<(), TeardownError> {
     // Read these before their directories are removed: a shim's socket is elsewhere, and named by a hash.
-    let sockets = shim_sockets(node);
-    unmount_below(node)?;
+    let sockets = shim_sockets(node_dir);
+    unmount_below(node_dir)?;
     for socket in sockets {
         ignore_not_found(std::fs::remove_file(&socket), &socket)?;
     }
-    for state in ["containerd-state", "runc"].map(|name| node.join(name)) {
+    for state in ["containerd-state", "runc"].map(|name| node_dir.join(name)) {
         ignore_not_found(std::fs::remove_dir_all(&state), &state)?;
     }
     Ok(())
@@ -71,8 +70,8 @@ fn ignore_not_found(result: std::io::Result<()>, path: &Path) -> Result<(), Tear
 }
 
 /// Each running task's bundle names the socket of its shim.
-fn shim_sockets(node: &Path) -> Vec<PathBuf> {
-    let bundles = entries(&node.join("containerd-state/io.containerd.runtime.v2.task/k8s.io"));
+fn shim_sockets(node_dir: &Path) -> Vec<PathBuf> {
+    let bundles = entries(&node_dir.join("containerd-state/io.containerd.runtime.v2.task/k8s.io"));
     let address = |bundle: PathBuf| std::fs::read_to_string(bundle.join("address")).ok();
     let socket = |text: String| text.trim().strip_prefix("unix://").map(PathBuf::from);
     bundles.into_iter().filter_map(address).filter_map(socket).collect()

@@ -38,6 +38,7 @@ const LIST_PATHS: [&str; 2] = [
     "/api/v1/namespaces/default/configmaps?labelSelector=traffic%3Dmany&limit=500",
     "/api/v1/namespaces/default/configmaps?labelSelector=traffic%3Dlarge&limit=500",
 ];
+/// Watches the marker objects, which have the label `traffic=bell`.
 const WATCH_PATH: &str = "/api/v1/namespaces/default/configmaps?watch=true&labelSelector=traffic%3Dbell";
 /// The start of a marker object's name in a watch event.
 const MARKER_PREFIX: &[u8] = b"\"name\":\"traffic-bell-";
@@ -76,7 +77,7 @@ pub struct TrafficFixture {
     client: LabHttpsClient,
     address: SocketAddr,
     /// The items of the first responses, in the order of [`LIST_PATHS`].
-    items: [Bytes; 2],
+    expected_items: [Bytes; 2],
 }
 
 impl TrafficFixture {
@@ -91,7 +92,7 @@ impl TrafficFixture {
             &layout.certificate_file("admin"),
             &layout.key_file("admin"),
         )?;
-        let mut fixture = Self { client, address, items: [Bytes::new(), Bytes::new()] };
+        let mut fixture = Self { client, address, expected_items: [Bytes::new(), Bytes::new()] };
         fixture.delete_all().await?;
         for (kind, (count, bytes)) in [("many", SMALL_OBJECTS), ("large", LARGE_OBJECTS)] {
             for number in 0..count {
@@ -102,7 +103,8 @@ impl TrafficFixture {
         let mut connection = fixture.client.connect_persistent(address).await?;
         for (index, request) in LIST_PATHS.into_iter().enumerate() {
             let response = connection.get(request, MAX_LIST_BYTES).await?;
-            fixture.items[index] = list_items(&response.body).ok_or(TrafficError::NoList { address, request })?;
+            fixture.expected_items[index] =
+                list_items(&response.body).ok_or(TrafficError::NoList { address, request })?;
         }
         Ok(fixture)
     }
@@ -111,8 +113,8 @@ impl TrafficFixture {
     ///
     /// # Errors
     /// The object could not be created.
-    pub async fn create_watch_marker_object(&self, mark: usize) -> Result<(), TrafficError> {
-        self.create_object("bell", mark, 0).await
+    pub async fn create_watch_marker_object(&self, marker: usize) -> Result<(), TrafficError> {
+        self.create_object("bell", marker, 0).await
     }
 
     /// Deletes all objects, including the markers.
@@ -235,11 +237,11 @@ impl ListWatchClientPool {
         let start = Instant::now();
         let mut requests = JoinSet::new();
         for (number, mut connection) in std::mem::take(&mut self.list_connections).into_iter().enumerate() {
-            let expected = fixture.items.clone();
+            let expected = fixture.expected_items.clone();
             requests.spawn(async move {
                 let mut wrong = 0;
                 let mut bytes = 0;
-                // Half begin with the one list, half with the other.
+                // Alternate which list a connection requests first.
                 for index in [number % 2, (number + 1) % 2] {
                     let response = connection.get(LIST_PATHS[index], MAX_LIST_BYTES).await?;
                     bytes += response.body.len() as u64;

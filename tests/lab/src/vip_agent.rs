@@ -104,19 +104,19 @@ impl VipAgent {
             tick.tick().await;
             // Check before any request: a machine that was frozen must not serve an address that has moved meanwhile.
             self.release_if_expired().await;
-            self.attempt_with_deadline().await;
+            self.acquire_or_renew_with_deadline().await;
             self.release_if_expired().await;
         }
     }
 
     /// Makes one attempt, which is cancelled at the renew deadline.
-    async fn attempt_with_deadline(&mut self) {
+    async fn acquire_or_renew_with_deadline(&mut self) {
         let deadline = match self.candidate.lease_held_until() {
             Some(until) => self.started + until,
             None => Instant::now() + self.timing.renew_deadline,
         };
         let attempt_start = self.now();
-        let attempt = tokio::time::timeout_at(deadline, self.attempt(attempt_start)).await;
+        let attempt = tokio::time::timeout_at(deadline, self.acquire_or_renew(attempt_start)).await;
         match attempt {
             Ok(Ok(())) => self.last_error.clear(),
             Ok(Err(error)) => self.log_error(error),
@@ -124,17 +124,17 @@ impl VipAgent {
         }
     }
 
-    async fn attempt(&mut self, attempt_start: Duration) -> Result<(), String> {
-        let found = self.api.read().await.map_err(|e| error_chain(&e))?;
+    async fn acquire_or_renew(&mut self, attempt_start: Duration) -> Result<(), String> {
+        let current_lease = self.api.read().await.map_err(|e| error_chain(&e))?;
         let timestamp = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
-        let spec = found.as_ref().map(|lease| &lease.spec);
+        let spec = current_lease.as_ref().map(|lease| &lease.spec);
         let Some(proposal) = self.candidate.propose_lease_spec(spec, attempt_start, &timestamp) else {
             if !self.candidate.expire_and_check_holder(self.now()) {
                 self.release_vip("another holds the lease").await;
             }
             return Ok(());
         };
-        match self.api.write(found.as_ref(), &proposal).await.map_err(|e| error_chain(&e))? {
+        match self.api.write(current_lease.as_ref(), &proposal).await.map_err(|e| error_chain(&e))? {
             LeaseWriteOutcome::Stored => {
                 self.candidate.on_lease_stored(proposal, attempt_start, self.now());
                 self.claim_vip().await

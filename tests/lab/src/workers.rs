@@ -21,9 +21,9 @@ const RBAC_API: &str = "/apis/rbac.authorization.k8s.io/v1";
 
 /// Loads the binaries into the page cache before a node starts one. All nodes share these pages, and the kernel charges
 /// them to the first reader. A node with a memory limit would evict them for everybody.
-pub(crate) fn read_binaries_into_page_cache(programs: &[AvailableLabBinary]) {
+pub(crate) fn read_binaries_into_page_cache(binaries: &[AvailableLabBinary]) {
     let system_binaries = ["containerd", "containerd-shim-runc-v2", "runc"].into_iter().filter_map(find_in_path);
-    for path in programs.iter().map(|program| program.path.clone()).chain(system_binaries) {
+    for path in binaries.iter().map(|binary| binary.path.clone()).chain(system_binaries) {
         // An unreadable binary fails later, at its start, with a better message.
         let _ = std::fs::File::open(path).and_then(|mut file| std::io::copy(&mut file, &mut std::io::sink()));
     }

@@ -4,8 +4,8 @@
 //! The simulated Proxmox runs standalone here, without root, and with simulated guests. `tests/e2e/proxmox.rs` tests it
 //! with real ones.
 
-#![expect(clippy::unwrap_used, clippy::panic, reason = "a test says what went wrong by panicking")]
-#![expect(clippy::print_stderr, reason = "the clients take a while to be fetched, and a person waits")]
+#![expect(clippy::unwrap_used, clippy::panic, reason = "tests report failures by panicking")]
+#![expect(clippy::print_stderr, reason = "shows progress while the clients are downloaded")]
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -24,10 +24,14 @@ use serde_json::{Value, json};
 const ROOT_TOKEN: &str = "root@pam!lab";
 const READ_ONLY_TOKEN: &str = "defib@pve!watch";
 const VM_CONTROL_TOKEN: &str = "defib@pve!act";
+/// Indexes into [`reference_clients`].
+const GO_CLIENT: usize = 0;
+const PYTHON_CLIENTS: usize = 1;
 
 /// A standalone simulated Proxmox that runs until dropped.
 struct StandaloneProxmox {
     child: Child,
+    /// The connection details that the server prints at startup. `estate` is the path of its state file.
     info: Value,
     dir: PathBuf,
 }
@@ -44,10 +48,10 @@ impl StandaloneProxmox {
         Self { child, info: serde_json::from_str(&line).unwrap(), dir }
     }
 
-    fn set_fault(&self, fault: &str, node: Option<LabNode>, broken: bool) {
+    fn inject_fault(&self, fault: &str, node: Option<LabNode>) {
         let fault = HypervisorFault::from_name(fault).unwrap();
         let file = InventoryFile::new(self.info["estate"].as_str().unwrap());
-        file.update(|inventory| fault.set_active(inventory, node, broken)).unwrap();
+        file.update(|inventory| fault.set_active(inventory, node, true)).unwrap();
     }
 
     fn address(&self, host: &str) -> &str {
@@ -65,7 +69,7 @@ impl StandaloneProxmox {
         let mut command = Command::new("python3");
         command
             .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/programs/pypi/ask.py"))
-            .env("PYTHONPATH", &reference_clients()[1].path);
+            .env("PYTHONPATH", &reference_clients()[PYTHON_CLIENTS].path);
         run_json(&mut command, &request).as_array().unwrap().clone()
     }
 
@@ -171,7 +175,7 @@ fn proxmoxer_reads_everything() {
         ..get("cluster/resources")
     });
     let visible: Vec<&Value> = restricted["data"].as_array().unwrap().iter().map(|row| &row["vmid"]).collect();
-    assert_eq!(visible, [101, 102, 103], "a token sees what it has rights on");
+    assert_eq!(visible, [101, 102, 103], "a token lists only the VMs that it may audit");
 }
 
 #[test]
@@ -200,7 +204,7 @@ fn proxmoxer_changes_a_machine_and_awaits_its_tasks() {
     assert_eq!((&responses[0]["data"], &responses[1]["data"]["cpuunits"]), (&Value::Null, &json!(1024)));
     assert_eq!((exit_status(2), exit_status(3)), ("OK", "VM 101 already running"));
     assert_eq!((exit_status(4), exit_status(5)), ("OK", "OK"));
-    assert_eq!(responses[6]["data"]["qmpstatus"], "prelaunch", "a reset of what is paused leaves it standing");
+    assert_eq!(responses[6]["data"]["qmpstatus"], "prelaunch", "a paused VM stays paused after a reset");
     assert_eq!((exit_status(7), &responses[8]["data"]["qmpstatus"]), ("OK", &json!("running")));
     assert_eq!((exit_status(9), &responses[10]["data"]["status"]), ("OK", &json!("stopped")));
     assert_eq!(responses[11]["reason"], "VM 101 not running");
@@ -216,7 +220,7 @@ fn proxmoxer_changes_a_machine_and_awaits_its_tasks() {
 #[test]
 fn errors_match_real_proxmox() {
     let proxmox = StandaloneProxmox::start("refuses", &[]);
-    proxmox.set_fault("lock-vm", Some(LabNode::Cp3), true);
+    proxmox.inject_fault("lock-vm", Some(LabNode::Cp3));
     let reset = ProxmoxCall { wait_for_task: false, ..post_task("nodes/pve1/qemu/101/status/reset") };
     let table = [
         (ProxmoxCall { token: "none@pve!x", ..get("version") }, 401, "Authentication failed!", 3000),
@@ -244,18 +248,16 @@ fn errors_match_real_proxmox() {
     }
     assert_eq!(responses[2]["errors"], json!({ "cpuunits": "value must have a minimum value of 1" }));
 
-    let locked = proxmox.call_all(&["reset", "resume"].map(|operation| match operation {
-        "reset" => post_task("nodes/pve1/qemu/103/status/reset"),
-        _ => post_task("nodes/pve1/qemu/103/status/resume"),
-    }));
+    let locked = proxmox
+        .call_all(&[post_task("nodes/pve1/qemu/103/status/reset"), post_task("nodes/pve1/qemu/103/status/resume")]);
     let exit_statuses = [0, 1].map(|index| locked[index]["task"]["exitstatus"].as_str().unwrap_or_default().to_owned());
-    assert_eq!(exit_statuses, ["VM is locked (backup)", "OK"], "the call was taken, and the task refuses");
+    assert_eq!(exit_statuses, ["VM is locked (backup)", "OK"], "the lock fails the task, not the request");
 }
 
 #[test]
 fn hung_vm_takes_three_seconds_and_peer_reports_lost_host() {
     let proxmox = StandaloneProxmox::start("breaks", &[]);
-    proxmox.set_fault("hang-qemu", Some(LabNode::Cp2), true);
+    proxmox.inject_fault("hang-qemu", Some(LabNode::Cp2));
     let responses =
         proxmox.call_all(&[get("nodes/pve1/qemu/102/status/current"), post_task("nodes/pve1/qemu/102/status/reset")]);
     let hung = &responses[0];
@@ -265,7 +267,7 @@ fn hung_vm_takes_three_seconds_and_peer_reports_lost_host() {
     let exit_status = reset["task"]["exitstatus"].as_str().unwrap();
     assert!(exit_status.starts_with("VM 102 qmp command 'system_reset' failed - unable to connect"), "{exit_status}");
 
-    proxmox.set_fault("lose-host", None, true);
+    proxmox.inject_fault("lose-host", None);
     let via_pve2 = |path| ProxmoxCall { host: "pve2", ..get(path) };
     let responses =
         proxmox.call_all(&[via_pve2("nodes/pve1/status"), via_pve2("cluster/status"), via_pve2("cluster/resources")]);
@@ -277,7 +279,7 @@ fn hung_vm_takes_three_seconds_and_peer_reports_lost_host() {
         (&find_row(rows, "node/pve1")["status"], find_row(rows, "node/pve1").get("cpu")),
         (&json!("offline"), None)
     );
-    assert_eq!(find_row(rows, "qemu/101")["status"], "running", "what was told last is believed for five minutes");
+    assert_eq!(find_row(rows, "qemu/101")["status"], "running", "the last broadcast is cached for five minutes");
 }
 
 /// A call on an HA-managed VM is only a request: its task finishes before anything is done.
@@ -290,7 +292,7 @@ fn ha_managed_vm_is_stopped_later_by_root() {
     assert_eq!(responses[1]["data"]["status"], "running");
     let started = Instant::now();
     while proxmox.call(current.clone())["data"]["status"] != "stopped" {
-        assert!(started.elapsed() < Duration::from_secs(60), "the manager does nothing");
+        assert!(started.elapsed() < Duration::from_secs(60), "the HA manager did not stop the VM");
     }
     let newest =
         proxmox.call(ProxmoxCall { parameters: json!({ "source": "all" }), ..get("nodes/pve2/tasks") })["data"][0]
@@ -308,7 +310,7 @@ fn first_cpu_sample_of_each_worker_is_zero() {
     assert_eq!(first.iter().map(cpu).collect::<Vec<_>>(), [0.0, 0.0, 0.0]);
     let started = Instant::now();
     while cpu(&proxmox.call(current.clone())) == 0.0 {
-        assert!(started.elapsed() < Duration::from_secs(30), "it never tells a figure");
+        assert!(started.elapsed() < Duration::from_secs(30), "the CPU usage stayed at zero");
     }
 }
 
@@ -323,7 +325,7 @@ fn go_proxmox_reads_everything_and_changes_a_machine() {
         "host": "pve1",
         "vm": 101,
     });
-    let result = run_json(&mut Command::new(&reference_clients()[0].path), &request);
+    let result = run_json(&mut Command::new(&reference_clients()[GO_CLIENT].path), &request);
     let table: [(&str, Value); 15] = [
         ("/version/release", json!("9.2")),
         ("/cluster/Name", json!("lab")),
@@ -352,7 +354,7 @@ fn go_proxmox_reads_everything_and_changes_a_machine() {
 #[test]
 fn exporter_exports_expected_metrics() {
     let proxmox = StandaloneProxmox::start("exports", &[]);
-    proxmox.set_fault("lock-vm=snapshot", Some(LabNode::Cp2), true);
+    proxmox.inject_fault("lock-vm=snapshot", Some(LabNode::Cp2));
     let config = proxmox.dir.join("pve.json");
     let socket = proxmox.dir.join("socket");
     let (user, token) = ROOT_TOKEN.split_once('!').unwrap();
@@ -363,7 +365,8 @@ fn exporter_exports_expected_metrics() {
     let mut command = Command::new("python3");
     command.args(["-m", "pve_exporter", "--collector.pve-api-metrics", "--collector.target-metrics", "--config.file"]);
     command.arg(&config).arg("--web.listen-address").arg(format!("unix:{}", socket.display()));
-    let exporter = command.env("PYTHONPATH", &reference_clients()[1].path).stderr(Stdio::null()).spawn().unwrap();
+    let exporter =
+        command.env("PYTHONPATH", &reference_clients()[PYTHON_CLIENTS].path).stderr(Stdio::null()).spawn().unwrap();
     let _exporter = ExporterProcess(exporter);
     let text = scrape(&socket, &format!("/pve?target={}&cluster=1&node=1", proxmox.address("pve1")));
     for line in [
@@ -445,5 +448,5 @@ fn an_idle_connection_is_closed_after_five_seconds() {
     let response = String::from_utf8(response).unwrap();
     assert!(response.starts_with("HTTP/1.1 200 OK\r\n") && response.contains(r#""release":"8.3""#), "{response}");
     let open = started.elapsed();
-    assert!((4500..9000).contains(&open.as_millis()), "it was closed after {open:?}");
+    assert!((4500..9000).contains(&open.as_millis()), "the connection was closed after {open:?}");
 }

@@ -108,13 +108,14 @@ impl ApidProxy {
     /// message.
     async fn forward_tagged(&self, target: &str, call: &ProxiedCall, sender: &mpsc::Sender<Vec<u8>>) {
         let streamed = STREAMING_METHODS.contains(&call.path.path());
-        let name = proto::Metadata { hostname: target.to_owned(), ..proto::Metadata::default() };
-        let name = proto::Restart { metadata: Some(name) }.encode_to_vec();
+        let metadata = proto::Metadata { hostname: target.to_owned(), ..proto::Metadata::default() };
+        // `Restart` has only the metadata field that all Talos messages share, so it can be appended to any of them.
+        let encoded_metadata = proto::Restart { metadata: Some(metadata) }.encode_to_vec();
         let relay = async {
             let mut stream = self.forward(target, call).await?;
             while let Some(message) = stream.message().await? {
                 let tagged = if streamed {
-                    Some([&message[..], &name].concat())
+                    Some([&message[..], &encoded_metadata].concat())
                 } else {
                     node_routing::add_reply_metadata(&message, target)
                 };
@@ -173,11 +174,14 @@ impl ProxyTargets {
     fn from_metadata(node: LabNode, path: &str, metadata: &MetadataMap) -> Option<Self> {
         let nodes = metadata_values(metadata, "nodes");
         let single = metadata_values(metadata, "node");
+        if node.is_worker() {
+            return None;
+        }
         match (nodes.as_slice(), single.as_slice()) {
-            _ if node.is_worker() => None,
             ([], []) | (_, [_, _, ..]) => None,
             ([], [name]) | ([name], _) if matches_node(node, name) => None,
             ([], [name]) => Some(Self::One(name.clone())),
+            // Talos does not fan out calls to its resource API (COSI).
             _ if path.starts_with("/cosi.") => None,
             _ => Some(Self::Several(nodes)),
         }
@@ -212,7 +216,7 @@ where
     fn call(&mut self, request: http::Request<Body>) -> GrpcResponseFuture {
         let metadata = MetadataMap::from_headers(request.headers().clone());
         let targets = ProxyTargets::from_metadata(self.proxy.node, request.uri().path(), &metadata);
-        let Some((targets, path)) = targets.zip(request.uri().path_and_query().cloned()) else {
+        let (Some(targets), Some(path)) = (targets, request.uri().path_and_query().cloned()) else {
             return self.inner.call(request);
         };
         let handler = ProxyCallHandler { proxy: self.proxy.clone(), targets, path };
@@ -340,11 +344,14 @@ mod tests {
 
     #[test]
     fn only_impersonator_role_may_forward_roles() {
-        let named = metadata(&[(ROLE_KEY, "os:admin"), (PROXY_FROM_KEY, "cp2")]);
+        let forwarded = metadata(&[(ROLE_KEY, "os:admin"), (PROXY_FROM_KEY, "cp2")]);
         let mut caller = CallerIdentity { roles: vec!["os:reader".to_owned()], peer_address: String::new() };
-        assert_eq!((apply_impersonation(&mut caller, &named), caller.roles.concat()), (None, "os:reader".to_owned()));
+        assert_eq!(
+            (apply_impersonation(&mut caller, &forwarded), caller.roles.concat()),
+            (None, "os:reader".to_owned())
+        );
         caller.roles = vec![IMPERSONATOR_ROLE.to_owned()];
-        assert_eq!(apply_impersonation(&mut caller, &named).as_deref(), Some("cp2"));
+        assert_eq!(apply_impersonation(&mut caller, &forwarded).as_deref(), Some("cp2"));
         assert_eq!(caller.roles, ["os:admin"]);
     }
 }

@@ -18,18 +18,20 @@ const ADMIN_CALLS: [&str; 1] = ["Reset"];
 /// The calls that the etcd backup role may also make.
 const ETCD_BACKUP_CALLS: [&str; 3] = ["EtcdStatus", "EtcdMemberList", "EtcdAlarmList"];
 
-/// Whether a call changes something.
 pub(super) fn is_mutating(rpc: &str) -> bool {
     MUTATING_CALLS.contains(&rpc)
 }
 
 /// Whether a caller with these roles may make this call.
 pub(super) fn is_authorized(roles: &[String], rpc: &str) -> bool {
-    let allowed_roles: &[&str] = match rpc {
-        _ if ADMIN_CALLS.contains(&rpc) => &[ADMIN],
-        _ if is_mutating(rpc) => &[OPERATOR, ADMIN],
-        _ if ETCD_BACKUP_CALLS.contains(&rpc) => &[READER, OPERATOR, ADMIN, ETCD_BACKUP],
-        _ => &[READER, OPERATOR, ADMIN],
+    let allowed_roles: &[&str] = if ADMIN_CALLS.contains(&rpc) {
+        &[ADMIN]
+    } else if is_mutating(rpc) {
+        &[OPERATOR, ADMIN]
+    } else if ETCD_BACKUP_CALLS.contains(&rpc) {
+        &[READER, OPERATOR, ADMIN, ETCD_BACKUP]
+    } else {
+        &[READER, OPERATOR, ADMIN]
     };
     roles.iter().any(|role| allowed_roles.contains(&role.as_str()))
 }

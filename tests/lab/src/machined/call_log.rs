@@ -11,7 +11,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
-/// Maximum number of read-only calls logged: about a day of one observer, or 40 MB.
+/// Maximum number of read-only calls logged: about one day of calls from one defib instance, or 40 MB.
 const READS_MAX: u64 = 200_000;
 
 /// One logged Talos API call.
@@ -32,8 +32,8 @@ pub struct TalosCallRecord {
     /// The caller's address and port.
     #[serde(rename = "peer")]
     pub caller_address: String,
-    /// The control plane node that proxied the call, in which case `role` is that of the original caller. `None` for a
-    /// direct call.
+    /// The control plane node that proxied the call, in which case `caller_roles` are those of the original caller.
+    /// `None` for a direct call.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "through")]
     pub proxied_by: Option<String>,

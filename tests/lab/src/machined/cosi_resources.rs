@@ -1,4 +1,4 @@
-//! COSI `Get` and `Watch` for the resources that identify the machine and describe its state.
+//! `Get` and `Watch` of Talos's resource API (COSI), for the resources that describe the machine and its state.
 //!
 //! A resource type that Talos has but the lab does not simulate is reported as not found. Other types and namespaces
 //! are rejected with Talos's messages (internal/app/resources). A lab machine has no watchdog, and so no watchdog
@@ -30,7 +30,7 @@ use crate::layout::{LabNode, VIP};
 /// Timeout for reading the node's etcd member ID while it is unknown.
 const MEMBER_ID_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The namespaces of a control plane's Talos.
+/// The resource namespaces of a Talos control plane node.
 const NAMESPACES: [&str; 12] = [
     "cluster",
     "config",
@@ -45,7 +45,7 @@ const NAMESPACES: [&str; 12] = [
     "runtime",
     "secrets",
 ];
-/// The resource types of a control plane's Talos that an observer may request.
+/// The resource types of a Talos control plane node that a monitoring client may request.
 const RESOURCE_TYPES: [&str; 14] = [
     "AddressStatuses.net.talos.dev",
     "EtcdMembers.etcd.talos.dev",
@@ -73,7 +73,7 @@ pub(super) struct CosiResourceStore {
     etcd: EtcdGatewayClient,
     /// The ID of the node's etcd member, once known.
     member_id: Arc<OnceLock<u64>>,
-    booted_ms: u64,
+    booted_at_ms: u64,
 }
 
 /// A resource's spec as protobuf and YAML, and the controller that owns it.
@@ -85,7 +85,7 @@ struct ResourceSpec {
 
 impl CosiResourceStore {
     pub(super) fn new(node: LabNode, services: Arc<NodeServices>, etcd: EtcdGatewayClient) -> Self {
-        Self { node, services, etcd, member_id: Arc::default(), booted_ms: now_ms() }
+        Self { node, services, etcd, member_id: Arc::default(), booted_at_ms: now_ms() }
     }
 
     async fn get(&self, query: GetRequest) -> Result<Resource, Status> {
@@ -103,25 +103,19 @@ impl CosiResourceStore {
         self.list(&namespace, &kind).remove(&id).ok_or_else(missing)
     }
 
-    fn build_resource(
-        &self,
-        namespace: &str,
-        kind: &str,
-        id: &str,
-        ResourceSpec { owner, proto: bytes, yaml }: ResourceSpec,
-    ) -> Resource {
-        let created_at = Timestamp { seconds: i64::try_from(self.booted_ms / 1_000).unwrap_or(i64::MAX), nanos: 0 };
+    fn build_resource(&self, namespace: &str, kind: &str, id: &str, spec: ResourceSpec) -> Resource {
+        let created_at = Timestamp { seconds: i64::try_from(self.booted_at_ms / 1_000).unwrap_or(i64::MAX), nanos: 0 };
         let metadata = Metadata {
             namespace: namespace.to_owned(),
             r#type: kind.to_owned(),
             id: id.to_owned(),
             version: "1".to_owned(),
-            owner: owner.to_owned(),
+            owner: spec.owner.to_owned(),
             phase: "running".to_owned(),
             created: Some(created_at),
             updated: Some(created_at),
         };
-        Resource { metadata: Some(metadata), spec: Some(Spec { proto_spec: bytes, yaml_spec: yaml }) }
+        Resource { metadata: Some(metadata), spec: Some(Spec { proto_spec: spec.proto, yaml_spec: spec.yaml }) }
     }
 
     /// Returns the resources of a type, by ID.
@@ -146,7 +140,7 @@ impl CosiResourceStore {
                 let statuses = self.services.list().iter().map(|entry| (entry.id, entry.status()));
                 statuses
                     .filter(|(_, status)| status.state == "Running")
-                    .map(|(id, status)| (id, service_spec(true, status.is_healthy)))
+                    .map(|(id, status)| (id, running_service_spec(status.is_healthy)))
                     .collect()
             }
             _ => Vec::new(),
@@ -217,10 +211,11 @@ impl State for MachinedServer {
         node_routing::reject_fan_out(request.metadata(), "/cosi.resource.State/Watch")?;
         let query = request.get_ref().clone();
         let argument = format!("{}/{}", query.namespace, query.r#type);
-        let now_ms = self.stats_reader.node_and_reference_time_ms().0;
+        let (now_ms, _) = self.stats_reader.node_and_reference_time_ms();
         let resources = self.cosi_resources.clone();
         let handler = async move { resources.watch(query, now_ms) };
-        self.execute_call(&request, "Watch", &argument, handler).await.1.map(Response::new)
+        let (_reply_format, result) = self.execute_call(&request, "Watch", &argument, handler).await;
+        result.map(Response::new)
     }
 
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
@@ -254,10 +249,8 @@ fn machine_status_spec(stage: LabMachineStage, unready: &str) -> ResourceSpec {
     let unmet = UnmetCondition { name: "services".to_owned(), reason: unready.to_owned() };
     let unmet_conditions = if checks_services && !unready.is_empty() { vec![unmet] } else { Vec::new() };
     let ready = unmet_conditions.is_empty();
-    let conditions = match ready {
-        true => " []".to_owned(),
-        false => format!("\n        - name: services\n          reason: {unready}"),
-    };
+    let conditions =
+        if ready { " []".to_owned() } else { format!("\n        - name: services\n          reason: {unready}") };
     let status = Some(MachineStatusStatus { ready, unmet_conditions });
     ResourceSpec {
         owner: "runtime.MachineStatusController",
@@ -296,10 +289,13 @@ fn node_address_spec(addresses: &[(Ipv4Addr, i32)]) -> ResourceSpec {
     }
 }
 
-/// Returns the node's own address, and the VIP if this node holds it: only then can it be bound here.
+/// Returns the node's addresses with their prefix lengths. Only the node that holds the VIP can bind to it.
 fn current_addresses(node: LabNode) -> Vec<(Ipv4Addr, i32)> {
-    let vip = UdpSocket::bind((VIP, 0)).is_ok().then_some((VIP, 32));
-    [Some((node.address(), 24)), vip].into_iter().flatten().collect()
+    let mut addresses = vec![(node.address(), 24)];
+    if UdpSocket::bind((VIP, 0)).is_ok() {
+        addresses.push((VIP, 32));
+    }
+    addresses
 }
 
 fn etcd_member_spec(id: u64) -> ResourceSpec {
@@ -308,13 +304,13 @@ fn etcd_member_spec(id: u64) -> ResourceSpec {
     ResourceSpec { owner: "etcd.MemberController", proto: EtcdMemberSpec { member_id }.encode_to_vec(), yaml }
 }
 
-fn service_spec(running: bool, healthy: Option<bool>) -> ResourceSpec {
+fn running_service_spec(healthy: Option<bool>) -> ResourceSpec {
     let unknown = healthy.is_none();
     let healthy = healthy.unwrap_or(false);
     ResourceSpec {
         owner: "v1alpha1.ServiceController",
-        proto: ServiceSpec { running, healthy, unknown }.encode_to_vec(),
-        yaml: format!("running: {running}\nhealthy: {healthy}\nunknown: {unknown}\n"),
+        proto: ServiceSpec { running: true, healthy, unknown }.encode_to_vec(),
+        yaml: format!("running: true\nhealthy: {healthy}\nunknown: {unknown}\n"),
     }
 }
 
@@ -367,7 +363,7 @@ mod tests {
                 "0a1038653965303563353231363436393464",
                 "memberID: 8e9e05c52164694d\n",
             ),
-            (service_spec(true, Some(true)), "08011001", "running: true\nhealthy: true\nunknown: false\n"),
+            (running_service_spec(Some(true)), "08011001", "running: true\nhealthy: true\nunknown: false\n"),
             (
                 etcd_volume_spec(),
                 "08068001039a0109455048454d4552414c",

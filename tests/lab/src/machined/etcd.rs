@@ -108,8 +108,7 @@ struct GatewayErrorBody {
 enum GatewayAttemptError {
     /// etcd did not accept the connection, or did not respond.
     Unresponsive,
-    /// etcd returned an error.
-    Refused(GatewayErrorBody),
+    ErrorResponse(GatewayErrorBody),
 }
 
 impl EtcdGatewayClient {
@@ -135,7 +134,7 @@ impl EtcdGatewayClient {
         operation: &str,
         body: &str,
     ) -> Result<T, Status> {
-        self.post(&format!("/v3/cluster/member/{operation}"), body, MEMBERSHIP_TIMEOUT).await
+        self.post_once(&format!("/v3/cluster/member/{operation}"), body, MEMBERSHIP_TIMEOUT).await
     }
 
     /// Returns the member's own status. Needs no leader.
@@ -197,15 +196,15 @@ impl EtcdGatewayClient {
 
     /// Retries until there is a response, as Talos's client does. Callers time out by dropping the future.
     async fn post_with_retries<T: DeserializeOwned>(&self, path: &str, body: &str) -> Result<T, Status> {
-        let mut refusals = 0;
+        let mut error_count = 0;
         loop {
             match self.try_post(path, body).await? {
                 Ok(response) => return Ok(response),
                 Err(GatewayAttemptError::Unresponsive) => tokio::time::sleep(REDIAL_DELAY).await,
-                Err(GatewayAttemptError::Refused(refusal)) => {
-                    refusals += 1;
-                    if refusal.code != UNAVAILABLE || refusals > RETRIES_MAX {
-                        return Err(Status::unknown(refusal.message));
+                Err(GatewayAttemptError::ErrorResponse(error)) => {
+                    error_count += 1;
+                    if error.code != UNAVAILABLE || error_count > RETRIES_MAX {
+                        return Err(Status::unknown(error.message));
                     }
                     tokio::time::sleep(RETRY_DELAY).await;
                 }
@@ -228,12 +227,12 @@ impl EtcdGatewayClient {
             serde_json::from_slice(&response.body).map(Ok).map_err(decode_error)
         } else {
             serde_json::from_slice(&response.body)
-                .map(|refusal| Err(GatewayAttemptError::Refused(refusal)))
+                .map(|error| Err(GatewayAttemptError::ErrorResponse(error)))
                 .map_err(decode_error)
         }
     }
 
-    async fn post<T: DeserializeOwned>(&self, path: &str, body: &str, timeout: Duration) -> Result<T, Status> {
+    async fn post_once<T: DeserializeOwned>(&self, path: &str, body: &str, timeout: Duration) -> Result<T, Status> {
         let request = (Method::POST, path, body.as_bytes().to_vec());
         let response = self.client.send(self.address, request, timeout).await;
         let response = response.map_err(|e| Status::unavailable(e.to_string()))?;
@@ -257,8 +256,8 @@ mod tests {
     #[test]
     fn parses_gateway_errors_and_alarms() {
         let text = r#"{"error":"etcdserver: request timed out","code":14,"message":"etcdserver: request timed out"}"#;
-        let refusal: GatewayErrorBody = serde_json::from_str(text).unwrap();
-        assert_eq!((refusal.code, refusal.message.as_str()), (UNAVAILABLE, "etcdserver: request timed out"));
+        let error: GatewayErrorBody = serde_json::from_str(text).unwrap();
+        assert_eq!((error.code, error.message.as_str()), (UNAVAILABLE, "etcdserver: request timed out"));
         let text = r#"{"header":{},"alarms":[{"memberID":"17","alarm":"NOSPACE"}]}"#;
         let alarms: GatewayAlarmList = serde_json::from_str(text).unwrap();
         assert_eq!((alarms.alarms[0].member_id.as_str(), alarms.alarms[0].alarm.as_str()), ("17", "NOSPACE"));

@@ -44,15 +44,15 @@ impl std::fmt::Debug for ServiceHealthCheck {
 
 impl ServiceHealthCheck {
     pub(super) fn schedule(&self) -> HealthCheckSchedule {
-        let schedule = |initial_ms, period_ms, timeout_ms| HealthCheckSchedule {
-            initial_delay: Duration::from_millis(initial_ms),
-            period: Duration::from_millis(period_ms),
-            timeout: Duration::from_millis(timeout_ms),
-        };
+        let seconds = Duration::from_secs;
+        let default =
+            HealthCheckSchedule { initial_delay: seconds(1), period: seconds(5), timeout: Duration::from_millis(500) };
         match self {
-            Self::Etcd(_) => schedule(5_000, 20_000, 15_000),
-            Self::Cri(_) => schedule(1_000, 5_000, 500),
-            Self::Kubelet(_) => schedule(2_000, 5_000, 500),
+            Self::Etcd(_) => {
+                HealthCheckSchedule { initial_delay: seconds(5), period: seconds(20), timeout: seconds(15) }
+            }
+            Self::Cri(_) => default,
+            Self::Kubelet(_) => HealthCheckSchedule { initial_delay: seconds(2), ..default },
         }
     }
 

@@ -1,4 +1,4 @@
-//! The machine statistics of a node, as far as three nodes on one machine can have their own.
+//! The machine statistics of a node, isolated from the other nodes on the same machine where possible.
 //!
 //! Memory, CPU time, throttled time and processes come from the node's cgroup. Throttled time is reported as steal,
 //! which is what a starved guest sees. Load and disks come from the whole machine and are the same on every node,
@@ -38,12 +38,12 @@ impl NodeStatsReader {
         let cgroup_path = node_cgroup(node, None);
         let cpu_before_boot = cgroup_usage::cpu_time(&cgroups, &cgroup_path).unwrap_or_default();
         let clock_offset_file = layout.clock_offset_file(node);
-        let backdate_marker = layout.boot_time_backdating_flag_file(node);
+        let backdate_boot_marker_file = layout.boot_time_backdating_flag_file(node);
         Self {
             cgroups,
             cgroup_path,
             clock_offset_file,
-            backdate_boot_marker_file: backdate_marker,
+            backdate_boot_marker_file,
             booted_at: SystemTime::now(),
             cpu_before_boot,
         }
@@ -76,7 +76,7 @@ impl NodeStatsReader {
         let system = now.system_s - before.system_s;
         let steal = now.throttled_s - before.throttled_s;
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
-        #[expect(clippy::cast_precision_loss, reason = "no machine has so many processors")]
+        #[expect(clippy::cast_precision_loss, reason = "CPU counts are small enough to be exact in an f64")]
         let total_cpu_s = self.booted_at.elapsed().unwrap_or_default().as_secs_f64() * cpus as f64;
         let idle = (total_cpu_s - user - system - steal).max(0.0);
         let backdate = if self.backdate_boot_marker_file.exists() { BOOT_BACKDATE } else { Duration::ZERO };
@@ -127,10 +127,10 @@ impl NodeStatsReader {
 
     /// Returns the node's clock and the true time, as if from a time server, in Unix milliseconds.
     pub(super) fn node_and_reference_time_ms(&self) -> (u64, u64) {
-        let true_ms = super::call_log::now_ms();
+        let reference_ms = super::call_log::now_ms();
         let offset: i64 =
             fs::read_to_string(&self.clock_offset_file).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0);
-        (true_ms.saturating_add_signed(offset), true_ms)
+        (reference_ms.saturating_add_signed(offset), reference_ms)
     }
 }
 

@@ -41,9 +41,10 @@ pub(super) fn matches_node(node: LabNode, name: &str) -> bool {
 
 /// Rejects a call with `nodes` for a method that Talos cannot fan out.
 pub(super) fn reject_fan_out(metadata: &MetadataMap, method: &str) -> Result<(), Status> {
-    let is_fan_out = metadata.contains_key("nodes");
-    let error = || Status::invalid_argument(format!("one-2-many proxying is not supported for method {method}"));
-    if is_fan_out { Err(error()) } else { Ok(()) }
+    if metadata.contains_key("nodes") {
+        return Err(Status::invalid_argument(format!("one-2-many proxying is not supported for method {method}")));
+    }
+    Ok(())
 }
 
 impl ReplyFormat {
@@ -52,7 +53,7 @@ impl ReplyFormat {
         let ReplyFormat::Proxied(name) = self else { return result };
         let bytes = match result {
             Ok(reply) => add_reply_metadata(&reply.encode_to_vec(), name),
-            // A message with only metadata decodes as any other message type.
+            // `Restart` has only the metadata field, so it decodes as any other message type.
             Err(status) => {
                 let metadata = Some(failure_metadata(name, &status));
                 Some(proto::RestartResponse { messages: vec![proto::Restart { metadata }] }.encode_to_vec())
@@ -89,13 +90,14 @@ pub(super) fn failure_metadata(name: &str, status: &Status) -> proto::Metadata {
     }
 }
 
-/// Adds metadata to the one message of a reply, by its bytes, as Talos's apid does: field 1 of a reply holds the
+/// Adds metadata to the only message of an encoded reply, as Talos's apid does: field 1 of a reply holds the
 /// messages, field 1 of a message the metadata.
 pub(super) fn add_reply_metadata(reply: &[u8], name: &str) -> Option<Vec<u8>> {
     let mut message = reply;
     decode_key(&mut message).ok().filter(|(field, _)| *field == 1)?;
     decode_varint(&mut message).ok()?;
     let hostname = proto::Metadata { hostname: name.to_owned(), ..proto::Metadata::default() };
+    // `Restart` has only the metadata field that all Talos messages share, so it can be appended to any of them.
     let metadata = proto::Restart { metadata: Some(hostname) }.encode_to_vec();
     let mut encoded = Vec::with_capacity(reply.len() + metadata.len() + 4);
     encode_key(1, WireType::LengthDelimited, &mut encoded);

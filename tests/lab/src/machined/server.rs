@@ -53,8 +53,8 @@ type DataChunkStream = GrpcMessageStream<proto::Data>;
 type LogChunks = (Vec<Vec<u8>>, Option<Box<dyn FnMut() -> Vec<Vec<u8>> + Send>>);
 
 impl From<ServiceRequestError> for Status {
-    fn from(refusal: ServiceRequestError) -> Status {
-        Status::unknown(refusal.to_string())
+    fn from(error: ServiceRequestError) -> Status {
+        Status::unknown(error.to_string())
     }
 }
 
@@ -88,9 +88,11 @@ impl MachinedServer {
     {
         let (format, result) = self.execute_call(request, rpc, argument, handler).await;
         Ok(Response::new(match result {
-            Ok((initial, Some(mut more))) => polling_stream(format.format_stream_chunks(Ok(initial))?, move || {
-                format.format_stream_chunks(Ok(more())).unwrap_or_default()
-            }),
+            Ok((initial, Some(mut read_more))) => {
+                polling_stream(format.format_stream_chunks(Ok(initial))?, move || {
+                    format.format_stream_chunks(Ok(read_more())).unwrap_or_default()
+                })
+            }
             result => Box::pin(tokio_stream::iter(
                 format.format_stream_chunks(result.map(|(chunks, _)| chunks))?.into_iter().map(Ok),
             )),
@@ -125,12 +127,12 @@ impl MachinedServer {
         let routing_error = format.clone().err();
         let is_authorized = authorization::is_authorized(&caller.roles, rpc);
         let lacks_etcd = self.node.is_worker() && rpc.starts_with("Etcd");
-        let calls = Arc::clone(&self.call_log);
+        let call_log = Arc::clone(&self.call_log);
         // Dropped with this future when the caller disconnects or its deadline passes.
         let (cancel_guard, cancelled) = oneshot::channel::<Infallible>();
         let task = tokio::spawn(async move {
             let result = match routing_error {
-                Some(refusal) => Err(refusal),
+                Some(error) => Err(error),
                 None if !is_authorized => Err(Status::permission_denied("not authorized")),
                 None if lacks_etcd => Err(Status::unimplemented("etcd is only available on control plane nodes")),
                 None => tokio::select! {
@@ -143,7 +145,7 @@ impl MachinedServer {
                 Ok(_) => "OK".to_owned(),
                 Err(e) => format!("{:?}: {}", e.code(), e.message()),
             };
-            calls.append(&call).map_err(|e| Status::internal(format!("cannot write the call log: {e}")))?;
+            call_log.append(&call).map_err(|e| Status::internal(format!("cannot write the call log: {e}")))?;
             result
         });
         let result = task.await.unwrap_or_else(|e| Err(Status::internal(e.to_string())));
@@ -151,13 +153,13 @@ impl MachinedServer {
         (format.unwrap_or(ReplyFormat::Unchanged), result)
     }
 
-    /// Schedules a reboot of the node, optionally erasing its data.
-    fn schedule_reboot(&self, erase: bool) -> Result<(), Status> {
+    /// Schedules a reboot of the node, which also erases its etcd data if `stage` is `Resetting`.
+    fn schedule_reboot(&self, stage: LabMachineStage) -> Result<(), Status> {
         let binary = crate::lab::find_lab_binary().map_err(|e| Status::internal(e.to_string()))?;
         let node = self.node;
         let layout = self.layout.clone();
         let services = Arc::clone(&self.services);
-        let stage = if erase { LabMachineStage::Resetting } else { LabMachineStage::Rebooting };
+        let erase = stage == LabMachineStage::Resetting;
         let previous = services.begin_shutdown(stage);
         tokio::spawn(async move {
             // There is no signal that the response has been sent, and Talos takes longer than this to stop its
@@ -172,6 +174,7 @@ impl MachinedServer {
         Ok(())
     }
 
+    /// Returns the ID by which a Talos client correlates events with its reboot or reset request.
     fn new_actor_id(&self) -> String {
         format!("lab-{}-{}", self.node, now_ms())
     }
@@ -266,6 +269,7 @@ impl MachineService for MachinedServer {
         &self,
         request: Request<proto::ServiceRestartRequest>,
     ) -> GrpcResult<proto::ServiceRestartResponse> {
+        // A test creates the marker file to make one restart request fail before it is executed.
         if std::fs::remove_file(self.layout.lose_next_restart_marker_file(self.node)).is_ok() {
             // The caller sees this as a broken connection.
             return Err(Status::unavailable("the lab lost this call"));
@@ -297,7 +301,7 @@ impl MachineService for MachinedServer {
         let mode = request.get_ref().mode().as_str_name();
         let machined = self.clone();
         let handler = async move {
-            machined.schedule_reboot(false)?;
+            machined.schedule_reboot(LabMachineStage::Rebooting)?;
             let reboot = proto::Reboot { metadata: None, actor_id: machined.new_actor_id() };
             Ok(proto::RebootResponse { messages: vec![reboot] })
         };
@@ -312,15 +316,15 @@ impl MachineService for MachinedServer {
             .filter(|partition| partition.wipe)
             .map(|partition| partition.label.as_str())
             .collect();
-        let ephemeral = labels == ["EPHEMERAL"] && args.reboot && !args.graceful;
+        let is_supported = labels == ["EPHEMERAL"] && args.reboot && !args.graceful;
         let machined = self.clone();
         let handler = async move {
-            if !ephemeral {
+            if !is_supported {
                 return Err(Status::unimplemented(
                     "the lab's machined erases EPHEMERAL alone, ungracefully, and reboots",
                 ));
             }
-            machined.schedule_reboot(true)?;
+            machined.schedule_reboot(LabMachineStage::Resetting)?;
             let reset = proto::Reset { metadata: None, actor_id: machined.new_actor_id() };
             Ok(proto::ResetResponse { messages: vec![reset] })
         };
@@ -332,8 +336,8 @@ impl MachineService for MachinedServer {
         let socket = self.layout.containerd_socket(self.node);
         let handler = async move {
             // Talos's own containers, in namespace `system`, have no counterpart here.
-            let pods = cri::is_pod_request(&args.namespace, args.driver())?;
-            let containers = if pods { cri::list_containers(&socket).await? } else { Vec::new() };
+            let is_pod_request = cri::is_pod_request(&args.namespace, args.driver())?;
+            let containers = if is_pod_request { cri::list_containers(&socket).await? } else { Vec::new() };
             Ok(proto::ContainersResponse { messages: vec![proto::Container { metadata: None, containers }] })
         };
         self.handle_unary(&request, "Containers", &request.get_ref().namespace, handler).await
@@ -372,8 +376,8 @@ impl MachineService for MachinedServer {
             let mut log = kmsg::NodeKernelLog::open(node, booted_at, args.tail).map_err(open_error)?;
             let read = tokio::task::spawn_blocking(move || (log.read_new_records(), log)).await;
             let (records, mut log) = read.map_err(|e| Status::internal(e.to_string()))?;
-            let more = move || log.read_new_records().unwrap_or_default();
-            Ok((records.map_err(open_error)?, args.follow.then(|| Box::new(more) as _)))
+            let read_more = move || log.read_new_records().unwrap_or_default();
+            Ok((records.map_err(open_error)?, args.follow.then(|| Box::new(read_more) as _)))
         };
         self.handle_streaming(&request, "Dmesg", "", handler).await
     }
@@ -452,9 +456,9 @@ impl MachineService for MachinedServer {
 #[tonic::async_trait]
 impl TimeService for MachinedServer {
     async fn time(&self, request: Request<proto::Empty>) -> GrpcResult<proto::time::TimeResponse> {
-        let (local_ms, true_ms) = self.stats_reader.node_and_reference_time_ms();
+        let (local_ms, reference_ms) = self.stats_reader.node_and_reference_time_ms();
         let localtime = Some(timestamp(local_ms));
-        let remotetime = Some(timestamp(true_ms));
+        let remotetime = Some(timestamp(reference_ms));
         let messages = vec![proto::time::Time { metadata: None, server: "lab".to_owned(), localtime, remotetime }];
         self.handle_unary(&request, "Time", "", async { Ok(proto::time::TimeResponse { messages }) }).await
     }

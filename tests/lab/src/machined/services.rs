@@ -66,7 +66,7 @@ pub(super) struct NodeServices {
 impl NodeServices {
     /// Boots the machine: starts these services and the stub services. The boot ends once each has been up.
     pub(super) fn boot(processes: Vec<SupervisedService>) -> std::sync::Arc<Self> {
-        let stubs = STUB_SERVICES.map(|(id, has_health)| SupervisedService::running_stub(id, has_health));
+        let stubs = STUB_SERVICES.map(|(id, has_health_check)| SupervisedService::running_stub(id, has_health_check));
         let mut sorted: Vec<SupervisedService> = processes.into_iter().chain(stubs).collect();
         sorted.sort_by_key(|service| service.id);
         sorted.iter().for_each(SupervisedService::start);
@@ -171,7 +171,7 @@ mod tests {
         assert!(tokio::time::timeout(Duration::from_millis(100), services.restart(KUBELET)).await.is_err());
         script.wait_for_state("Finished").await;
         tokio::time::sleep(Duration::from_millis(100)).await;
-        assert_eq!(script.service.status().state, "Finished", "nobody starts it");
+        assert_eq!(script.service.status().state, "Finished", "the service must stay stopped");
         // Restarting a stopped service starts it.
         services.restart(KUBELET).await.unwrap();
         script.wait_for_state("Running").await;
@@ -192,7 +192,7 @@ mod tests {
             r#"service "apid" doesn't support restart operation via API"#
         );
         assert_eq!(message(services.start("x")), r#"service "x" not defined"#);
-        assert_eq!(services.start("apid"), Ok(()), "what runs is left alone");
+        assert_eq!(services.start("apid"), Ok(()), "starting a running service is a no-op");
         let names: Vec<&str> = services.list().iter().map(|service| service.id).collect();
         let expected =
             ["apid", "auditd", "containerd", "dashboard", "kubelet", "machined", "syslogd", "trustd", "udevd"];
@@ -200,7 +200,7 @@ mod tests {
 
         services.begin_shutdown(LabMachineStage::Rebooting);
         services.restart(KUBELET).await.unwrap();
-        assert_eq!(script.service.status().state, "Running", "a machine that goes down restarts nothing");
+        assert_eq!(script.service.status().state, "Running", "restarts are ignored during shutdown");
         script.service.stop().await;
         services.start(KUBELET).unwrap();
         assert_eq!(script.service.status().state, "Finished");

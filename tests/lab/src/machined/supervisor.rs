@@ -47,8 +47,7 @@ pub(super) struct SupervisedStatus {
     pub(super) health_changed_at_ms: u64,
     /// True from the service's start until it has finished, whatever its state in between.
     pub(super) is_supervised: bool,
-    /// Whether a stop has been requested.
-    stopping: bool,
+    stop_requested: bool,
 }
 
 /// How to run a service.
@@ -92,11 +91,11 @@ impl SupervisedService {
     }
 
     /// Creates a running stub for one of Talos's own services.
-    pub(super) fn running_stub(id: &'static str, has_health: bool) -> Self {
+    pub(super) fn running_stub(id: &'static str, has_health_check: bool) -> Self {
         let mut status = SupervisedStatus { is_supervised: true, ..SupervisedStatus::default() };
         status.record_event("Starting", "Starting service".to_owned());
         status.record_event("Running", "Service started as goroutine".to_owned());
-        if has_health {
+        if has_health_check {
             status.record_health(true, String::new());
         }
         Self { id, definition: None, status: Arc::new(watch::Sender::new(status)) }
@@ -114,7 +113,7 @@ impl SupervisedService {
             let started = !status.is_supervised;
             if started {
                 status.is_supervised = true;
-                status.stopping = false;
+                status.stop_requested = false;
                 status.record_event("Starting", "Starting service".to_owned());
             }
             started
@@ -133,7 +132,7 @@ impl SupervisedService {
 
     /// Stops the service and waits until it has finished. The stop continues if the future is dropped.
     pub(super) async fn stop(&self) {
-        self.status.send_modify(|status| status.stopping = true);
+        self.status.send_modify(|status| status.stop_requested = true);
         self.wait_for(|status| !status.is_supervised).await;
     }
 
@@ -152,7 +151,7 @@ impl SupervisedService {
     async fn run(&self, definition: &ServiceDefinition) {
         tokio::select! {
             biased;
-            () = self.wait_for(|status| status.stopping) => return,
+            () = self.wait_for(|status| status.stop_requested) => return,
             () = self.prepare(definition) => {}
         }
         tokio::select! {
@@ -204,7 +203,7 @@ impl SupervisedService {
             };
             self.record_process_event("Waiting", message);
             tokio::select! {
-                () = self.wait_for(|status| status.stopping) => {
+                () = self.wait_for(|status| status.stop_requested) => {
                     self.record_process_event("Stopping", "Aborting restart sequence".to_owned());
                     return;
                 }
@@ -219,7 +218,7 @@ impl SupervisedService {
         self.record_process_event("Running", definition.runner.started_message(self.id, &definition.command_line, pid));
         tokio::select! {
             exit = child.wait() => return Some(exit.map_err(|e| e.to_string()).and_then(exit_result)),
-            () = self.wait_for(|status| status.stopping) => {}
+            () = self.wait_for(|status| status.stop_requested) => {}
         }
         self.record_process_event(
             "Stopping",
@@ -394,7 +393,7 @@ pub(super) mod tests {
         let service = &script.service;
         assert_eq!(service.status().state, "Initialized");
         service.start();
-        assert_eq!(service.status().state, "Starting", "who starts it does not wait until it runs");
+        assert_eq!(service.status().state, "Starting", "start() must not wait for the service to run");
         script.wait_for_state("Running").await;
         service.stop().await;
         let status = service.status();
@@ -415,7 +414,7 @@ pub(super) mod tests {
         assert!(tokio::time::timeout(Duration::from_millis(200), service.stop()).await.is_err());
         assert_eq!(service.status().state, "Stopping");
         service.start();
-        assert_eq!(service.status().state, "Stopping", "it is looked after until it ended");
+        assert_eq!(service.status().state, "Stopping", "start() is a no-op until the process exits");
         script.wait_for_state("Finished").await;
         let status = service.status();
         assert!(

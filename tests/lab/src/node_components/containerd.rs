@@ -30,27 +30,27 @@ pub(super) fn write_config(layout: &LabLayout, node: LabNode, cni_dir: &Path) ->
     write_file(&node_dir.join("cni/lab.conflist"), network)?;
     let text = format!(
         "version = 2
-root = \"{folder}/containerd\"
-state = \"{folder}/containerd-state\"
+root = \"{node_dir}/containerd\"
+state = \"{node_dir}/containerd-state\"
 [grpc]
 address = \"{socket}\"
 [plugins.\"io.containerd.internal.v1.opt\"]
-path = \"{folder}/containerd-opt\"
+path = \"{node_dir}/containerd-opt\"
 [plugins.\"io.containerd.grpc.v1.cri\"]
-sandbox_image = \"{sandbox}\"
+sandbox_image = \"{sandbox_image}\"
 # Where the machine withholds CAP_SYS_RESOURCE, every pod fails without it, with a message that names something else.
 restrict_oom_score_adj = true
 [plugins.\"io.containerd.grpc.v1.cri\".cni]
 bin_dir = \"{cni}\"
-conf_dir = \"{folder}/cni\"
+conf_dir = \"{node_dir}/cni\"
 [plugins.\"io.containerd.grpc.v1.cri\".containerd.runtimes.runc]
 runtime_type = \"io.containerd.runc.v2\"
 [plugins.\"io.containerd.grpc.v1.cri\".containerd.runtimes.runc.options]
-Root = \"{folder}/runc\"
+Root = \"{node_dir}/runc\"
 ",
-        folder = node_dir.display(),
+        node_dir = node_dir.display(),
         socket = layout.containerd_socket(node).display(),
-        sandbox = image::IMAGE_NAMES[0],
+        sandbox_image = image::IMAGE_NAMES[0],
         cni = cni_dir.display(),
     );
     write_file(&config_path(layout, node), &text)

@@ -35,9 +35,11 @@ pub(crate) struct OciImage {
 impl OciImage {
     /// Builds the image with the pause program.
     pub(crate) fn build_pause_image() -> Result<OciImage, ImageBuildError> {
-        let (machine, architecture, code) = pause_code()?;
-        let layer =
-            TarBuilder::default().file("pause", 0o755, &build_elf(machine, &code)).directory("tmp", 0o1777).finish();
+        let PauseCode { elf_machine, architecture, code } = pause_code()?;
+        let layer = TarBuilder::default()
+            .file("pause", 0o755, &build_elf(elf_machine, &code))
+            .directory("tmp", 0o1777)
+            .finish();
         Ok(OciImage::new(architecture, "/pause", layer))
     }
 
@@ -48,7 +50,7 @@ impl OciImage {
         binary: &[u8],
         libraries: &[(String, Vec<u8>)],
     ) -> Result<OciImage, ImageBuildError> {
-        let (_, architecture, _) = pause_code()?;
+        let architecture = pause_code()?.architecture;
         let users = [("etc/passwd", "root:x:0:0:::\n"), ("etc/group", "root:x:0:\n")];
         let tar = TarBuilder::default().file(path, 0o755, binary).directory("tmp", 0o1777).symlink("var/run", "/run");
         let tar = libraries.iter().fold(tar, |tar, (path, content)| tar.file(path, 0o755, content));
@@ -103,11 +105,21 @@ pub(crate) fn write_oci_archive(path: &Path, images: &[(Vec<String>, OciImage)])
     std::fs::write(path, archive).map_err(|source| ImageBuildError::Write { path: path.to_owned(), source })
 }
 
-/// Returns the CPU's ELF machine number, its OCI architecture name, and machine code that calls `pause` (or `ppoll` on
-/// nothing) forever.
-fn pause_code() -> Result<(u16, &'static str, Vec<u8>), ImageBuildError> {
+struct PauseCode {
+    elf_machine: u16,
+    /// The OCI name of the CPU architecture.
+    architecture: &'static str,
+    code: Vec<u8>,
+}
+
+/// Returns machine code for this CPU that calls `pause` (or `ppoll` without descriptors) forever.
+fn pause_code() -> Result<PauseCode, ImageBuildError> {
     match std::env::consts::ARCH {
-        "x86_64" => Ok((62, "amd64", vec![0xb8, 34, 0, 0, 0, 0x0f, 0x05, 0xeb, 0xf7])),
+        "x86_64" => Ok(PauseCode {
+            elf_machine: 62,
+            architecture: "amd64",
+            code: vec![0xb8, 34, 0, 0, 0, 0x0f, 0x05, 0xeb, 0xf7],
+        }),
         "aarch64" => {
             let instructions: [u32; 8] = [
                 0xd280_0000,
@@ -119,7 +131,8 @@ fn pause_code() -> Result<(u16, &'static str, Vec<u8>), ImageBuildError> {
                 0xd400_0001,
                 0x17ff_fff9,
             ];
-            Ok((183, "arm64", instructions.iter().flat_map(|instruction| instruction.to_le_bytes()).collect()))
+            let code = instructions.iter().flat_map(|instruction| instruction.to_le_bytes()).collect();
+            Ok(PauseCode { elf_machine: 183, architecture: "arm64", code })
         }
         architecture => Err(ImageBuildError::UnsupportedArchitecture(architecture)),
     }
@@ -134,13 +147,13 @@ fn build_elf(machine: u16, code: &[u8]) -> Vec<u8> {
     let push_u16s = |out: &mut Vec<u8>, values: &[u16]| values.iter().for_each(|v| out.extend(v.to_le_bytes()));
     let push_u32s = |out: &mut Vec<u8>, values: &[u32]| values.iter().for_each(|v| out.extend(v.to_le_bytes()));
     let push_u64s = |out: &mut Vec<u8>, values: &[u64]| values.iter().for_each(|v| out.extend(v.to_le_bytes()));
-    push_u16s(&mut out, &[2, machine]);
-    push_u32s(&mut out, &[1]);
-    push_u64s(&mut out, &[BASE + HEADER_BYTES, 64, 0]);
-    push_u32s(&mut out, &[0]);
-    push_u16s(&mut out, &[64, 56, 1, 64, 0, 0]);
-    push_u32s(&mut out, &[1, 5]);
-    push_u64s(&mut out, &[0, BASE, BASE, size, size, 0x1000]);
+    push_u16s(&mut out, &[2, machine]); // e_type, e_machine
+    push_u32s(&mut out, &[1]); // e_version
+    push_u64s(&mut out, &[BASE + HEADER_BYTES, 64, 0]); // e_entry, e_phoff, e_shoff
+    push_u32s(&mut out, &[0]); // e_flags
+    push_u16s(&mut out, &[64, 56, 1, 64, 0, 0]); // e_ehsize, e_phentsize, e_phnum, e_shentsize, e_shnum, e_shstrndx
+    push_u32s(&mut out, &[1, 5]); // p_type, p_flags
+    push_u64s(&mut out, &[0, BASE, BASE, size, size, 0x1000]); // p_offset, p_vaddr, p_paddr, p_filesz, p_memsz, p_align
     out.extend(code);
     out
 }

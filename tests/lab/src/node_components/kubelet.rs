@@ -29,8 +29,8 @@ pub(super) fn write_config(layout: &LabLayout, node: LabNode, options: &LabUpOpt
     let mut text = format!(
         "apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
-podLogsDir: {folder}/pods
-volumePluginDir: {folder}/volume-plugins
+podLogsDir: {node_dir}/pods
+volumePluginDir: {node_dir}/volume-plugins
 containerRuntimeEndpoint: unix://{socket}
 cgroupDriver: cgroupfs
 cgroupRoot: /{cgroup}
@@ -46,7 +46,7 @@ address: {address}
 authentication: {{ anonymous: {{ enabled: true }}, webhook: {{ enabled: false }} }}
 authorization: {{ mode: AlwaysAllow }}
 ",
-        folder = node_dir.display(),
+        node_dir = node_dir.display(),
         socket = layout.containerd_socket(node).display(),
         cgroup = node_cgroup(node, None),
         address = node.address(),
@@ -65,9 +65,10 @@ authorization: {{ mode: AlwaysAllow }}
             &format!("nodeLeaseDurationSeconds: {lease_s}\nnodeStatusUpdateFrequency: {NODE_HEARTBEAT_INTERVAL_S}s\n");
         text += "nodeStatusReportFrequency: 5m\n";
     }
-    // On by default since Kubernetes 1.35.
-    let cap = options.back_off_cap_s.map_or_else(String::new, |cap| {
-        format!("featureGates: {{ KubeletCrashLoopBackOffMax: true }}\ncrashLoopBackOff: {{ maxContainerRestartPeriod: {cap}s }}\n")
-    });
-    write_file(&node_dir.join("kubelet.yaml"), &(text + &cap))
+    // The feature gate is enabled by default since Kubernetes 1.35.
+    if let Some(cap_s) = options.back_off_cap_s {
+        text += "featureGates: { KubeletCrashLoopBackOffMax: true }\n";
+        text += &format!("crashLoopBackOff: {{ maxContainerRestartPeriod: {cap_s}s }}\n");
+    }
+    write_file(&node_dir.join("kubelet.yaml"), &text)
 }

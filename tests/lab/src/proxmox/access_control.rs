@@ -14,7 +14,7 @@ use crate::layout::LabNode;
 const ROOT_USER: &str = "root@pam";
 /// The role that revokes all privileges.
 const NO_ACCESS: &str = "NoAccess";
-/// Every privilege of a Proxmox VE 9.
+/// Every privilege in Proxmox VE 9.
 const PRIVILEGES: [&str; 47] = [
     "Datastore.Allocate",
     "Datastore.AllocateSpace",
@@ -181,7 +181,7 @@ impl AccessControl {
         any_of.iter().any(|privilege| privileges.contains_key(*privilege))
     }
 
-    /// Like `allows`, but returns Proxmox's permission error.
+    /// Like `has_any_privilege`, but returns Proxmox's permission error.
     pub(super) fn require_any_privilege(
         &self,
         principal: &str,
@@ -251,7 +251,7 @@ mod tests {
         assert_eq!(privilege_names(&access, "defib@pve!act", "/vms/201"), "");
         assert_eq!(access.privileges("root@pam!lab", "/vms/201").len(), PRIVILEGES.len());
         access.acl.retain(|entry| entry.principal != "defib@pve");
-        assert_eq!(privilege_names(&access, "defib@pve!act", "/vms/101"), "", "its user has nothing");
+        assert_eq!(privilege_names(&access, "defib@pve!act", "/vms/101"), "", "the token's user has no privileges");
     }
 
     #[test]

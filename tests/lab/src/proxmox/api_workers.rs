@@ -32,12 +32,12 @@ struct CpuSample {
 
 impl ApiWorkerProcess {
     /// Returns how many CPUs a process used since this worker's last sample, or 0 for the first sample. `cpu_s` is the
-    /// process's total CPU time, and `threads` the host's CPU count.
-    #[expect(clippy::cast_precision_loss, reason = "no host has so many processors")]
-    pub(super) fn cpus_used_since_last_sample(&mut self, pid: u64, cpu_s: f64, threads: u64, now: Instant) -> f64 {
+    /// process's total CPU time.
+    #[expect(clippy::cast_precision_loss, reason = "CPU counts are small enough to be exact in an f64")]
+    pub(super) fn cpus_used_since_last_sample(&mut self, pid: u64, cpu_s: f64, host_cpus: u64, now: Instant) -> f64 {
         let sample = self.samples.entry(pid).or_insert(CpuSample { at: now, cpu_s, cpus_used: 0.0 });
         let elapsed_s = now.duration_since(sample.at).as_secs_f64();
-        if elapsed_s * threads as f64 > SAMPLE_TTL_CPU_S {
+        if elapsed_s * host_cpus as f64 > SAMPLE_TTL_CPU_S {
             *sample = CpuSample { at: now, cpu_s, cpus_used: (cpu_s - sample.cpu_s).max(0.0) / elapsed_s };
         }
         sample.cpus_used
@@ -96,7 +96,7 @@ mod tests {
         assert_eq!(
             worker.cpus_used_since_last_sample(1, 104.0, 2, after(4)),
             0.0,
-            "eight seconds of a processor are too few"
+            "the sample is still reused after eight CPU-seconds"
         );
         assert_eq!(worker.cpus_used_since_last_sample(1, 112.0, 2, after(8)), 1.5);
         assert_eq!(worker.cpus_used_since_last_sample(1, 112.0, 2, after(9)), 1.5);
@@ -113,6 +113,6 @@ mod tests {
         first.worker.request_count = MAX_REQUESTS_PER_WORKER;
         first.worker.cpus_used_since_last_sample(1, 1.0, 1, Instant::now());
         drop(first);
-        assert!(pool.acquire().await.worker.samples.is_empty(), "it was renewed");
+        assert!(pool.acquire().await.worker.samples.is_empty(), "the worker must have been replaced");
     }
 }

@@ -15,15 +15,15 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::layout::LabHypervisorHost;
 
-/// The validity in years of the CA certificate and of a host certificate.
-const VALIDITY_YEARS: [i32; 2] = [10, 2];
+const CA_VALIDITY_YEARS: i32 = 10;
+const HOST_VALIDITY_YEARS: i32 = 2;
 
 /// Why a certificate could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum ProxmoxCertificateError {
     #[error("cannot make a certificate")]
     Generate(#[from] rcgen::Error),
-    /// The TLS server could not be configured with it.
+    /// The TLS server could not be configured with the certificate.
     #[error("cannot set up TLS")]
     Tls(#[from] rustls::Error),
 }
@@ -44,12 +44,12 @@ pub(super) struct HostTlsIdentity {
 
 impl ProxmoxCa {
     pub(super) fn new() -> Result<Self, ProxmoxCertificateError> {
-        let mut params = certificate_params("Proxmox Virtual Environment", VALIDITY_YEARS[0])?;
+        let mut params = certificate_params("Proxmox Virtual Environment", CA_VALIDITY_YEARS)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate()?;
-        let pem = params.self_signed(&key)?.pem();
-        Ok(Self { issuer: Issuer::new(params, key), certificate_pem: pem })
+        let certificate_pem = params.self_signed(&key)?.pem();
+        Ok(Self { issuer: Issuer::new(params, key), certificate_pem })
     }
 
     /// Issues a certificate with the SANs of a real one: loopback, the host name, and one address.
@@ -58,7 +58,7 @@ impl ProxmoxCa {
         host: LabHypervisorHost,
         address: IpAddr,
     ) -> Result<HostTlsIdentity, ProxmoxCertificateError> {
-        let mut params = certificate_params(&format!("{host}.lab.invalid"), VALIDITY_YEARS[1])?;
+        let mut params = certificate_params(&format!("{host}.lab.invalid"), HOST_VALIDITY_YEARS)?;
         let addresses = [IpAddr::from([127, 0, 0, 1]), "::1".parse().unwrap_or(address), address];
         let names = ["localhost".to_owned(), host.to_string(), format!("{host}.lab.invalid")];
         params.subject_alt_names = addresses.into_iter().map(SanType::IpAddress).collect();

@@ -27,28 +27,28 @@ struct VmConfigUpdate {
 
 impl ProxmoxRequestContext {
     /// Applies the update before responding.
-    pub(super) async fn update_config(&self, id: u64) -> Result<ProxmoxResponse, ProxmoxHttpError> {
-        let update = self.parse_update(id)?;
-        self.cluster.apply_config_update(id, update).await.map_err(ProxmoxHttpError::internal)?;
+    pub(super) async fn update_config(&self, vm_id: u64) -> Result<ProxmoxResponse, ProxmoxHttpError> {
+        let update = self.parse_update(vm_id)?;
+        self.cluster.apply_config_update(vm_id, update).await.map_err(ProxmoxHttpError::internal)?;
         Ok(Value::Null.into())
     }
 
     /// Applies the update in a task.
-    pub(super) fn update_config_async(&self, id: u64) -> Result<ProxmoxResponse, ProxmoxHttpError> {
-        let update = self.parse_update(id)?;
+    pub(super) fn update_config_async(&self, vm_id: u64) -> Result<ProxmoxResponse, ProxmoxHttpError> {
+        let update = self.parse_update(vm_id)?;
         let cluster = Arc::clone(&self.cluster);
-        let upid = cluster.tasks.begin(self.target_host, "qmconfig", id, &self.caller);
-        let response = Value::from(upid.clone()).into();
+        let task_id = cluster.tasks.begin(self.target_host, "qmconfig", vm_id, &self.caller);
+        let response = Value::from(task_id.clone()).into();
         tokio::spawn(async move {
-            let result = cluster.apply_config_update(id, update).await;
-            cluster.tasks.finish(&upid, result);
+            let result = cluster.apply_config_update(vm_id, update).await;
+            cluster.tasks.finish(&task_id, result);
         });
         Ok(response)
     }
 
-    fn parse_update(&self, id: u64) -> Result<VmConfigUpdate, ProxmoxHttpError> {
-        let guest = self.guest_on_requested_host(GuestKind::Qemu, id)?;
-        if self.parameters.get("skiplock").is_some_and(|parse_value| parse_value != "0") {
+    fn parse_update(&self, vm_id: u64) -> Result<VmConfigUpdate, ProxmoxHttpError> {
+        let guest = self.guest_on_requested_host(GuestKind::Qemu, vm_id)?;
+        if self.parameters.get("skiplock").is_some_and(|value| value != "0") {
             return Err(ProxmoxHttpError::invalid_parameter("skiplock", "Only root may use this option."));
         }
         let mut update = VmConfigUpdate { digest: self.parameters.get("digest").cloned(), ..VmConfigUpdate::default() };
@@ -62,7 +62,11 @@ impl ProxmoxRequestContext {
         }
         for key in update.set.keys().chain(&update.delete) {
             let privilege = required_privilege(key)?;
-            self.inventory.access_control.require_any_privilege(&self.caller, &format!("/vms/{id}"), &[privilege])?;
+            self.inventory.access_control.require_any_privilege(
+                &self.caller,
+                &format!("/vms/{vm_id}"),
+                &[privilege],
+            )?;
         }
         // Checked here, and again when the update is applied.
         check_applicable(guest, &update).map_err(ProxmoxHttpError::internal)?;
@@ -76,14 +80,14 @@ impl ProxmoxRequestContext {
     fn parse_value(&self, key: &str, text: &str) -> Result<Value, ProxmoxHttpError> {
         match key {
             "cpuunits" => {
-                let share = self.integer_param(key)?.unwrap_or_default();
-                if share < *CPU_UNITS_RANGE.start() {
+                let cpu_units = self.integer_param(key)?.unwrap_or_default();
+                if cpu_units < *CPU_UNITS_RANGE.start() {
                     return Err(ProxmoxHttpError::invalid_parameter(
                         key,
                         format!("value must have a minimum value of {}", CPU_UNITS_RANGE.start()),
                     ));
                 }
-                if share > *CPU_UNITS_RANGE.end() {
+                if cpu_units > *CPU_UNITS_RANGE.end() {
                     return Err(ProxmoxHttpError::invalid_parameter(
                         key,
                         format!("value must have a maximum value of {}", CPU_UNITS_RANGE.end()),
@@ -94,7 +98,7 @@ impl ProxmoxRequestContext {
                 } else {
                     *CPU_UNITS_RANGE.end()
                 };
-                Ok(share.min(max).into())
+                Ok(cpu_units.min(max).into())
             }
             "cpulimit" => {
                 let type_error = |_| {
@@ -128,15 +132,15 @@ fn check_applicable(guest: &ProxmoxGuest, update: &VmConfigUpdate) -> Result<(),
 }
 
 impl ProxmoxCluster {
-    async fn apply_config_update(self: &Arc<Self>, id: u64, update: VmConfigUpdate) -> Result<(), String> {
-        let _guard = self.lock_guest(id).await?;
-        check_applicable(&self.load_guest(id)?, &update)?;
+    async fn apply_config_update(self: &Arc<Self>, vm_id: u64, update: VmConfigUpdate) -> Result<(), String> {
+        let _guard = self.lock_guest(vm_id).await?;
+        check_applicable(&self.load_guest(vm_id)?, &update)?;
         let change = move |guest: &mut ProxmoxGuest| {
             guest.config.extend(update.set);
             for key in &update.delete {
                 guest.config.remove(key);
             }
         };
-        self.update_guest(id, change).await
+        self.update_guest(vm_id, change).await
     }
 }

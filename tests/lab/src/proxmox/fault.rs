@@ -13,7 +13,7 @@ pub const VM_LOCK_NAMES: [&str; 9] =
 /// A fault of a hypervisor host, or of a node's VM.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HypervisorFault {
-    /// Four neighbours burn all the CPU time they get, each weighted as six VMs with a node's share.
+    /// Four other VMs on the host saturate its CPUs, each with nine times the CPU weight of a node.
     NoisyNeighbours,
     /// A neighbour takes most of the host's memory.
     NeighbourExhaustsMemory,
@@ -23,7 +23,7 @@ pub enum HypervisorFault {
     KillQemu,
     /// The node is paused.
     PauseVm,
-    /// The node's configuration has this lock of [`VM_LOCK_NAMES`], left by a task that died.
+    /// The node's configuration has one of the [`VM_LOCK_NAMES`], left by a task that died.
     LockVm(&'static str),
     /// The node's configuration has moved to the other host.
     MoveVm,
@@ -33,7 +33,7 @@ pub enum HypervisorFault {
     PowerOffHost,
     /// The nodes' host is unreachable. Its guests keep running.
     DisconnectHost,
-    /// The nodes' host stops broadcasting its metrics.
+    /// The nodes' host stops broadcasting its metrics, because its statistics daemon (`pvestatd`) hangs.
     HangPvestatd,
     /// The Proxmox cluster has no quorum.
     LoseQuorum,
@@ -147,12 +147,12 @@ impl HypervisorFault {
         }
         let any_runs = |workload| inventory.guests.values().any(|guest| guest.workload == workload);
         let host = inventory.hosts.get(&LabHypervisorHost::Pve1);
-        let reach = host.map_or(HostReachability::Up, |host| host.reachability);
+        let reachability = host.map_or(HostReachability::Up, |host| host.reachability);
         let host_faults = [
             (any_runs(GuestWorkload::BurnCpu), Self::NoisyNeighbours),
             (any_runs(GuestWorkload::HoldMemory), Self::NeighbourExhaustsMemory),
-            (reach == HostReachability::Down, Self::PowerOffHost),
-            (reach == HostReachability::Disconnected, Self::DisconnectHost),
+            (reachability == HostReachability::Down, Self::PowerOffHost),
+            (reachability == HostReachability::Disconnected, Self::DisconnectHost),
             (host.is_some_and(|host| !host.broadcasts_statistics), Self::HangPvestatd),
             (!inventory.has_quorum, Self::LoseQuorum),
         ];
@@ -161,7 +161,7 @@ impl HypervisorFault {
     }
 }
 
-/// Starts or stops this workload on the neighbours whose fault workload it is.
+/// Starts or stops `workload` on the neighbor VMs that are designated to run it.
 fn set_neighbour_workload(inventory: &mut ProxmoxInventory, workload: GuestWorkload, active: bool) {
     for neighbour in NEIGHBOUR_GUESTS.iter().filter(|neighbour| neighbour.workload_during_fault == workload) {
         let Some(guest) = inventory.guests.get_mut(&neighbour.vm_id) else { continue };

@@ -14,45 +14,45 @@ use super::response::{ProxmoxHttpError, ProxmoxResponse};
 use super::route::GuestRoute;
 use super::statistics::{encode_number_like_perl, guest_uptime_s};
 
-/// The timeout of the QMP status query.
+/// The timeout of the status query over the QEMU Machine Protocol (QMP).
 const QMP_STATUS_TIMEOUT: Duration = Duration::from_millis(3140);
 
 impl ProxmoxRequestContext {
     pub(super) async fn dispatch_guest(
         &self,
         kind: GuestKind,
-        id: u64,
+        vm_id: u64,
         route: GuestRoute,
         worker: &mut ApiWorkerProcess,
     ) -> Result<ProxmoxResponse, ProxmoxHttpError> {
         match route {
-            GuestRoute::CurrentStatus => self.current_status(kind, id, worker).await,
+            GuestRoute::CurrentStatus => self.current_status(kind, vm_id, worker).await,
             GuestRoute::Config => {
-                let guest = self.guest_on_requested_host(kind, id)?;
+                let guest = self.guest_on_requested_host(kind, vm_id)?;
                 let mut config = guest.config.clone();
                 config.insert("digest".to_owned(), guest.config_digest().into());
                 Ok(Value::Object(config).into())
             }
             GuestRoute::Pending => {
-                let guest = self.guest_on_requested_host(kind, id)?;
+                let guest = self.guest_on_requested_host(kind, vm_id)?;
                 let row = |(key, value): (&String, &Value)| json!({ "key": key, "value": value });
                 let digest = json!({ "key": "digest", "value": guest.config_digest() });
                 Ok(guest.config.iter().map(row).chain([digest]).collect::<Vec<Value>>().into())
             }
-            GuestRoute::Power(operation) => self.start_power_operation(id, operation),
-            GuestRoute::UpdateConfig => self.update_config(id).await,
-            GuestRoute::UpdateConfigAsync => self.update_config_async(id),
+            GuestRoute::Power(operation) => self.start_power_operation(vm_id, operation),
+            GuestRoute::UpdateConfig => self.update_config(vm_id).await,
+            GuestRoute::UpdateConfigAsync => self.update_config_async(vm_id),
         }
     }
 
     async fn current_status(
         &self,
         kind: GuestKind,
-        id: u64,
+        vm_id: u64,
         worker: &mut ApiWorkerProcess,
     ) -> Result<ProxmoxResponse, ProxmoxHttpError> {
-        let guest = self.guest_on_requested_host(kind, id)?;
-        let mut row = self.status_without_qemu_fields(id, guest, worker);
+        let guest = self.guest_on_requested_host(kind, vm_id)?;
+        let mut row = self.status_without_qemu_fields(vm_id, guest, worker);
         let ha = guest.ha_resource.as_ref();
         row.insert(
             "ha".to_owned(),
@@ -77,18 +77,18 @@ impl ProxmoxRequestContext {
     /// Returns the status fields that the host knows without querying QEMU.
     pub(super) fn status_without_qemu_fields(
         &self,
-        id: u64,
+        vm_id: u64,
         guest: &ProxmoxGuest,
         worker: &mut ApiWorkerProcess,
     ) -> Map<String, Value> {
-        let usage = self.cluster.resource_usage_source.guest_usage(&self.inventory, id);
-        let threads = self.cluster.resource_usage_source.host_usage(&self.inventory, guest.host).logical_cpu_count;
+        let usage = self.cluster.resource_usage_source.guest_usage(&self.inventory, vm_id);
+        let host_cpus = self.cluster.resource_usage_source.host_usage(&self.inventory, guest.host).logical_cpu_count;
         let row = json!({
-            "vmid": id,
+            "vmid": vm_id,
             "name": guest.name(),
             "status": if guest.is_powered_on() { "running" } else { "stopped" },
-            "cpu": encode_number_like_perl(self.cluster.guest_cpu_utilization(&self.inventory, id, guest, worker)),
-            "cpus": guest.vcpu_count(threads),
+            "cpu": encode_number_like_perl(self.cluster.guest_cpu_utilization(&self.inventory, vm_id, guest, worker)),
+            "cpus": guest.vcpu_count(host_cpus),
             "disk": 0,
             "diskread": 0,
             "diskwrite": 0,

@@ -102,7 +102,7 @@ impl ProxmoxRequestContext {
                 return Err(ProxmoxHttpError::invalid_parameter("source", text));
             }
         };
-        let guest = self.integer_param("vmid")?;
+        let vm_id = self.integer_param("vmid")?;
         let since = self.integer_param("since")?;
         let limit = usize::try_from(self.integer_param("limit")?.unwrap_or(DEFAULT_TASK_LIMIT)).unwrap_or(usize::MAX);
         let sees_all = self.has_privilege(&format!("/nodes/{}", self.target_host), "Sys.Audit");
@@ -110,7 +110,7 @@ impl ProxmoxRequestContext {
             task.host == self.target_host
                 && (if task.has_ended() { with_finished } else { with_active })
                 && (sees_all || task.user == self.caller)
-                && guest.is_none_or(|guest| task.vm_id == guest)
+                && vm_id.is_none_or(|vm_id| task.vm_id == vm_id)
                 && since.is_none_or(|since| task.started_at_unix_s >= since)
         };
         let rows: Vec<Value> = self
@@ -125,7 +125,7 @@ impl ProxmoxRequestContext {
         Ok(ProxmoxResponse::page_of_rows(rows.into_iter().take(limit).collect(), total))
     }
 
-    /// Returns a task if the caller may see it.
+    /// Returns the task with this ID (a UPID, in Proxmox terms) if the caller may see it.
     pub(super) fn find_task(&self, upid: &str) -> Result<MockProxmoxTask, ProxmoxHttpError> {
         let unknown = || ProxmoxHttpError::invalid_parameter("upid", "no such task");
         let task = self.cluster.tasks.get(upid).filter(|task| task.host == self.target_host).ok_or_else(unknown)?;

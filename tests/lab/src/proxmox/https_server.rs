@@ -61,9 +61,9 @@ async fn serve_connection(cluster: &Arc<ProxmoxCluster>, host: LabHypervisorHost
     let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await else { return };
     let response_count = AtomicUsize::new(0);
     let service = service_fn(|request| {
-        let is_last = response_count.fetch_add(1, Ordering::Relaxed) + 1 >= MAX_RESPONSES;
+        let close_connection = response_count.fetch_add(1, Ordering::Relaxed) + 1 >= MAX_RESPONSES;
         let cluster = Arc::clone(cluster);
-        async move { Ok::<_, Infallible>(respond(cluster, host, request, is_last).await) }
+        async move { Ok::<_, Infallible>(respond(cluster, host, request, close_connection).await) }
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -77,13 +77,13 @@ async fn respond(
     cluster: Arc<ProxmoxCluster>,
     host: LabHypervisorHost,
     request: Request<Incoming>,
-    is_last: bool,
+    close_connection: bool,
 ) -> Response<Full<Bytes>> {
     let release = cluster.release;
     // Spawn, so that the request completes even if the client disconnects.
     let task = tokio::spawn(async move { parse_and_handle(cluster, host, request).await });
     let result = task.await.unwrap_or_else(|error| Err(ProxmoxHttpError::internal(error)));
-    to_http_response(result, release, is_last)
+    to_http_response(result, release, close_connection)
 }
 
 async fn parse_and_handle(
@@ -100,9 +100,10 @@ async fn parse_and_handle(
     let mut parameters = parse_form(head.uri.query().unwrap_or_default());
     let body = Limited::new(body, MAX_BODY_BYTES).collect().await.map_err(ProxmoxHttpError::internal)?.to_bytes();
     if header(CONTENT_TYPE).is_some_and(|kind| kind.starts_with("application/json")) {
-        let object: Map<String, Value> = match body.is_empty() {
-            true => Map::new(),
-            false => serde_json::from_slice(&body).map_err(ProxmoxHttpError::internal)?,
+        let object: Map<String, Value> = if body.is_empty() {
+            Map::new()
+        } else {
+            serde_json::from_slice(&body).map_err(ProxmoxHttpError::internal)?
         };
         parameters.extend(object.into_iter().map(|(key, value)| (key, to_form_value(&value))));
     } else {

@@ -2,7 +2,7 @@
 //!
 //! It is one file, which the server reads on every request, and which faults and tests modify. Fault injection
 //! therefore needs no channel to the server, and active faults can be read from the file. Changes are made under a lock
-//! and are atomic. Metrics come from the backend (`beneath`), and tasks are kept in the server's memory.
+//! and are atomic. Metrics come from `resource_usage_source`, and tasks are kept in the server's memory.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -95,7 +95,7 @@ pub struct ProxmoxGuest {
     pub kind: GuestKind,
     /// The host that owns its configuration.
     pub host: LabHypervisorHost,
-    /// Its configuration as the API shows it, `lock` and `template` too.
+    /// Its configuration as the API shows it, including `lock` and `template`.
     pub config: Map<String, Value>,
     /// [`GUEST_STOPPED`], or the QEMU run state: `running`, `paused`, `prelaunch`, `io-error` and others.
     #[serde(rename = "state")]
@@ -155,12 +155,14 @@ impl ProxmoxInventory {
     /// Reverts all faults and changes. Running guests keep their process.
     pub fn heal(&mut self) {
         let before = std::mem::replace(self, Self::healthy());
-        for (id, guest) in &mut self.guests {
-            let Some(old) = before.guests.get(id) else { continue };
-            let is_running = old.is_powered_on();
+        for (vm_id, guest) in &mut self.guests {
+            let Some(old) = before.guests.get(vm_id) else { continue };
+            let was_running = old.is_powered_on();
             guest.boot_count = old.boot_count;
-            guest.pid = old.pid + u64::from(!is_running);
-            guest.started_at_unix_s = if is_running { old.started_at_unix_s } else { guest.started_at_unix_s };
+            guest.pid = old.pid + u64::from(!was_running);
+            if was_running {
+                guest.started_at_unix_s = old.started_at_unix_s;
+            }
         }
     }
 
@@ -201,7 +203,6 @@ impl ProxmoxGuest {
         self.config_integer("cores").unwrap_or(1).min(host_cpus)
     }
 
-    /// Its memory in bytes.
     pub fn memory_bytes(&self) -> u64 {
         self.config_integer("memory").unwrap_or(512) << 20
     }
@@ -250,15 +251,15 @@ impl ProxmoxGuest {
         to_hex(ring::digest::digest(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY, text.as_bytes()).as_ref())
     }
 
-    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "no configuration has a negative one")]
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the values are small and positive")]
     fn config_integer(&self, key: &str) -> Option<u64> {
         self.config_number(key).map(|number| number as u64)
     }
 }
 
-/// A control-plane node with the default share, as Talos's own guide for Proxmox has it.
+/// A control-plane node with the default share, as in the Talos guide for Proxmox.
 fn node_guest(node: LabNode) -> ProxmoxGuest {
-    let id = node.vm_id();
+    let vm_id = node.vm_id();
     let config = json!({
         "agent": "1",
         "boot": "order=scsi0",
@@ -267,20 +268,20 @@ fn node_guest(node: LabNode) -> ProxmoxGuest {
         "cpuunits": 100,
         "memory": "1536",
         "name": node.name(),
-        "net0": format!("virtio=02:00:00:00:01:{:02X},bridge=vmbr0", id - 100),
+        "net0": format!("virtio=02:00:00:00:01:{:02X},bridge=vmbr0", vm_id - 100),
         "onboot": 1,
         "ostype": "l26",
-        "scsi0": format!("local-lvm:vm-{id}-disk-0,size=32G"),
+        "scsi0": format!("local-lvm:vm-{vm_id}-disk-0,size=32G"),
         "scsihw": "virtio-scsi-single",
         "smbios1": format!("uuid={}", node.smbios_uuid()),
         "sockets": 1,
         "tags": "control-plane;talos",
     });
-    ProxmoxGuest { pid: id * 100, ..new_guest(GuestKind::Qemu, LabHypervisorHost::Pve1, &config) }
+    ProxmoxGuest { pid: vm_id * 100, ..new_guest(GuestKind::Qemu, LabHypervisorHost::Pve1, &config) }
 }
 
 fn neighbour_guest(neighbour: &NeighbourGuest) -> ProxmoxGuest {
-    let NeighbourGuest { vm_id: id, name, host, kind, cores, memory_mib, .. } = *neighbour;
+    let NeighbourGuest { vm_id, name, host, kind, cores, memory_mib, .. } = *neighbour;
     let config = match kind {
         GuestKind::Qemu => json!({
             "cores": cores,
@@ -288,7 +289,7 @@ fn neighbour_guest(neighbour: &NeighbourGuest) -> ProxmoxGuest {
             "memory": memory_mib.to_string(),
             "name": name,
             "onboot": 1,
-            "smbios1": format!("uuid=00000000-0000-4000-8000-000000000{id}"),
+            "smbios1": format!("uuid=00000000-0000-4000-8000-000000000{vm_id}"),
         }),
         GuestKind::Lxc => json!({
             "arch": "amd64",
@@ -298,14 +299,14 @@ fn neighbour_guest(neighbour: &NeighbourGuest) -> ProxmoxGuest {
             "memory": memory_mib,
             "onboot": 1,
             "ostype": "debian",
-            "rootfs": format!("local-lvm:vm-{id}-disk-0,size=8G"),
+            "rootfs": format!("local-lvm:vm-{vm_id}-disk-0,size=8G"),
             "swap": 0,
             "unprivileged": 1,
         }),
     };
-    let ha = (host == LabHypervisorHost::Pve2)
+    let ha_resource = (host == LabHypervisorHost::Pve2)
         .then(|| HaResource { requested_state: "started".to_owned(), current_state: Some("started".to_owned()) });
-    ProxmoxGuest { pid: id * 100, ha_resource: ha, ..new_guest(kind, host, &config) }
+    ProxmoxGuest { pid: vm_id * 100, ha_resource, ..new_guest(kind, host, &config) }
 }
 
 fn new_guest(kind: GuestKind, host: LabHypervisorHost, config: &Value) -> ProxmoxGuest {
@@ -394,9 +395,9 @@ mod tests {
         paused.run_state = "paused".to_owned();
         paused.config.insert("lock".to_owned(), json!("backup"));
         inventory.guests.get_mut(&102).unwrap().run_state = GUEST_STOPPED.to_owned();
-        let pids = [101, 102].map(|id| inventory.guests[&id].pid);
+        let pids = [101, 102].map(|vm_id| inventory.guests[&vm_id].pid);
         inventory.heal();
-        let [paused, stopped] = [101, 102].map(|id| inventory.guests[&id].clone());
+        let [paused, stopped] = [101, 102].map(|vm_id| inventory.guests[&vm_id].clone());
         assert_eq!((paused.run_state.as_str(), paused.pid, paused.started_at_unix_s), (GUEST_RUNNING, pids[0], 7));
         assert_eq!(paused.config.get("lock"), None);
         assert_eq!((stopped.run_state.as_str(), stopped.pid), (GUEST_RUNNING, pids[1] + 1));

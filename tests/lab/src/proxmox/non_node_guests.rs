@@ -76,35 +76,38 @@ pub(super) const NEIGHBOUR_GUESTS: [NeighbourGuest; 7] = [
     },
 ];
 
-const fn worker(id: u64, name: &'static str) -> NeighbourGuest {
+const fn worker(vm_id: u64, name: &'static str) -> NeighbourGuest {
     let host = LabHypervisorHost::Pve1;
     let kind = GuestKind::Qemu;
-    let fault_workload = GuestWorkload::BurnCpu;
-    NeighbourGuest { vm_id: id, name, host, kind, cores: 1, memory_mib: 128, workload_during_fault: fault_workload }
+    let workload_during_fault = GuestWorkload::BurnCpu;
+    NeighbourGuest { vm_id, name, host, kind, cores: 1, memory_mib: 128, workload_during_fault }
 }
 
 /// Returns a neighbour's cgroup, which stays in place when its configuration moves to another host.
-pub(super) fn neighbour_cgroup(id: u64) -> String {
+pub(super) fn neighbour_cgroup(vm_id: u64) -> String {
     let home_host = NEIGHBOUR_GUESTS
         .iter()
-        .find(|neighbour| neighbour.vm_id == id)
+        .find(|neighbour| neighbour.vm_id == vm_id)
         .map_or(LabHypervisorHost::Pve1, |neighbour| neighbour.host);
-    format!("{}/{id}", hypervisor_host_cgroup(home_host))
+    format!("{}/{vm_id}", hypervisor_host_cgroup(home_host))
 }
 
 /// Returns the cgroup of a guest's fault workload.
-pub(super) fn workload_cgroup(id: u64) -> String {
-    format!("{}/nuisance", neighbour_cgroup(id))
+pub(super) fn workload_cgroup(vm_id: u64) -> String {
+    format!("{}/nuisance", neighbour_cgroup(vm_id))
 }
 
 /// Runs a guest's workload in this process until it is killed. The process must be single-threaded.
 ///
 /// # Errors
 /// The guest's cgroup cannot be joined.
-pub fn run_workload(id: u64, workload: GuestWorkload) -> Result<(), CgroupError> {
+pub fn run_workload(vm_id: u64, workload: GuestWorkload) -> Result<(), CgroupError> {
     let cgroups = CgroupHierarchies::detect()?;
-    let name =
-        if workload == GuestWorkload::Idle { format!("{}/idle", neighbour_cgroup(id)) } else { workload_cgroup(id) };
+    let name = if workload == GuestWorkload::Idle {
+        format!("{}/idle", neighbour_cgroup(vm_id))
+    } else {
+        workload_cgroup(vm_id)
+    };
     cgroups.create(&name)?;
     cgroup_limits::prioritize_cpu(&cgroups, lab_name())?;
     cgroups.move_current_process(&name)?;

@@ -1,8 +1,9 @@
 //! Applies the inventory to the real lab: the cgroups, processes and network links of hosts and guests.
 //!
-//! `pve1` is a cgroup with a memory limit, and with a CPU quota while its guests are noisy, so that this machine keeps
-//! the rest. Each guest is a child cgroup with its configured share. Other faults in a node, such as `freeze`, are left
-//! alone until the VM is reset. A migration moves only a guest's configuration, not its processes.
+//! The inventory is the mock Proxmox's state file. The host `pve1` is a cgroup with a memory limit, and with a CPU
+//! quota while its guests are noisy, so that they cannot starve this machine. Each guest is a child cgroup with its
+//! configured share. Other faults in a node, such as `freeze`, are left alone until the VM is reset. A migration moves
+//! only a guest's configuration, not its processes.
 
 use std::fs::File;
 use std::io::Write;
@@ -23,7 +24,7 @@ use crate::system::{cgroup_limits, namespace};
 
 /// The memory that `pve1` has for all its guests, in bytes.
 const HOST_MEMORY_BYTES: u64 = 8 << 30;
-/// The CPU quota of its guests while some of them burn CPU, in percent of one CPU.
+/// The CPU quota of the guests of `pve1` while some of them burn CPU, in percent of one CPU.
 const NOISY_CPU_QUOTA_PERCENT: u32 = 100;
 /// How long both hosts may take to accept connections after they start.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(20);
@@ -38,11 +39,11 @@ pub(crate) fn start_proxmox(lab: &Lab) -> Result<(), LabError> {
     cgroup_limits::set_cpu_weight(cgroups, &host, 3 * cgroup_limits::default_cpu_weight(cgroups))?;
     cgroup_limits::set_memory_limit(cgroups, &host, HOST_MEMORY_BYTES)?;
     let inventory = ProxmoxInventory::healthy();
-    for (id, guest) in &inventory.guests {
-        cgroups.create(&guest_cgroup(*id))?;
-        set_cpu_weight(lab, *id, guest)?;
-        if lab.layout().nodes().all(|node| node.vm_id() != *id) && guest.is_powered_on() {
-            start_workload(lab, *id, GuestWorkload::Idle)?;
+    for (vm_id, guest) in &inventory.guests {
+        cgroups.create(&guest_cgroup(*vm_id))?;
+        set_cpu_weight(lab, *vm_id, guest)?;
+        if lab.layout().nodes().all(|node| node.vm_id() != *vm_id) && guest.is_powered_on() {
+            start_workload(lab, *vm_id, GuestWorkload::Idle)?;
         }
     }
     file.write(&inventory)?;
@@ -110,25 +111,26 @@ fn apply_diff(lab: &Lab, before: &ProxmoxInventory, after: &ProxmoxInventory) ->
     if is_noisy(after) {
         set_quota(Some(NOISY_CPU_QUOTA_PERCENT))?;
     }
-    let pairs = || after.guests.iter().filter_map(|(id, guest)| Some((*id, before.guests.get(id)?, guest)));
-    let changed_workloads = || pairs().filter(|(_, old, guest)| old.workload != guest.workload);
-    for (id, ..) in changed_workloads() {
-        lab.cgroups().kill_all(&workload_cgroup(id))?;
+    let old_and_new_guests =
+        || after.guests.iter().filter_map(|(vm_id, guest)| Some((*vm_id, before.guests.get(vm_id)?, guest)));
+    let changed_workloads = || old_and_new_guests().filter(|(_, old, guest)| old.workload != guest.workload);
+    for (vm_id, ..) in changed_workloads() {
+        lab.cgroups().kill_all(&workload_cgroup(vm_id))?;
     }
-    for (id, old, guest) in pairs() {
+    for (vm_id, old, guest) in old_and_new_guests() {
         if (old.cpu_units(), old.workload) != (guest.cpu_units(), guest.workload) {
-            set_cpu_weight(lab, id, guest)?;
+            set_cpu_weight(lab, vm_id, guest)?;
         }
         if old.config.get("cpulimit") != guest.config.get("cpulimit") {
-            set_cpu_limit(lab, id, guest)?;
+            set_cpu_limit(lab, vm_id, guest)?;
         }
-        let reset = old.boot_count != guest.boot_count;
-        if let Some(transition) = PowerTransition::between(run_state(before, old), run_state(after, guest), reset) {
-            apply_transition(lab, id, transition)?;
+        let was_reset = old.boot_count != guest.boot_count;
+        if let Some(transition) = PowerTransition::between(run_state(before, old), run_state(after, guest), was_reset) {
+            apply_transition(lab, vm_id, transition)?;
         }
     }
-    for (id, _, guest) in changed_workloads().filter(|(_, _, guest)| guest.workload != GuestWorkload::Idle) {
-        start_workload(lab, id, guest.workload)?;
+    for (vm_id, _, guest) in changed_workloads().filter(|(_, _, guest)| guest.workload != GuestWorkload::Idle) {
+        start_workload(lab, vm_id, guest.workload)?;
     }
     if is_noisy(before) && !is_noisy(after) {
         set_quota(None)?;
@@ -145,11 +147,11 @@ enum GuestRunState {
 }
 
 fn run_state(inventory: &ProxmoxInventory, guest: &ProxmoxGuest) -> GuestRunState {
-    let dead = inventory.hosts.get(&guest.host).is_some_and(|host| host.reachability == HostReachability::Down);
+    let is_host_down = inventory.hosts.get(&guest.host).is_some_and(|host| host.reachability == HostReachability::Down);
     match guest.run_state.as_str() {
         // A guest in `prelaunch` has nothing running either.
         GUEST_STOPPED | "prelaunch" | "shutdown" => GuestRunState::Off,
-        GUEST_RUNNING if !guest.is_qemu_hung && !dead => GuestRunState::On,
+        GUEST_RUNNING if !guest.is_qemu_hung && !is_host_down => GuestRunState::On,
         _ => GuestRunState::Frozen,
     }
 }
@@ -166,9 +168,9 @@ enum PowerTransition {
 
 impl PowerTransition {
     /// Returns the transition from `before` to `after`, if one is needed.
-    fn between(before: GuestRunState, after: GuestRunState, reset: bool) -> Option<Self> {
+    fn between(before: GuestRunState, after: GuestRunState, was_reset: bool) -> Option<Self> {
         match (before, after) {
-            (GuestRunState::On | GuestRunState::Frozen, GuestRunState::On) if reset => Some(Self::Reset),
+            (GuestRunState::On | GuestRunState::Frozen, GuestRunState::On) if was_reset => Some(Self::Reset),
             (GuestRunState::Frozen, GuestRunState::On) => Some(Self::Thaw),
             (GuestRunState::Off, GuestRunState::On) => Some(Self::PowerOn),
             (GuestRunState::On, GuestRunState::Frozen) => Some(Self::Freeze),
@@ -178,9 +180,9 @@ impl PowerTransition {
     }
 }
 
-fn apply_transition(lab: &Lab, id: u64, apply_transition: PowerTransition) -> Result<(), LabError> {
-    if let Some(node) = lab.layout().nodes().find(|node| node.vm_id() == id) {
-        return match apply_transition {
+fn apply_transition(lab: &Lab, vm_id: u64, transition: PowerTransition) -> Result<(), LabError> {
+    if let Some(node) = lab.layout().nodes().find(|node| node.vm_id() == vm_id) {
+        return match transition {
             PowerTransition::PowerOn => lab.power_on(node),
             PowerTransition::PowerOff => lab.power_off(node),
             PowerTransition::Reset => lab.reboot_node(node),
@@ -189,35 +191,35 @@ fn apply_transition(lab: &Lab, id: u64, apply_transition: PowerTransition) -> Re
         };
     }
     let cgroups = lab.cgroups();
-    let name = guest_cgroup(id);
-    match apply_transition {
+    let name = guest_cgroup(vm_id);
+    match transition {
         PowerTransition::Freeze => Ok(cgroups.freeze(&name)?),
         PowerTransition::Thaw => Ok(cgroups.thaw(&name)?),
         PowerTransition::PowerOff => Ok(cgroups.kill_all(&name)?),
         PowerTransition::PowerOn | PowerTransition::Reset => {
             cgroups.kill_all(&name)?;
-            start_workload(lab, id, GuestWorkload::Idle)
+            start_workload(lab, vm_id, GuestWorkload::Idle)
         }
     }
 }
 
 /// Sets a guest's CPU weight from its configuration and workload.
-fn set_cpu_weight(lab: &Lab, id: u64, guest: &ProxmoxGuest) -> Result<(), LabError> {
+fn set_cpu_weight(lab: &Lab, vm_id: u64, guest: &ProxmoxGuest) -> Result<(), LabError> {
     let default_share = cgroup_limits::default_cpu_weight(lab.cgroups());
-    Ok(cgroup_limits::set_cpu_weight(lab.cgroups(), &guest_cgroup(id), guest.cpu_weight(default_share))?)
+    Ok(cgroup_limits::set_cpu_weight(lab.cgroups(), &guest_cgroup(vm_id), guest.cpu_weight(default_share))?)
 }
 
 /// Sets a guest's configured CPU limit. A cgroup v1 quota may not exceed the host's, so the limit is capped at one CPU.
-fn set_cpu_limit(lab: &Lab, id: u64, guest: &ProxmoxGuest) -> Result<(), LabError> {
+fn set_cpu_limit(lab: &Lab, vm_id: u64, guest: &ProxmoxGuest) -> Result<(), LabError> {
     let limit = guest.config_number("cpulimit").filter(|limit| *limit > 0.0);
-    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "between 1 and a hundred")]
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "clamped to 1..=100")]
     let percent = limit.map(|limit| (limit * 100.0).clamp(1.0, f64::from(NOISY_CPU_QUOTA_PERCENT)) as u32);
-    Ok(cgroup_limits::set_cpu_quota(lab.cgroups(), &guest_cgroup(id), percent)?)
+    Ok(cgroup_limits::set_cpu_quota(lab.cgroups(), &guest_cgroup(vm_id), percent)?)
 }
 
-fn start_workload(lab: &Lab, id: u64, workload: GuestWorkload) -> Result<(), LabError> {
+fn start_workload(lab: &Lab, vm_id: u64, workload: GuestWorkload) -> Result<(), LabError> {
     let mut command = Command::new(lab.lab_binary_path());
-    command.args(["neighbour", &id.to_string(), workload.name()]);
+    command.args(["neighbour", &vm_id.to_string(), workload.name()]);
     spawn_detached(command, &lab.layout().proxmox_log_file())?;
     Ok(())
 }

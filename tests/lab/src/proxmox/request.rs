@@ -62,11 +62,11 @@ pub(super) async fn handle_request(
     if let Some((path, privileges)) = route.required_privileges() {
         inventory.access_control.require_any_privilege(&caller, &path, privileges)?;
     }
-    let host = match &route {
+    let target_host = match &route {
         ProxmoxRoute::Host(name, _) => host_by_name(name)?,
         _ => receiving_host,
     };
-    if host != receiving_host && !inventory.is_reachable(host) {
+    if target_host != receiving_host && !inventory.is_reachable(target_host) {
         tokio::time::sleep(UNREACHABLE_AFTER).await;
         return Err(ProxmoxHttpError::proxy_failure(595, "No route to host"));
     }
@@ -74,11 +74,11 @@ pub(super) async fn handle_request(
         cluster: Arc::clone(&cluster),
         inventory,
         receiving_host,
-        target_host: host,
+        target_host,
         caller,
         parameters: request.parameters,
     };
-    let host_server = cluster.host_server(host);
+    let host_server = cluster.host_server(target_host);
     let workers = if route.needs_root_daemon() { &host_server.root_workers } else { &host_server.proxy_workers };
     let work = async {
         let mut lease = workers.acquire().await;
@@ -125,9 +125,9 @@ impl ProxmoxRequestContext {
                 HostRoute::Storages => Ok(self.storages().into()),
                 HostRoute::Guests(kind) => Ok(self.list_guests(*kind, worker).into()),
                 HostRoute::Tasks => self.list_tasks(),
-                HostRoute::TaskStatus(upid) => Ok(self.find_task(upid)?.status_json().into()),
-                HostRoute::TaskLog(upid) => Ok(self.task_log(upid)?),
-                HostRoute::Guest(kind, id, subroute) => self.dispatch_guest(*kind, *id, *subroute, worker).await,
+                HostRoute::TaskStatus(task_id) => Ok(self.find_task(task_id)?.status_json().into()),
+                HostRoute::TaskLog(task_id) => Ok(self.task_log(task_id)?),
+                HostRoute::Guest(kind, vm_id, subroute) => self.dispatch_guest(*kind, *vm_id, *subroute, worker).await,
             },
         }
     }
@@ -138,12 +138,16 @@ impl ProxmoxRequestContext {
     }
 
     /// Returns a guest whose configuration is on the target host.
-    pub(super) fn guest_on_requested_host(&self, kind: GuestKind, id: u64) -> Result<&ProxmoxGuest, ProxmoxHttpError> {
+    pub(super) fn guest_on_requested_host(
+        &self,
+        kind: GuestKind,
+        vm_id: u64,
+    ) -> Result<&ProxmoxGuest, ProxmoxHttpError> {
         let on_target_host = |guest: &&ProxmoxGuest| guest.host == self.target_host && guest.kind == kind;
         let dir = if kind == GuestKind::Qemu { "qemu-server" } else { "lxc" };
-        self.inventory.guests.get(&id).filter(on_target_host).ok_or_else(|| {
+        self.inventory.guests.get(&vm_id).filter(on_target_host).ok_or_else(|| {
             ProxmoxHttpError::internal(format!(
-                "Configuration file 'nodes/{}/{dir}/{id}.conf' does not exist",
+                "Configuration file 'nodes/{}/{dir}/{vm_id}.conf' does not exist",
                 self.target_host
             ))
         })

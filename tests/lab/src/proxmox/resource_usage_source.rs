@@ -12,7 +12,6 @@ use crate::system::{cgroup_limits, cgroup_usage};
 pub(super) struct GuestUsage {
     /// Cumulative CPU time, in seconds.
     pub(super) cpu_time_s: f64,
-    /// Memory in bytes.
     pub(super) memory_bytes: u64,
     /// Memory in bytes, including what the host could reclaim.
     pub(super) memory_with_cache_bytes: u64,
@@ -23,7 +22,6 @@ pub(super) struct GuestUsage {
 /// A host's current resource usage. Memory is in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct HostUsage {
-    /// The number of logical CPUs.
     pub(super) logical_cpu_count: u64,
     /// The fraction of full CPU speed. A host with a quota has slower CPUs, not fewer.
     pub(super) cpu_speed_fraction: f64,
@@ -47,22 +45,20 @@ pub(super) enum ProxmoxUsageBackend {
 
 impl ProxmoxUsageBackend {
     /// Returns a guest's usage, which is zero if the guest is off.
-    pub(super) fn guest_usage(&self, inventory: &ProxmoxInventory, id: u64) -> GuestUsage {
-        if !inventory.guests.get(&id).is_some_and(ProxmoxGuest::is_powered_on) {
+    pub(super) fn guest_usage(&self, inventory: &ProxmoxInventory, vm_id: u64) -> GuestUsage {
+        if !inventory.guests.get(&vm_id).is_some_and(ProxmoxGuest::is_powered_on) {
             return GuestUsage::default();
         }
         match self {
-            Self::RealCgroups(cgroups) => read_guest_usage(cgroups, &guest_cgroup(id)),
-            Self::Simulated(simulation) => simulation.sample(inventory).guests.get(&id).copied().unwrap_or_default(),
+            Self::RealCgroups(cgroups) => read_guest_usage(cgroups, &guest_cgroup(vm_id)),
+            Self::Simulated(simulation) => simulation.sample(inventory).guests.get(&vm_id).copied().unwrap_or_default(),
         }
     }
 
-    pub(super) fn host_usage(&self, inventory: &ProxmoxInventory, host_usage: LabHypervisorHost) -> HostUsage {
+    pub(super) fn host_usage(&self, inventory: &ProxmoxInventory, host: LabHypervisorHost) -> HostUsage {
         match self {
-            Self::RealCgroups(cgroups) => read_host_usage(cgroups, host_usage),
-            Self::Simulated(simulation) => {
-                simulation.sample(inventory).hosts.get(&host_usage).copied().unwrap_or_default()
-            }
+            Self::RealCgroups(cgroups) => read_host_usage(cgroups, host),
+            Self::Simulated(simulation) => simulation.sample(inventory).hosts.get(&host).copied().unwrap_or_default(),
         }
     }
 
@@ -75,39 +71,39 @@ impl ProxmoxUsageBackend {
     }
 }
 
-/// The cgroup of a guest.
-pub(super) fn guest_cgroup(id: u64) -> String {
-    LabNode::from_vm_id(id).map_or_else(|| non_node_guests::neighbour_cgroup(id), |node| node_cgroup(node, None))
+pub(super) fn guest_cgroup(vm_id: u64) -> String {
+    LabNode::from_vm_id(vm_id).map_or_else(|| non_node_guests::neighbour_cgroup(vm_id), |node| node_cgroup(node, None))
 }
 
-fn read_guest_usage(cgroups: &CgroupHierarchies, name: &str) -> GuestUsage {
-    let memory = cgroup_usage::memory_usage(cgroups, name);
+fn read_guest_usage(cgroups: &CgroupHierarchies, cgroup: &str) -> GuestUsage {
+    let memory = cgroup_usage::memory_usage(cgroups, cgroup);
     GuestUsage {
-        cpu_time_s: cgroup_usage::cpu_time(cgroups, name).map_or(0.0, |time| time.total_s),
+        cpu_time_s: cgroup_usage::cpu_time(cgroups, cgroup).map_or(0.0, |time| time.total_s),
         memory_bytes: memory.used_bytes.saturating_sub(memory.reclaimable_bytes),
         memory_with_cache_bytes: memory.used_bytes,
         pressure_stall_percent: ["cpu", "io", "memory"]
-            .map(|resource| cgroup_usage::pressure_stall_percent(cgroups, name, resource)),
+            .map(|resource| cgroup_usage::pressure_stall_percent(cgroups, cgroup, resource)),
     }
 }
 
 fn read_host_usage(cgroups: &CgroupHierarchies, host: LabHypervisorHost) -> HostUsage {
-    let name = hypervisor_host_cgroup(host);
+    let cgroup = hypervisor_host_cgroup(host);
     let read_file = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let meminfo = read_file("/proc/meminfo");
     let meminfo_bytes = |key: &str| cgroup_usage::parse_stat_field(&meminfo, key).unwrap_or(0) * 1024;
-    let cgroup_memory = cgroup_usage::memory_usage(cgroups, &name);
+    let cgroup_memory = cgroup_usage::memory_usage(cgroups, &cgroup);
     let memory = cgroup_memory.limit_bytes.unwrap_or(u64::MAX).min(meminfo_bytes("MemTotal:"));
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    #[expect(clippy::cast_precision_loss, reason = "no machine has so many processors")]
-    let speed = cgroup_limits::quota_in_cpus(cgroups, &name).map_or(1.0, |quota| (quota / threads as f64).min(1.0));
+    let cpu_count = std::thread::available_parallelism().map_or(1, usize::from);
+    #[expect(clippy::cast_precision_loss, reason = "CPU counts are small enough to be exact in an f64")]
+    let cpu_speed_fraction =
+        cgroup_limits::quota_in_cpus(cgroups, &cgroup).map_or(1.0, |quota| (quota / cpu_count as f64).min(1.0));
     let loads = read_file("/proc/loadavg");
     let mut loads = loads.split_whitespace().map(|field| field.parse().unwrap_or(0.0));
     let uptime = read_file("/proc/uptime");
     HostUsage {
-        logical_cpu_count: threads as u64,
-        cpu_speed_fraction: speed,
-        cpu_time_s: cgroup_usage::cpu_time(cgroups, &name).map_or(0.0, |time| time.total_s),
+        logical_cpu_count: cpu_count as u64,
+        cpu_speed_fraction,
+        cpu_time_s: cgroup_usage::cpu_time(cgroups, &cgroup).map_or(0.0, |time| time.total_s),
         total_memory_bytes: memory,
         available_memory_bytes: memory
             .saturating_sub(cgroup_memory.used_bytes.saturating_sub(cgroup_memory.reclaimable_bytes)),

@@ -53,8 +53,8 @@ pub(super) struct ProxmoxHttpError {
 
 impl ProxmoxHttpError {
     /// The caller is not authenticated.
-    pub(super) fn unauthorized(text: &str) -> Self {
-        Self { has_body: false, ..Self::new(401, text.to_owned()) }
+    pub(super) fn unauthorized(message: &str) -> Self {
+        Self { has_body: false, ..Self::new(401, message.to_owned()) }
     }
 
     /// The caller lacks a privilege.
@@ -63,14 +63,14 @@ impl ProxmoxHttpError {
     }
 
     /// A parameter is wrong.
-    pub(super) fn invalid_parameter(key: &str, text: impl Into<String>) -> Self {
-        let errors = Map::from_iter([(key.to_owned(), Value::String(text.into()))]);
+    pub(super) fn invalid_parameter(key: &str, message: impl Into<String>) -> Self {
+        let errors = Map::from_iter([(key.to_owned(), Value::String(message.into()))]);
         Self { errors, ..Self::new(400, "Parameter verification failed.\n".to_owned()) }
     }
 
     /// The handler failed.
-    pub(super) fn internal(text: impl std::fmt::Display) -> Self {
-        Self::new(500, format!("{text}\n"))
+    pub(super) fn internal(message: impl std::fmt::Display) -> Self {
+        Self::new(500, format!("{message}\n"))
     }
 
     /// The route does not exist.
@@ -80,12 +80,12 @@ impl ProxmoxHttpError {
     }
 
     /// Another host, or another process on this one, did not respond.
-    pub(super) fn proxy_failure(status: u16, text: &str) -> Self {
-        Self { has_body: false, ..Self::new(status, text.to_owned()) }
+    pub(super) fn proxy_failure(status: u16, message: &str) -> Self {
+        Self { has_body: false, ..Self::new(status, message.to_owned()) }
     }
 
-    fn new(status: u16, text: String) -> Self {
-        Self { status, message: text, errors: Map::new(), has_body: true }
+    fn new(status: u16, message: String) -> Self {
+        Self { status, message, errors: Map::new(), has_body: true }
     }
 }
 
@@ -95,13 +95,13 @@ impl From<InventoryError> for ProxmoxHttpError {
     }
 }
 
-/// Builds the HTTP response. An error closes the connection, and so does the `is_last` response on it.
+/// Builds the HTTP response. An error always closes the connection.
 pub(super) fn to_http_response(
     result: Result<ProxmoxResponse, ProxmoxHttpError>,
     release: ProxmoxRelease,
-    is_last: bool,
+    close_connection: bool,
 ) -> Response<Full<Bytes>> {
-    let closes = is_last || result.is_err();
+    let closes = close_connection || result.is_err();
     let (status, reason, body) = match result {
         Ok(ProxmoxResponse { data, total: None }) => (200, "OK".to_owned(), Some(json!({ "data": data }))),
         Ok(ProxmoxResponse { data, total: Some(total) }) => {

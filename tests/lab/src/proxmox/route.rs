@@ -21,6 +21,7 @@ pub(super) enum ClusterRoute {
     Tasks,
     HaStatus,
     HaResources,
+    /// The status of the external quorum device.
     Qdevice,
     NotBackedUp,
 }
@@ -83,13 +84,13 @@ impl ProxmoxRoute {
             Self::Cluster(ClusterRoute::Resources | ClusterRoute::Tasks) => None,
             Self::Cluster(_) => Some(("/".to_owned(), AUDIT)),
             Self::Host(name, HostRoute::Status) => Some((format!("/nodes/{name}"), AUDIT)),
-            Self::Host(_, HostRoute::Guest(_, id, route)) => {
+            Self::Host(_, HostRoute::Guest(_, vm_id, route)) => {
                 let privileges: &[&str] = match route {
                     GuestRoute::CurrentStatus | GuestRoute::Config | GuestRoute::Pending => &["VM.Audit"],
                     GuestRoute::Power(_) => &["VM.PowerMgmt"],
                     GuestRoute::UpdateConfig | GuestRoute::UpdateConfigAsync => &CONFIG_PRIVILEGES,
                 };
-                Some((format!("/vms/{id}"), privileges))
+                Some((format!("/vms/{vm_id}"), privileges))
             }
             _ => None,
         }
@@ -135,16 +136,16 @@ impl HostRoute {
             ("GET", ["replication"]) => Some(Self::Replication),
             ("GET", ["storage"]) => Some(Self::Storages),
             ("GET", ["tasks"]) => Some(Self::Tasks),
-            ("GET", ["tasks", upid, "status"]) => Some(Self::TaskStatus((*upid).to_owned())),
-            ("GET", ["tasks", upid, "log"]) => Some(Self::TaskLog((*upid).to_owned())),
+            ("GET", ["tasks", task_id, "status"]) => Some(Self::TaskStatus((*task_id).to_owned())),
+            ("GET", ["tasks", task_id, "log"]) => Some(Self::TaskLog((*task_id).to_owned())),
             ("GET", ["qemu"]) => Some(Self::Guests(GuestKind::Qemu)),
             ("GET", ["lxc"]) => Some(Self::Guests(GuestKind::Lxc)),
-            (_, ["qemu", id, rest @ ..]) => {
-                Some(Self::Guest(GuestKind::Qemu, id.parse().ok()?, GuestRoute::parse(method, rest)?))
+            (_, ["qemu", vm_id, rest @ ..]) => {
+                Some(Self::Guest(GuestKind::Qemu, vm_id.parse().ok()?, GuestRoute::parse(method, rest)?))
             }
             // Containers are read-only.
-            ("GET", ["lxc", id, rest @ ..]) => {
-                Some(Self::Guest(GuestKind::Lxc, id.parse().ok()?, GuestRoute::parse(method, rest)?))
+            ("GET", ["lxc", vm_id, rest @ ..]) => {
+                Some(Self::Guest(GuestKind::Lxc, vm_id.parse().ok()?, GuestRoute::parse(method, rest)?))
             }
             _ => None,
         }

@@ -37,8 +37,8 @@ impl StatisticsCache {
         unexpired(self.0.lock().unwrap_or_else(PoisonError::into_inner).hosts.get(&host), Instant::now())
     }
 
-    pub(super) fn guest_row(&self, id: u64) -> Option<StatisticsRow> {
-        unexpired(self.0.lock().unwrap_or_else(PoisonError::into_inner).guests.get(&id), Instant::now())
+    pub(super) fn guest_row(&self, vm_id: u64) -> Option<StatisticsRow> {
+        unexpired(self.0.lock().unwrap_or_else(PoisonError::into_inner).guests.get(&vm_id), Instant::now())
     }
 }
 
@@ -78,28 +78,28 @@ impl ProxmoxCluster {
         });
         let guests = inventory.guests.iter().filter(|(_, guest)| guest.host == host);
         let guests: Vec<(u64, StatisticsRow)> =
-            guests.map(|(id, guest)| (*id, self.guest_statistics(inventory, *id, guest, worker))).collect();
+            guests.map(|(vm_id, guest)| (*vm_id, self.guest_statistics(inventory, *vm_id, guest, worker))).collect();
         let mut cache = self.statistics.0.lock().unwrap_or_else(PoisonError::into_inner);
         cache.hosts.insert(host, (now, host_row.as_object().cloned().unwrap_or_default()));
-        cache.guests.extend(guests.into_iter().map(|(id, row)| (id, (now, row))));
+        cache.guests.extend(guests.into_iter().map(|(vm_id, row)| (vm_id, (now, row))));
     }
 
     fn guest_statistics(
         &self,
         inventory: &ProxmoxInventory,
-        id: u64,
+        vm_id: u64,
         guest: &ProxmoxGuest,
         worker: &mut ApiWorkerProcess,
     ) -> StatisticsRow {
-        let usage = self.resource_usage_source.guest_usage(inventory, id);
-        let threads = self.resource_usage_source.host_usage(inventory, guest.host).logical_cpu_count;
+        let usage = self.resource_usage_source.guest_usage(inventory, vm_id);
+        let host_cpus = self.resource_usage_source.host_usage(inventory, guest.host).logical_cpu_count;
         let mut row = json!({
             "uptime": guest_uptime_s(guest),
             "name": guest.name(),
             "status": guest.reported_state(),
             "template": u64::from(guest.is_template()),
-            "maxcpu": guest.vcpu_count(threads),
-            "cpu": encode_number_like_perl(self.guest_cpu_utilization(inventory, id, guest, worker)),
+            "maxcpu": guest.vcpu_count(host_cpus),
+            "cpu": encode_number_like_perl(self.guest_cpu_utilization(inventory, vm_id, guest, worker)),
             "maxmem": guest.memory_bytes(),
             "mem": usage.memory_bytes,
             "maxdisk": 32_u64 << 30,
@@ -116,7 +116,7 @@ impl ProxmoxCluster {
     }
 
     /// Returns the host's CPU utilization since this worker's last sample.
-    #[expect(clippy::cast_precision_loss, reason = "no host has so many processors")]
+    #[expect(clippy::cast_precision_loss, reason = "CPU counts are small enough to be exact in an f64")]
     pub(super) fn host_cpu_utilization(
         &self,
         inventory: &ProxmoxInventory,
@@ -133,13 +133,13 @@ impl ProxmoxCluster {
         (cpus_used / host_usage.cpu_speed_fraction / host_usage.logical_cpu_count as f64).min(1.0)
     }
 
-    /// Returns the guest's CPU utilization since this worker's last sample. May exceed 1, because its process may use
-    /// more.
-    #[expect(clippy::cast_precision_loss, reason = "no guest has so many processors")]
+    /// Returns the guest's CPU utilization since this worker's last sample. May exceed 1, because the QEMU process can
+    /// use more CPUs than the guest has.
+    #[expect(clippy::cast_precision_loss, reason = "CPU counts are small enough to be exact in an f64")]
     pub(super) fn guest_cpu_utilization(
         &self,
         inventory: &ProxmoxInventory,
-        id: u64,
+        vm_id: u64,
         guest: &ProxmoxGuest,
         worker: &mut ApiWorkerProcess,
     ) -> f64 {
@@ -147,7 +147,7 @@ impl ProxmoxCluster {
             return 0.0;
         }
         let host_usage = self.resource_usage_source.host_usage(inventory, guest.host);
-        let cpu_s = self.resource_usage_source.guest_usage(inventory, id).cpu_time_s;
+        let cpu_s = self.resource_usage_source.guest_usage(inventory, vm_id).cpu_time_s;
         let cpus_used =
             worker.cpus_used_since_last_sample(guest.pid, cpu_s, host_usage.logical_cpu_count, Instant::now());
         cpus_used / host_usage.cpu_speed_fraction / guest.vcpu_count(host_usage.logical_cpu_count) as f64
@@ -159,7 +159,6 @@ pub(super) fn encode_number_like_perl(value: f64) -> Value {
     if value == 0.0 { json!(0) } else { json!(value) }
 }
 
-/// For how long a guest's process has run, in seconds.
 pub(super) fn guest_uptime_s(guest: &ProxmoxGuest) -> u64 {
     if guest.is_powered_on() { (now_unix_ms() / 1000).saturating_sub(guest.started_at_unix_s) } else { 0 }
 }

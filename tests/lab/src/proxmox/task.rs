@@ -1,4 +1,4 @@
-//! Asynchronous Proxmox tasks. A request returns the task's UPID, and the task's exit status gives the result.
+//! Asynchronous Proxmox tasks. A request returns the task's unique ID (UPID), and its exit status gives the result.
 //!
 //! The history is bounded: the oldest tasks are dropped.
 
@@ -22,7 +22,6 @@ pub(super) struct MockProxmoxTask {
     pub(super) host: LabHypervisorHost,
     /// Such as `qmstart`.
     kind: &'static str,
-    /// The VM ID.
     pub(super) vm_id: u64,
     /// The user or token that started the task.
     pub(super) user: String,
@@ -106,10 +105,9 @@ impl TaskHistory {
     pub(super) fn begin(&self, host: LabHypervisorHost, kind: &'static str, vm_id: u64, user: &str) -> String {
         let mut tasks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let pid = tasks.front().map_or(FIRST_PID, |newest| newest.pid + 1);
-        let started_s = now_unix_ms() / 1000;
-        let upid = format!("UPID:{host}:{pid:08X}:{pid:08X}:{started_s:08X}:{kind}:{vm_id}:{user}:");
+        let started_at_unix_s = now_unix_ms() / 1000;
+        let upid = format!("UPID:{host}:{pid:08X}:{pid:08X}:{started_at_unix_s:08X}:{kind}:{vm_id}:{user}:");
         let user = user.to_owned();
-        let log = Vec::new();
         tasks.push_front(MockProxmoxTask {
             upid: upid.clone(),
             host,
@@ -117,19 +115,19 @@ impl TaskHistory {
             vm_id,
             user,
             pid,
-            started_at_unix_s: started_s,
+            started_at_unix_s,
             exit: None,
-            log_lines: log,
+            log_lines: Vec::new(),
         });
         tasks.truncate(MAX_TASKS);
         upid
     }
 
     /// Records a task's result.
-    pub(super) fn finish(&self, upid: &str, finish: Result<(), String>) {
+    pub(super) fn finish(&self, upid: &str, result: Result<(), String>) {
         let mut tasks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(task) = tasks.iter_mut().find(|task| task.upid == upid) {
-            let exit_status = finish.err().unwrap_or_else(|| EXIT_OK.to_owned());
+            let exit_status = result.err().unwrap_or_else(|| EXIT_OK.to_owned());
             task.log_lines.push(if exit_status == EXIT_OK {
                 "TASK OK".to_owned()
             } else {

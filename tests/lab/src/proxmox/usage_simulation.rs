@@ -36,13 +36,13 @@ impl UsageSimulation {
         Self { started: now, last_sample_and_cpu_times: Mutex::new((now, BTreeMap::new())) }
     }
 
-    #[expect(clippy::cast_precision_loss, reason = "no host has so many processors")]
+    #[expect(clippy::cast_precision_loss, reason = "CPU counts and weights are exact in an f64")]
     pub(super) fn sample(&self, inventory: &ProxmoxInventory) -> UsageSample {
-        let mut meters = self.last_sample_and_cpu_times.lock().unwrap_or_else(PoisonError::into_inner);
-        let (last, used_s) = &mut *meters;
+        let mut state = self.last_sample_and_cpu_times.lock().unwrap_or_else(PoisonError::into_inner);
+        let (last_sampled_at, cpu_times_s) = &mut *state;
         let now = Instant::now();
-        let elapsed_s = now.duration_since(*last).as_secs_f64();
-        *last = now;
+        let elapsed_s = now.duration_since(*last_sampled_at).as_secs_f64();
+        *last_sampled_at = now;
         let mut sample = UsageSample { guests: BTreeMap::new(), hosts: BTreeMap::new() };
         for host in LabHypervisorHost::ALL {
             let running: Vec<(u64, &ProxmoxGuest)> = inventory
@@ -63,24 +63,24 @@ impl UsageSimulation {
             for (((id, guest), allocated), (_, demand)) in
                 running.iter().zip(allocate_cpus(Self::HOST_LOGICAL_CPUS as f64, &demands)).zip(&demands)
             {
-                let cpu_s = used_s.entry(*id).or_default();
+                let cpu_s = cpu_times_s.entry(*id).or_default();
                 *cpu_s += allocated * elapsed_s;
                 let stall_percent = if *demand > 0.0 { (1.0 - allocated / demand) * 100.0 } else { 0.0 };
                 let memory =
                     guest.memory_bytes() / 10 * if guest.workload == GuestWorkload::HoldMemory { 9 } else { 4 };
-                let pressure = [[(stall_percent * 100.0).round() / 100.0, 0.0], [0.0; 2], [0.0; 2]];
+                let pressure_stall_percent = [[(stall_percent * 100.0).round() / 100.0, 0.0], [0.0; 2], [0.0; 2]];
                 sample.guests.insert(
                     *id,
                     GuestUsage {
                         cpu_time_s: *cpu_s,
                         memory_bytes: memory,
                         memory_with_cache_bytes: memory,
-                        pressure_stall_percent: pressure,
+                        pressure_stall_percent,
                     },
                 );
                 used_memory += memory;
             }
-            host_usage.cpu_time_s = running.iter().filter_map(|(id, _)| used_s.get(id)).sum();
+            host_usage.cpu_time_s = running.iter().filter_map(|(id, _)| cpu_times_s.get(id)).sum();
             host_usage.available_memory_bytes = Self::HOST_MEMORY_BYTES.saturating_sub(used_memory);
             host_usage.free_memory_bytes = host_usage.available_memory_bytes;
             host_usage.load_averages = [demands.iter().map(|(_, demand)| demand).sum(); 3];
@@ -93,8 +93,10 @@ impl UsageSimulation {
 
 /// Returns how many CPUs a simulated guest would use without contention.
 fn cpu_demand(guest: &ProxmoxGuest) -> f64 {
+    if guest.run_state != GUEST_RUNNING || guest.is_qemu_hung {
+        return 0.0;
+    }
     match guest.workload {
-        _ if guest.run_state != GUEST_RUNNING || guest.is_qemu_hung => 0.0,
         // As if each had many threads, so that a few of them fill the host.
         GuestWorkload::BurnCpu => 4.0,
         GuestWorkload::Idle | GuestWorkload::HoldMemory => 0.2,
@@ -102,22 +104,23 @@ fn cpu_demand(guest: &ProxmoxGuest) -> f64 {
 }
 
 /// Distributes CPUs by share, capped at each guest's demand. The surplus goes to the others.
-fn allocate_cpus(cpus: f64, demands: &[(f64, f64)]) -> Vec<f64> {
+fn allocate_cpus(cpus: f64, weights_and_demands: &[(f64, f64)]) -> Vec<f64> {
+    let (weights, demands): (Vec<f64>, Vec<f64>) = weights_and_demands.iter().copied().unzip();
     let mut allocated = vec![0.0; demands.len()];
     let mut pending: Vec<usize> = (0..demands.len()).collect();
     let mut remaining = cpus;
     while !pending.is_empty() {
-        let shares: f64 = pending.iter().map(|index| demands[*index].0).sum();
+        let total_weight: f64 = pending.iter().map(|index| weights[*index]).sum();
         let (satisfied, unsatisfied): (Vec<usize>, Vec<usize>) =
-            pending.iter().partition(|index| demands[**index].1 <= remaining * demands[**index].0 / shares);
+            pending.iter().partition(|index| demands[**index] <= remaining * weights[**index] / total_weight);
         if satisfied.is_empty() {
             for index in unsatisfied {
-                allocated[index] = remaining * demands[index].0 / shares;
+                allocated[index] = remaining * weights[index] / total_weight;
             }
             break;
         }
         for index in satisfied {
-            allocated[index] = demands[index].1;
+            allocated[index] = demands[index];
             remaining -= allocated[index];
         }
         pending = unsatisfied;

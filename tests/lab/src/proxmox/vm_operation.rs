@@ -21,7 +21,7 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 const HA_MANAGER_DELAY: Duration = Duration::from_secs(10);
 /// How long a guest takes to shut down.
 const SHUTDOWN_DURATION: Duration = Duration::from_secs(1);
-/// The timeout of most QMP commands, in seconds.
+/// The timeout of most QEMU Machine Protocol (QMP) commands, in seconds.
 const QMP_TIMEOUT_S: u64 = 5;
 /// The timeout of the status query before a resume, and of `quit`.
 const QMP_LONG_TIMEOUT_S: u64 = 60;
@@ -72,7 +72,7 @@ impl PowerOperation {
 }
 
 impl ProxmoxRequestContext {
-    /// Starts the operation as a task and returns its UPID.
+    /// Starts the operation as a task and returns the task ID.
     pub(super) fn start_power_operation(
         &self,
         id: u64,
@@ -104,14 +104,14 @@ impl ProxmoxRequestContext {
         };
         let cluster = Arc::clone(&self.cluster);
         let host = self.target_host;
-        let upid = cluster.tasks.begin(host, ha_task_type.unwrap_or(operation.task_type()), id, &self.caller);
-        let response = Value::from(upid.clone()).into();
+        let task_id = cluster.tasks.begin(host, ha_task_type.unwrap_or(operation.task_type()), id, &self.caller);
+        let response = Value::from(task_id.clone()).into();
         tokio::spawn(async move {
             let result = match ha_task_type {
                 Some(_) => cluster.request_ha_state(host, id, operation).await,
                 None => cluster.execute(id, operation).await,
             };
-            cluster.tasks.finish(&upid, result);
+            cluster.tasks.finish(&task_id, result);
         });
         Ok(response)
     }
@@ -150,10 +150,10 @@ impl ProxmoxCluster {
         }
         let mut state = requested;
         if guest.is_powered_on() != (operation == PowerOperation::Start) {
-            let upid = self.tasks.begin(host, operation.task_type(), id, ROOT_USER);
+            let task_id = self.tasks.begin(host, operation.task_type(), id, ROOT_USER);
             let result = self.execute(id, operation).await;
             state = if result.is_ok() { requested } else { "error" };
-            self.tasks.finish(&upid, result);
+            self.tasks.finish(&task_id, result);
         }
         self.update_ha(id, move |ha| ha.current_state = Some(state.to_owned())).await
     }
@@ -181,7 +181,7 @@ impl ProxmoxCluster {
                 self.resume(id, &guest).await
             }
             PowerOperation::Start => {
-                check_unlocked(&guest, false)?;
+                check_unlocked(&guest)?;
                 if guest.is_powered_on() {
                     return Err(format!("VM {id} already running"));
                 }
@@ -189,14 +189,14 @@ impl ProxmoxCluster {
             }
             PowerOperation::Stop | PowerOperation::Shutdown if !guest.is_powered_on() => Ok(()),
             PowerOperation::Stop => {
-                check_unlocked(&guest, false)?;
+                check_unlocked(&guest)?;
                 if self.qmp_command(id, &guest, "quit", QMP_LONG_TIMEOUT_S).await.is_err() {
                     tokio::time::sleep(KILL_GRACE).await;
                 }
                 self.update_guest(id, ProxmoxGuest::stop).await
             }
             PowerOperation::Shutdown | PowerOperation::Reboot => {
-                check_unlocked(&guest, false)?;
+                check_unlocked(&guest)?;
                 let result = self.qmp_command(id, &guest, "system_powerdown", QMP_TIMEOUT_S).await;
                 result.map_err(|_| "VM quit/powerdown failed".to_owned())?;
                 tokio::time::sleep(SHUTDOWN_DURATION).await;
@@ -207,12 +207,12 @@ impl ProxmoxCluster {
                 }
             }
             PowerOperation::Reset => {
-                check_unlocked(&guest, false)?;
+                check_unlocked(&guest)?;
                 self.qmp_command(id, &guest, "system_reset", QMP_TIMEOUT_S).await?;
                 self.update_guest(id, reset).await
             }
             PowerOperation::Pause => {
-                check_unlocked(&guest, true)?;
+                check_unlocked_ignoring_backup(&guest)?;
                 self.qmp_command(id, &guest, "stop", QMP_TIMEOUT_S).await?;
                 self.update_guest(id, |guest| "paused".clone_into(&mut guest.run_state)).await
             }
@@ -225,7 +225,7 @@ impl ProxmoxCluster {
         if guest.run_state == GUEST_RUNNING {
             return Ok(());
         }
-        check_unlocked(guest, true)?;
+        check_unlocked_ignoring_backup(guest)?;
         self.update_guest(id, |guest| GUEST_RUNNING.clone_into(&mut guest.run_state)).await
     }
 
@@ -254,10 +254,12 @@ impl ProxmoxCluster {
     }
 }
 
-/// Fails if the VM's `lock` forbids the task. A backup lock is ignored if `allow_backup` is set, as for a resume.
-fn check_unlocked(guest: &ProxmoxGuest, allow_backup: bool) -> Result<(), String> {
+fn check_unlocked_ignoring_backup(guest: &ProxmoxGuest) -> Result<(), String> {
+    if guest.config_str("lock") == Some("backup") { Ok(()) } else { check_unlocked(guest) }
+}
+
+fn check_unlocked(guest: &ProxmoxGuest) -> Result<(), String> {
     match guest.config_str("lock") {
-        Some("backup") if allow_backup => Ok(()),
         Some(lock) => Err(format!("VM is locked ({lock})")),
         None => Ok(()),
     }
@@ -281,7 +283,7 @@ mod tests {
     fn backup_lock_allows_only_resume() {
         let mut guest = ProxmoxInventory::healthy().guests[&101].clone();
         let lock_errors =
-            |guest: &ProxmoxGuest| [false, true].map(|allow_backup| check_unlocked(guest, allow_backup).err());
+            |guest: &ProxmoxGuest| [check_unlocked(guest).err(), check_unlocked_ignoring_backup(guest).err()];
         assert_eq!(lock_errors(&guest), [None, None]);
         guest.config.insert("lock".to_owned(), "backup".into());
         assert_eq!(lock_errors(&guest), [Some("VM is locked (backup)".to_owned()), None]);

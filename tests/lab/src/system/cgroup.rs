@@ -68,10 +68,10 @@ impl CgroupHierarchies {
         let mut hierarchies: Vec<CgroupHierarchy> = Vec::new();
         let mut unified = None;
         for line in mountinfo.lines() {
-            let Some((mount_fields, kind)) = line.split_once(" - ") else { continue };
+            let Some((mount_fields, fs_fields)) = line.split_once(" - ") else { continue };
             let Some(mount_point) = mount_fields.split(' ').nth(4) else { continue };
-            let mut kind = kind.split(' ');
-            match (kind.next(), kind.nth(1)) {
+            let mut fs_fields = fs_fields.split(' ');
+            match (fs_fields.next(), fs_fields.nth(1)) {
                 (Some("cgroup"), Some(options)) => {
                     let flags = ["rw", "ro", "xattr", "noprefix", "clone_children"];
                     let is_controller = |option: &&str| !flags.contains(option) && !option.starts_with("release_agent");
@@ -271,7 +271,7 @@ impl CgroupHierarchies {
         }
     }
 
-    /// Returns a cgroup's directory for one controller, or `NotMounted` if the machine lacks that controller.
+    /// Returns a cgroup's directory for one controller, or `None` if the machine lacks that controller.
     pub(crate) fn controller_dir(&self, controller: &str, name: &str) -> Option<PathBuf> {
         match self {
             Self::V1(hierarchies) => hierarchies
@@ -282,7 +282,7 @@ impl CgroupHierarchies {
         }
     }
 
-    /// Returns a cgroup's directory in the v2 hierarchy, or `NotMounted` if there is none.
+    /// Returns a cgroup's directory in the v2 hierarchy, or `None` if there is none.
     pub(crate) fn unified_dir(&self, name: &str) -> Option<PathBuf> {
         match self {
             Self::V1(hierarchies) => hierarchies
@@ -344,7 +344,7 @@ fn dirs_below(dir: &Path) -> Vec<PathBuf> {
         next += 1;
         let entries = fs::read_dir(&dir).into_iter().flatten().flatten();
         let mut children: Vec<PathBuf> = entries
-            .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
+            .filter(|entry| entry.file_type().is_ok_and(|file_type| file_type.is_dir()))
             .map(|entry| entry.path())
             .collect();
         children.sort();

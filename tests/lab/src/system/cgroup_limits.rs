@@ -68,13 +68,11 @@ pub(crate) fn default_cpu_weight(cgroups: &CgroupHierarchies) -> u64 {
 }
 
 /// Sets a cgroup's CPU weight, which is relative to its siblings.
-pub(crate) fn set_cpu_weight(cgroups: &CgroupHierarchies, name: &str, set_cpu_weight: u64) -> Result<(), CgroupError> {
+pub(crate) fn set_cpu_weight(cgroups: &CgroupHierarchies, name: &str, weight: u64) -> Result<(), CgroupError> {
     let Some(dir) = cgroups.controller_dir("cpu", name) else { return Ok(()) };
     match cgroups {
-        CgroupHierarchies::V1(_) => write_cgroup_file(&dir.join("cpu.shares"), &set_cpu_weight.to_string()),
-        CgroupHierarchies::V2(_) => {
-            write_cgroup_file(&dir.join("cpu.weight"), &set_cpu_weight.clamp(1, 10_000).to_string())
-        }
+        CgroupHierarchies::V1(_) => write_cgroup_file(&dir.join("cpu.shares"), &weight.to_string()),
+        CgroupHierarchies::V2(_) => write_cgroup_file(&dir.join("cpu.weight"), &weight.clamp(1, 10_000).to_string()),
     }
 }
 

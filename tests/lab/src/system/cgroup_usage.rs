@@ -16,7 +16,7 @@ pub(crate) struct MemoryUsage {
     /// The limit. Without a limit, v1 reports a number larger than any machine's memory.
     pub(crate) limit_bytes: Option<u64>,
     pub(crate) used_bytes: u64,
-    /// The reclaimable part of `used`.
+    /// The reclaimable part of `used_bytes`.
     pub(crate) reclaimable_bytes: u64,
 }
 
@@ -50,7 +50,7 @@ pub(crate) fn memory_usage(cgroups: &CgroupHierarchies, name: &str) -> MemoryUsa
 /// Returns the CPU time of a cgroup and its descendants. `None` if the cgroup does not exist.
 pub(crate) fn cpu_time(cgroups: &CgroupHierarchies, name: &str) -> Option<CpuTime> {
     let cpu = read_file(cgroups, "cpu", name, "cpu.stat")?;
-    #[expect(clippy::cast_precision_loss, reason = "2^53 nanoseconds are a hundred days")]
+    #[expect(clippy::cast_precision_loss, reason = "an f64 is exact up to 2^53 ns, or about 100 days")]
     let scaled = |stat: &str, key: &str, per_s: f64| parse_stat_field(stat, key).map(|count| count as f64 / per_s);
     match cgroups {
         CgroupHierarchies::V1(_) => {

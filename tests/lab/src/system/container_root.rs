@@ -95,8 +95,11 @@ impl ContainerRoot {
 
     pub(crate) fn mount(&self, fs_type: &str, target: &str, options: &str) -> Result<(), ContainerRootError> {
         let path = self.path_of(target);
-        let flags = if fs_type == "tmpfs" { MsFlags::empty() } else { MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC };
-        let flags = if fs_type == "devpts" { MsFlags::MS_NOSUID } else { flags };
+        let flags = match fs_type {
+            "tmpfs" => MsFlags::empty(),
+            "devpts" => MsFlags::MS_NOSUID,
+            _ => MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC,
+        };
         let options = Some(options).filter(|options| !options.is_empty());
         mount(Some(fs_type), &path, Some(fs_type), flags, options).map_err(|source| ContainerRootError::Syscall {
             operation: "mount",
@@ -127,11 +130,12 @@ impl ContainerRoot {
     pub(crate) fn pivot(&self) -> Result<(), ContainerRootError> {
         let old = self.path_of("run/old");
         create_dir(&old)?;
-        let failed = |operation| move |source| ContainerRootError::Syscall { operation, path: self.0.clone(), source };
-        chdir(&self.0).map_err(failed("enter"))?;
-        pivot_root(".", "run/old").map_err(failed("begin at"))?;
-        chdir("/").map_err(failed("enter"))?;
-        umount2("/run/old", MntFlags::MNT_DETACH).map_err(failed("leave"))?;
+        let syscall_error =
+            |operation| move |source| ContainerRootError::Syscall { operation, path: self.0.clone(), source };
+        chdir(&self.0).map_err(syscall_error("enter"))?;
+        pivot_root(".", "run/old").map_err(syscall_error("begin at"))?;
+        chdir("/").map_err(syscall_error("enter"))?;
+        umount2("/run/old", MntFlags::MNT_DETACH).map_err(syscall_error("leave"))?;
         std::fs::remove_dir("/run/old").map_err(|source| ContainerRootError::File { path: old, source })
     }
 }

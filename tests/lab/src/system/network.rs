@@ -13,7 +13,7 @@ use crate::layout::{BRIDGE_DEVICE, LabLayout, LabNamespace, NETWORK_DEVICE};
 pub enum LabNetworkError {
     #[error(transparent)]
     Namespace(#[from] NamespaceError),
-    /// A command such as `run_ip` failed.
+    /// A command such as `ip` failed.
     #[error(transparent)]
     Command(#[from] ProcessError),
 }

@@ -7,10 +7,10 @@ use std::process::{Command, Stdio};
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ProcessError {
-    /// It could not be started.
+    /// The command could not be started.
     #[error("cannot run {binary}")]
     Spawn { binary: String, source: std::io::Error },
-    /// It exited with an error.
+    /// The command exited with an error.
     #[error("`{command_line}` failed: {last_stderr_line}")]
     Failed {
         /// The command line.
@@ -18,7 +18,7 @@ pub enum ProcessError {
         /// The last line that it printed.
         last_stderr_line: String,
     },
-    /// Its log could not be opened.
+    /// The log file could not be opened.
     #[error("cannot write {}", path.display())]
     Log { path: PathBuf, source: std::io::Error },
 }
@@ -34,8 +34,9 @@ pub(crate) fn run_for_stdout(binary: &str, arguments: &[&str]) -> Result<String,
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     let stderr = String::from_utf8_lossy(&output.stderr);
-    let stderr = stderr.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("it gave no reason").to_owned();
-    Err(ProcessError::Failed { command_line: format!("{binary} {}", arguments.join(" ")), last_stderr_line: stderr })
+    let last_stderr_line =
+        stderr.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("it gave no reason").to_owned();
+    Err(ProcessError::Failed { command_line: format!("{binary} {}", arguments.join(" ")), last_stderr_line })
 }
 
 /// Spawns a process that outlives this one. Its output goes to `log`, and it inherits none of our standard streams.

@@ -11,14 +11,14 @@ use crate::system::process::run_for_stdout;
 pub(super) fn generate_machine_config(layout: &LabLayout, cgroups: &CgroupHierarchies) -> Result<(), TalosLabError> {
     let dir = layout.run_dir().join("talos");
     let patch = dir.join("patch.yaml");
-    let kubernetes = reported_version(&layout.binary_symlink("kubelet"))?;
-    let etcd = reported_version(&layout.binary_symlink("etcd"))?;
-    write_file(&patch, &config_patch(cgroups, &kubernetes, &etcd))?;
+    let kubernetes_version = reported_version(&layout.binary_symlink("kubelet"))?;
+    let etcd_version = reported_version(&layout.binary_symlink("etcd"))?;
+    write_file(&patch, &config_patch(cgroups, &kubernetes_version, &etcd_version))?;
     let secrets = layout.pki_dir().join("secrets.yaml");
     let patch = format!("@{}", patch.display());
     let output = layout.talos_machine_config_file();
-    let (endpoint, names) =
-        (format!("https://{VIP}:{API_SERVER_PORT}"), LabNode::CONTROL_PLANES.map(|node| node.address().to_string()));
+    let endpoint = format!("https://{VIP}:{API_SERVER_PORT}");
+    let node_addresses = LabNode::CONTROL_PLANES.map(|node| node.address().to_string());
     let arguments = [
         "gen",
         "config",
@@ -29,11 +29,11 @@ pub(super) fn generate_machine_config(layout: &LabLayout, cgroups: &CgroupHierar
         "--talos-version",
         "v1.13",
         "--kubernetes-version",
-        &kubernetes,
+        &kubernetes_version,
         "--with-docs=false",
         "--with-examples=false",
         "--additional-sans",
-        &names.join(","),
+        &node_addresses.join(","),
         "--config-patch",
         &patch,
         "--output-types",
@@ -48,7 +48,7 @@ pub(super) fn generate_machine_config(layout: &LabLayout, cgroups: &CgroupHierar
 
 /// Returns the patch to the `talosctl gen config` defaults: use the lab's images, reach no other network, and enable
 /// Talos's own VIP.
-fn config_patch(cgroups: &CgroupHierarchies, kubernetes: &str, etcd: &str) -> String {
+fn config_patch(cgroups: &CgroupHierarchies, kubernetes_version: &str, etcd_version: &str) -> String {
     // On cgroup v1, Talos gives its kubelet `/sys/fs/cgroup`, but not the hierarchies mounted in it.
     let mount = |name: &String| {
         let path = format!("/sys/fs/cgroup/{name}");
@@ -59,14 +59,14 @@ fn config_patch(cgroups: &CgroupHierarchies, kubernetes: &str, etcd: &str) -> St
     format!(
         "machine:
   kubelet:
-    image: lab.test/kubelet:v{kubernetes}
+    image: lab.test/kubelet:v{kubernetes_version}
     nodeIP: {{ validSubnets: [192.0.2.0/24] }}
 {mounts}  time: {{ disabled: true }}
   controlPlane: {{ scheduler: {{ disabled: true }} }}
 cluster:
-  etcd: {{ image: \"lab.test/etcd:v{etcd}\", advertisedSubnets: [192.0.2.0/24] }}
-  apiServer: {{ image: \"lab.test/kube-apiserver:v{kubernetes}\" }}
-  controllerManager: {{ image: \"lab.test/kube-controller-manager:v{kubernetes}\" }}
+  etcd: {{ image: \"lab.test/etcd:v{etcd_version}\", advertisedSubnets: [192.0.2.0/24] }}
+  apiServer: {{ image: \"lab.test/kube-apiserver:v{kubernetes_version}\" }}
+  controllerManager: {{ image: \"lab.test/kube-controller-manager:v{kubernetes_version}\" }}
   proxy: {{ disabled: true }}
   coreDNS: {{ disabled: true }}
   network: {{ cni: {{ name: none }} }}

@@ -26,7 +26,7 @@ const PERSISTENT_DIRS: [(&str, &str); 6] = [
     ("usr/libexec/kubernetes", "libexec"),
     ("opt", "opt"),
 ];
-/// A node has no other network, so nothing but the loopback device is made for its pods.
+/// A node has no other network, so its pods get only a loopback device.
 const LOOPBACK_CNI_CONFIG: &str = r#"{"cniVersion":"1.0.0","name":"lab","plugins":[{"type":"loopback"}]}"#;
 
 /// The reason why a node did not start.
@@ -93,15 +93,15 @@ fn assemble_root(
         root.bind(&persistent, target)?;
     }
     write_file(&root.path_of("etc/cni/net.d/10-lab.conflist"), LOOPBACK_CNI_CONFIG)?;
-    let plugin = root.path_of("opt/cni/bin");
-    create_dir(&plugin)?;
-    copy_file(&layout.binary_symlink("cni-loopback"), &plugin.join("loopback"))?;
-    let texts = [
+    let plugin_dir = root.path_of("opt/cni/bin");
+    create_dir(&plugin_dir)?;
+    copy_file(&layout.binary_symlink("cni-loopback"), &plugin_dir.join("loopback"))?;
+    let etc_files = [
         ("hostname", format!("{node}\n")),
         ("hosts", format!("127.0.0.1 localhost\n{} {node}\n", node.address())),
         ("resolv.conf", format!("nameserver {GATEWAY_ADDRESS}\n")),
     ];
-    for (name, text) in texts {
+    for (name, text) in etc_files {
         let file = node_dir.join(name);
         write_file(&file, &text)?;
         root.bind(&file, &format!("etc/{name}"))?;

@@ -107,10 +107,10 @@ const TALOS_FILES: [(&str, &str); 5] = [
 ];
 
 /// Builds the root file system in [`LabLayout::talos_rootfs_dir`].
-pub(super) fn build_rootfs(layout: &LabLayout, programs: &[AvailableLabBinary]) -> Result<(), TalosLabError> {
+pub(super) fn build_rootfs(layout: &LabLayout, binaries: &[AvailableLabBinary]) -> Result<(), TalosLabError> {
     let root = layout.talos_rootfs_dir();
-    let file = |name: &str| programs.iter().find(|program| program.name == name).map(|program| program.path.clone());
-    let file = |name: &str| file(name).unwrap_or_else(|| PathBuf::from(name));
+    let find_binary = |name: &str| binaries.iter().find(|binary| binary.name == name).map(|binary| binary.path.clone());
+    let binary_path = |name: &str| find_binary(name).unwrap_or_else(|| PathBuf::from(name));
     for dir in DIRS {
         create_entry(&root, dir, |path| std::fs::create_dir_all(path))?;
     }
@@ -120,15 +120,15 @@ pub(super) fn build_rootfs(layout: &LabLayout, programs: &[AvailableLabBinary]) 
     for empty in BIND_MOUNT_PLACEHOLDER_FILES {
         create_entry(&root, empty, |path| std::fs::write(path, ""))?;
     }
-    // It tells Talos that it is in a container.
+    // This file tells Talos that it is in a container.
     create_entry(&root, "usr/etc/in-container", |path| std::fs::write(path, "true\n"))?;
-    let machined_dir = file("machined").parent().map(Path::to_owned).unwrap_or_default();
+    let machined_dir = binary_path("machined").parent().map(Path::to_owned).unwrap_or_default();
     for (name, relative) in TALOS_FILES {
         create_entry(&root, relative, |path| std::fs::copy(machined_dir.join(name), path).map(drop))?;
         create_entry(&root, relative, |path| std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o644)))?;
     }
     for name in ["containerd", "containerd-shim-runc-v2", "lab-runc"] {
-        create_entry(&root, &format!("usr/bin/{name}"), |path| std::fs::copy(file(name), path).map(drop))?;
+        create_entry(&root, &format!("usr/bin/{name}"), |path| std::fs::copy(binary_path(name), path).map(drop))?;
     }
     let runc = find_in_path("runc").unwrap_or_else(|| "runc".into());
     create_entry(&root, "usr/bin/runc.real", |path| std::fs::copy(&runc, path).map(drop))?;

@@ -66,10 +66,10 @@ impl VirtualAddress {
     }
 }
 
-async fn run_command(program: &str, arguments: &[&str]) -> Result<(), VipAddressError> {
-    let command = format!("{program} {}", arguments.join(" "));
+async fn run_command(binary: &str, arguments: &[&str]) -> Result<(), VipAddressError> {
+    let command = format!("{binary} {}", arguments.join(" "));
     let output_future =
-        Command::new(program).args(arguments).stdin(Stdio::null()).stdout(Stdio::null()).kill_on_drop(true).output();
+        Command::new(binary).args(arguments).stdin(Stdio::null()).stdout(Stdio::null()).kill_on_drop(true).output();
     let Ok(result) = tokio::time::timeout(COMMAND_TIMEOUT, output_future).await else {
         return Err(VipAddressError::Timeout { command });
     };

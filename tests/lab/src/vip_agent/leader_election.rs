@@ -56,6 +56,7 @@ impl LeaseSpec {
 pub struct LeaseCandidate {
     identity: String,
     timing: LeaseTiming,
+    /// The last record that was read or written, and when it was first observed.
     observed: Option<(LeaseSpec, Duration)>,
     renewed_at: Option<Duration>,
 }
@@ -151,9 +152,9 @@ mod tests {
     #[test]
     fn creates_a_lease_that_is_not_there() {
         let mut cp1 = candidate("cp1");
-        let record = cp1.propose_lease_spec(None, secs(0), "t0").expect("nobody holds it");
+        let record = cp1.propose_lease_spec(None, secs(0), "t0").expect("the lease has no holder");
         assert_eq!((record.holder(), record.lease_transitions), ("cp1", Some(0)));
-        assert!(!cp1.expire_and_check_holder(secs(0)), "a wish is not a lease");
+        assert!(!cp1.expire_and_check_holder(secs(0)), "a proposal does not count until it is stored");
         cp1.on_lease_stored(record, secs(0), secs(1));
         assert_eq!(cp1.lease_held_until(), Some(secs(10)), "counted from when the attempt began");
     }
@@ -165,7 +166,7 @@ mod tests {
         assert_eq!(
             cp2.propose_lease_spec(Some(&old), secs(100), "t"),
             None,
-            "however old, it was seen first at this moment"
+            "the lease duration counts from the first observation"
         );
         assert_eq!(cp2.propose_lease_spec(Some(&old), secs(114), "t"), None);
         assert_eq!(
@@ -182,8 +183,8 @@ mod tests {
     #[test]
     fn the_same_identity_renews_at_once() {
         let mut cp1 = candidate("cp1");
-        let renewed = cp1.propose_lease_spec(Some(&held_by("cp1", "r1")), secs(0), "t5").expect("its own");
-        assert_eq!(renewed.acquire_time.as_deref(), Some("a"), "when it was acquired stays");
+        let renewed = cp1.propose_lease_spec(Some(&held_by("cp1", "r1")), secs(0), "t5").expect("cp1 is the holder");
+        assert_eq!(renewed.acquire_time.as_deref(), Some("a"), "a renewal keeps the acquire time");
         assert_eq!((renewed.renew_time.as_deref(), renewed.lease_transitions), (Some("t5"), Some(3)));
     }
 
@@ -199,7 +200,7 @@ mod tests {
         cp1.on_lease_stored(held_by("cp1", "r"), secs(4), secs(5));
         assert!(cp1.expire_and_check_holder(secs(13)));
         assert!(!cp1.expire_and_check_holder(secs(14)));
-        assert!(!cp1.expire_and_check_holder(secs(5)), "what was given up is not taken back by a clock");
+        assert!(!cp1.expire_and_check_holder(secs(5)), "an expired lease stays expired if the clock goes back");
     }
 
     #[test]
