@@ -1,7 +1,8 @@
 //! The control plane's objects in the Kubernetes API: node leases, Node conditions and mirror pods.
 //!
-//! Unlike the rest of the world, the leases are derived. As on kubeadm, a kubelet renews its lease only while the API
-//! server on its own node is ready. A mirror pod changes only when the scenario says so, as a stale one would.
+//! A scenario is a script of cluster states, made of comma-separated clauses. It does not set the leases: as on
+//! kubeadm, a kubelet renews its lease only while the API server on its own node is ready. A mirror pod changes only
+//! when the scenario says so, so it can be stale.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,7 +32,7 @@ const INITIAL_UPTIME: Duration = Duration::from_secs(3_600);
 pub(super) struct SimApiObjects {
     /// Whether defib has the permissions that `defib init` grants.
     pub(super) is_readable: bool,
-    /// Since when the kubelet, and the API server, of a node have not renewed their leases.
+    /// When each node's kubelet and API server stopped renewing their leases.
     kubelet_stopped_at: BTreeMap<NodeName, MonotonicTime>,
     apiserver_stopped_at: BTreeMap<NodeName, MonotonicTime>,
     /// The pods that the scenario has changed, by node and container name.
@@ -88,12 +89,12 @@ impl SimPod {
         true
     }
 
-    fn to_mirror_pod(&self, name: &str, sent: MonotonicTime) -> MirrorPod {
-        let age = sent.duration_since(self.exited_at);
+    fn to_mirror_pod(&self, name: &str, sent_at: MonotonicTime) -> MirrorPod {
+        let age = sent_at.duration_since(self.exited_at);
         MirrorPod {
             name: name.to_owned(),
             is_ready: !self.is_stopped && !self.fails_readiness,
-            running_for: if self.is_stopped { None } else { Some(self.running_for(sent)) },
+            running_for: if self.is_stopped { None } else { Some(self.running_for(sent_at)) },
             last_exit: self.status.last_exit.clone().map(|exit| PodExit { age, ..exit }),
             ..self.status.clone()
         }
@@ -134,22 +135,22 @@ impl SimApiObjects {
         self.is_readable && apiservers.all(|name| self.apiserver_stopped_at.contains_key(name))
     }
 
-    pub(super) fn probe_data(&self, world: &ScenarioWorld, sent: MonotonicTime) -> ProbeData {
+    pub(super) fn probe_data(&self, world: &ScenarioWorld, sent_at: MonotonicTime) -> ProbeData {
         if !self.is_readable {
             return ProbeData::ControlPlaneObjects(ControlPlaneObjects::default());
         }
-        let leaders = leader_leases(world, sent);
+        let leaders = leader_leases(world, sent_at);
         let has_controller_manager = leaders.controller_manager_renewal_age == Some(Duration::ZERO);
         let mut kubelets = BTreeMap::new();
         for (name, node) in world.nodes.iter().filter(|(name, _)| world.topology.runs_apiserver(name)) {
             let age = |stopped_at: &BTreeMap<NodeName, MonotonicTime>| {
-                stopped_at.get(name).map_or(Duration::ZERO, |at| sent.duration_since(*at))
+                stopped_at.get(name).map_or(Duration::ZERO, |at| sent_at.duration_since(*at))
             };
             let is_marked_lost = has_controller_manager && age(&self.kubelet_stopped_at) >= NODE_MONITOR_GRACE_PERIOD;
             let lacks_runtime = !is_running(node, "containerd");
             let mirror_pod = |(_, container): (&str, &'static str)| {
                 let pod = self.pods.get(&(name.clone(), container)).cloned().unwrap_or_default();
-                if pod.is_deleted { None } else { Some(pod.to_mirror_pod(container, sent)) }
+                if pod.is_deleted { None } else { Some(pod.to_mirror_pod(container, sent_at)) }
             };
             let report = KubeletReport {
                 is_node_ready: Some(!is_marked_lost && !lacks_runtime),
@@ -160,9 +161,7 @@ impl SimApiObjects {
             };
             kubelets.insert(name.clone(), report);
         }
-        let (stopped, total, since) = world.node_leases_stopped_total_since;
-        let worker_age = |index| if index < stopped { sent.duration_since(since) } else { Duration::ZERO };
-        let workers: Vec<_> = (0..total).map(|index| (worker_age(index), format!("node{}", total - index))).collect();
+        let workers = world.node_leases.renewal_ages(sent_at);
         let ages = kubelets.iter().filter_map(|(name, report)| Some((report.lease_age?, name.as_str())));
         let node_leases =
             NodeLeases::from_renewal_ages(ages.chain(workers.iter().map(|(age, name)| (*age, name.as_str()))));

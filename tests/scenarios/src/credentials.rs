@@ -24,10 +24,10 @@ pub(crate) fn parse_credentials(names: &[&str]) -> Result<CredentialSet, String>
     }
 }
 
-/// Whether these credentials suffice for a probe with these `needs`.
-pub(crate) fn meet_probe_requirement(names: &[&str], needs: ProbeConfigPrerequisite) -> bool {
+/// Whether these credentials satisfy a probe's prerequisite.
+pub(crate) fn meet_probe_requirement(names: &[&str], prerequisite: ProbeConfigPrerequisite) -> bool {
     let has = |name| names.contains(&name);
-    match needs {
+    match prerequisite {
         ProbeConfigPrerequisite::AnyCredential => CREDENTIAL_NAMES.into_iter().any(has),
         ProbeConfigPrerequisite::KubernetesCredential => has("kubernetes"),
         ProbeConfigPrerequisite::TalosCredential => has("talos"),

@@ -1,7 +1,7 @@
 //! The simulated hypervisors of a scenario: the hosts, and each node's VM.
 //!
-//! As everywhere in a scenario, nothing is inferred: a VM that is stopped here keeps responding until the scenario says
-//! otherwise.
+//! A scenario is a test script whose lines have the form `SUBJECT: clause, clause`. Nothing is inferred from a clause:
+//! a VM that is stopped here keeps responding to probes until the scenario says otherwise.
 
 use std::collections::BTreeMap;
 
@@ -106,15 +106,17 @@ impl SimHypervisors {
             ["acting", "token", "only", "switches"] => host.vm_permissions = VmPermissions::StartAndStopOnly,
             ["takes", "orders"] => host.vm_permissions = VmPermissions::Full,
             ["no", "acting", "token"] => host.vm_permissions = VmPermissions::NoWriteToken,
-            ["acting", "token", "lacks", right, "on", path] => {
-                host.vm_permissions = VmPermissions::TokenRejected(format!("missing privilege {right} on {path}"));
+            ["acting", "token", "lacks", privilege, "on", path] => {
+                host.vm_permissions = VmPermissions::TokenRejected(format!("missing privilege {privilege} on {path}"));
             }
             ["task", kind] => host.running_tasks.push(HostTask { kind: (*kind).to_owned(), guest_id: None }),
             ["task", kind, "of", guest] => {
                 host.running_tasks.push(HostTask { kind: (*kind).to_owned(), guest_id: Some(parse_number(guest)?) });
             }
             ["quiet"] => {
-                (host.cpu_percent, host.busiest_guests, host.running_tasks) = (Some(30.0), Vec::new(), Vec::new())
+                host.cpu_percent = Some(30.0);
+                host.busiest_guests.clear();
+                host.running_tasks.clear();
             }
             _ => *response = parse_response(clause)?,
         }
@@ -172,7 +174,7 @@ fn parse_defib_location(tokens: &[&str]) -> Result<Option<DefibLocation>, String
     })
 }
 
-/// Parses a VM state that has no `parse_stopped_by`.
+/// Parses a VM state that does not say who stopped the VM.
 fn parse_vm_state(tokens: &[&str]) -> Option<VmState> {
     Some(match tokens {
         ["running"] => VmState::Running,

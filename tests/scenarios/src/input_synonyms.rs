@@ -1,4 +1,5 @@
-//! Standard terms for input lines. [`normalize`] translates them to the older phrases that the parsers match.
+//! Standard terms for the input lines of test scenarios (`SUBJECT: clause, clause`). [`normalize`] translates them to
+//! the older phrases that the parsers match.
 //!
 //! A synonym must be a phrase that the parsers reject, so that no existing line changes its meaning. Free text (log
 //! lines, reasons, YAML) is never translated.
@@ -190,7 +191,10 @@ pub(crate) fn normalize(line: &str) -> String {
         return older;
     }
     let is_free_text = line.starts_with("playbook ") || line.starts_with("ask ");
-    let Some((subject, clauses)) = line.split_once(": ").filter(|_| !is_free_text) else { return line.to_owned() };
+    if is_free_text {
+        return line.to_owned();
+    }
+    let Some((subject, clauses)) = line.split_once(": ") else { return line.to_owned() };
     let subject = translate_or_keep("subject", subject);
     let clauses = match scope_of(&subject) {
         scope @ ("cluster" | "reload") => {

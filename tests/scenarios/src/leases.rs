@@ -6,24 +6,51 @@ use std::time::Duration;
 use defib_engine::observation::NodeLeases;
 use defib_engine::time::MonotonicTime;
 
-/// Builds the node leases from the number that stopped, the total that were being renewed, and the time they stopped.
-pub(super) fn node_leases(
-    (stopped, total, since): (u64, u64, MonotonicTime),
-    probe_sent_at: MonotonicTime,
-) -> NodeLeases {
-    let names: Vec<String> = (1..=total).rev().map(|number| format!("node{number}")).collect();
-    let ago =
-        |index: usize| if (index as u64) < stopped { probe_sent_at.duration_since(since) } else { Duration::ZERO };
-    NodeLeases::from_renewal_ages(names.iter().enumerate().map(|(index, name)| (ago(index), name.as_str())))
+/// The workers' node leases, of which `stopped_count` have not been renewed since `stopped_at`.
+#[derive(Clone, Copy)]
+pub(super) struct SimNodeLeases {
+    pub(super) stopped_count: u64,
+    pub(super) total_count: u64,
+    pub(super) stopped_at: MonotonicTime,
 }
 
-/// Returns how long nobody has renewed a component's lease. Each item says whether a replica runs, and when that
-/// changed.
-pub(super) fn leader_lease_age(
-    replicas: impl Iterator<Item = (Option<bool>, MonotonicTime)>,
-    probe_sent_at: MonotonicTime,
-) -> Option<Duration> {
-    let ago = replicas
-        .filter_map(|(runs, since)| Some(if runs? { Duration::ZERO } else { probe_sent_at.duration_since(since) }));
-    ago.min()
+impl SimNodeLeases {
+    /// Returns the time since each lease was renewed, with the name of its node.
+    pub(super) fn renewal_ages(self, now: MonotonicTime) -> Vec<(Duration, String)> {
+        let age =
+            |index: u64| if index < self.stopped_count { now.duration_since(self.stopped_at) } else { Duration::ZERO };
+        (0..self.total_count).map(|index| (age(index), format!("node{}", self.total_count - index))).collect()
+    }
+
+    pub(super) fn observe_at(self, now: MonotonicTime) -> NodeLeases {
+        let ages = self.renewal_ages(now);
+        NodeLeases::from_renewal_ages(ages.iter().map(|(age, name)| (*age, name.as_str())))
+    }
+}
+
+/// One node's scheduler or controller manager.
+#[derive(Clone, Copy)]
+pub(super) struct LeaderElectedPod {
+    /// `None` if the node has no such pod.
+    pub(super) is_running: Option<bool>,
+    pub(super) start_count: u64,
+    started_or_exited_at: MonotonicTime,
+}
+
+impl LeaderElectedPod {
+    pub(super) const RUNNING: Self =
+        Self { is_running: Some(true), start_count: 1, started_or_exited_at: MonotonicTime(0) };
+
+    pub(super) fn set_running(&mut self, is_running: bool, now: MonotonicTime) {
+        if is_running && self.is_running != Some(true) {
+            self.start_count += 1;
+        }
+        self.is_running = Some(is_running);
+        self.started_or_exited_at = now;
+    }
+
+    /// Returns the time since this pod could last renew the leader lease, or `None` if the pod does not exist.
+    pub(super) fn lease_age(self, now: MonotonicTime) -> Option<Duration> {
+        Some(if self.is_running? { Duration::ZERO } else { now.duration_since(self.started_or_exited_at) })
+    }
 }

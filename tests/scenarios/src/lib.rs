@@ -1,4 +1,5 @@
-//! Plays a scenario or an outage case against the engine, in virtual time. `README.md` describes the input language.
+//! Plays a scenario (a scripted outage) against the engine, in virtual time. Its first input line configures the
+//! cluster with `; `-separated clauses, and the others change what probes see. `README.md` describes the syntax.
 //!
 //! This is a separate crate so that Cargo can optimize it: a test run plays several hundred virtual hours.
 
@@ -43,13 +44,13 @@ pub fn run_scenario_with_cluster_clauses(text: &str, clauses: &str) -> Result<Sc
         .map(|(runner, _)| runner)
 }
 
-/// Plays a file for a reader. Returns each input line with its events in full sentences, then the status screen, then
-/// the line `ACTS ["playbook node", …]`. Unless the file names a mode, the mode is `act` and every playbook is allowed.
+/// Plays a file for `make play`. Returns each input line with its events in full sentences, then the status screen,
+/// then the repairs as `ACTS ["playbook node", …]`. Unless the file sets a mode, all playbooks run automatically.
 pub fn play_to_transcript(text: &str) -> Result<Vec<String>, String> {
     let script = script::ScenarioScript::parse(text)?;
     let mut clauses = script.inputs.iter().take(1).flat_map(|cluster| cluster.command.split("; "));
-    let names_mode = clauses.any(|clause| ["observe", "ask", "act"].contains(&clause));
-    let defaults = if names_mode { "" } else { "; act; armed everything" };
+    let sets_mode = clauses.any(|clause| ["observe", "ask", "act"].contains(&clause));
+    let defaults = if sets_mode { "" } else { "; act; armed everything" };
     let (runner, output) = run_script(&script, defaults, render::VerboseFindingsAndChecks::everything())?;
     let mut lines = Vec::new();
     for (input, events) in script.inputs.iter().zip(output) {
@@ -58,9 +59,9 @@ pub fn play_to_transcript(text: &str) -> Result<Vec<String>, String> {
     }
     lines.push(String::new());
     lines.extend(runner.status_screen_lines());
-    let acts: Vec<String> =
-        runner.started_mutating_steps().iter().map(|act| format!("{} {}", act.playbook, act.node)).collect();
-    lines.push(format!("ACTS {acts:?}"));
+    let actions: Vec<String> =
+        runner.started_mutating_steps().iter().map(|step| format!("{} {}", step.playbook, step.node)).collect();
+    lines.push(format!("ACTS {actions:?}"));
     Ok(lines)
 }
 
@@ -82,14 +83,15 @@ fn run_script(
     Ok((runner, output))
 }
 
-/// Plays all items in parallel, and returns the results in order.
+/// Applies `operation` to all items in parallel, and returns the results in order.
 pub fn map_in_parallel<T: Sync, R: Send>(
     items: &[T],
-    play: impl Fn(&T) -> Result<R, String> + Sync,
+    operation: impl Fn(&T) -> Result<R, String> + Sync,
 ) -> Result<Vec<R>, String> {
     let queue = Mutex::new(items.iter().enumerate());
-    let worker =
-        || Vec::from_iter(std::iter::from_fn(|| queue.lock().ok()?.next()).map(|(index, item)| (index, play(item))));
+    let worker = || {
+        Vec::from_iter(std::iter::from_fn(|| queue.lock().ok()?.next()).map(|(index, item)| (index, operation(item))))
+    };
     let mut results = std::thread::scope(|scope| {
         let parallelism = std::thread::available_parallelism().map_or(1, usize::from);
         let threads: Vec<_> = (0..parallelism).map(|_| scope.spawn(worker)).collect();

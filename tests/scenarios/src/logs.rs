@@ -21,19 +21,18 @@ pub(crate) struct NodeLogs {
     last_container_line: Option<(String, MonotonicTime)>,
     /// The API server's image is being pulled.
     pulling_since: Option<MonotonicTime>,
-    /// How often the kubelet repeats its back-off, if not every ten seconds.
+    /// How often the kubelet logs its restart backoff. `None` means every ten seconds.
     pub(crate) back_off_log_interval_s: Option<u64>,
-    /// The kernel's lines.
-    kernel: Vec<(String, MonotonicTime)>,
+    kernel_lines: Vec<(String, MonotonicTime)>,
     /// Kernel lines received from the node's address. They need not be in its kernel log.
     forwarded_kernel_lines: Vec<(String, MonotonicTime)>,
 }
 
 impl NodeLogs {
-    /// Applies a log clause. Returns false if the clause is not about logs.
+    /// Applies one clause of the scenario line `NODE COMPONENT: clause, …`. Returns `false` if it is not about logs.
     pub(crate) fn apply_clause(&mut self, component: &str, clause: &str, now: MonotonicTime) -> bool {
         match (component, clause) {
-            ("kernel", _) => self.kernel.push((clause.to_owned(), now)),
+            ("kernel", _) => self.kernel_lines.push((clause.to_owned(), now)),
             ("sends", _) => self.forwarded_kernel_lines.push((clause.to_owned(), now)),
             ("apiserver", _) => {
                 self.last_container_line = clause.strip_prefix("says ").map(|line| (line.to_owned(), now))
@@ -80,35 +79,38 @@ impl NodeLogs {
         let exit_code =
             self.last_container_line.as_ref().and_then(|(line, _)| line.strip_prefix("nothing, and exits with "));
         let event = exit_code.map_or_else(String::new, |code| format!("exit event c0ffee c0ffee exit_status:{code} "));
-        let exit = last.and_then(|line| apiserver_exit_reason::parse_container_exit(&line, now));
-        let exit = exit.map(|last_exit| apiserver_exit_reason::correct_cause_by_exit_code(last_exit, "c0ffee", &event));
-        let log = KubeletLog { last_container_exit: exit, ..klog::parse_kubelet_log(&line.unwrap_or_default(), now) };
+        let last_container_exit = last.and_then(|line| apiserver_exit_reason::parse_container_exit(&line, now));
+        let last_container_exit = last_container_exit
+            .map(|last_exit| apiserver_exit_reason::correct_cause_by_exit_code(last_exit, "c0ffee", &event));
+        let log = KubeletLog { last_container_exit, ..klog::parse_kubelet_log(&line.unwrap_or_default(), now) };
         image_pull::merge_runtime_log(log, &pull.unwrap_or_default(), now)
     }
 
     /// Parses the kernel lines received within the last hour. `None` if there are none.
     pub(crate) fn forwarded_kernel_log(&self, probe_sent_at: MonotonicTime) -> Option<KernelLog> {
-        let kernel = self
+        let kernel_lines = self
             .forwarded_kernel_lines
             .iter()
             .filter(|(_, at)| probe_sent_at.duration_since(*at).as_secs() < 3_600)
             .cloned()
             .collect();
-        let received = NodeLogs { kernel, ..NodeLogs::default() };
+        let received = NodeLogs { kernel_lines, ..NodeLogs::default() };
+        if received.kernel_lines.is_empty() {
+            return None;
+        }
         let mut kills = OomKillCollector::default();
-        received
-            .kernel
-            .iter()
-            .for_each(|(message, at)| kills.push_line(&format!("kern: err: [{}]: {message}", log_timestamp(*at))));
+        for (message, at) in &received.kernel_lines {
+            kills.push_line(&format!("kern: err: [{}]: {message}", log_timestamp(*at)));
+        }
         let oom_kills = kills.finish(&[], wall_clock_at(probe_sent_at).0).oom_kills;
-        (!received.kernel.is_empty()).then(|| KernelLog { oom_kills, ..received.kernel_log(probe_sent_at) })
+        Some(KernelLog { oom_kills, ..received.kernel_log(probe_sent_at) })
     }
 
     /// Parses the node's kernel log.
     pub(crate) fn kernel_log(&self, probe_sent_at: MonotonicTime) -> KernelLog {
         let mut disks = DiskErrorCollector::default();
         let mut stalls = KernelStallCollector::default();
-        for (message, at) in &self.kernel {
+        for (message, at) in &self.kernel_lines {
             let writer = if message.starts_with("[talos]") { "user: warning" } else { "kern:     err" };
             let line = format!("{writer}: [{}]: {message}", log_timestamp(*at));
             disks.push_line(&line);
@@ -125,7 +127,7 @@ fn log_timestamp(at: MonotonicTime) -> String {
     humantime::format_rfc3339_seconds(std::time::UNIX_EPOCH + since).to_string()
 }
 
-/// `back-off 2m40s just begun`, `back-off 2m40s begun 1m ago`.
+/// Parses `back-off 2m40s just begun` or `back-off 2m40s begun 1m ago` into the duration and the start time.
 pub(crate) fn parse_back_off(clause: &str, now: MonotonicTime) -> Result<(Duration, MonotonicTime), String> {
     match clause.split(' ').collect::<Vec<_>>().as_slice() {
         [_, length, "just", "begun"] => Ok((parse_duration(length)?, now)),

@@ -1,4 +1,6 @@
 //! A node's simulated metrics: counters that grow with virtual time at the last configured rate.
+//!
+//! A scenario (a test script) changes them with clauses such as `fsync 40ms` or `steal 30 %`.
 
 use std::time::Duration;
 
@@ -8,7 +10,7 @@ use defib_engine::observation::{
 };
 use defib_engine::time::MonotonicTime;
 
-use super::world::wall_clock_at;
+use super::world::{parse_duration, wall_clock_at};
 
 const MIB: f64 = 1024.0 * 1024.0;
 const GIB: u64 = 1024 * 1024 * 1024;
@@ -42,7 +44,7 @@ impl LatencyHistogram {
         (0..14).map(|n| 0.001 * f64::from(1 << n)).chain([f64::INFINITY])
     }
 
-    fn set(&mut self, latency: Duration, now: MonotonicTime) {
+    fn set_latency(&mut self, latency: Duration, now: MonotonicTime) {
         for (counter, bound) in self.0.iter_mut().zip(LatencyHistogram::bounds()) {
             counter.set_rate(if latency.as_secs_f64() <= bound { WRITES_PER_S } else { 0.0 }, now);
         }
@@ -69,20 +71,19 @@ pub(crate) struct SimNodeMetrics {
     active_peer: Option<u64>,
     leaderless: bool,
     etcd_started_at: MonotonicTime,
-    /// Used, size and quota of the database.
-    pub(crate) db_used_size_quota_mib: (f64, f64, f64),
+    pub(crate) db_in_use_mib: f64,
+    pub(crate) db_size_mib: f64,
+    db_quota_mib: f64,
     pub(crate) memory_available_percent: u64,
-    /// The node's total memory.
     memory_total_mib: u64,
     etcd_resident_mib: Option<f64>,
     /// The scope in the kernel's OOM reports. `None` if it writes no reports.
     oom_scope: Option<OomScope>,
-    /// Available disk space.
     disk_available_percent: u64,
     has_hardware_watchdog: bool,
     pub(crate) clock_offset_ms: i64,
-    steal: RateCounter,
-    iowait: RateCounter,
+    steal_cpu_seconds: RateCounter,
+    iowait_cpu_seconds: RateCounter,
     idle_cpu_seconds: RateCounter,
     restarted_at: MonotonicTime,
     /// When a boot was observed from outside. `None` means long ago.
@@ -101,7 +102,9 @@ impl SimNodeMetrics {
             active_peer: None,
             leaderless: false,
             etcd_started_at: MonotonicTime(0),
-            db_used_size_quota_mib: (40.0, 60.0, 2_048.0),
+            db_in_use_mib: 40.0,
+            db_size_mib: 60.0,
+            db_quota_mib: 2_048.0,
             memory_available_percent: 50,
             memory_total_mib: 4_096,
             etcd_resident_mib: None,
@@ -109,14 +112,14 @@ impl SimNodeMetrics {
             disk_available_percent: 60,
             has_hardware_watchdog: true,
             clock_offset_ms: 0,
-            steal: RateCounter::default(),
-            iowait: RateCounter::default(),
+            steal_cpu_seconds: RateCounter::default(),
+            iowait_cpu_seconds: RateCounter::default(),
             idle_cpu_seconds: RateCounter::default(),
             restarted_at: MonotonicTime(0),
             observed_boot_at: None,
         };
-        metrics.fsync.set(Duration::from_millis(2), MonotonicTime(0));
-        metrics.commit.set(Duration::from_millis(4), MonotonicTime(0));
+        metrics.fsync.set_latency(Duration::from_millis(2), MonotonicTime(0));
+        metrics.commit.set_latency(Duration::from_millis(4), MonotonicTime(0));
         metrics.idle_cpu_seconds.set_rate(1.0, MonotonicTime(0));
         metrics
     }
@@ -124,8 +127,8 @@ impl SimNodeMetrics {
     /// Applies an etcd clause. Returns `false` if it is not recognized.
     pub(crate) fn apply_etcd_clause(&mut self, tokens: &[&str], now: MonotonicTime) -> Result<bool, String> {
         match tokens {
-            ["fsync", latency] => self.fsync.set(super::world::parse_duration(latency)?, now),
-            ["commit", latency] => self.commit.set(super::world::parse_duration(latency)?, now),
+            ["fsync", latency] => self.fsync.set_latency(parse_duration(latency)?, now),
+            ["commit", latency] => self.commit.set_latency(parse_duration(latency)?, now),
             ["heartbeats", "late", "1/s"] => self.late_heartbeats.set_rate(1.0, now),
             ["messages", "fail", "1/s"] => self.failed_sends.set_rate(1.0, now),
             ["messages", "arrive"] => self.failed_sends.set_rate(0.0, now),
@@ -138,8 +141,8 @@ impl SimNodeMetrics {
             ["heartbeats", "in", "time"] => self.late_heartbeats.set_rate(0.0, now),
             ["restarts"] => {
                 *self = SimNodeMetrics {
-                    steal: self.steal,
-                    iowait: self.iowait,
+                    steal_cpu_seconds: self.steal_cpu_seconds,
+                    iowait_cpu_seconds: self.iowait_cpu_seconds,
                     idle_cpu_seconds: self.idle_cpu_seconds,
                     restarted_at: self.restarted_at,
                     memory_total_mib: self.memory_total_mib,
@@ -151,11 +154,11 @@ impl SimNodeMetrics {
                 }
             }
             ["database", used, "of", size, "MiB"] => {
-                (self.db_used_size_quota_mib.0, self.db_used_size_quota_mib.1) =
-                    (parse_number(used)?, parse_number(size)?);
+                self.db_in_use_mib = parse_number(used)?;
+                self.db_size_mib = parse_number(size)?;
             }
             ["uses", size, "MiB"] => self.etcd_resident_mib = Some(parse_number(size)?),
-            ["quota", quota, "MiB"] => self.db_used_size_quota_mib.2 = parse_number(quota)?,
+            ["quota", quota, "MiB"] => self.db_quota_mib = parse_number(quota)?,
             _ => return Ok(false),
         }
         Ok(true)
@@ -166,12 +169,12 @@ impl SimNodeMetrics {
         match tokens {
             ["steal", percent, "%"] => {
                 let share = parse_number(percent)? / 100.0;
-                self.steal.set_rate(share, now);
-                self.idle_cpu_seconds.set_rate(1.0 - share - self.iowait.per_s, now);
+                self.steal_cpu_seconds.set_rate(share, now);
+                self.idle_cpu_seconds.set_rate(1.0 - share - self.iowait_cpu_seconds.per_s, now);
             }
             ["iowait", percent, "%"] => {
-                self.iowait.set_rate(parse_number(percent)? / 100.0, now);
-                self.idle_cpu_seconds.set_rate(1.0 - self.steal.per_s - self.iowait.per_s, now);
+                self.iowait_cpu_seconds.set_rate(parse_number(percent)? / 100.0, now);
+                self.idle_cpu_seconds.set_rate(1.0 - self.steal_cpu_seconds.per_s - self.iowait_cpu_seconds.per_s, now);
             }
             ["watchdog", state @ ("off" | "on")] => self.has_hardware_watchdog = *state == "on",
             ["disk", percent, "%"] => self.disk_available_percent = parse_number(percent)? as u64,
@@ -179,15 +182,15 @@ impl SimNodeMetrics {
             ["has", size, "MiB"] => self.memory_total_mib = parse_number(size)? as u64,
             ["kills", "list", "tasks"] => self.oom_scope = Some(OomScope::Cgroup),
             ["kills", "at", "the", "pod's", "limit"] => self.oom_scope = Some(OomScope::Pod),
-            ["clock", "ahead", by] => self.clock_offset_ms = super::world::parse_duration(by)?.as_millis() as i64,
-            ["clock", "behind", by] => self.clock_offset_ms = -(super::world::parse_duration(by)?.as_millis() as i64),
+            ["clock", "ahead", by] => self.clock_offset_ms = parse_duration(by)?.as_millis() as i64,
+            ["clock", "behind", by] => self.clock_offset_ms = -(parse_duration(by)?.as_millis() as i64),
             ["clock", "right"] => self.clock_offset_ms = 0,
             ["restarts"] => {
-                self.steal = RateCounter::default();
+                self.steal_cpu_seconds = RateCounter::default();
                 self.idle_cpu_seconds = RateCounter::default();
                 self.restarted_at = now;
-                self.steal.rate_changed_at = now;
-                self.iowait = RateCounter::default();
+                self.steal_cpu_seconds.rate_changed_at = now;
+                self.iowait_cpu_seconds = RateCounter::default();
                 self.idle_cpu_seconds.set_rate(1.0, now);
             }
             _ => return Ok(false),
@@ -196,23 +199,23 @@ impl SimNodeMetrics {
     }
 
     /// Returns one scrape of etcd's metrics.
-    pub(crate) fn scrape_etcd(&self, is_leader: bool, sent: MonotonicTime) -> EtcdMetrics {
+    pub(crate) fn scrape_etcd(&self, is_leader: bool, sent_at: MonotonicTime) -> EtcdMetrics {
         EtcdMetrics {
-            wal_fsync_duration: self.fsync.at(sent),
-            backend_commit_duration: self.commit.at(sent),
+            wal_fsync_duration: self.fsync.at(sent_at),
+            backend_commit_duration: self.commit.at(sent_at),
             has_leader: Some(!self.leaderless),
             is_leader: Some(is_leader),
-            heartbeat_send_failures: Some(self.late_heartbeats.at(sent).floor()),
-            peer_sent_failures: Some(self.failed_sends.at(sent).floor()),
+            heartbeat_send_failures: Some(self.late_heartbeats.at(sent_at).floor()),
+            peer_sent_failures: Some(self.failed_sends.at(sent_at).floor()),
             received_bytes_by_peer: self
                 .stalled_peer
                 .map(|member| (member, 1_000.0))
                 .into_iter()
-                .chain(self.active_peer.map(|member| (member, sent.0 as f64)))
+                .chain(self.active_peer.map(|member| (member, sent_at.0 as f64)))
                 .collect(),
-            quota_bytes: Some(self.db_used_size_quota_mib.2 * MIB),
-            db_size_bytes: Some(self.db_used_size_quota_mib.1 * MIB),
-            db_in_use_bytes: Some(self.db_used_size_quota_mib.0 * MIB),
+            quota_bytes: Some(self.db_quota_mib * MIB),
+            db_size_bytes: Some(self.db_size_mib * MIB),
+            db_in_use_bytes: Some(self.db_in_use_mib * MIB),
             process_start_time_s: Some(self.etcd_started_at.0 as f64 / 1000.0),
             resident_bytes: self.etcd_resident_mib.map(|mib| mib * MIB),
             ..EtcdMetrics::default()
@@ -220,25 +223,26 @@ impl SimNodeMetrics {
     }
 
     /// Returns one OOM kill from the kernel log.
-    pub(crate) fn oom_kill(&self, process: &str, ago: Duration) -> OomKill {
-        let user = |name: &str, mib: u64, score_adj| MemoryConsumer {
+    pub(crate) fn oom_kill(&self, process: &str, age: Duration) -> OomKill {
+        let consumer = |name: &str, mib: u64, oom_score_adj| MemoryConsumer {
             name: name.to_owned(),
             resident_bytes: mib << 20,
-            oom_score_adj: score_adj,
+            oom_score_adj,
         };
-        let users = vec![user(process, 1_470, 827), user("prometheus", 600, 932), user("kubelet", 110, -450)];
-        let report = self.oom_scope.map(|ran_out| OomReport {
-            scope: ran_out,
-            exhausted_memory_size_bytes: Some(if ran_out == OomScope::Pod { 1_536 << 20 } else { 2_800 << 20 }),
+        let consumers =
+            vec![consumer(process, 1_470, 827), consumer("prometheus", 600, 932), consumer("kubelet", 110, -450)];
+        let kernel_report = self.oom_scope.map(|scope| OomReport {
+            scope,
+            exhausted_memory_size_bytes: Some(if scope == OomScope::Pod { 1_536 << 20 } else { 2_800 << 20 }),
             used_bytes: 2_700 << 20,
-            kill_order: users.clone(),
-            top_consumers: users,
+            kill_order: consumers.clone(),
+            top_consumers: consumers,
         });
-        OomKill { process_name: process.to_owned(), rss_bytes: 1_470 << 20, age: ago, kernel_report: report }
+        OomKill { process_name: process.to_owned(), rss_bytes: 1_470 << 20, age, kernel_report }
     }
 
     /// Returns one sample of the machine's metrics.
-    pub(crate) fn sample_machine_metrics(&self, sent: MonotonicTime) -> MachineMetrics {
+    pub(crate) fn sample_machine_metrics(&self, sent_at: MonotonicTime) -> MachineMetrics {
         let total = self.memory_total_mib << 20;
         MachineMetrics {
             filesystems: vec![FilesystemUsage {
@@ -253,9 +257,9 @@ impl SimNodeMetrics {
                 .observed_boot_at
                 .map_or(self.restarted_at.0 / 1000, |at| (wall_clock_at(at).0 / 1000).unsigned_abs()),
             cpu_times: CpuTimes {
-                idle_s: self.idle_cpu_seconds.at(sent),
-                iowait_s: self.iowait.at(sent),
-                steal_s: self.steal.at(sent),
+                idle_s: self.idle_cpu_seconds.at(sent_at),
+                iowait_s: self.iowait_cpu_seconds.at(sent_at),
+                steal_s: self.steal_cpu_seconds.at(sent_at),
                 ..CpuTimes::default()
             },
             clock_offset_ms: Some(self.clock_offset_ms),

@@ -1,4 +1,5 @@
-//! A simulated node in a scenario: the clauses that change it, and what its probes observe.
+//! A simulated node, and what its probes observe. A scenario (a test script) changes the node with lines of the form
+//! `NODE COMPONENT: clause, clause`, such as `cp1 etcd: no leader`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,7 +13,7 @@ use defib_engine::platform::talos;
 use defib_engine::time::MonotonicTime;
 
 use super::certificates::SimCertificates;
-use super::leases;
+use super::leases::LeaderElectedPod;
 use super::logs::{NodeLogs, last_service_event, parse_back_off, parse_talos_service_state};
 use super::metrics::SimNodeMetrics;
 use super::probe_response::{SimResponse, parse_response};
@@ -21,10 +22,9 @@ use super::world::{RESPONSE_LATENCY, ScenarioWorld, parse_duration, wall_clock_a
 use super::wrong_machine_at_address::MachineIdentityOverrides;
 
 pub(super) struct SimNode {
-    /// From 1, in the configuration's order; also the member's id.
+    /// The node's position in the configuration, starting at 1. Also its initial etcd member ID.
     pub(super) number: u64,
     pub(super) is_unreachable: bool,
-    /// Unreachable from defib only.
     pub(super) is_unreachable_only_from_defib: bool,
     /// The probe kinds that do not get a healthy response.
     pub(super) unhealthy_responses: BTreeMap<ProbeKind, SimResponse>,
@@ -44,7 +44,7 @@ pub(super) struct SimNode {
     has_leader: bool,
     /// The member that it follows while there is a leader.
     followed_leader_number: u64,
-    term: u64,
+    raft_term: u64,
     /// The etcd alarm that it reports, and the member that raised it.
     alarm: Option<(String, u64)>,
     /// The numbers of the members that it no longer lists.
@@ -54,12 +54,12 @@ pub(super) struct SimNode {
     readyz_latency: Duration,
     apiserver_version: String,
     certificates: SimCertificates,
-    learner: bool,
+    is_learner: bool,
     cluster_id: u64,
-    /// The raft index.
     raft_index: u64,
     failing_readyz_checks: Vec<String>,
     is_apiserver_container_running: bool,
+    /// How many API server containers and pods were created so far. Their IDs are derived from these counts.
     apiserver_container_count: u64,
     apiserver_pod_count: u64,
     apiserver_back_off: Option<(Duration, MonotonicTime)>,
@@ -69,13 +69,9 @@ pub(super) struct SimNode {
     oom_kills: Vec<(&'static str, MonotonicTime)>,
     edge_cases: NodeEdgeCases,
     /// Whether kube-vip's container runs. `None` if there is none.
-    kube_vip: Option<bool>,
-    /// Likewise for the other static pods. `starts` counts how often each was started.
-    controller_manager: Option<bool>,
-    scheduler: Option<bool>,
-    controller_and_scheduler_start_counts: [u64; 2],
-    /// When each of them last started or exited.
-    controller_and_scheduler_changed_at: [MonotonicTime; 2],
+    is_kube_vip_running: Option<bool>,
+    controller_manager: LeaderElectedPod,
+    scheduler: LeaderElectedPod,
     /// When its last log line arrived, if the logs have stopped. Time zero means that none ever arrived.
     pub(super) last_log_line_at: Option<MonotonicTime>,
 }
@@ -99,14 +95,14 @@ impl SimNode {
             cluster_api: ClusterApiState::default(),
             has_leader: true,
             followed_leader_number: 1,
-            term: 7,
+            raft_term: 7,
             alarm: None,
             unlisted_member_numbers: BTreeSet::new(),
             extra_voters: 0,
             readyz_latency: RESPONSE_LATENCY,
             apiserver_version: String::new(),
             certificates: SimCertificates::default(),
-            learner: false,
+            is_learner: false,
             cluster_id: 42,
             raft_index: 1_000,
             failing_readyz_checks: Vec::new(),
@@ -117,35 +113,25 @@ impl SimNode {
             logs: NodeLogs::default(),
             oom_kills: Vec::new(),
             edge_cases: NodeEdgeCases::default(),
-            kube_vip: None,
-            controller_manager: Some(true),
-            scheduler: Some(true),
-            controller_and_scheduler_start_counts: [1; 2],
-            controller_and_scheduler_changed_at: [MonotonicTime(0); 2],
+            is_kube_vip_running: None,
+            controller_manager: LeaderElectedPod::RUNNING,
+            scheduler: LeaderElectedPod::RUNNING,
             last_log_line_at: None,
         }
     }
 
-    /// Restores health, but keeps the history: container and pod counts, and the log contents.
+    /// Restores health, but keeps the history: container and pod counts, OOM kills, backoff and metrics.
     pub(super) fn heal(&mut self) {
         self.set_apiserver_container_running(true);
-        let containers = self.apiserver_container_count;
-        let pods = self.apiserver_pod_count;
-        let back_off = self.apiserver_back_off;
-        let term = self.term;
-        let metrics = self.metrics.clone();
-        let name = self.name.clone();
-        let oom_kills = std::mem::take(&mut self.oom_kills);
-        let kubelet_changed_at = self.kubelet_changed_at;
         *self = SimNode {
-            kubelet_changed_at,
-            oom_kills,
-            apiserver_container_count: containers,
-            apiserver_pod_count: pods,
-            apiserver_back_off: back_off,
-            term,
-            metrics,
-            ..SimNode::new(self.number, &name)
+            kubelet_changed_at: self.kubelet_changed_at,
+            oom_kills: std::mem::take(&mut self.oom_kills),
+            apiserver_container_count: self.apiserver_container_count,
+            apiserver_pod_count: self.apiserver_pod_count,
+            apiserver_back_off: self.apiserver_back_off,
+            raft_term: self.raft_term,
+            metrics: self.metrics.clone(),
+            ..SimNode::new(self.number, &self.name)
         };
     }
 
@@ -156,11 +142,11 @@ impl SimNode {
             && self.failing_readyz_checks.is_empty()
     }
 
-    fn set_apiserver_container_running(&mut self, runs: bool) {
-        if runs && !self.is_apiserver_container_running {
+    fn set_apiserver_container_running(&mut self, is_running: bool) {
+        if is_running && !self.is_apiserver_container_running {
             self.apiserver_container_count += 1;
         }
-        self.is_apiserver_container_running = runs;
+        self.is_apiserver_container_running = is_running;
     }
 
     /// Applies a clause. Returns `false` if it is not recognized.
@@ -201,30 +187,19 @@ impl SimNode {
             ("containerd", state) => drop(self.service_states.insert("containerd", parse_talos_service_state(state)?)),
             ("kubelet" | "kernel" | "sends", _) if self.logs.apply_clause(component, clause, now) => {}
             ("kubelet", state) => {
-                // Since when it runs, or when it ended.
                 if (state == "Running") != self.service_states.get("kubelet").is_some_and(|known| known == "Running") {
                     self.kubelet_changed_at = now;
                 }
                 self.service_states.insert("kubelet", parse_talos_service_state(state)?);
             }
             ("talos", _) => self.set_responses_by_prefix("talos.", clause)?,
-            ("etcd", _) => self.apply_etcd(clause, now)?,
-            ("kube-vip", "runs" | "dead") => self.kube_vip = Some(clause == "runs"),
-            ("controller-manager", "runs" | "dead") => {
-                self.controller_and_scheduler_start_counts[0] +=
-                    u64::from(clause == "runs" && self.controller_manager != Some(true));
-                self.controller_manager = Some(clause == "runs");
-                self.controller_and_scheduler_changed_at[0] = now;
-            }
-            ("scheduler", "runs" | "dead") => {
-                self.controller_and_scheduler_start_counts[1] +=
-                    u64::from(clause == "runs" && self.scheduler != Some(true));
-                self.scheduler = Some(clause == "runs");
-                self.controller_and_scheduler_changed_at[1] = now;
-            }
-            ("controller-manager", "is not here") => self.controller_manager = None,
-            ("scheduler", "is not here") => self.scheduler = None,
-            ("apiserver", _) => self.apply_apiserver(clause, now)?,
+            ("etcd", _) => self.apply_etcd_clause(clause, now)?,
+            ("kube-vip", "runs" | "dead") => self.is_kube_vip_running = Some(clause == "runs"),
+            ("controller-manager", "runs" | "dead") => self.controller_manager.set_running(clause == "runs", now),
+            ("scheduler", "runs" | "dead") => self.scheduler.set_running(clause == "runs", now),
+            ("controller-manager", "is not here") => self.controller_manager.is_running = None,
+            ("scheduler", "is not here") => self.scheduler.is_running = None,
+            ("apiserver", _) => self.apply_apiserver_clause(clause, now)?,
             (kind, _) => {
                 let kind =
                     ProbeKind::from_name(kind).ok_or_else(|| format!("no part and no probe is called {component}"))?;
@@ -234,19 +209,18 @@ impl SimNode {
         Ok(true)
     }
 
-    /// Applies a clause about etcd.
-    fn apply_etcd(&mut self, clause: &str, now: MonotonicTime) -> Result<(), String> {
+    fn apply_etcd_clause(&mut self, clause: &str, now: MonotonicTime) -> Result<(), String> {
         match clause {
             "killed" => self.oom_kills.push(("etcd", now)),
             "no leader" => self.has_leader = false,
-            "learner" => self.learner = true,
+            "learner" => self.is_learner = true,
             "of another cluster" => self.cluster_id = 43,
             "leads" => self.followed_leader_number = self.number,
             _ if clause.starts_with("follows cp") => {
                 self.followed_leader_number =
                     clause["follows cp".len()..].parse().map_err(|_| format!("{clause} names no node"))?;
             }
-            "another election" => self.term += 1,
+            "another election" => self.raft_term += 1,
             "alarm NOSPACE" | "alarm CORRUPT" => self.alarm = Some((clause["alarm ".len()..].to_owned(), 1)),
             _ if clause.starts_with("alarm CORRUPT of cp") => {
                 let member = clause["alarm CORRUPT of cp".len()..].parse();
@@ -272,7 +246,7 @@ impl SimNode {
             "well" => {
                 self.set_responses_by_prefix("etcd.", clause)?;
                 self.has_leader = true;
-                self.learner = false;
+                self.is_learner = false;
                 self.cluster_id = 42;
                 self.followed_leader_number = 1;
                 self.alarm = None;
@@ -285,8 +259,7 @@ impl SimNode {
         Ok(())
     }
 
-    /// Applies a clause about the API server.
-    fn apply_apiserver(&mut self, clause: &str, now: MonotonicTime) -> Result<(), String> {
+    fn apply_apiserver_clause(&mut self, clause: &str, now: MonotonicTime) -> Result<(), String> {
         match clause {
             "container dead" => self.set_apiserver_container_running(false),
             "container runs" => self.set_apiserver_container_running(true),
@@ -320,7 +293,7 @@ impl SimNode {
         let configured = listed.map(|node| EtcdMember {
             id: node.member_id,
             name: node.member_name.clone(),
-            is_learner: node.learner,
+            is_learner: node.is_learner,
             peer_urls: peer(node.edge_cases.etcd_peer_address.clone().unwrap_or_else(|| address(node.number))),
             ..EtcdMember::default()
         });
@@ -353,61 +326,66 @@ impl SimNode {
         Ok(())
     }
 
-    pub(super) fn probe_data(&self, kind: ProbeKind, world: &ScenarioWorld, sent: MonotonicTime) -> ProbeData {
+    pub(super) fn probe_data(&self, kind: ProbeKind, world: &ScenarioWorld, sent_at: MonotonicTime) -> ProbeData {
         match kind {
             ProbeKind::NodeServices => self.services_data(),
             ProbeKind::NodeContainers => self.containers_data(),
             ProbeKind::KubeletLog => ProbeData::KubeletLog(KubeletLog {
-                apiserver_back_off: self.apiserver_back_off.map(|(length, logged_at)| CrashLoopBackOff {
-                    wait_duration: length,
-                    first_log_line_age: sent.duration_since(logged_at),
+                apiserver_back_off: self.apiserver_back_off.map(|(wait_duration, logged_at)| CrashLoopBackOff {
+                    wait_duration,
+                    first_log_line_age: sent_at.duration_since(logged_at),
                     last_log_line_age: Duration::from_secs(
-                        sent.duration_since(logged_at).as_secs() % self.logs.back_off_log_interval_s.unwrap_or(10),
+                        sent_at.duration_since(logged_at).as_secs() % self.logs.back_off_log_interval_s.unwrap_or(10),
                     ),
                 }),
-                ..self.logs.kubelet_log(sent)
+                ..self.logs.kubelet_log(sent_at)
             }),
             ProbeKind::KernelLog => {
                 let kill =
-                    |(process, at): &(&str, MonotonicTime)| self.metrics.oom_kill(process, sent.duration_since(*at));
+                    |(process, at): &(&str, MonotonicTime)| self.metrics.oom_kill(process, sent_at.duration_since(*at));
                 let oom_kills = self.oom_kills.iter().map(kill).collect();
-                ProbeData::KernelLog(KernelLog { oom_kills, ..self.logs.kernel_log(sent) })
+                ProbeData::KernelLog(KernelLog { oom_kills, ..self.logs.kernel_log(sent_at) })
             }
             ProbeKind::EtcdStatus => ProbeData::EtcdStatus(EtcdStatus {
                 cluster_id: self.cluster_id,
                 member_id: self.member_id,
-                leader_id: u64::from(self.has_leader && !world.is_quorum_lost)
-                    * world.etcd_leader_id(self.followed_leader_number),
-                raft_term: self.term,
+                leader_id: if self.has_leader && !world.is_quorum_lost {
+                    world.etcd_leader_id(self.followed_leader_number)
+                } else {
+                    0
+                },
+                raft_term: self.raft_term,
                 raft_index: self.raft_index,
                 raft_applied_index: self.raft_index,
-                db_size_bytes: (self.metrics.db_used_size_quota_mib.1 * 1_048_576.0) as u64,
-                db_in_use_bytes: (self.metrics.db_used_size_quota_mib.0 * 1_048_576.0) as u64,
+                db_size_bytes: (self.metrics.db_size_mib * 1_048_576.0) as u64,
+                db_in_use_bytes: (self.metrics.db_in_use_mib * 1_048_576.0) as u64,
                 errors: self.alarm.iter().map(|(alarm, member)| format!("memberID:{member} alarm:{alarm} ")).collect(),
-                is_learner: self.learner,
+                is_learner: self.is_learner,
                 ..EtcdStatus::default()
             }),
             ProbeKind::EtcdReadSerializable | ProbeKind::EtcdReadLinearizable => {
                 ProbeData::EtcdRead { latency: RESPONSE_LATENCY }
             }
-            ProbeKind::Apiserver => self.apiserver_data(world, sent),
+            ProbeKind::Apiserver => self.apiserver_data(world, sent_at),
             ProbeKind::ApiserverVersion => ProbeData::ApiserverVersion(self.apiserver_version.clone()),
             ProbeKind::Vip => ProbeData::Vip(VipStatus { is_ready: true, ..VipStatus::default() }),
             ProbeKind::EtcdMembers => ProbeData::EtcdMembers(self.members(world)),
-            ProbeKind::EtcdNodeLeases => {
-                ProbeData::EtcdNodeLeases(leases::node_leases(world.node_leases_stopped_total_since, sent))
-            }
-            ProbeKind::EtcdLeaders => ProbeData::EtcdLeaders(leader_leases(world, sent)),
+            ProbeKind::EtcdNodeLeases => ProbeData::EtcdNodeLeases(world.node_leases.observe_at(sent_at)),
+            ProbeKind::EtcdLeaders => ProbeData::EtcdLeaders(leader_leases(world, sent_at)),
             ProbeKind::EtcdMetrics => {
-                ProbeData::EtcdMetrics(Box::new(self.metrics.scrape_etcd(self.number == 1, sent)))
+                ProbeData::EtcdMetrics(Box::new(self.metrics.scrape_etcd(self.number == 1, sent_at)))
             }
-            ProbeKind::MachineMetrics => ProbeData::MachineMetrics(Box::new(self.metrics.sample_machine_metrics(sent))),
+            ProbeKind::MachineMetrics => {
+                ProbeData::MachineMetrics(Box::new(self.metrics.sample_machine_metrics(sent_at)))
+            }
             ProbeKind::BootStage => ProbeData::BootStage(BootStage::from_name(&self.stage)),
             ProbeKind::ClusterApi => ProbeData::ClusterApi(self.cluster_api.clone()),
             ProbeKind::MachineIdentity => {
                 ProbeData::MachineIdentity(self.identity_overrides.identity_at_address(&self.name, self.member_id))
             }
-            ProbeKind::Certificates => ProbeData::Certificates(self.certificates.served_certificates(&self.name, sent)),
+            ProbeKind::Certificates => {
+                ProbeData::Certificates(self.certificates.served_certificates(&self.name, sent_at))
+            }
             _ => kind.empty_probe_data(),
         }
     }
@@ -445,9 +423,9 @@ impl SimNode {
             is_running: self.is_apiserver_container_running,
         };
         let static_pods = [
-            ("kube-vip", self.kube_vip, 1),
-            ("kube-controller-manager", self.controller_manager, self.controller_and_scheduler_start_counts[0]),
-            ("kube-scheduler", self.scheduler, self.controller_and_scheduler_start_counts[1]),
+            ("kube-vip", self.is_kube_vip_running, 1),
+            ("kube-controller-manager", self.controller_manager.is_running, self.controller_manager.start_count),
+            ("kube-scheduler", self.scheduler.is_running, self.scheduler.start_count),
         ];
         let mut containers = vec![apiserver.clone()];
         if self.edge_cases.has_old_apiserver_container {
@@ -471,40 +449,36 @@ impl SimNode {
         ProbeData::NodeContainers(containers)
     }
 
-    fn apiserver_data(&self, world: &ScenarioWorld, sent: MonotonicTime) -> ProbeData {
-        let mut failing = self.failing_readyz_checks.clone();
+    fn apiserver_data(&self, world: &ScenarioWorld, sent_at: MonotonicTime) -> ProbeData {
+        let mut failing_checks = self.failing_readyz_checks.clone();
         if world.is_quorum_lost {
-            failing.push("etcd".to_owned());
+            failing_checks.push("etcd".to_owned());
         }
         ProbeData::Apiserver(ApiserverStatus {
-            is_ready: failing.is_empty(),
+            is_ready: failing_checks.is_empty(),
             is_live: !self.edge_cases.fails_apiserver_liveness,
-            failing_checks: failing,
+            failing_checks,
             readyz_latency: self.readyz_latency,
             certificate_sha256: format!("certificate of {}", self.name),
-            certificate_not_after: Some(self.certificates.expires_at(TlsServer::Apiserver, sent)),
+            certificate_not_after: Some(self.certificates.expires_at(TlsServer::Apiserver, sent_at)),
         })
     }
 }
 
-pub(super) fn leader_leases(world: &ScenarioWorld, sent: MonotonicTime) -> LeaderElectionLeases {
+pub(super) fn leader_leases(world: &ScenarioWorld, sent_at: MonotonicTime) -> LeaderElectionLeases {
     let nodes = || world.nodes.values();
+    let lease_age = |node: &SimNode, component: &str, pod: LeaderElectedPod| match node
+        .edge_cases
+        .lease_renewal_stopped_since
+        .get(component)
+    {
+        Some(stopped_at) => Some(sent_at.duration_since(*stopped_at)),
+        None => pod.lease_age(sent_at),
+    };
     LeaderElectionLeases {
-        scheduler_renewal_age: leases::leader_lease_age(
-            nodes().map(|node| {
-                node.edge_cases
-                    .lease_renewal_state("scheduler", (node.scheduler, node.controller_and_scheduler_changed_at[1]))
-            }),
-            sent,
-        ),
-        controller_manager_renewal_age: leases::leader_lease_age(
-            nodes().map(|node| {
-                node.edge_cases.lease_renewal_state(
-                    "controller-manager",
-                    (node.controller_manager, node.controller_and_scheduler_changed_at[0]),
-                )
-            }),
-            sent,
-        ),
+        scheduler_renewal_age: nodes().filter_map(|node| lease_age(node, "scheduler", node.scheduler)).min(),
+        controller_manager_renewal_age: nodes()
+            .filter_map(|node| lease_age(node, "controller-manager", node.controller_manager))
+            .min(),
     }
 }

@@ -13,15 +13,14 @@ pub(crate) enum SimResponse {
     Unauthorized,
     /// The probe itself is stuck: it yields no observation, not even a failure.
     ProbeStuck,
-    /// Two listeners share the address: the right one responds for two seconds, then this one.
+    /// Two listeners share the address: a healthy response and this response alternate every two seconds.
     AlternatesWithHealthy(Box<SimResponse>),
 }
 
 impl SimResponse {
-    /// Returns the response to a probe sent at `sent`.
-    pub(crate) fn for_probe_sent_at(self, sent: MonotonicTime) -> SimResponse {
+    pub(crate) fn for_probe_sent_at(self, sent_at: MonotonicTime) -> SimResponse {
         match self {
-            SimResponse::AlternatesWithHealthy(inner) if sent.0 / 2_000 % 2 == 1 => *inner,
+            SimResponse::AlternatesWithHealthy(inner) if sent_at.0 / 2_000 % 2 == 1 => *inner,
             response => response,
         }
     }
@@ -58,23 +57,20 @@ pub(crate) fn parse_response(text: &str) -> Result<SimResponse, String> {
 /// Parses a certificate failure. `None` if the text describes something else.
 fn parse_tls_failure(text: &str) -> Result<Option<ProbeFailure>, String> {
     let expired = text.strip_prefix("tls ended ").and_then(|text| text.strip_suffix(" before"));
-    let (fault, detail) = match (text, expired, text.strip_prefix("tls of ")) {
-        ("tls", ..) => (TlsFault::Expired(None), "the server certificate has expired".to_owned()),
-        ("tls not yet valid", ..) => {
-            (TlsFault::NotYetValid(None), "the server certificate is not yet valid".to_owned())
-        }
-        ("tls wrong name", ..) => {
-            (TlsFault::NameMismatch, "the server certificate is not valid for this address".to_owned())
-        }
-        (_, Some(ago), _) => {
-            let at = UnixMs(START_UNIX_MS).earlier_by(parse_duration(ago)?);
-            (TlsFault::Expired(Some(at)), "the server certificate has expired".to_owned())
-        }
-        (_, _, Some(name)) => {
-            let detail = format!("the server certificate is signed by unknown CA {name}");
-            (TlsFault::UnknownAuthority(name.to_owned()), detail)
-        }
-        _ => return Ok(None),
+    let (fault, problem) = if text == "tls" {
+        (TlsFault::Expired(None), "has expired".to_owned())
+    } else if text == "tls not yet valid" {
+        (TlsFault::NotYetValid(None), "is not yet valid".to_owned())
+    } else if text == "tls wrong name" {
+        (TlsFault::NameMismatch, "is not valid for this address".to_owned())
+    } else if let Some(age) = expired {
+        let expired_at = UnixMs(START_UNIX_MS).earlier_by(parse_duration(age)?);
+        (TlsFault::Expired(Some(expired_at)), "has expired".to_owned())
+    } else if let Some(name) = text.strip_prefix("tls of ") {
+        (TlsFault::UnknownAuthority(name.to_owned()), format!("is signed by unknown CA {name}"))
+    } else {
+        return Ok(None);
     };
+    let detail = format!("the server certificate {problem}");
     Ok(Some(ProbeFailure::Tls { fault, detail }))
 }

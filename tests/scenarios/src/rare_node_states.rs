@@ -15,12 +15,13 @@ pub(super) struct NodeEdgeCases {
     /// The API server of an older pod still runs.
     pub(super) has_old_apiserver_container: bool,
     pub(super) fails_apiserver_liveness: bool,
-    /// Since when a pod that runs does not renew its lease.
-    lease_renewal_stopped_since: BTreeMap<String, MonotonicTime>,
+    /// When a running pod stopped renewing its leader lease, by component.
+    pub(super) lease_renewal_stopped_since: BTreeMap<String, MonotonicTime>,
 }
 
 impl NodeEdgeCases {
-    /// Applies a clause. Returns `false` if other handlers must see it too.
+    /// Applies one clause of the scenario line `NODE COMPONENT: clause, …`.
+    /// Returns `false` if other handlers must see it too.
     pub(super) fn apply_clause(&mut self, component: &str, clause: &str, now: MonotonicTime) -> bool {
         match (component, clause, clause.split_once(' ')) {
             ("etcd" | "kubelet" | "containerd", "unhealthy", _) => {
@@ -49,14 +50,5 @@ impl NodeEdgeCases {
             }
         }
         true
-    }
-
-    /// Returns whether a pod renews its lease and since when, given whether it runs and since when.
-    pub(super) fn lease_renewal_state(
-        &self,
-        pod: &str,
-        runs: (Option<bool>, MonotonicTime),
-    ) -> (Option<bool>, MonotonicTime) {
-        self.lease_renewal_stopped_since.get(pod).map_or(runs, |since| (Some(false), *since))
     }
 }

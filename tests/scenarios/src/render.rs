@@ -40,13 +40,13 @@ impl VerboseFindingsAndChecks {
     ///
     /// # Errors
     /// The opening comment lists a name that is neither a finding nor a check.
-    pub(crate) fn for_scenario(file: &str, opening: &str) -> Result<VerboseFindingsAndChecks, String> {
+    pub(crate) fn for_scenario(file: &str, opening_comment: &str) -> Result<VerboseFindingsAndChecks, String> {
         let VerboseFindingsAndChecks(known_names) = VerboseFindingsAndChecks::everything();
         let topic = file.split_once('-').map_or("", |(_, topic)| topic);
         let is_prefix =
             |name: &&str| topic.strip_prefix(*name).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'));
         let mut names: BTreeSet<_> = known_names.iter().copied().filter(is_prefix).collect();
-        for (index, line) in opening.lines().enumerate() {
+        for (index, line) in opening_comment.lines().enumerate() {
             let listed = line.strip_prefix(IN_FULL_PREFIX).map(|listed| listed.trim_end_matches('.').split(", "));
             for entry in listed.into_iter().flatten() {
                 let known = known_names.iter().find(|name| **name == entry);
@@ -72,7 +72,7 @@ impl VerboseFindingsAndChecks {
     }
 }
 
-/// `00:31.2 finding  …`: minutes, seconds, tenths.
+/// Formats a line such as `00:31.2 finding  …`: minutes, seconds, tenths.
 pub(crate) fn format_line(at: MonotonicTime, label: &str, text: &str) -> String {
     let tenths = at.0 / 100;
     format!("{:02}:{:02}.{} {label:<8} {text}", tenths / 600, tenths / 10 % 60, tenths % 10)
@@ -81,29 +81,30 @@ pub(crate) fn format_line(at: MonotonicTime, label: &str, text: &str) -> String 
 /// Number of passed check names per line.
 const CHECKS_PER_LINE: usize = 8;
 
-/// Renders a batch: its records, then the outcomes that have no record, then its intents.
+/// Renders a batch: its records, then the outcomes that have no record, then its intents. An intent is the
+/// write-ahead entry of a repair step.
 pub(crate) fn batch_lines(batch: &JournalBatch, at: MonotonicTime, verbose: &VerboseFindingsAndChecks) -> Vec<String> {
     let mut recorded: BTreeSet<&PlaybookStepId> = BTreeSet::new();
     let mut lines = Vec::new();
     for entry in &batch.records {
-        if let JournalRecord::StepEnded { step_id: step, .. } = entry {
-            recorded.insert(step);
+        if let JournalRecord::StepEnded { step_id, .. } = entry {
+            recorded.insert(step_id);
         }
-        lines.extend(record(entry, at, verbose));
+        lines.extend(record_lines(entry, at, verbose));
     }
     for (step, outcome) in batch.step_outcomes.iter().filter(|(step, _)| !recorded.contains(step)) {
         lines.push(format_line(at, "outcome", &format!("{step} {}: {}", outcome.name(), outcome.detail())));
     }
-    lines.extend(batch.step_intents.iter().map(|reserved| format_line(at, "reserved", &intent_text(reserved))));
+    lines.extend(batch.step_intents.iter().map(|intent| format_line(at, "reserved", &intent_text(intent))));
     lines
 }
 
-/// `prod/R-1/2 restart-service kubelet on cp1`.
+/// Returns text such as `prod/R-1/2 restart-service kubelet on cp1`.
 pub(crate) fn intent_text(intent: &StepIntent) -> String {
     format!("{} {} on {}", intent.step_id, intent.action, intent.node)
 }
 
-fn record(record: &JournalRecord, at: MonotonicTime, verbose: &VerboseFindingsAndChecks) -> Vec<String> {
+fn record_lines(record: &JournalRecord, at: MonotonicTime, verbose: &VerboseFindingsAndChecks) -> Vec<String> {
     let single_line = |label: &str, text: String| vec![format_line(at, label, &text)];
     match record {
         JournalRecord::FindingChanged { key, is_open: true, evidence: text, .. } => {
@@ -112,8 +113,8 @@ fn record(record: &JournalRecord, at: MonotonicTime, verbose: &VerboseFindingsAn
         JournalRecord::FindingChanged { key, is_open: false, evidence: text, .. } => {
             single_line("cleared", format!("{key}: {text}"))
         }
-        JournalRecord::IncidentChanged { incident_id: incident, state, text, .. } => {
-            single_line("incident", format!("{incident} {state}: {text}"))
+        JournalRecord::IncidentChanged { incident_id, state, text, .. } => {
+            single_line("incident", format!("{incident_id} {state}: {text}"))
         }
         JournalRecord::BlockerChanged {
             playbook,
@@ -130,51 +131,53 @@ fn record(record: &JournalRecord, at: MonotonicTime, verbose: &VerboseFindingsAn
         JournalRecord::BlockerChanged { playbook, node, check_name: check, is_raised: false, .. } => {
             single_line("lifted", format!("{playbook} {node}: {check}"))
         }
-        JournalRecord::RunAnnounced { run_id: run, playbook, node, text } => {
-            single_line("announce", format!("{run} {playbook} {node}: {text}"))
+        JournalRecord::RunAnnounced { run_id, playbook, node, text } => {
+            single_line("announce", format!("{run_id} {playbook} {node}: {text}"))
         }
         JournalRecord::RunSelected {
-            run_id: run,
-            incident_id: incident,
+            run_id,
+            incident_id,
             playbook,
             node,
-            operator: by,
-            passed_checks: passed,
+            operator,
+            passed_checks,
             is_only_tested_in_simulation: _,
         } => {
-            let incident = incident.as_deref().unwrap_or("no incident");
-            let by = by.as_ref().map_or_else(String::new, |by| format!(", by {by}"));
-            let mut lines = single_line("decision", format!("{run} {playbook} {node} for {incident}{by}"));
-            let (detailed, brief): (Vec<_>, Vec<_>) = passed.iter().partition(|(check, _)| verbose.contains(check));
+            let incident = incident_id.as_deref().unwrap_or("no incident");
+            let operator_suffix = operator.as_ref().map_or_else(String::new, |operator| format!(", by {operator}"));
+            let mut lines =
+                single_line("decision", format!("{run_id} {playbook} {node} for {incident}{operator_suffix}"));
+            let (detailed, brief): (Vec<_>, Vec<_>) =
+                passed_checks.iter().partition(|(check, _)| verbose.contains(check));
             lines.extend(detailed.iter().map(|(check, text)| format!("{:17}{check}: {text}", "")));
             let names: Vec<_> = brief.iter().map(|(check, _)| check.to_string()).collect();
             lines.extend(names.chunks(CHECKS_PER_LINE).map(|names| format!("{:17}{}", "", names.join(", "))));
             lines
         }
-        JournalRecord::PostStepRegression(harm) => single_line("harm", harm.to_string()),
+        JournalRecord::PostStepRegression(regression) => single_line("harm", regression.to_string()),
         JournalRecord::ClusterChanged(change) if verbose.contains(CLUSTER_CHANGES_SELECTOR) => {
             single_line("changed", change.description.clone())
         }
         JournalRecord::ClusterChanged(_) => Vec::new(),
         JournalRecord::RouteChanged { text, .. } => single_line("route", text.clone()),
-        JournalRecord::OperatorCommand { operator: by, command: order } => {
-            single_line("command", format!("{}, by {by}", operator_command_text(order)))
+        JournalRecord::OperatorCommand { operator, command } => {
+            single_line("command", format!("{}, by {operator}", operator_command_text(command)))
         }
-        JournalRecord::RunEnded { run_id: run, outcome: state, text, .. } => {
-            single_line("run", format!("{run} {state}: {text}"))
+        JournalRecord::RunEnded { run_id, outcome, text, .. } => {
+            single_line("run", format!("{run_id} {outcome}: {text}"))
         }
-        JournalRecord::StepEnded { step_id: step, action_description: action, outcome, .. } => {
-            single_line("outcome", format!("{step} {action} {}: {}", outcome.name(), outcome.detail()))
+        JournalRecord::StepEnded { step_id, action_description: action, outcome, .. } => {
+            single_line("outcome", format!("{step_id} {action} {}: {}", outcome.name(), outcome.detail()))
         }
     }
 }
 
-fn operator_command_text(order: &RecordedCommand) -> String {
-    match order {
-        RecordedCommand::Pause { reason, expires_at: until, .. } => format!("pause until {}: {reason}", until.0),
+fn operator_command_text(command: &RecordedCommand) -> String {
+    match command {
+        RecordedCommand::Pause { reason, expires_at, .. } => format!("pause until {}: {reason}", expires_at.0),
         RecordedCommand::Resume => "resume".to_owned(),
         RecordedCommand::Ack { playbook, node } => format!("ack {playbook} {node}"),
-        RecordedCommand::Recover { run_id: run, playbook, node, .. } => format!("recover {run} {playbook} {node}"),
+        RecordedCommand::Recover { run_id, playbook, node, .. } => format!("recover {run_id} {playbook} {node}"),
     }
 }
 
@@ -183,13 +186,13 @@ pub(crate) fn reply_lines(reply: &CommandReply, at: MonotonicTime, verbose: &Ver
     let reply_line = |text: String| vec![format_line(at, "reply", &text)];
     let with_plans = |label: &str, preview: &RecoveryPreview| {
         let mut lines = reply_line(label.to_owned());
-        lines.extend(preview.plans.iter().flat_map(|item| plan(item, verbose)));
+        lines.extend(preview.plans.iter().flat_map(|plan| plan_lines(plan, verbose)));
         lines
     };
     match reply {
         CommandReply::Done(text) => reply_line(format!("done: {text}")),
         CommandReply::Preview(preview) => with_plans("preview", preview),
-        CommandReply::RunStarted { run_id: run } => reply_line(format!("started {run}")),
+        CommandReply::RunStarted { run_id } => reply_line(format!("started {run_id}")),
         CommandReply::Blocked(preview) => with_plans("held", preview),
         CommandReply::PlanChanged(preview) => with_plans("changed", preview),
         CommandReply::NothingToDo(text) => reply_line(format!("nothing: {text}")),
@@ -197,11 +200,13 @@ pub(crate) fn reply_lines(reply: &CommandReply, at: MonotonicTime, verbose: &Ver
     }
 }
 
-fn plan(plan: &RecoveryPlan, verbose: &VerboseFindingsAndChecks) -> Vec<String> {
+fn plan_lines(plan: &RecoveryPlan, verbose: &VerboseFindingsAndChecks) -> Vec<String> {
     let trigger_suffix = plan.trigger_finding.as_ref().map_or_else(String::new, |key| format!(" for {key}"));
-    let would = if plan.has_no_blockers() { "would run" } else { "held" };
-    let mut lines =
-        vec![format!("{:17}{} {} {would}{trigger_suffix}; {}", "", plan.playbook, plan.node, plan.remaining_runs_text)];
+    let verdict = if plan.has_no_blockers() { "would run" } else { "held" };
+    let mut lines = vec![format!(
+        "{:17}{} {} {verdict}{trigger_suffix}; {}",
+        "", plan.playbook, plan.node, plan.remaining_runs_text
+    )];
     lines.extend(
         plan.check_results.blockers.iter().map(|blocker| format!("{:19}{}", "", verbose.blocker_text(blocker))),
     );
@@ -210,8 +215,8 @@ fn plan(plan: &RecoveryPlan, verbose: &VerboseFindingsAndChecks) -> Vec<String> 
 
 /// Renders a step that was started.
 pub(crate) fn step_start_line(step: &StepExecutionPermit, at: MonotonicTime) -> String {
-    let harmless = if step.action().risk_level() == ActionRiskLevel::ReadOnly { " (harmless)" } else { "" };
-    format_line(at, "start", &format!("{} {} on {}{harmless}", step.id(), step.action(), step.node()))
+    let read_only_suffix = if step.action().risk_level() == ActionRiskLevel::ReadOnly { " (harmless)" } else { "" };
+    format_line(at, "start", &format!("{} {} on {}{read_only_suffix}", step.id(), step.action(), step.node()))
 }
 
 /// Renders the plan for restoring etcd, if there is one.
@@ -243,7 +248,7 @@ fn restore_plan_lines(status: &ClusterStatus, at: MonotonicTime) -> Vec<String> 
 }
 
 /// Renders everything that is open, blocked or running, and the outage rules that cannot be evaluated; with `show_all`,
-/// every such rule. A new rule that is unknown in some worlds then changes only the scenarios that are about it.
+/// every such rule. The default keeps a new rule from changing the output of unrelated scenarios.
 pub(crate) fn status_lines(
     status: &ClusterStatus,
     at: MonotonicTime,
@@ -286,9 +291,9 @@ pub(crate) fn status_lines(
             &format!("{} {} {}", proposal.run_id, proposal.playbook, proposal.node),
         ));
     }
-    lines.extend(
-        status.unacknowledged_repair_regression.as_ref().map(|harm| format_line(at, "harm", &harm.to_string())),
-    );
+    if let Some(regression) = &status.unacknowledged_repair_regression {
+        lines.push(format_line(at, "harm", &regression.to_string()));
+    }
     for pause in &status.active_pauses {
         lines.push(format_line(at, "paused", &format!("by {}: {}", pause.paused_by, pause.reason)));
     }

@@ -2,6 +2,9 @@
 //!
 //! It follows the engine's contract like the real driver: after every event it polls until nothing is ready, it
 //! acknowledges every batch in order, and it reports every step's result. It uses no threads, sockets or randomness.
+//!
+//! Before the engine starts a repair step, it writes an *intent* to the journal. The intent is also a *reservation*
+//! against the playbook's rate limit.
 
 mod commands;
 mod reload;
@@ -32,12 +35,12 @@ use super::world::{START_UNIX_MS, ScenarioWorld, parse_duration};
 use super::{credentials, render};
 
 /// Time until a batch is durable.
-const STORE_LATENCY: Duration = Duration::from_millis(5);
+const JOURNAL_WRITE_LATENCY: Duration = Duration::from_millis(5);
 /// A step's duration, unless the scenario says otherwise.
 const STEP_DURATION: Duration = Duration::from_millis(300);
 /// More polls than this at one instant mean that the engine never becomes idle.
 const MAX_POLLS: usize = 1_000;
-/// A scenario's maximum length: one window of the limits, plus a margin.
+/// A scenario's maximum length: one rate limit window, plus a margin.
 const MAX_DURATION: Duration = Duration::from_secs(3 * 3_600);
 
 /// The shipped playbooks, parsed once: parsing takes longer than playing several minutes.
@@ -52,9 +55,9 @@ pub struct ScenarioRunner {
     cluster: ClusterId,
     targets: Vec<(ProbeTarget, ProbeKind)>,
     /// Probe kinds without a credential, which only check whether a port accepts connections.
-    connect_only: Vec<ProbeKind>,
+    connect_only_probes: Vec<ProbeKind>,
     /// There is no credential for etcd itself.
-    etcd_through_talos: bool,
+    queries_etcd_through_talos: bool,
     world: ScenarioWorld,
     fleet_engine: FleetEngine,
     now: MonotonicTime,
@@ -62,24 +65,23 @@ pub struct ScenarioRunner {
     wall_offset_ms: i64,
     schedule: BTreeMap<(MonotonicTime, u64), ScheduledEvent>,
     last_event_id: u64,
-    store: JournalStoreState,
+    journal_state: JournalStoreState,
     /// Batches that an unresponsive store has not acknowledged.
-    unacknowledged: VecDeque<JournalBatch>,
+    unacknowledged_batches: VecDeque<JournalBatch>,
     saved_state: SavedState,
     journal_records: Vec<UnsavedRecord>,
-    intents: BTreeMap<PlaybookStepId, StepIntent>,
+    unfinished_step_intents: BTreeMap<PlaybookStepId, StepIntent>,
     /// When each reservation of the journal was made.
     reserved_at: Vec<MonotonicTime>,
-    /// The intent of every started step that is not harmless.
-    actions: Vec<StepIntent>,
+    started_mutating_steps: Vec<StepIntent>,
     /// The first plan of the last preview.
     previewed_plan_fingerprint: Option<String>,
-    next_step_script: Option<StepScript>,
+    next_step_result: Option<ScriptedStepResult>,
     input_at_next_reservation: Option<String>,
     has_new_reservation: bool,
     reported_would_run_playbooks: BTreeSet<(String, NodeName)>,
     full_text_selection: render::VerboseFindingsAndChecks,
-    lines: Vec<String>,
+    output_lines: Vec<String>,
 }
 
 enum ScheduledEvent {
@@ -90,23 +92,21 @@ enum ScheduledEvent {
 #[derive(Clone, Copy, PartialEq)]
 enum JournalStoreState {
     Healthy,
-    Refuses,
+    RejectsWrites,
     Unresponsive,
 }
 
-/// The scripted result of a step.
-enum StepScript {
+enum ScriptedStepResult {
     Fails(String),
     Refused(String),
     NeverReports,
-    /// The connection breaks before the answer comes.
+    /// The connection breaks before the response arrives.
     ConnectionLost,
     Takes(Duration),
 }
 
 impl ScenarioRunner {
-    /// Creates the runner from the first input line: `cluster prod: cp1 cp2 cp3; vip; canaries 1; act; armed
-    /// restart-kubelet`.
+    /// Creates the runner from the first input line: `cluster prod: cp1 cp2 cp3; vip; act`.
     pub(crate) fn new(text: &str, verbose: render::VerboseFindingsAndChecks) -> Result<ScenarioRunner, String> {
         let rest = text.strip_prefix("cluster ").ok_or("a scenario's first input is `cluster NAME: NODE…; …`")?;
         let (cluster, rest) = rest.split_once(": ").ok_or("a cluster is `cluster NAME: NODE…; …`")?;
@@ -119,12 +119,13 @@ impl ScenarioRunner {
         let ClusterSetup {
             fleet_settings: mut settings,
             cluster_settings,
-            queries_etcd_through_talos: etcd_through_talos,
-            configured_credentials: configured,
-            connect_only_probes: connect_only,
+            queries_etcd_through_talos,
+            configured_credentials,
+            connect_only_probes,
             can_read_api_objects,
         } = setup;
-        let targets = probe_targets(cluster, &cluster_settings, &connect_only, &settings.network_check_addresses);
+        let targets =
+            probe_targets(cluster, &cluster_settings, &connect_only_probes, &settings.network_check_addresses);
         let topology = cluster_settings.topology.clone();
         settings.clusters.insert(cluster.to_owned(), cluster_settings);
         let now = ClockReading { monotonic: MonotonicTime(0), wall: UnixMs(START_UNIX_MS) };
@@ -133,27 +134,27 @@ impl ScenarioRunner {
             settings,
             cluster: cluster.to_owned(),
             targets,
-            connect_only,
-            etcd_through_talos,
-            world: ScenarioWorld::new(&nodes, topology, configured),
+            connect_only_probes,
+            queries_etcd_through_talos,
+            world: ScenarioWorld::new(&nodes, topology, configured_credentials),
             now: now.monotonic,
             wall_offset_ms: 0,
             schedule: BTreeMap::new(),
             last_event_id: 0,
-            store: JournalStoreState::Healthy,
-            unacknowledged: VecDeque::new(),
+            journal_state: JournalStoreState::Healthy,
+            unacknowledged_batches: VecDeque::new(),
             saved_state: SavedState::default(),
             journal_records: Vec::new(),
-            intents: BTreeMap::new(),
+            unfinished_step_intents: BTreeMap::new(),
             reserved_at: Vec::new(),
-            actions: Vec::new(),
+            started_mutating_steps: Vec::new(),
             previewed_plan_fingerprint: None,
-            next_step_script: None,
+            next_step_result: None,
             input_at_next_reservation: None,
             has_new_reservation: false,
             reported_would_run_playbooks: BTreeSet::new(),
             full_text_selection: verbose,
-            lines: Vec::new(),
+            output_lines: Vec::new(),
         };
         runner.world.api_objects.is_readable = can_read_api_objects;
         runner.begin_probing();
@@ -163,12 +164,12 @@ impl ScenarioRunner {
     /// Executes one input line and returns its output.
     pub(crate) fn execute_line(&mut self, text: &str) -> Result<Vec<String>, String> {
         self.execute(text)?;
-        Ok(std::mem::take(&mut self.lines))
+        Ok(std::mem::take(&mut self.output_lines))
     }
 
     /// Fails if something that the scenario prepared has not happened.
     pub(crate) fn check_nothing_pending(&self) -> Result<(), String> {
-        match (&self.next_step_script, &self.input_at_next_reservation) {
+        match (&self.next_step_result, &self.input_at_next_reservation) {
             (Some(_), _) => Err("no step came after `next step`".to_owned()),
             (_, Some(text)) => Err(format!("no reservation came for `{text}`")),
             _ => Ok(()),
@@ -185,9 +186,9 @@ impl ScenarioRunner {
         self.settings.clusters.get(&self.cluster).is_some_and(|cluster| cluster.enabled_probes.contains(&kind))
     }
 
-    /// Returns the intent of every started step that is not harmless.
+    /// Returns the intent of every started step that is not read-only.
     pub fn started_mutating_steps(&self) -> &[StepIntent] {
-        &self.actions
+        &self.started_mutating_steps
     }
 
     fn execute(&mut self, text: &str) -> Result<(), String> {
@@ -210,10 +211,10 @@ impl ScenarioRunner {
             return self.submit_command(command);
         }
         if let Some(reason) = text.strip_prefix("pause file: ") {
-            let pause_file = (reason != "gone").then(|| reason.to_owned());
+            let pause_reason_from_file = (reason != "gone").then(|| reason.to_owned());
             self.fleet_engine.handle_event(
                 EngineEvent::DefibProcessHealth(DefibProcessHealth {
-                    pause_reason_from_file: pause_file,
+                    pause_reason_from_file,
                     ..DefibProcessHealth::default()
                 }),
                 self.clock_reading(),
@@ -223,7 +224,7 @@ impl ScenarioRunner {
         match text {
             "everything is well" => {
                 self.world.heal();
-                self.set_store(JournalStoreState::Healthy);
+                self.set_journal_state(JournalStoreState::Healthy);
             }
             "status" | "status all" => {
                 let show_all = text.ends_with("all");
@@ -231,9 +232,9 @@ impl ScenarioRunner {
                     .fleet_engine
                     .cluster_status(&self.cluster)
                     .map(|status| render::status_lines(status, self.now, show_all, &self.full_text_selection));
-                self.lines.extend(status.unwrap_or_default());
+                self.output_lines.extend(status.unwrap_or_default());
             }
-            "screen" => self.lines.extend(self.status_screen_lines()),
+            "screen" => self.output_lines.extend(self.status_screen_lines()),
             "defib restarts" => {
                 // The host's monotonic clock gives each reservation's age, whatever the wall clock says.
                 for (row, at) in self.saved_state.rate_limit_reservations.iter_mut().zip(&self.reserved_at) {
@@ -245,7 +246,7 @@ impl ScenarioRunner {
                 self.saved_state.rate_limit_reservations.iter_mut().for_each(|row| row.age_at_journal_load = None);
                 self.restart();
             }
-            _ => return self.apply(text),
+            _ => return self.apply_subject_line(text),
         }
         Ok(())
     }
@@ -265,29 +266,32 @@ impl ScenarioRunner {
         Ok(())
     }
 
-    fn apply(&mut self, text: &str) -> Result<(), String> {
+    /// Applies a line of the form `SUBJECT: clause, clause`.
+    fn apply_subject_line(&mut self, text: &str) -> Result<(), String> {
         let (subject, clauses) = text.split_once(": ").ok_or_else(|| format!("unknown words `{text}`"))?;
         match (subject, clauses) {
             ("at the next reservation", _) => self.input_at_next_reservation = Some(clauses.to_owned()),
             ("observer", _) if clauses.starts_with("late ") => {
-                let lag = parse_duration(&clauses["late ".len()..])?;
-                let health = DefibProcessHealth { timer_lag: lag, pause_reason_from_file: None };
+                let timer_lag = parse_duration(&clauses["late ".len()..])?;
+                let health = DefibProcessHealth { timer_lag, pause_reason_from_file: None };
                 self.fleet_engine.handle_event(EngineEvent::DefibProcessHealth(health), self.clock_reading());
             }
-            ("store", "well") => self.set_store(JournalStoreState::Healthy),
-            ("store", "refuses") => self.set_store(JournalStoreState::Refuses),
-            ("store", "silent") => self.set_store(JournalStoreState::Unresponsive),
-            ("next step", "never reports") => self.next_step_script = Some(StepScript::NeverReports),
-            ("next step", "is cut off") => self.next_step_script = Some(StepScript::ConnectionLost),
+            ("store", "well") => self.set_journal_state(JournalStoreState::Healthy),
+            ("store", "refuses") => self.set_journal_state(JournalStoreState::RejectsWrites),
+            ("store", "silent") => self.set_journal_state(JournalStoreState::Unresponsive),
+            ("next step", "never reports") => self.next_step_result = Some(ScriptedStepResult::NeverReports),
+            ("next step", "is cut off") => self.next_step_result = Some(ScriptedStepResult::ConnectionLost),
             ("next step", _) => {
                 let quoted = |verb: &str| clauses.strip_prefix(verb)?.strip_prefix(" \"")?.strip_suffix('"');
-                self.next_step_script =
-                    Some(match (quoted("fails"), quoted("is refused"), clauses.strip_prefix("takes ")) {
-                        (Some(reason), ..) => StepScript::Fails(reason.to_owned()),
-                        (_, Some(reason), _) => StepScript::Refused(reason.to_owned()),
-                        (.., Some(time)) => StepScript::Takes(parse_duration(time)?),
-                        _ => return Err(format!("no step can `{clauses}`")),
-                    });
+                self.next_step_result = Some(if let Some(reason) = quoted("fails") {
+                    ScriptedStepResult::Fails(reason.to_owned())
+                } else if let Some(reason) = quoted("is refused") {
+                    ScriptedStepResult::Refused(reason.to_owned())
+                } else if let Some(time) = clauses.strip_prefix("takes ") {
+                    ScriptedStepResult::Takes(parse_duration(time)?)
+                } else {
+                    return Err(format!("no step can `{clauses}`"));
+                });
             }
             (node, "a held connection ends") => {
                 let (name, kind) = node.split_once(' ').ok_or_else(|| format!("of which probe of `{node}`?"))?;
@@ -318,8 +322,8 @@ impl ScenarioRunner {
             while let Some(entry) = self.schedule.first_entry().filter(|entry| entry.key().0 <= self.now) {
                 match entry.remove() {
                     ScheduledEvent::ProbeDue(target, kind) => {
-                        let took = self.send_probe(target.clone(), kind);
-                        self.schedule_in(kind.interval().max(took), ScheduledEvent::ProbeDue(target, kind));
+                        let latency = self.send_probe(target.clone(), kind);
+                        self.schedule_in(kind.interval().max(latency), ScheduledEvent::ProbeDue(target, kind));
                     }
                     ScheduledEvent::Deliver(event) => self.fleet_engine.handle_event(event, self.clock_reading()),
                 }
@@ -334,11 +338,10 @@ impl ScenarioRunner {
         for _ in 0..MAX_POLLS {
             let Some(output) = self.fleet_engine.poll(self.clock_reading()) else {
                 self.report_would_run();
-                return if std::mem::take(&mut self.has_new_reservation) {
-                    self.inject_at_reservation()
-                } else {
-                    Ok(())
-                };
+                if std::mem::take(&mut self.has_new_reservation) {
+                    self.inject_at_reservation()?;
+                }
+                return Ok(());
             };
             self.apply_output(output);
         }
@@ -357,7 +360,7 @@ impl ScenarioRunner {
 
     fn apply_output(&mut self, output: PollOutput) {
         if let Some(batch) = output.journal_batch {
-            self.lines.extend(render::batch_lines(&batch, self.now, &self.full_text_selection));
+            self.output_lines.extend(render::batch_lines(&batch, self.now, &self.full_text_selection));
             self.has_new_reservation |= !batch.step_intents.is_empty();
             self.store_batch(batch);
         }
@@ -371,53 +374,67 @@ impl ScenarioRunner {
             if let CommandReply::Preview(preview) = &reply {
                 self.previewed_plan_fingerprint = preview.plans.first().map(|plan| plan.fingerprint.clone());
             }
-            self.lines.extend(render::reply_lines(&reply, self.now, &self.full_text_selection));
+            self.output_lines.extend(render::reply_lines(&reply, self.now, &self.full_text_selection));
         }
     }
 
     /// Sends a probe now, and returns its duration.
     fn send_probe(&mut self, target: ProbeTarget, kind: ProbeKind) -> Duration {
-        let relayed =
-            self.etcd_through_talos && kind.spec().config_requirement == ProbeConfigPrerequisite::EtcdOrTalosCredential;
-        let Some((outcome, took)) = self.world.probe_outcome_and_latency(&target, kind, self.now, relayed) else {
+        let through_talos = self.queries_etcd_through_talos
+            && kind.spec().config_requirement == ProbeConfigPrerequisite::EtcdOrTalosCredential;
+        let Some((outcome, latency)) = self.world.probe_outcome_and_latency(&target, kind, self.now, through_talos)
+        else {
             return Duration::ZERO;
         };
-        let outcome = if self.connect_only.contains(&kind) { credentials::port_only_outcome(outcome) } else { outcome };
-        let path = match self.world.load_balancer_port.filter(|_| kind == ProbeKind::Vip) {
-            _ if relayed => ProbeAccessRoute::TalosApi,
-            Some(port) => ProbeAccessRoute::LoadBalancer(port),
-            None => kind.spec().access_route,
+        let outcome =
+            if self.connect_only_probes.contains(&kind) { credentials::port_only_outcome(outcome) } else { outcome };
+        let access_route = if through_talos {
+            ProbeAccessRoute::TalosApi
+        } else if let (ProbeKind::Vip, Some(port)) = (kind, self.world.load_balancer_port) {
+            ProbeAccessRoute::LoadBalancer(port)
+        } else {
+            kind.spec().access_route
         };
-        let observation = Observation { target, path, kind, sent_at: self.now, finished_at: self.now + took, outcome };
-        self.schedule_in(took, ScheduledEvent::Deliver(EngineEvent::ProbeCompleted(observation)));
-        took
+        let observation = Observation {
+            target,
+            path: access_route,
+            kind,
+            sent_at: self.now,
+            finished_at: self.now + latency,
+            outcome,
+        };
+        self.schedule_in(latency, ScheduledEvent::Deliver(EngineEvent::ProbeCompleted(observation)));
+        latency
     }
 
     fn start_step(&mut self, step: &StepExecutionPermit) {
-        self.lines.push(render::step_start_line(step, self.now));
-        self.actions.extend(
-            self.intents.get(step.id()).filter(|intent| intent.action_class != ActionRiskLevel::ReadOnly).cloned(),
+        self.output_lines.push(render::step_start_line(step, self.now));
+        self.started_mutating_steps.extend(
+            self.unfinished_step_intents
+                .get(step.id())
+                .filter(|intent| intent.action_class != ActionRiskLevel::ReadOnly)
+                .cloned(),
         );
-        let harmless = step.action().risk_level() == ActionRiskLevel::ReadOnly;
-        let script = if harmless { None } else { self.next_step_script.take() };
-        let (after, outcome) = match script {
+        let is_read_only = step.action().risk_level() == ActionRiskLevel::ReadOnly;
+        let scripted_result = if is_read_only { None } else { self.next_step_result.take() };
+        let (after, outcome) = match scripted_result {
             None => (STEP_DURATION, StepOutcome::Done("succeeded".to_owned())),
-            Some(StepScript::Takes(time)) => (time, StepOutcome::Done("succeeded".to_owned())),
-            Some(StepScript::Fails(reason)) => (STEP_DURATION, StepOutcome::Failed(reason)),
-            Some(StepScript::Refused(reason)) => (STEP_DURATION, StepOutcome::Refused(reason)),
-            Some(StepScript::ConnectionLost) => {
+            Some(ScriptedStepResult::Takes(time)) => (time, StepOutcome::Done("succeeded".to_owned())),
+            Some(ScriptedStepResult::Fails(reason)) => (STEP_DURATION, StepOutcome::Failed(reason)),
+            Some(ScriptedStepResult::Refused(reason)) => (STEP_DURATION, StepOutcome::Refused(reason)),
+            Some(ScriptedStepResult::ConnectionLost) => {
                 (STEP_DURATION, StepOutcome::Unknown("no definite response: connection reset".to_owned()))
             }
-            Some(StepScript::NeverReports) => return,
+            Some(ScriptedStepResult::NeverReports) => return,
         };
         let event = EngineEvent::StepEnded { cluster: step.cluster().clone(), step_id: step.id().clone(), outcome };
         self.schedule_in(after, ScheduledEvent::Deliver(event));
     }
 
     fn store_batch(&mut self, batch: JournalBatch) {
-        match self.store {
-            JournalStoreState::Unresponsive => self.unacknowledged.push_back(batch),
-            JournalStoreState::Refuses => self.acknowledge_batch(&batch, Err("the disk is full".to_owned())),
+        match self.journal_state {
+            JournalStoreState::Unresponsive => self.unacknowledged_batches.push_back(batch),
+            JournalStoreState::RejectsWrites => self.acknowledge_batch(&batch, Err("the disk is full".to_owned())),
             JournalStoreState::Healthy => {
                 self.persist(&batch);
                 self.acknowledge_batch(&batch, Ok(()));
@@ -425,16 +442,16 @@ impl ScenarioRunner {
         }
     }
 
-    fn set_store(&mut self, store: JournalStoreState) {
-        self.store = store;
-        if store != JournalStoreState::Unresponsive {
-            std::mem::take(&mut self.unacknowledged).into_iter().for_each(|batch| self.store_batch(batch));
+    fn set_journal_state(&mut self, journal_state: JournalStoreState) {
+        self.journal_state = journal_state;
+        if journal_state != JournalStoreState::Unresponsive {
+            std::mem::take(&mut self.unacknowledged_batches).into_iter().for_each(|batch| self.store_batch(batch));
         }
     }
 
     fn acknowledge_batch(&mut self, batch: &JournalBatch, result: Result<(), String>) {
         let event = EngineEvent::JournalBatchStored { cluster: batch.cluster.clone(), batch_id: batch.id, result };
-        self.schedule_in(STORE_LATENCY, ScheduledEvent::Deliver(event));
+        self.schedule_in(JOURNAL_WRITE_LATENCY, ScheduledEvent::Deliver(event));
     }
 
     /// Stores what the journal keeps for the next process.
@@ -445,11 +462,11 @@ impl ScenarioRunner {
             restore::apply_record(&mut self.saved_state, &row, None);
             self.journal_records.push(row);
             match record {
-                JournalRecord::IncidentChanged { incident_id: incident, .. } => {
-                    raise_counter(&mut self.saved_state.last_incident_number, batch, number(incident))
+                JournalRecord::IncidentChanged { incident_id, .. } => {
+                    raise_counter(&mut self.saved_state.last_incident_number, batch, number(incident_id))
                 }
-                JournalRecord::RunSelected { run_id: run, .. } | JournalRecord::RunAnnounced { run_id: run, .. } => {
-                    raise_counter(&mut self.saved_state.last_run_number, batch, number(run))
+                JournalRecord::RunSelected { run_id, .. } | JournalRecord::RunAnnounced { run_id, .. } => {
+                    raise_counter(&mut self.saved_state.last_run_number, batch, number(run_id))
                 }
                 JournalRecord::RouteChanged { route, .. } => {
                     drop(self.saved_state.api_routes.insert(batch.cluster.clone(), route.clone()))
@@ -458,25 +475,29 @@ impl ScenarioRunner {
             }
         }
         for intent in &batch.step_intents {
-            self.intents.insert(intent.step_id.clone(), intent.clone());
+            self.unfinished_step_intents.insert(intent.step_id.clone(), intent.clone());
             self.reserved_at.push(self.now);
             self.saved_state.rate_limit_reservations.push(restore::to_reservation(intent, None));
         }
         restore::apply_outcomes(&mut self.saved_state, batch);
         for (step, _) in &batch.step_outcomes {
-            self.intents.remove(step);
+            self.unfinished_step_intents.remove(step);
         }
     }
 
     /// Kills the process, dropping everything in flight to it, and starts a new one on the same journal.
     fn restart(&mut self) {
         self.schedule.clear();
-        self.unacknowledged.clear();
+        self.unacknowledged_batches.clear();
         self.reported_would_run_playbooks.clear();
-        self.lines.push(render::format_line(self.now, "restart", "defib is another process, on the same journal"));
-        for intent in std::mem::take(&mut self.intents).into_values() {
+        self.output_lines.push(render::format_line(
+            self.now,
+            "restart",
+            "defib is another process, on the same journal",
+        ));
+        for intent in std::mem::take(&mut self.unfinished_step_intents).into_values() {
             let text = format!("{}: outcome unknown; counts against the rate limit", render::intent_text(&intent));
-            self.lines.push(render::format_line(self.now, "journal", &text));
+            self.output_lines.push(render::format_line(self.now, "journal", &text));
         }
         self.fleet_engine = FleetEngine::restore(&self.settings, &self.saved_state, self.clock_reading());
         self.begin_probing();
@@ -498,18 +519,19 @@ impl ScenarioRunner {
         ClockReading { monotonic: self.now, wall: UnixMs(START_UNIX_MS + mono_ms + self.wall_offset_ms) }
     }
 
-    /// In mode observe, reports each playbook that would run, once for as long as it would.
+    /// In observe mode, reports each playbook at the moment it would start to run.
     fn report_would_run(&mut self) {
         if self.settings.mode != OperatingMode::Observe {
             return;
         }
         let Some(status) = self.fleet_engine.cluster_status(&self.cluster) else { return };
-        let would = status.playbook_decisions.iter().filter(|decision| decision.would_run_if_permitted());
-        let would: BTreeSet<_> = would.map(|decision| (decision.playbook.clone(), decision.node.clone())).collect();
-        for (playbook, node) in would.difference(&self.reported_would_run_playbooks) {
-            self.lines.push(render::format_line(self.now, "would", &format!("{playbook} {node}")));
+        let would_run = status.playbook_decisions.iter().filter(|decision| decision.would_run_if_permitted());
+        let would_run: BTreeSet<_> =
+            would_run.map(|decision| (decision.playbook.clone(), decision.node.clone())).collect();
+        for (playbook, node) in would_run.difference(&self.reported_would_run_playbooks) {
+            self.output_lines.push(render::format_line(self.now, "would", &format!("{playbook} {node}")));
         }
-        self.reported_would_run_playbooks = would;
+        self.reported_would_run_playbooks = would_run;
     }
 }
 
@@ -518,11 +540,11 @@ fn raise_counter(numbers: &mut BTreeMap<ClusterId, u64>, batch: &JournalBatch, n
     *known = number.max(*known);
 }
 
-/// Every probe that the configuration gives a source for.
+/// Returns every configured probe with its target.
 fn probe_targets(
     cluster: &str,
     settings: &ClusterSettings,
-    connect_only: &[ProbeKind],
+    connect_only_probes: &[ProbeKind],
     network_checks: &[String],
 ) -> Vec<(ProbeTarget, ProbeKind)> {
     let cluster = cluster.to_owned();
@@ -533,6 +555,6 @@ fn probe_targets(
     let exists = |(target, kind): &(ProbeTarget, ProbeKind)| {
         settings.topology.has_probe_target(target.node().map(String::as_str), *kind)
     };
-    let probes = settings.enabled_probes.iter().chain(connect_only).flat_map(targets_of).filter(exists);
+    let probes = settings.enabled_probes.iter().chain(connect_only_probes).flat_map(targets_of).filter(exists);
     probes.chain(network_checks).collect()
 }

@@ -1,4 +1,4 @@
-//! The simulated workers of a scenario: `node1` to `node6`, whose leases `node leases` counts.
+//! The simulated workers of a scenario: `node1` to `node6`. A *lost* worker is NotReady or has a stale lease.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,6 +7,8 @@ use defib_engine::observation::{
     NodeLeases, OomKill, VmState, VmStopInitiator, WorkerNode, WorkerPool, WorkerTalosReport, WorkerVm,
 };
 use defib_engine::time::MonotonicTime;
+
+use super::leases::SimNodeLeases;
 
 const MIB: u64 = 1024 * 1024;
 const VERSION: &str = "v1.34.4";
@@ -26,25 +28,18 @@ struct SimWorker {
 }
 
 impl SimWorkers {
-    /// `cp1 node: NotReady`, or `Ready`.
+    /// Applies the scenario line `cp1 node: NotReady` or `Ready`. Returns `false` if it is not recognized.
     pub(super) fn apply_control_plane_clause(&mut self, name: &str, clause: &str) -> bool {
         self.control_plane_ready.insert(name.to_owned(), clause == "Ready");
         ["Ready", "NotReady"].contains(&clause)
     }
 
-    /// `worker NAME: clause`.
+    /// Applies the scenario line `worker NAME: clause`. Returns `false` if it is not recognized.
     pub(super) fn apply_worker_clause(&mut self, name: &str, clause: &str, now: MonotonicTime) -> Result<bool, String> {
         let state = self.workers.entry(name.to_owned()).or_default();
         let number = |token: &str| token.parse::<u64>().map_err(|_| format!("`{token}` is no number"));
-        let WorkerNode {
-            is_lost: lost,
-            readiness_change_count: changes,
-            kubelet_version: version,
-            talos_report: machine,
-            vm,
-            ..
-        } = &mut state.worker;
-        let default_machine = WorkerTalosReport {
+        let WorkerNode { is_lost, readiness_change_count, kubelet_version, talos_report, vm, .. } = &mut state.worker;
+        let default_report = WorkerTalosReport {
             memory_total_bytes: 2_048 * MIB,
             memory_available_bytes: 1_024 * MIB,
             uptime: Duration::MAX,
@@ -53,9 +48,11 @@ impl SimWorkers {
         let default_vm = WorkerVm { id: 201, host: "pve1".to_owned(), ..WorkerVm::default() };
         match clause.split(' ').collect::<Vec<_>>()[..] {
             [token @ ("lost" | "back")] => {
-                (*lost, *changes, state.readiness_changed_at) = (token == "lost", *changes + 1, now)
+                *is_lost = token == "lost";
+                *readiness_change_count += 1;
+                state.readiness_changed_at = now;
             }
-            ["kubelet", tag] => *version = Some(tag.to_owned()),
+            ["kubelet", tag] => *kubelet_version = Some(tag.to_owned()),
             ["on", host] => vm.get_or_insert(default_vm).host = host.to_owned(),
             ["vm", "waits", percent, "%"] => vm.get_or_insert(default_vm).pressure_cpu_percent = percent.parse().ok(),
             ["vm", "killed"] | ["vm", "stopped", "by", _] => {
@@ -64,58 +61,59 @@ impl SimWorkers {
                 vm.state = VmState::Stopped;
                 vm.stopped_by = by.or(Some(VmStopInitiator::Guest));
             }
-            ["rebooted"] => machine.get_or_insert(default_machine).uptime = Duration::ZERO,
-            ["status", "version", now] => {
-                let versions = &mut machine.get_or_insert(default_machine).node_status_resource_version_range;
-                let now = number(now)?;
-                *versions = Some((versions.map_or(now, |(first, _)| first), now));
+            ["rebooted"] => talos_report.get_or_insert(default_report).uptime = Duration::ZERO,
+            ["status", "version", version] => {
+                let versions = &mut talos_report.get_or_insert(default_report).node_status_resource_version_range;
+                let latest = number(version)?;
+                *versions = Some((versions.map_or(latest, |(first, _)| first), latest));
             }
             [mib, "MiB", "available"] => {
-                machine.get_or_insert(default_machine).memory_available_bytes = number(mib)? * MIB
+                talos_report.get_or_insert(default_report).memory_available_bytes = number(mib)? * MIB
             }
-            ["oom-kills", process] => {
-                machine.get_or_insert(default_machine);
-                state.last_oom_kill = Some((process.to_owned(), now));
+            ["oom-kills", process_name] => {
+                talos_report.get_or_insert(default_report);
+                state.last_oom_kill = Some((process_name.to_owned(), now));
             }
             _ => return Ok(false),
         }
         Ok(true)
     }
 
-    /// The tuple holds the number of stopped leases, the total, and the time they stopped.
     pub(super) fn probe_data<'a>(
         &self,
         control_planes: impl Iterator<Item = &'a String>,
-        (stopped, total, since): (u64, u64, MonotonicTime),
-        sent: MonotonicTime,
+        node_leases: SimNodeLeases,
+        sent_at: MonotonicTime,
     ) -> WorkerPool {
-        let leases = super::leases::node_leases((stopped, total, since), sent);
-        let unresponsive = if leases.have_most_leases_stopped() { 0 } else { leases.stale_lease_count };
+        let total = node_leases.total_count;
+        let leases = node_leases.observe_at(sent_at);
+        let stale_lease_count = if leases.have_most_leases_stopped() { 0 } else { leases.stale_lease_count };
         let worker_at = |number: u64| {
             let name = format!("node{number}");
             let state = self.workers.get(&name);
-            let mut worker = state.map(|state| state.snapshot(sent)).unwrap_or_default();
-            if number > total - unresponsive {
-                let changed_ago = sent.duration_since(since).saturating_sub(NodeLeases::STALE_AFTER);
+            let mut worker = state.map(|state| state.snapshot(sent_at)).unwrap_or_default();
+            if number > total - stale_lease_count {
+                let last_readiness_change_age =
+                    sent_at.duration_since(node_leases.stopped_at).saturating_sub(NodeLeases::STALE_AFTER);
                 worker = WorkerNode {
                     is_lost: true,
                     readiness_change_count: worker.readiness_change_count + 1,
-                    last_readiness_change_age: changed_ago,
+                    last_readiness_change_age,
                     ..worker
                 };
             }
-            let remembered = worker.is_lost
+            let is_or_was_recently_lost = worker.is_lost
                 || worker.readiness_change_count > 0
                     && worker.last_readiness_change_age < WorkerPool::READINESS_HISTORY_WINDOW;
-            remembered.then(|| WorkerNode { name, address: Some(format!("192.0.2.2{number}")), ..worker })
+            is_or_was_recently_lost.then(|| WorkerNode { name, address: Some(format!("192.0.2.2{number}")), ..worker })
         };
-        let troubled: Vec<WorkerNode> = (1..=total).filter_map(worker_at).collect();
-        let lost = troubled.iter().filter(|worker| worker.is_lost).count() as u64;
+        let unhealthy_workers: Vec<WorkerNode> = (1..=total).filter_map(worker_at).collect();
+        let lost_count = unhealthy_workers.iter().filter(|worker| worker.is_lost).count() as u64;
         let is_ready = |name: &String| (name.clone(), self.control_plane_ready.get(name) != Some(&false));
         WorkerPool {
             total_count: Some(total),
-            lost_count: lost,
-            unhealthy_workers: troubled,
+            lost_count,
+            unhealthy_workers,
             healthy_kubelet_versions: vec![VERSION.to_owned()],
             control_plane_readiness: control_planes.map(is_ready).collect(),
         }
@@ -123,15 +121,17 @@ impl SimWorkers {
 }
 
 impl SimWorker {
-    fn snapshot(&self, sent: MonotonicTime) -> WorkerNode {
+    fn snapshot(&self, sent_at: MonotonicTime) -> WorkerNode {
         let mut worker = WorkerNode {
-            last_readiness_change_age: sent.duration_since(self.readiness_changed_at),
+            last_readiness_change_age: sent_at.duration_since(self.readiness_changed_at),
             ..self.worker.clone()
         };
-        if let Some((machine, (process, at))) = worker.talos_report.as_mut().zip(self.last_oom_kill.clone()) {
-            machine.oom_kills.push(OomKill {
-                process_name: process,
-                age: sent.duration_since(at),
+        if let Some(talos_report) = &mut worker.talos_report
+            && let Some((process_name, at)) = self.last_oom_kill.clone()
+        {
+            talos_report.oom_kills.push(OomKill {
+                process_name,
+                age: sent_at.duration_since(at),
                 ..OomKill::default()
             });
         }

@@ -1,4 +1,5 @@
-//! The state of a scenario: a table of probe responses, set by the scenario's clauses and read by probes.
+//! The simulated cluster of a scenario (a test script): a table of probe responses, which the script sets with lines
+//! of the form `SUBJECT: clause, clause`.
 //!
 //! Nothing is derived: a scenario states everything that an observer would see. Only latency is modelled (2 ms, or the
 //! deadline for a timeout), not the consequences of a response.
@@ -17,6 +18,7 @@ use defib_engine::time::{MonotonicTime, UnixMs};
 use super::api_objects::SimApiObjects;
 use super::credentials::{self, CREDENTIAL_NAMES, CredentialSet};
 use super::hypervisor::SimHypervisors;
+use super::leases::SimNodeLeases;
 use super::node::SimNode;
 use super::probe_response::{SimResponse, parse_response};
 use super::workers::SimWorkers;
@@ -41,13 +43,12 @@ pub(crate) struct ScenarioWorld {
     pub(super) load_balancer_port: Option<u16>,
     network_checks: SimResponse,
     pub(super) is_quorum_lost: bool,
-    /// The number of stopped node leases, the total that were being renewed, and when they stopped.
-    pub(super) node_leases_stopped_total_since: (u64, u64, MonotonicTime),
+    pub(super) node_leases: SimNodeLeases,
     workers: SimWorkers,
     pub(super) api_objects: SimApiObjects,
     is_defib_isolated: bool,
-    /// The node that holds the VIP, and whether its API server is ready.
-    vip_holder: (NodeName, bool),
+    vip_holder: NodeName,
+    is_vip_holder_ready: bool,
     credentials: Vec<CredentialInfo>,
     /// The credentials that defib has in this run.
     pub(super) held_credentials: CredentialSet,
@@ -70,11 +71,12 @@ impl ScenarioWorld {
             load_balancer_port: None,
             network_checks: SimResponse::Healthy,
             is_quorum_lost: false,
-            node_leases_stopped_total_since: (0, 6, MonotonicTime(0)),
+            node_leases: SimNodeLeases { stopped_count: 0, total_count: 6, stopped_at: MonotonicTime(0) },
             workers: SimWorkers::default(),
             api_objects: SimApiObjects::default(),
             is_defib_isolated: false,
-            vip_holder: (nodes.iter().find(|node| topology.runs_apiserver(node)).cloned().unwrap_or_default(), true),
+            vip_holder: nodes.iter().find(|node| topology.runs_apiserver(node)).cloned().unwrap_or_default(),
+            is_vip_holder_ready: true,
             topology,
             credentials: credentials::initial_credentials(&held_credentials),
             held_credentials,
@@ -84,10 +86,14 @@ impl ScenarioWorld {
     }
 
     pub(crate) fn heal(&mut self) {
-        (self.vip, self.network_checks, self.is_quorum_lost, self.is_defib_isolated) =
-            (SimResponse::Healthy, SimResponse::Healthy, false, false);
-        (self.vip_holder.1, self.credentials) = (true, credentials::initial_credentials(&self.held_credentials));
-        (self.node_leases_stopped_total_since.0, self.workers) = (0, SimWorkers::default());
+        self.vip = SimResponse::Healthy;
+        self.network_checks = SimResponse::Healthy;
+        self.is_quorum_lost = false;
+        self.is_defib_isolated = false;
+        self.is_vip_holder_ready = true;
+        self.credentials = credentials::initial_credentials(&self.held_credentials);
+        self.node_leases.stopped_count = 0;
+        self.workers = SimWorkers::default();
         let nodes: Vec<NodeName> = self.nodes.keys().cloned().collect();
         self.hypervisors = SimHypervisors::new(&nodes);
         self.nodes.values_mut().for_each(SimNode::heal);
@@ -100,12 +106,11 @@ impl ScenarioWorld {
         let quoted = if subject.ends_with(" kernel") { Some(0) } else { clauses.find("says ") };
         let (plain, quoted) = clauses.split_at(quoted.unwrap_or(clauses.len()));
         for clause in plain.split(',').chain([quoted]).map(str::trim).filter(|clause| !clause.is_empty()) {
-            let known = match subject.split_once(' ') {
-                None => self.set_cluster_wide(subject, clause, now)?,
-                Some(("node", "leases")) => self.set_cluster_wide(subject, clause, now)?,
+            let is_recognized = match subject.split_once(' ') {
+                None | Some(("node", "leases")) => self.set_cluster_wide(subject, clause, now)?,
                 Some(("our", "snapshots")) => self.set_snapshots(clause, now)?,
                 Some(("our", "safety nets")) => self.set_defib_subsystem_health(clause),
-                Some(("our", purpose)) => self.set_credential(purpose, clause, now)?,
+                Some(("our", target_service)) => self.set_credential(target_service, clause, now)?,
                 Some(("worker", name)) => self.workers.apply_worker_clause(name, clause, now)?,
                 Some((node, "node")) => self.workers.apply_control_plane_clause(node, clause),
                 Some((host, "host")) => self.hypervisors.apply_host_clause(host, clause)?,
@@ -118,7 +123,7 @@ impl ScenarioWorld {
                     node.apply_clause(component, clause, now)?
                 }
             };
-            if !known {
+            if !is_recognized {
                 return Err(format!("{subject} does not know the words `{clause}`"));
             }
         }
@@ -129,17 +134,18 @@ impl ScenarioWorld {
     fn set_cluster_wide(&mut self, subject: &str, clause: &str, now: MonotonicTime) -> Result<bool, String> {
         match (subject, clause) {
             ("vip", _) if clause.starts_with("held by ") => {
-                self.vip_holder.0 = clause["held by ".len()..].to_owned();
+                self.vip_holder = clause["held by ".len()..].to_owned();
             }
             ("vip", "load balancer") => self.load_balancer_port = Some(8_443),
-            ("vip", "not ready" | "ready") => self.vip_holder.1 = clause == "ready",
+            ("vip", "not ready" | "ready") => self.is_vip_holder_ready = clause == "ready",
             ("vip", _) => self.vip = parse_response(clause)?,
             ("canaries", _) => self.network_checks = parse_response(clause)?,
             ("quorum", "lost" | "well") => self.is_quorum_lost = clause == "lost",
-            ("node leases", "move") => self.node_leases_stopped_total_since.0 = 0,
+            ("node leases", "move") => self.node_leases.stopped_count = 0,
             ("node leases", _) => {
                 let stopped = clause.strip_suffix(" of 6 stop").and_then(|count| count.parse().ok());
-                self.node_leases_stopped_total_since = (stopped.ok_or("node leases `move`, or `4 of 6 stop`")?, 6, now);
+                self.node_leases.stopped_count = stopped.ok_or("node leases `move`, or `4 of 6 stop`")?;
+                self.node_leases.stopped_at = now;
             }
             ("observer", "cut off" | "connected") => self.is_defib_isolated = clause == "cut off",
             ("quorum" | "observer", _) => return Ok(false),
@@ -172,28 +178,29 @@ impl ScenarioWorld {
         true
     }
 
-    /// Returns the log facts, as if the receiver had listened from the start.
-    fn log_facts(&self, sent: MonotonicTime) -> ShippedLogs {
-        let silence = |(name, node): (&NodeName, &SimNode)| {
-            let last = node.last_log_line_at.unwrap_or(sent);
-            (last > MonotonicTime(0)).then(|| (name.clone(), sent.duration_since(last)))
+    /// Returns what the nodes have sent to defib's log receiver, which listens from the start of the scenario.
+    fn shipped_logs(&self, sent_at: MonotonicTime) -> ShippedLogs {
+        let last_line_age = |(name, node): (&NodeName, &SimNode)| {
+            let last = node.last_log_line_at.unwrap_or(sent_at);
+            (last > MonotonicTime(0)).then(|| (name.clone(), sent_at.duration_since(last)))
         };
         let kernel_log =
-            |(name, node): (&NodeName, &SimNode)| Some((name.clone(), node.logs.forwarded_kernel_log(sent)?));
-        let kernel = self.nodes.iter().filter_map(kernel_log).collect();
+            |(name, node): (&NodeName, &SimNode)| Some((name.clone(), node.logs.forwarded_kernel_log(sent_at)?));
+        let unverified_kernel_logs = self.nodes.iter().filter_map(kernel_log).collect();
         ShippedLogs {
-            listening_duration: sent.duration_since(MonotonicTime(0)),
-            last_line_age: self.nodes.iter().filter_map(silence).collect(),
-            unverified_kernel_logs: kernel,
+            listening_duration: sent_at.duration_since(MonotonicTime(0)),
+            last_line_age: self.nodes.iter().filter_map(last_line_age).collect(),
+            unverified_kernel_logs,
         }
     }
 
-    fn set_credential(&mut self, purpose: &str, clause: &str, now: MonotonicTime) -> Result<bool, String> {
-        if !CREDENTIAL_NAMES.contains(&purpose) {
-            return Err(format!("we have no credential for {purpose}"));
+    fn set_credential(&mut self, target_service: &str, clause: &str, now: MonotonicTime) -> Result<bool, String> {
+        if !CREDENTIAL_NAMES.contains(&target_service) {
+            return Err(format!("we have no credential for {target_service}"));
         }
         // Ignore clauses about a credential that this run does not have.
-        let Some(credential) = self.credentials.iter_mut().find(|candidate| candidate.target_service == purpose) else {
+        let Some(credential) = self.credentials.iter_mut().find(|candidate| candidate.target_service == target_service)
+        else {
             return Ok(true);
         };
         match clause.split(' ').collect::<Vec<_>>().as_slice() {
@@ -213,18 +220,17 @@ impl ScenarioWorld {
         Ok(true)
     }
 
-    /// Returns the outcome and latency of a probe sent at `sent`, or `None` if it never returns. With `relayed`, etcd
-    /// is queried through Talos.
+    /// Returns `None` if the probe never completes. With `through_talos`, etcd is queried through the Talos API.
     pub(crate) fn probe_outcome_and_latency(
         &self,
         target: &ProbeTarget,
         kind: ProbeKind,
-        sent: MonotonicTime,
-        relayed: bool,
+        sent_at: MonotonicTime,
+        through_talos: bool,
     ) -> Option<(ProbeOutcome, Duration)> {
         let unreachable = self.is_defib_isolated
             || target.node().is_some_and(|node| self.nodes.get(node).is_none_or(|n| n.is_unreachable));
-        let answer = match target {
+        let response = match target {
             _ if kind == ProbeKind::ControlPlaneObjects && self.api_objects.lacks_apiserver(self) => {
                 SimResponse::Fails(ProbeFailure::ConnectionRefused)
             }
@@ -235,29 +241,29 @@ impl ScenarioWorld {
                 self.hypervisors.host_response(node)
             }
             ProbeTarget::Node(_, node) if kind == ProbeKind::ClusterApi && !self.is_defib_isolated => {
-                self.node_answer(node, kind)
+                self.node_response(node, kind)
             }
             _ if unreachable => SimResponse::Fails(ProbeFailure::Timeout(TimeoutStage::Connect)),
             ProbeTarget::Vip(_) => self.vip.clone(),
             ProbeTarget::NetworkCheck(_) => self.network_checks.clone(),
-            ProbeTarget::Node(_, node) if relayed => {
+            ProbeTarget::Node(_, node) if through_talos => {
                 let etcd_running = self
                     .nodes
                     .get(node)
                     .and_then(|node_state| node_state.service_states.get("etcd"))
                     .is_some_and(|state| state == "Running");
                 credentials::etcd_response_through_talos(
-                    self.node_answer(node, ProbeKind::NodeServices),
-                    self.node_answer(node, kind),
+                    self.node_response(node, ProbeKind::NodeServices),
+                    self.node_response(node, kind),
                     etcd_running,
                 )
             }
-            ProbeTarget::Node(_, node) => self.node_answer(node, kind),
+            ProbeTarget::Node(_, node) => self.node_response(node, kind),
         };
-        Some(match answer.for_probe_sent_at(sent) {
+        Some(match response.for_probe_sent_at(sent_at) {
             SimResponse::ProbeStuck => return None,
             SimResponse::Healthy | SimResponse::AlternatesWithHealthy(_) => {
-                (ProbeOutcome::Healthy(self.facts(target, kind, sent)), RESPONSE_LATENCY)
+                (ProbeOutcome::Healthy(self.probe_data(target, kind, sent_at)), RESPONSE_LATENCY)
             }
             SimResponse::Unauthorized => {
                 (ProbeOutcome::Unknown(UnknownStateCause::Unauthorized("401".to_owned())), RESPONSE_LATENCY)
@@ -279,18 +285,18 @@ impl ScenarioWorld {
 
     /// Returns the leader's member id. Members do not follow a machine that is gone.
     pub(super) fn etcd_leader_id(&self, followed: u64) -> u64 {
-        let living = || {
+        let live_members = || {
             self.etcd_nodes()
                 .filter(|node| !node.is_unreachable || node.is_unreachable_only_from_defib)
                 .map(|node| node.number)
         };
-        living().find(|number| *number == followed).or(living().next()).unwrap_or(followed)
+        live_members().find(|number| *number == followed).or(live_members().next()).unwrap_or(followed)
     }
 
-    fn node_answer(&self, node: &NodeName, kind: ProbeKind) -> SimResponse {
+    fn node_response(&self, node: &NodeName, kind: ProbeKind) -> SimResponse {
         let configured = self.nodes.get(node).and_then(|node| node.unhealthy_responses.get(&kind)).cloned();
         match configured {
-            Some(answer) => answer,
+            Some(response) => response,
             None if self.is_quorum_lost && QUORUM_READS.contains(&kind) => {
                 SimResponse::Fails(ProbeFailure::Timeout(TimeoutStage::Response))
             }
@@ -298,34 +304,31 @@ impl ScenarioWorld {
         }
     }
 
-    fn facts(&self, target: &ProbeTarget, kind: ProbeKind, sent: MonotonicTime) -> ProbeData {
+    fn probe_data(&self, target: &ProbeTarget, kind: ProbeKind, sent_at: MonotonicTime) -> ProbeData {
         let node = target.node().and_then(|node| self.nodes.get(node));
         if let (ProbeTarget::Node(_, name), ProbeConfigPrerequisite::Hypervisor) =
             (target, kind.spec().config_requirement)
         {
             return self.hypervisors.probe_data(name, kind);
         }
-        match (target, node) {
+        match (target, kind) {
             (ProbeTarget::Vip(_), _) => ProbeData::Vip(VipStatus {
-                is_ready: self.vip_holder.1,
-                certificate_sha256: format!("certificate of {}", self.vip_holder.0),
+                is_ready: self.is_vip_holder_ready,
+                certificate_sha256: format!("certificate of {}", self.vip_holder),
                 ..VipStatus::default()
             }),
-            (ProbeTarget::WholeCluster(_), _) if kind == ProbeKind::Logs => ProbeData::Logs(self.log_facts(sent)),
-            (ProbeTarget::WholeCluster(_), _) if kind == ProbeKind::Workers => ProbeData::Workers(
-                self.workers.probe_data(self.nodes.keys(), self.node_leases_stopped_total_since, sent),
-            ),
-            (ProbeTarget::WholeCluster(_), _) if kind == ProbeKind::Snapshots => {
-                ProbeData::Snapshots(self.snapshots.clone())
-            }
-            (ProbeTarget::WholeCluster(_), _) if kind == ProbeKind::SafetyNets => {
-                ProbeData::SafetyNets(self.defib_subsystem_health.clone())
-            }
-            (ProbeTarget::WholeCluster(_), _) if kind == ProbeKind::EtcdWorkloads => kind.empty_probe_data(),
-            _ if kind == ProbeKind::ControlPlaneObjects => self.api_objects.probe_data(self, sent),
-            (ProbeTarget::WholeCluster(_), _) => ProbeData::Credentials(self.credentials.clone()),
-            (_, Some(node)) => node.probe_data(kind, self, sent),
-            (_, None) => ProbeData::Canary,
+            (_, ProbeKind::ControlPlaneObjects) => self.api_objects.probe_data(self, sent_at),
+            (ProbeTarget::WholeCluster(_), _) => match kind {
+                ProbeKind::Logs => ProbeData::Logs(self.shipped_logs(sent_at)),
+                ProbeKind::Workers => {
+                    ProbeData::Workers(self.workers.probe_data(self.nodes.keys(), self.node_leases, sent_at))
+                }
+                ProbeKind::Snapshots => ProbeData::Snapshots(self.snapshots.clone()),
+                ProbeKind::SafetyNets => ProbeData::SafetyNets(self.defib_subsystem_health.clone()),
+                ProbeKind::EtcdWorkloads => kind.empty_probe_data(),
+                _ => ProbeData::Credentials(self.credentials.clone()),
+            },
+            _ => node.map_or(ProbeData::Canary, |node| node.probe_data(kind, self, sent_at)),
         }
     }
 }
@@ -335,11 +338,11 @@ pub(crate) fn wall_clock_at(now: MonotonicTime) -> UnixMs {
 }
 
 fn fresh_snapshots(now: MonotonicTime) -> SnapshotStatus {
-    let newest = Some(SnapshotInfo { taken_at: wall_clock_at(now), size_bytes: 40_000_000 });
-    SnapshotStatus { interval: Duration::from_secs(6 * 3_600), newest_snapshot: newest, last_error: None }
+    let newest_snapshot = Some(SnapshotInfo { taken_at: wall_clock_at(now), size_bytes: 40_000_000 });
+    SnapshotStatus { interval: Duration::from_secs(6 * 3_600), newest_snapshot, last_error: None }
 }
 
-/// `30s`, `2m40s`.
+/// Parses a duration such as `30s` or `2m40s`.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     humantime::parse_duration(text).map_err(|error| format!("`{text}` is no duration: {error}"))
 }

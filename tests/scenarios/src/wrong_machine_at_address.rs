@@ -5,7 +5,6 @@ use defib_engine::observation::MachineIdentity;
 /// Overrides of the identity reported at a node's address.
 #[derive(Default)]
 pub(crate) struct MachineIdentityOverrides {
-    /// The host name of the machine that answers.
     responding_host_name: Option<String>,
     certificate_common_name: Option<String>,
     reported_etcd_member_id: Option<u64>,
@@ -13,7 +12,7 @@ pub(crate) struct MachineIdentityOverrides {
 }
 
 impl MachineIdentityOverrides {
-    /// Applies a clause. Returns `false` if the clause is not recognized.
+    /// Applies the scenario line `NODE address: clause`. Returns `false` if the clause is not recognized.
     pub(crate) fn apply_clause(&mut self, clause: &str) -> Result<bool, String> {
         if clause == "its own" {
             *self = MachineIdentityOverrides::default();
@@ -31,15 +30,15 @@ impl MachineIdentityOverrides {
         Ok(true)
     }
 
-    /// Returns the identity reported at the address of node `name`, whose etcd member is `member_id`.
-    pub(crate) fn identity_at_address(&self, name: &str, member_id: u64) -> MachineIdentity {
+    /// Returns the identity reported at the address of node `name`, given its real etcd member ID.
+    pub(crate) fn identity_at_address(&self, name: &str, etcd_member_id: u64) -> MachineIdentity {
         let host_name = self.responding_host_name.as_deref().unwrap_or(name).to_owned();
-        let certificate_name = self.certificate_common_name.as_ref().unwrap_or(&host_name).clone();
-        let member_id = Some(self.reported_etcd_member_id.unwrap_or(member_id));
+        let certificate_common_name = self.certificate_common_name.as_ref().unwrap_or(&host_name).clone();
+        let etcd_member_id = Some(self.reported_etcd_member_id.unwrap_or(etcd_member_id));
         MachineIdentity {
             host_name,
-            certificate_common_name: certificate_name,
-            etcd_member_id: member_id,
+            certificate_common_name,
+            etcd_member_id,
             holds_vip: self.holds_vip,
             firmware_uuid: None,
         }

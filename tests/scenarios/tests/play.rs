@@ -1,6 +1,6 @@
-//! `make play`: the events, the status screen and the actions of a case file outside the repository.
+//! Tests `make play`, which runs a scripted outage and prints its events, the status screen and the repairs.
 
-#![expect(clippy::unwrap_used, reason = "a test says what went wrong by panicking")]
+#![expect(clippy::unwrap_used, reason = "tests report failures by panicking")]
 
 use std::process::Command;
 
@@ -39,10 +39,10 @@ fn a_file_that_names_a_mode_keeps_it() {
 #[test]
 fn the_screen_has_the_commands_for_the_clusters_credentials() {
     let (_, with_talos, _) = run_scenario_file(&HUNG_API_SERVER_SCENARIO.replace("canaries 1", "observe"));
-    let (_, without, _) =
+    let (_, without_talos, _) =
         run_scenario_file(&HUNG_API_SERVER_SCENARIO.replace("canaries 1", "credentials kubernetes etcd"));
     assert!(with_talos.contains("talosctl -n 192.0.2.2"), "{with_talos}");
-    assert!(without.contains("crictl") && !without.contains("talosctl"), "{without}");
+    assert!(without_talos.contains("crictl") && !without_talos.contains("talosctl"), "{without_talos}");
 }
 
 #[test]

@@ -60,8 +60,8 @@ fn scenario_must_state_its_purpose() {
 
 #[test]
 fn missing_input_is_reported_at_the_last_line() {
-    let without = "line 3: it ends without an input line: one begins with `> `";
-    assert_eq!(run_scenario_file("", "# A purpose.\n\n# And no more.\n"), Err(without.to_owned()));
+    let expected = "line 3: it ends without an input line: one begins with `> `";
+    assert_eq!(run_scenario_file("", "# A purpose.\n\n# And no more.\n"), Err(expected.to_owned()));
     let text = "# A mistake.\n\n> cluster prod: cp1\n> next step: never reports\n> run 1s\n";
     assert_eq!(run_scenario_file("", text), Err("line 5: it ends here, and no step came after `next step`".to_owned()));
 }
@@ -86,8 +86,8 @@ fn difference(expected: &str, actual: &str) -> String {
     let expected: Vec<_> = expected.lines().collect();
     let actual: Vec<_> = actual.lines().collect();
     let common_prefix = expected.iter().zip(&actual).take_while(|(a, b)| a == b).count();
-    let tail = expected.iter().rev().zip(actual.iter().rev()).take_while(|(a, b)| a == b).count();
-    let tail = tail.min(expected.len() - common_prefix).min(actual.len() - common_prefix);
+    let common_suffix = expected.iter().rev().zip(actual.iter().rev()).take_while(|(a, b)| a == b).count();
+    let common_suffix = common_suffix.min(expected.len() - common_prefix).min(actual.len() - common_prefix);
     let mut text = format!("  line {}:\n", common_prefix + 1);
     let mut show = |sign: char, lines: &[&str]| {
         for line in lines {
@@ -95,7 +95,7 @@ fn difference(expected: &str, actual: &str) -> String {
         }
     };
     show(' ', &expected[common_prefix.saturating_sub(CONTEXT_LINES)..common_prefix]);
-    show('-', &expected[common_prefix..expected.len() - tail]);
-    show('+', &actual[common_prefix..actual.len() - tail]);
+    show('-', &expected[common_prefix..expected.len() - common_suffix]);
+    show('+', &actual[common_prefix..actual.len() - common_suffix]);
     text
 }

@@ -1,4 +1,4 @@
-//! `defib-play FILE`, behind `make play`: plays one case or scenario, and prints its events and the status screen.
+//! `defib-play FILE` (`make play`): runs one scripted outage, and prints its events and the final status screen.
 
 #![expect(clippy::print_stderr, reason = "this program reports to a terminal")]
 
@@ -6,7 +6,7 @@ use std::io::{ErrorKind, Write};
 use std::path::Path;
 use std::process::ExitCode;
 
-/// A case has a few kilobytes.
+/// A typical script is a few kilobytes.
 const MAX_FILE_BYTES: u64 = 1024 * 1024;
 
 fn main() -> ExitCode {
@@ -25,12 +25,12 @@ fn main() -> ExitCode {
 }
 
 fn run_scenario(file: &Path) -> Result<(), String> {
-    let in_file = |error: &dyn std::fmt::Display| format!("{}: {error}", file.display());
+    let file_error = |error: &dyn std::fmt::Display| format!("{}: {error}", file.display());
     let bytes =
-        defib_system::input_file::read_with_size_limit(file, MAX_FILE_BYTES).map_err(|error| in_file(&error))?;
-    let text = String::from_utf8(bytes).map_err(|error| in_file(&error))?;
+        defib_system::input_file::read_with_size_limit(file, MAX_FILE_BYTES).map_err(|error| file_error(&error))?;
+    let text = String::from_utf8(bytes).map_err(|error| file_error(&error))?;
     let lines =
-        defib_scenarios::play_to_transcript(text.trim_start_matches('\u{feff}')).map_err(|error| in_file(&error))?;
+        defib_scenarios::play_to_transcript(text.trim_start_matches('\u{feff}')).map_err(|error| file_error(&error))?;
     match writeln!(std::io::stdout(), "{}", lines.join("\n")) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(format!("cannot write the output: {error}")),
         _ => Ok(()),

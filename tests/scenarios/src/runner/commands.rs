@@ -1,4 +1,4 @@
-//! The input lines that begin with `ask`: an operator's commands.
+//! Executes the scenario lines that begin with `ask`, which simulate an operator's commands.
 
 use defib_engine::interface::command::{OperatorCommand, OperatorCommandPayload, RecoveryRequest};
 use defib_engine::interface::event::EngineEvent;
@@ -10,7 +10,7 @@ impl ScenarioRunner {
     pub(super) fn submit_command(&mut self, text: &str) -> Result<(), String> {
         let cluster = self.cluster.clone();
         let (verb, rest) = text.split_once(' ').unwrap_or((text, ""));
-        let request = match verb {
+        let action = match verb {
             "pause" => {
                 let (time, reason) = rest.split_once(' ').unwrap_or((rest, ""));
                 OperatorCommandPayload::Pause {
@@ -34,8 +34,7 @@ impl ScenarioRunner {
             _ => return Err(format!("nobody can ask `{verb}`")),
         };
         self.last_event_id += 1;
-        let command =
-            OperatorCommand { request_id: self.last_event_id, requested_by: "kim@ops".to_owned(), action: request };
+        let command = OperatorCommand { request_id: self.last_event_id, requested_by: "kim@ops".to_owned(), action };
         self.fleet_engine.handle_event(EngineEvent::CommandReceived(command), self.clock_reading());
         self.poll_engine_until_idle()
     }

@@ -1,4 +1,4 @@
-//! `defib reloads: …`: the same process with other settings.
+//! Executes the scenario line `defib reloads: …`, which changes the settings without a restart.
 
 use std::collections::BTreeSet;
 
@@ -8,30 +8,30 @@ use defib_engine::interface::settings::OperatingMode;
 use super::ScenarioRunner;
 
 impl ScenarioRunner {
-    /// Reconfigures the running process: `observe`, `ask` or `act`, `armed NAME…`, `other addresses`, or `without the
-    /// cluster` until the next reload.
+    /// Reconfigures the running process. Each `; `-separated clause sets the mode (`observe`, `ask`, `act`), allows
+    /// playbooks (`armed NAME…`), changes the node addresses, or removes the cluster until the next reload.
     pub(super) fn reload(&mut self, clauses: &str) -> Result<(), String> {
-        let id = self.cluster.clone();
+        let cluster_id = self.cluster.clone();
         let now = self.clock_reading();
         let mut readdressed_clusters = BTreeSet::new();
-        let mut removed = false;
+        let mut is_cluster_removed = false;
         for clause in clauses.split("; ") {
             match clause.split(' ').collect::<Vec<_>>().as_slice() {
                 ["observe"] => self.settings.mode = OperatingMode::Observe,
                 ["ask"] => self.settings.mode = OperatingMode::Ask,
                 ["act"] => self.settings.mode = OperatingMode::Act,
                 ["armed", names @ ..] => {
-                    let cluster = self.settings.clusters.entry(id.clone()).or_default();
+                    let cluster = self.settings.clusters.entry(cluster_id.clone()).or_default();
                     cluster.disallowed_playbook_reasons.clear();
                     cluster.allowed_playbooks = names.iter().map(ToString::to_string).collect();
                 }
-                ["other", "addresses"] => drop(readdressed_clusters.insert(id.clone())),
-                ["without", "the", "cluster"] => removed = true,
+                ["other", "addresses"] => drop(readdressed_clusters.insert(cluster_id.clone())),
+                ["without", "the", "cluster"] => is_cluster_removed = true,
                 _ => return Err(format!("a reload knows no `{clause}`")),
             }
         }
         let mut settings = self.settings.clone();
-        settings.clusters.retain(|_, _| !removed);
+        settings.clusters.retain(|_, _| !is_cluster_removed);
         self.fleet_engine.reconfigure(&settings, (&SavedState::default(), now), &readdressed_clusters, now);
         self.poll_engine_until_idle()
     }

@@ -1,4 +1,4 @@
-//! Parses the clauses of a scenario's first line into settings.
+//! Parses the clauses of a scenario's first line into settings, as in `cluster prod: cp1 cp2 cp3; vip; act`.
 
 use std::time::Duration;
 
@@ -48,7 +48,9 @@ impl ClusterSetup {
             ["vip-provider", "kube-vip"] => cluster_settings.vip_provider = Some(VipProvider::KubeVip),
             ["logs"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::Logs)),
             ["snapshots"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::Snapshots)),
+            // defib checks the health of its own subsystems, such as alerting.
             ["safety", "nets"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::SafetyNets)),
+            // The configuration lists the playbook, but does not allow it to run.
             ["in", "vain", name] => {
                 cluster_settings.disallowed_playbook_reasons.push(format!("defib will not run {name} automatically"))
             }
@@ -126,11 +128,11 @@ fn apply_topology_clause(settings: &mut ClusterSettings, words: &[&str]) -> Opti
             settings.topology.distribution = Some(settings.platform);
         }
         ["datastore", keyword] => settings.topology.datastore = Some(Datastore::from_keyword(keyword)?),
-        ["external", "etcd", machines @ ..] => {
+        ["external", "etcd", etcd_nodes @ ..] => {
             settings.topology.datastore = Some(Datastore::Etcd);
             for node in &settings.nodes {
-                let is_machine = machines.contains(&node.as_str());
-                let roles = if is_machine { NodeRoles::EtcdOnly } else { NodeRoles::ApiserverOnly };
+                let runs_etcd = etcd_nodes.contains(&node.as_str());
+                let roles = if runs_etcd { NodeRoles::EtcdOnly } else { NodeRoles::ApiserverOnly };
                 settings.topology.node_roles.insert(node.clone(), roles);
             }
         }
@@ -151,12 +153,12 @@ fn parse_window(day: &str, from: &str, to: &str, scope: &str) -> Result<Maintena
     if start_min >= end_min {
         return Err(invalid());
     }
-    let mut days = [false; 7];
+    let mut start_weekdays = [false; 7];
     let names = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
     let day_index = names.iter().position(|name| *name == day).ok_or_else(invalid)?;
-    days[day_index] = true;
+    start_weekdays[day_index] = true;
     Ok(MaintenanceWindow {
-        start_weekdays: days,
+        start_weekdays,
         start_time_of_day: Duration::from_secs(start_min * 60),
         duration: Duration::from_secs((end_min - start_min) * 60),
         utc_offset_minutes: 0,

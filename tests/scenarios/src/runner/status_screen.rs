@@ -16,10 +16,10 @@ const VIP: &str = "192.0.2.100:6443";
 impl ScenarioRunner {
     /// Returns the lines of the status screen, each with the prefix `| `.
     pub(crate) fn status_screen_lines(&self) -> Vec<String> {
-        let watched = self.build_watched_cluster();
+        let cluster_info = self.build_cluster_info();
         let state = api::build_cluster_state(
             ClusterStateContext::without_daemon(
-                watched.context_for_output_text(self.settings.mode),
+                cluster_info.context_for_output_text(self.settings.mode),
                 self.clock_reading(),
             ),
             self.status(),
@@ -36,16 +36,16 @@ impl ScenarioRunner {
         lines.iter().flat_map(|line| line.split('\n')).map(|line| format!("| {line}")).collect()
     }
 
-    /// What a configuration would say about the cluster.
-    fn build_watched_cluster(&self) -> MonitoredClusterInfo {
+    /// Builds the cluster description that the daemon would derive from its configuration file.
+    fn build_cluster_info(&self) -> MonitoredClusterInfo {
         let settings = self.settings.clusters.get(&self.cluster).cloned().unwrap_or_default();
         let addresses: Vec<String> = (1..=settings.nodes.len()).map(|number| format!("192.0.2.{number}")).collect();
         let has_talos = settings
             .enabled_probes
             .iter()
             .any(|kind| kind.spec().config_requirement == ProbeConfigPrerequisite::TalosCredential);
-        let assumed = if has_talos { Platform::Talos } else { Platform::Kubeadm };
-        let platform = settings.topology.distribution.unwrap_or(assumed);
+        let default_platform = if has_talos { Platform::Talos } else { Platform::Kubeadm };
+        let platform = settings.topology.distribution.unwrap_or(default_platform);
         MonitoredClusterInfo {
             environment: ClusterEnvironment { platform, ..ClusterEnvironment::from_settings(&settings) },
             name: self.cluster.clone(),
