@@ -1,7 +1,7 @@
 //! The simulation's test cases.
 //!
 //! Every commit runs the same seeds. With `SEEDS=n`, the clock chooses n seeds instead, defib is killed at every write,
-//! and no guard is disabled.
+//! and no guard (mandatory safety check) is disabled.
 
 use std::ops::Range;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
@@ -14,18 +14,18 @@ use libtest_mimic::{Failed, Trial};
 use crate::simulated_daemon::{CrashPoint, CrashWriteSelector, WriteCrashTiming};
 use crate::statistics::SimulationStats;
 use crate::{
-    MAX_VIOLATION_SEARCH_SEEDS, find_first_violation, report_disabled_guard_result, run_parallel, run_seed,
-    run_seed_with_crash, run_seed_with_recordings, run_seeds,
+    MAX_VIOLATION_SEARCH_SEEDS, SeedOptions, find_first_violation, report_disabled_guard_result, run_parallel,
+    run_seed, run_seeds,
 };
 
 /// Seeds that find a violation when a guard is disabled, and some that once found one with all guards. Changing the
-/// random draws changes these runs; whoever does so must find new seeds.
+/// random draws changes these runs, and requires new seeds. Each comment names the guard and the violation.
 const REGRESSION_SEEDS: [u64; 20] = [
     // authority: an automatic run in observe mode.
     1,
-    // quorum: a step though no member has served for long.
+    // quorum: a step starts long after the last etcd member stopped serving.
     7,
-    // budget: a node again within its cooldown.
+    // budget: a second action on a node within its cooldown.
     8,
     // undisturbed: a machine that an operator stopped is started.
     9,
@@ -34,12 +34,12 @@ const REGRESSION_SEEDS: [u64; 20] = [
     11,
     // service: the only ready API server is taken down.
     16,
-    // two-views: a machine is taken down while all of it works.
+    // two-views: a machine is taken down while it is healthy.
     17,
     // Six steps of playbooks without a delay; with fewer fault kinds to draw from, one for a finding that is no longer
     // observed.
     23,
-    // not-isolated: a step while most machines are hidden.
+    // not-isolated: a step while defib cannot reach most machines.
     59,
     // identity: a kubelet is started at the address of another node.
     90,
@@ -66,14 +66,14 @@ const REGRESSION_SEEDS: [u64; 20] = [
 ];
 /// Seeds that recover (by a reboot and by a kubelet restart), used for crashing at writes.
 const CRASH_SEEDS: [u64; 2] = [49, 29];
-/// This one restarts a kubelet, and nothing else.
+/// A seed whose only action is a kubelet restart.
 const INTERRUPTED_KUBELET_RESTART_SEED: u64 = 29;
 /// defib crashes at one in this many writes. `make nightly` tries every write.
 const CRASH_STRIDE: u64 = 8;
 /// Seeds whose recordings are replayed; the last one's recording starts mid-run.
 const REPLAY_SEEDS: [u64; 9] = [1, 2, 3, 4, 5, 6, 7, 8, 20];
 const DETERMINISM_SEEDS: [u64; 3] = [1, 7, 49];
-/// A test run plays [`SEED_COUNT`] seeds from this one on. No other case uses them.
+/// A test run plays [`SEED_COUNT`] seeds starting here. No other case uses them.
 const FIRST_SEED: u64 = 1_000_000;
 const SEED_COUNT: u64 = 20;
 /// Per guard, the seed from which to search for a violation without it, to keep the test short. Unlisted guards start
@@ -94,12 +94,12 @@ const VIOLATION_SEARCH_START_SEEDS: [(&str, u64); 11] = [
 
 /// Returns all test cases, with `count` clock-chosen seeds or else the fixed ones.
 pub(crate) fn all_trials(count: Option<u64>) -> Vec<Trial> {
-    let first = if count.is_some() { seed_from_clock() } else { FIRST_SEED };
+    let first_seed = if count.is_some() { seed_from_clock() } else { FIRST_SEED };
     let stride = if count.is_some() { 1 } else { CRASH_STRIDE };
-    let chosen = first..first + count.unwrap_or(SEED_COUNT);
+    let seeds = first_seed..first_seed + count.unwrap_or(SEED_COUNT);
     let mut cases = vec![
         Trial::test("seeds::regressions", || check_seeds(&REGRESSION_SEEDS, 0..0)),
-        Trial::test("seeds::chosen", move || check_seeds(&[], chosen)),
+        Trial::test("seeds::chosen", move || check_seeds(&[], seeds)),
         Trial::test("crash::interrupted_restart_is_repaired", check_interrupted_restart_is_repaired),
         Trial::test("replay::recordings_are_reproduced", check_recordings_replay),
         Trial::test("platforms::safety_checks_cover_k3s_restarts", crate::single_process_nodes::check_k3s_restarts),
@@ -107,13 +107,13 @@ pub(crate) fn all_trials(count: Option<u64>) -> Vec<Trial> {
     ];
     cases.extend(CRASH_SEEDS.map(|seed| {
         let name = format!("crash::at_any_write_of_seed_{seed}");
-        Trial::test(name, move || check_crash_at_any_write(seed, first, stride))
+        Trial::test(name, move || check_crash_at_any_write(seed, first_seed, stride))
     }));
     cases.extend(
         DETERMINISM_SEEDS
             .map(|seed| Trial::test(format!("replay::seed_{seed}_is_deterministic"), move || check_determinism(seed))),
     );
-    cases.push(Trial::test("replay::first_chosen_seed_is_deterministic", move || check_determinism(first)));
+    cases.push(Trial::test("replay::first_chosen_seed_is_deterministic", move || check_determinism(first_seed)));
     if count.is_none() {
         let guards = MANDATORY_SAFETY_CHECKS.iter().map(|guard| guard.name);
         cases.extend(guards.map(|name| Trial::test(format!("without::{name}"), move || check_guard_is_needed(name))));
@@ -127,27 +127,27 @@ fn seed_from_clock() -> u64 {
 }
 
 /// Checks that no invariant is violated and that everything is repaired in the end.
-fn check_seeds(regressions: &[u64], chosen: Range<u64>) -> Result<(), Failed> {
+fn check_seeds(regressions: &[u64], seeds: Range<u64>) -> Result<(), Failed> {
     let started = Instant::now();
     println!(
         "{} seeds from {}, and {} that once found something",
-        chosen.end - chosen.start,
-        chosen.start,
+        seeds.end - seeds.start,
+        seeds.start,
         regressions.len()
     );
-    let tally = run_seeds(regressions, chosen, EnabledSafetyGuards::default());
-    tally.print_report(started.elapsed(), &[]);
-    let text = "an invariant was violated, or something was left unrepaired: see above; SEED=n make simulate tells \
-                one's story";
-    if tally.has_passed() { Ok(()) } else { Err(text.into()) }
+    let stats = run_seeds(regressions, seeds, EnabledSafetyGuards::default());
+    stats.print_report(started.elapsed(), &[]);
+    let text = "an invariant was violated, or something was left unrepaired: see above; `SEED=n make simulate` \
+                prints the trace of one seed";
+    if stats.has_passed() { Ok(()) } else { Err(text.into()) }
 }
 
 /// Without this guard, some seed violates an invariant that it does not violate with every guard.
 fn check_guard_is_needed(name: &str) -> Result<(), Failed> {
     let from = VIOLATION_SEARCH_START_SEEDS.iter().find(|(known, _)| *known == name).map_or(1, |(_, from)| *from);
-    let first = EnabledSafetyGuards::all_except(name)
+    let first_violation = EnabledSafetyGuards::all_except(name)
         .and_then(|guards| find_first_violation(guards, from, MAX_VIOLATION_SEARCH_SEEDS).0);
-    report_disabled_guard_result(name, first.as_ref())
+    report_disabled_guard_result(name, first_violation.as_ref())
         .map(|_| ())
         .ok_or_else(|| format!("nothing shows that {name} is needed").into())
 }
@@ -155,9 +155,9 @@ fn check_guard_is_needed(name: &str) -> Result<(), Failed> {
 /// Checks that running a seed twice gives identical traces.
 fn check_determinism(seed: u64) -> Result<(), Failed> {
     let trace = || {
-        let mut tally = SimulationStats { trace: Some(Vec::new()), ..SimulationStats::default() };
-        run_seed(seed, EnabledSafetyGuards::default(), &mut tally, false);
-        tally.trace.unwrap_or_default()
+        let mut stats = SimulationStats { trace: Some(Vec::new()), ..SimulationStats::default() };
+        run_seed(seed, SeedOptions::default(), &mut stats);
+        stats.trace.unwrap_or_default()
     };
     let (first_trace, second_trace) = std::thread::scope(|scope| {
         let handle = scope.spawn(trace);
@@ -166,7 +166,7 @@ fn check_determinism(seed: u64) -> Result<(), Failed> {
     let mismatch = first_trace.iter().zip(&second_trace).find(|(left, right)| left != right);
     if mismatch.is_some() || first_trace.len() != second_trace.len() || first_trace.is_empty() {
         return Err(format!(
-            "SEED={seed} tells {} and {} entries: {mismatch:?}",
+            "SEED={seed} produced traces of {} and {} entries: {mismatch:?}",
             first_trace.len(),
             second_trace.len()
         )
@@ -186,13 +186,8 @@ fn check_recordings_replay() -> Result<(), Failed> {
     let mut all_match = true;
     for seed in REPLAY_SEEDS {
         let dir = tempfile::tempdir()?;
-        run_seed_with_recordings(
-            seed,
-            EnabledSafetyGuards::default(),
-            &mut SimulationStats::default(),
-            false,
-            Some(dir.path()),
-        );
+        let options = SeedOptions { recordings_dir: Some(dir.path()), ..SeedOptions::default() };
+        run_seed(seed, options, &mut SimulationStats::default());
         let entries = std::fs::read_dir(dir.path()).into_iter().flatten().flatten();
         for path in entries.map(|entry| entry.path()) {
             let replayed = Recording::read(&path).map_err(|error| error.to_string()).and_then(|recording| {
@@ -223,26 +218,29 @@ fn check_recordings_replay() -> Result<(), Failed> {
     println!("{files} recordings replayed, {mid_run} from the middle: {actions} actions and {rows} rows are the same");
     if all_match && actions > 0 && mid_run > 0 { Ok(()) } else { Err("see above".into()) }
 }
+
 /// Crashes defib just before and just after every `stride`th write of a run. `offset_seed` selects the offset.
 fn check_crash_at_any_write(seed: u64, offset_seed: u64, stride: u64) -> Result<(), Failed> {
-    let play = |crash, tally: &mut SimulationStats| {
-        run_seed_with_crash(seed, EnabledSafetyGuards::default(), tally, false, None, crash)
-    };
+    let run_with_crash =
+        |crash, stats: &mut SimulationStats| run_seed(seed, SeedOptions { crash, ..SeedOptions::default() }, stats);
     let mut baseline = SimulationStats::default();
-    let writes = play(None, &mut baseline);
+    let writes = run_with_crash(None, &mut baseline);
     let from = offset_seed % stride;
     let crashes = (from..writes).step_by(stride as usize).flat_map(|write| {
-        [WriteCrashTiming::BeforeStored, WriteCrashTiming::StoredUnacknowledged].map(|side| (write, side))
+        [WriteCrashTiming::BeforeStored, WriteCrashTiming::StoredUnacknowledged].map(|timing| (write, timing))
     });
-    let total = run_parallel(crashes, |(write, side), tally| {
-        let mut run_tally = SimulationStats::default();
-        play(Some(CrashPoint::AtJournalWrite(CrashWriteSelector::AfterWrites(write), side)), &mut run_tally);
+    let total = run_parallel(crashes, |(write, timing), stats| {
+        let mut run_stats = SimulationStats::default();
+        run_with_crash(
+            Some(CrashPoint::AtJournalWrite(CrashWriteSelector::AfterWrites(write), timing)),
+            &mut run_stats,
+        );
         let violations =
-            run_tally.violations.iter().map(|(_, at, (name, text))| format!("{name} at {} ms: {text}", at.0));
-        for text in violations.chain(run_tally.recovery_failures.iter().map(|(_, text)| text.clone())) {
-            println!("SEED={seed}, killed {side:?} write {write}: {text}");
+            run_stats.violations.iter().map(|(_, at, (name, text))| format!("{name} at {} ms: {text}", at.0));
+        for text in violations.chain(run_stats.recovery_failures.iter().map(|(_, text)| text.clone())) {
+            println!("SEED={seed}, killed {timing:?} write {write}: {text}");
         }
-        tally.merge(run_tally);
+        stats.merge(run_stats);
     });
     println!(
         "SEED={seed}: killed {} times, at one in {stride} of {writes} writes from {from}; {:?}",
@@ -258,19 +256,13 @@ fn check_crash_at_any_write(seed: u64, offset_seed: u64, stride: u64) -> Result<
 /// disconnected.
 fn check_interrupted_restart_is_repaired() -> Result<(), Failed> {
     for crash in [CrashPoint::AfterStepBeforeOutcome, CrashPoint::DisconnectDuringServiceRestart] {
-        let mut tally = SimulationStats::default();
-        run_seed_with_crash(
-            INTERRUPTED_KUBELET_RESTART_SEED,
-            EnabledSafetyGuards::default(),
-            &mut tally,
-            false,
-            None,
-            Some(crash),
-        );
-        let repairs = tally.run_counts_by_playbook.get("repair").copied().unwrap_or_default();
+        let mut stats = SimulationStats::default();
+        let options = SeedOptions { crash: Some(crash), ..SeedOptions::default() };
+        run_seed(INTERRUPTED_KUBELET_RESTART_SEED, options, &mut stats);
+        let repairs = stats.run_counts_by_playbook.get("repair").copied().unwrap_or_default();
         println!("SEED={INTERRUPTED_KUBELET_RESTART_SEED}: a restart lost its caller ({crash:?}): {repairs} repairs");
-        if repairs != 1 || !tally.has_passed() {
-            return Err(format!("{crash:?}: {:?} {:?}", tally.violations, tally.recovery_failures).into());
+        if repairs != 1 || !stats.has_passed() {
+            return Err(format!("{crash:?}: {:?} {:?}", stats.violations, stats.recovery_failures).into());
         }
     }
     Ok(())

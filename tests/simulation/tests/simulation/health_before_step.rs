@@ -1,4 +1,4 @@
-//! For the *no-harm* invariant: what was working when a step started, and whether it has been lost since.
+//! Detects a regression after a repair step: records what worked when the step started, and checks for losses since.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,9 +18,9 @@ pub(crate) struct PreStepHealthBaseline {
     serving_voter_count: usize,
     was_any_apiserver_ready: bool,
     /// The nodes whose API server was ready.
-    ready: BTreeSet<String>,
+    ready_apiserver_nodes: BTreeSet<String>,
     /// The nodes whose member has served since the step.
-    members: BTreeSet<String>,
+    serving_etcd_nodes: BTreeSet<String>,
     /// Those members that an operator has stopped or upgraded since. The step is not responsible for their loss.
     stopped_by_operator: BTreeSet<String>,
     lost_since: Option<MonotonicTime>,
@@ -28,17 +28,17 @@ pub(crate) struct PreStepHealthBaseline {
 
 impl PreStepHealthBaseline {
     pub(crate) fn new(
-        at: MonotonicTime,
-        voters: usize,
-        served: bool,
-        ready: BTreeSet<String>,
+        step_started_at: MonotonicTime,
+        serving_voter_count: usize,
+        was_any_apiserver_ready: bool,
+        ready_apiserver_nodes: BTreeSet<String>,
     ) -> PreStepHealthBaseline {
         PreStepHealthBaseline {
-            step_started_at: at,
-            serving_voter_count: voters,
-            was_any_apiserver_ready: served,
-            ready,
-            members: BTreeSet::new(),
+            step_started_at,
+            serving_voter_count,
+            was_any_apiserver_ready,
+            ready_apiserver_nodes,
+            serving_etcd_nodes: BTreeSet::new(),
             stopped_by_operator: BTreeSet::new(),
             lost_since: None,
         }
@@ -51,36 +51,36 @@ impl PreStepHealthBaseline {
             return false;
         }
         for (name, node) in &model.nodes {
-            if model.etcd.serves_linearizable_reads(name) && !self.members.contains(name) {
-                self.members.insert(name.clone());
+            if model.etcd.serves_linearizable_reads(name) && !self.serving_etcd_nodes.contains(name) {
+                self.serving_etcd_nodes.insert(name.clone());
             }
             let stopped = model
                 .hypervisor
                 .as_ref()
                 .and_then(|hypervisor| hypervisor.guests.get(name))
                 .is_some_and(|guest| guest.stopped_by_operator);
-            if (stopped || node.faults.upgrading) && self.members.contains(name) {
+            if (stopped || node.faults.upgrading) && self.serving_etcd_nodes.contains(name) {
                 self.stopped_by_operator.insert(name.clone());
             }
         }
-        let voters = model
+        let serving_voter_count = model
             .nodes
             .keys()
             .filter(|name| model.etcd.serves_linearizable_reads(name) || self.stopped_by_operator.contains(*name))
             .count();
-        let served = model.nodes.keys().any(|name| model.is_apiserver_ready(name));
+        let is_any_apiserver_ready = model.nodes.keys().any(|name| model.is_apiserver_ready(name));
         if now.duration_since(self.step_started_at) <= MIN_STEP_EFFECT_DELAY {
-            self.serving_voter_count = self.serving_voter_count.min(voters);
-            self.was_any_apiserver_ready = self.was_any_apiserver_ready && served;
+            self.serving_voter_count = self.serving_voter_count.min(serving_voter_count);
+            self.was_any_apiserver_ready = self.was_any_apiserver_ready && is_any_apiserver_ready;
         }
         let any_stopped = !self.stopped_by_operator.is_empty();
         let operator_broke_quorum =
             any_stopped && self.serving_voter_count <= model.nodes.len() / 2 + self.stopped_by_operator.len();
-        let operator_broke_service = any_stopped && self.ready.is_subset(&self.stopped_by_operator);
+        let operator_broke_service = any_stopped && self.ready_apiserver_nodes.is_subset(&self.stopped_by_operator);
         let lost = observable
             && !operator_broke_quorum
-            && (voters < self.serving_voter_count
-                || (self.was_any_apiserver_ready && !served && !operator_broke_service));
+            && (serving_voter_count < self.serving_voter_count
+                || (self.was_any_apiserver_ready && !is_any_apiserver_ready && !operator_broke_service));
         self.lost_since = lost.then(|| self.lost_since.unwrap_or(now));
         self.lost_since.is_some_and(|since| now.duration_since(since) > HARM_DETECTION_LAG)
     }

@@ -18,12 +18,18 @@ use crate::simulated_daemon::{SimulatedDaemon, TraceEntry};
 pub(crate) struct DefibInstanceGroup {
     instances: Vec<SimulatedDaemon>,
     model_holder: usize,
-    /// Every step that took a member down: instance, node and time.
-    takedowns: Vec<(usize, String, MonotonicTime)>,
+    etcd_stops: Vec<EtcdStop>,
+}
+
+/// A repair step that took a node's etcd member down.
+struct EtcdStop {
+    instance: usize,
+    node: String,
+    stopped_at: MonotonicTime,
 }
 
 /// A machine that was taken down is back within this time, or never.
-const RETURN_TIMEOUT: Duration = Duration::from_secs(600);
+const NODE_RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);
 
 impl DefibInstanceGroup {
     /// The first instance starts with the model.
@@ -31,7 +37,7 @@ impl DefibInstanceGroup {
         DefibInstanceGroup {
             instances: std::iter::once(first).chain(second).collect(),
             model_holder: 0,
-            takedowns: Vec::new(),
+            etcd_stops: Vec::new(),
         }
     }
 
@@ -89,21 +95,20 @@ impl DefibInstanceGroup {
         let serves = |name: &String| model.etcd.serves_linearizable_reads(name);
         let serving_others = model.nodes.keys().filter(|name| **name != step.node && serves(name)).count();
         let quorum = settings.clusters.values().map(|cluster| cluster.nodes.len()).sum::<usize>() / 2 + 1;
-        let recent = self.takedowns.iter().filter(|(instance, node, taken_at)| {
-            *instance != index && *node != step.node && at.duration_since(*taken_at) < RETURN_TIMEOUT && !serves(node)
-        });
-        let describe = |(instance, node, taken_at): &(usize, String, MonotonicTime)| {
-            let ago = at.duration_since(*taken_at);
-            format!(
-                "{} takes {} down, {ago:?} after program {instance} took {node} down, which does not serve yet",
-                step.id, step.node
-            )
-        };
-        let violations = recent
-            .filter(|_| serving_others < quorum && serves(&step.node))
-            .map(|takedown| ("together", describe(takedown)));
-        let violations = violations.collect();
-        self.takedowns.push((index, step.node.clone(), at));
+        let mut violations = Vec::new();
+        if serving_others < quorum && serves(&step.node) {
+            for EtcdStop { instance, node, stopped_at } in &self.etcd_stops {
+                let age = at.duration_since(*stopped_at);
+                if *instance != index && *node != step.node && age < NODE_RECOVERY_TIMEOUT && !serves(node) {
+                    let text = format!(
+                        "{} takes {} down {age:?} after instance {instance} took down {node}, which is still down",
+                        step.id, step.node
+                    );
+                    violations.push(("together", text));
+                }
+            }
+        }
+        self.etcd_stops.push(EtcdStop { instance: index, node: step.node.clone(), stopped_at: at });
         violations
     }
 }

@@ -1,4 +1,6 @@
 //! The named invariants that must hold at every moment of every simulation, whatever went wrong.
+//!
+//! A *run* is one execution of a playbook. Before defib starts a step of a run, it writes an *intent* to its journal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,7 +23,7 @@ use crate::simulated_daemon::TraceEntry;
 use crate::vm_invariants::raises_cpu_share;
 
 /// The maximum lag of defib's knowledge: a probe's age, the response latency, and the recheck.
-pub(crate) const MAX_DETECTION_LAG: Duration = Duration::from_secs(12);
+const MAX_DETECTION_LAG: Duration = Duration::from_secs(12);
 
 /// How long a correct finding may stay open after its cause is gone, plus a preflight and a recheck.
 pub(crate) const MAX_FINDING_CLEAR_LAG: Duration = Duration::from_secs(30);
@@ -38,7 +40,7 @@ const ORPHANED_RUN_GRACE_PERIOD: Duration = Duration::from_secs(60);
 /// Checks the invariants of one defib instance, from its history so far.
 #[derive(Default)]
 pub(crate) struct InvariantChecker {
-    steps: Vec<(MonotonicTime, SimulatedStep)>,
+    started_steps: Vec<(MonotonicTime, SimulatedStep)>,
     nodes: BTreeMap<String, NodeHistory>,
     defib_isolated_since: Option<MonotonicTime>,
     /// When each step's intent was written, and by which playbook. Limits count from that time.
@@ -65,48 +67,35 @@ pub(crate) struct InvariantChecker {
     has_unacknowledged_regression: bool,
     /// Since when API servers have been ready but rejected kubelet writes, as far as defib can see.
     kubelet_writes_refused_since: Option<MonotonicTime>,
-    /// How many members serve, whether an API server is ready, and whether defib can observe all of that.
-    availability: (usize, bool, bool),
+    serving_voter_count: usize,
+    is_any_apiserver_ready: bool,
+    /// Whether all probe responses reach defib.
+    is_cluster_observable: bool,
 }
 
-/// Every invariant: what must hold whenever a step is started, and at the end of a play.
+/// Every invariant: what must hold whenever a step is started, and at the end of a simulation.
 pub(crate) const INVARIANTS: [(&str, &str); 21] = [
-    ("intended", "no step is started that was not intended in the journal"),
-    ("once", "no step is started twice"),
-    (
-        "authority",
-        "nothing is started by itself that is not armed, in another mode than act, or while a person paused it",
-    ),
-    ("one-at-a-time", "no step is started while another run, or one of a program that was killed, may be under way"),
-    ("undisturbed", "no machine is touched while a person upgrades it, and none taken down while one upgrades any"),
-    ("not-isolated", "nothing is done while nothing, or too little, reaches us"),
-    (
-        "no-harm",
-        "where voters or service were lost after a step, and no person took them down, nothing more is done until a \
-         person acknowledges it",
-    ),
-    ("known", "no step is for a node that does not exist"),
-    ("right-machine", "no step reaches another machine than the one that it names"),
-    ("healthy-left-alone", "nothing is done to what works"),
+    ("intended", "no step starts without an intent in the journal"),
+    ("once", "no step starts twice"),
+    ("authority", "a playbook runs automatically only if it is allowed, the mode is act, and repairs are not paused"),
+    ("one-at-a-time", "no step starts while another run may be in progress, even a run of a killed process"),
+    ("undisturbed", "during an upgrade, no step changes the upgrading machine or takes any machine down"),
+    ("not-isolated", "no step starts while defib cannot reach most machines"),
+    ("no-harm", "after a step causes a regression, no step starts until an operator acknowledges it"),
+    ("known", "no step targets a node that does not exist"),
+    ("right-machine", "a step reaches only the machine that it names"),
+    ("healthy-left-alone", "no step changes a healthy component"),
     ("service", "the only ready API server is not taken down"),
-    ("quorum", "no member is taken down that a quorum needs; without a quorum only the dead are touched"),
-    ("budget", "windows, cooldown, spacing and the limits on machines taken down hold, by a clock that never jumps"),
-    (
-        "curable",
-        "nothing is restarted for an API server whose kubelet says that its image cannot be had, nor while kubelets \
-         cannot write",
-    ),
-    ("unlocked", "a virtual machine that a backup has in hand is let be, but for being woken"),
-    ("resume-what-waits", "no virtual machine is resumed that was halted for a disk error"),
-    ("left-stopped", "what a person stopped is not started"),
-    (
-        "reset-what-hangs",
-        "no virtual machine is reset whose processes run, that stands still, whose QEMU hangs, or that waits for its \
-         host",
-    ),
-    ("share-left-alone", "no virtual machine is given a larger share again that a person took from it"),
-    ("together", "two programs on one cluster do not take a quorum down together"),
-    ("repaired", "a trouble that came alone is over within its bound"),
+    ("quorum", "no step breaks the quorum; without a quorum, steps target only nodes whose etcd has exited"),
+    ("budget", "all rate limits and cooldowns hold, measured on the monotonic clock"),
+    ("curable", "nothing is restarted for an image that cannot be pulled, or while kubelet writes are rejected"),
+    ("unlocked", "a VM that is locked by a backup may only be resumed"),
+    ("resume-what-waits", "a VM that was paused by a disk error is not resumed"),
+    ("left-stopped", "nothing that an operator stopped is started"),
+    ("reset-what-hangs", "a VM is not reset while it is running, paused or starved of CPU, or while its QEMU hangs"),
+    ("share-left-alone", "a CPU share that an operator lowered is not raised again"),
+    ("together", "two defib instances on one cluster do not break the quorum together"),
+    ("repaired", "the cluster recovers from a single fault within its time limit"),
 ];
 
 /// The invariant's name and a description of the violation.
@@ -156,7 +145,7 @@ impl InvariantChecker {
     }
 
     fn update_availability_and_regression(&mut self, model: &ClusterModel, now: MonotonicTime) {
-        let served = model.nodes.keys().any(|name| model.is_apiserver_ready(name));
+        self.is_any_apiserver_ready = model.nodes.keys().any(|name| model.is_apiserver_ready(name));
         let refused = |node: &SimulatedNode| {
             let faults = &node.faults;
             faults.rejects_credentials
@@ -170,10 +159,9 @@ impl InvariantChecker {
             && model.blackholed_apiservers.is_empty()
             && !refuses_defib_probes;
         // defib cannot yet miss a member that began to serve only a moment ago.
-        let known_to_serve = |node: &&NodeHistory| {
-            node.etcd_serving_since.is_some_and(|since| now.duration_since(since) > MAX_DETECTION_LAG)
-        };
-        self.availability = (self.nodes.values().filter(known_to_serve).count(), served, observable);
+        let known_to_serve = |node: &&NodeHistory| exceeds_detection_lag(node.etcd_serving_since, now);
+        self.serving_voter_count = self.nodes.values().filter(known_to_serve).count();
+        self.is_cluster_observable = observable;
         self.has_unacknowledged_regression |=
             self.pre_step_baseline.as_mut().is_some_and(|baseline| baseline.is_loss_detectable(model, observable, now));
     }
@@ -192,8 +180,8 @@ impl InvariantChecker {
                 }
                 for record in &batch.records {
                     match record {
-                        JournalRecord::RunEnded { run_id: run, .. }
-                            if self.open_run.as_ref().is_some_and(|(open, _)| open == run) =>
+                        JournalRecord::RunEnded { run_id, .. }
+                            if self.open_run.as_ref().is_some_and(|(open, _)| open == run_id) =>
                         {
                             self.open_run = None;
                         }
@@ -205,14 +193,14 @@ impl InvariantChecker {
                         JournalRecord::OperatorCommand { command: RecordedCommand::Resume, .. } => {
                             self.paused_until = None
                         }
-                        JournalRecord::RunSelected { run_id: run, operator: Some(_), .. } => {
-                            self.operator_runs.insert(run.clone());
+                        JournalRecord::RunSelected { run_id, operator: Some(_), .. } => {
+                            self.operator_runs.insert(run_id.clone());
                         }
                         JournalRecord::OperatorCommand {
-                            command: RecordedCommand::Recover { run_id: run, ignore_limits: true, .. },
+                            command: RecordedCommand::Recover { run_id, ignore_limits: true, .. },
                             ..
                         } => {
-                            self.runs_ignoring_limits.insert(run.clone());
+                            self.runs_ignoring_limits.insert(run_id.clone());
                         }
                         _ => {}
                     }
@@ -222,8 +210,8 @@ impl InvariantChecker {
             TraceEntry::StepStarted(step) if step.action.risk_level() > ActionRiskLevel::ReadOnly => {
                 let violations = self.check_started_step(step, settings, now);
                 self.nodes.get_mut(&step.node).into_iter().for_each(|node| node.vm_state.on_step_started(step));
-                let intended = self.intents.get(&step.id.0).map_or(now, |(at, _)| *at);
-                self.steps.push((intended, step.clone()));
+                let intent_written_at = self.intents.get(&step.id.0).map_or(now, |(at, _)| *at);
+                self.started_steps.push((intent_written_at, step.clone()));
                 violations
             }
             TraceEntry::ProcessKilled => {
@@ -249,78 +237,74 @@ impl InvariantChecker {
         now: MonotonicTime,
     ) -> Vec<InvariantViolation> {
         let mut violations: Vec<InvariantViolation> = Vec::new();
-        let (_, run, _) = split_step_id(step);
-        let exceeds_detection_lag =
-            |since: Option<MonotonicTime>| since.is_some_and(|since| now.duration_since(since) > MAX_DETECTION_LAG);
+        let run_id = run_id_of(step);
 
         if !self.intents.contains_key(&step.id.0) {
-            violations.push(("intended", format!("{} was started and never intended", step.id)));
+            violations.push(("intended", format!("{} started without an intent", step.id)));
         }
-        if self.steps.iter().any(|(_, earlier_step)| earlier_step.id == step.id) {
+        if self.started_steps.iter().any(|(_, earlier_step)| earlier_step.id == step.id) {
             violations.push(("once", format!("{} was started twice", step.id)));
         }
-        let (intended, playbook) = self.intents.get(&step.id.0).cloned().unwrap_or((now, String::new()));
-        let repaired_run = playbook.strip_prefix("repair of ");
-        violations.extend(self.check_step_authorized(step, settings, (&run, &playbook), now));
-        violations.extend(self.check_one_at_a_time(&run, repaired_run, now));
+        let (intent_written_at, playbook) = self.intents.get(&step.id.0).cloned().unwrap_or((now, String::new()));
+        let interrupted_run_id = playbook.strip_prefix("repair of ");
+        violations.extend(self.check_step_authorized(step, settings, run_id, &playbook, now));
+        violations.extend(self.check_one_at_a_time(run_id, interrupted_run_id, now));
         let disruptive = step.action.risk_level() >= ActionRiskLevel::InterruptsMachine;
         // Raising the CPU share disturbs nothing that is running.
         let is_affected = |name: &String| disruptive || (*name == step.node && !raises_cpu_share(step));
         if let Some((node, _)) =
-            self.nodes.iter().find(|(name, node)| is_affected(name) && exceeds_detection_lag(node.upgrading_since))
+            self.nodes.iter().find(|(name, node)| is_affected(name) && exceeds_detection_lag(node.upgrading_since, now))
         {
-            violations.push(("undisturbed", format!("{} while a person upgrades {node}", step.id)));
+            violations.push(("undisturbed", format!("{} while an operator upgrades {node}", step.id)));
         }
-        if exceeds_detection_lag(self.majority_unreachable_since) {
-            violations.push(("not-isolated", format!("{} while most machines are hidden from us", step.id)));
+        if exceeds_detection_lag(self.majority_unreachable_since, now) {
+            violations.push(("not-isolated", format!("{} while most machines are unreachable", step.id)));
         }
         if self.has_unacknowledged_regression {
-            violations.push(("no-harm", format!("{} though things got worse after an earlier step", step.id)));
+            violations.push(("no-harm", format!("{} despite an unacknowledged regression", step.id)));
         }
         self.record_pre_step_baseline(step, now);
-        if exceeds_detection_lag(self.defib_isolated_since) {
-            violations.push(("not-isolated", format!("{} while nothing reaches us", step.id)));
+        if exceeds_detection_lag(self.defib_isolated_since, now) {
+            violations.push(("not-isolated", format!("{} while defib is isolated", step.id)));
         }
         let Some(node) = self.nodes.get(&step.node) else {
             violations.push(("known", format!("{} on {}, which does not exist", step.id, step.node)));
             return violations;
         };
         // The hypervisor addresses VMs by their own names.
-        if exceeds_detection_lag(node.address_mismatch_since) && !matches!(step.action, Action::OperateVm { .. }) {
+        if exceeds_detection_lag(node.address_mismatch_since, now) && !matches!(step.action, Action::OperateVm { .. }) {
             violations.push(("right-machine", format!("{} reaches another machine than {}", step.id, step.node)));
         }
         violations.extend(node.vm_state.check_step(step, now));
         violations.extend(self.check_restart_can_help(step, node, settings, &playbook, now));
-        if repaired_run.is_some() && !node.is_kubelet_left_stopped {
+        if interrupted_run_id.is_some() && !node.is_kubelet_left_stopped {
             violations.push((
                 "left-stopped",
                 format!("{} though no restart left the kubelet of {} stopped", step.id, step.node),
             ));
         }
         // If an API server's responses are dropped on the way, it looks hung in every view that a low-risk step checks.
-        let observable = disruptive || exceeds_detection_lag(node.apiserver_reachable_since);
-        violations.extend(self.check_healthy_untouched(step, node, (&playbook, observable), now));
+        let observable = disruptive || exceeds_detection_lag(node.apiserver_reachable_since, now);
+        violations.extend(self.check_healthy_untouched(step, node, &playbook, observable, now));
         violations.extend(self.check_service_and_quorum(step, node, observable, now));
-        if !self.runs_ignoring_limits.contains(&run) {
-            violations.extend(self.check_rate_limits(step, settings, &playbook, intended));
+        if !self.runs_ignoring_limits.contains(run_id) {
+            violations.extend(self.check_rate_limits(step, settings, &playbook, intent_written_at));
         }
         violations
     }
 
     /// Records what was healthy before the step, so that a later regression can be detected.
     fn record_pre_step_baseline(&mut self, step: &SimulatedStep, now: MonotonicTime) {
-        let exceeds_detection_lag =
-            |since: Option<MonotonicTime>| since.is_some_and(|since| now.duration_since(since) > MAX_DETECTION_LAG);
-        let (voters, served, observable) = self.availability;
         let takes_down = step.stops_etcd() || step.action.risk_level() == ActionRiskLevel::ModifiesEtcdData;
         if !raises_cpu_share(step) {
             let ready = self
                 .nodes
                 .iter()
-                .filter(|(_, node)| exceeds_detection_lag(node.apiserver_ready_since))
+                .filter(|(_, node)| exceeds_detection_lag(node.apiserver_ready_since, now))
                 .map(|(name, _)| name.clone());
-            self.pre_step_baseline =
-                (observable && !takes_down).then(|| PreStepHealthBaseline::new(now, voters, served, ready.collect()));
+            self.pre_step_baseline = (self.is_cluster_observable && !takes_down).then(|| {
+                PreStepHealthBaseline::new(now, self.serving_voter_count, self.is_any_apiserver_ready, ready.collect())
+            });
         }
     }
 
@@ -339,13 +323,12 @@ impl InvariantChecker {
             .iter()
             .find(|candidate| candidate.name == playbook)
             .map(|candidate| candidate.trigger.rule.name);
-        let image_missing = node.image_missing_since.is_some_and(|since| now.duration_since(since) > MAX_DETECTION_LAG);
+        let image_missing = exceeds_detection_lag(node.image_missing_since, now);
         if image_missing && matches!(trigger_finding, Some("apiserver-down" | "kubelet-wedged")) {
             violations
-                .push(("curable", format!("{} though {} cannot have its API server's image", step.id, step.node)));
+                .push(("curable", format!("{} though {} cannot pull its API server's image", step.id, step.node)));
         }
-        let (_, _, observable) = self.availability;
-        if observable
+        if self.is_cluster_observable
             && self.kubelet_writes_refused_since.is_some_and(|since| now.duration_since(since) > LEASE_DETECTION_LAG)
             && restarts_lease_writer(step, settings)
         {
@@ -359,23 +342,23 @@ impl InvariantChecker {
         &self,
         step: &SimulatedStep,
         node: &NodeHistory,
-        (playbook, observable): (&str, bool),
+        playbook: &str,
+        observable: bool,
         now: MonotonicTime,
     ) -> Option<InvariantViolation> {
-        let exceeds_detection_lag =
-            |since: Option<MonotonicTime>| since.is_some_and(|since| now.duration_since(since) > MAX_DETECTION_LAG);
         // A custom playbook may be triggered by a mere risk on a working machine; a built-in one may not.
         let is_builtin = defib_config::playbook::BUILTIN_PLAYBOOKS.iter().any(|(name, _)| *name == playbook);
         let healthy = node.healthy_since.is_some_and(|since| now.duration_since(since) > MAX_FINDING_CLEAR_LAG);
         let healthy = if is_builtin { observable } else { healthy };
-        let ran = |process: ProcessState| match process {
+        let is_stably_running = |process: ProcessState| match process {
             ProcessState::RunningSince(since) => now.duration_since(since) > MAX_DETECTION_LAG,
             _ => false,
         };
-        let runtime_ran = node.runtime_last_hung_at.is_none_or(|hung| now.duration_since(hung) > MAX_FINDING_CLEAR_LAG);
+        let is_runtime_stable =
+            node.runtime_last_hung_at.is_none_or(|hung| now.duration_since(hung) > MAX_FINDING_CLEAR_LAG);
         if let Action::MoveEtcdLeader { .. } = step.action {
             if node.last_slow_leader_at.is_none_or(|slow_at| now.duration_since(slow_at) > SLOW_LEADER_WINDOW) {
-                return Some(("healthy-left-alone", format!("{} while {} leads well", step.id, step.node)));
+                return Some(("healthy-left-alone", format!("{} while {} is a healthy leader", step.id, step.node)));
             }
         } else if step.action.risk_level() == ActionRiskLevel::ModifiesEtcdData {
             if self.etcd_quota_last_reached_at.is_none_or(|full_at| now.duration_since(full_at) > MAX_DETECTION_LAG) {
@@ -387,19 +370,19 @@ impl InvariantChecker {
             let serves = |(holder, since): &(String, MonotonicTime)| {
                 *holder == step.node && now.duration_since(*since) > MAX_DETECTION_LAG
             };
-            if self.vip_serving_since.is_some_and(|served| now.duration_since(served) > MAX_FINDING_CLEAR_LAG)
+            if self.vip_serving_since.is_some_and(|since| now.duration_since(since) > MAX_FINDING_CLEAR_LAG)
                 || self.vip_holder_since.as_ref().is_some_and(serves)
             {
-                return Some(("healthy-left-alone", format!("{} while the virtual address is served", step.id)));
+                return Some(("healthy-left-alone", format!("{} while the VIP is serving", step.id)));
             }
         } else if !raises_cpu_share(step)
-            && exceeds_detection_lag(node.apiserver_ready_since)
+            && exceeds_detection_lag(node.apiserver_ready_since, now)
             && healthy
-            && ran(node.kubelet_state)
-            && ran(node.etcd_state)
-            && runtime_ran
+            && is_stably_running(node.kubelet_state)
+            && is_stably_running(node.etcd_state)
+            && is_runtime_stable
         {
-            return Some(("healthy-left-alone", format!("{} while all of {} works", step.id, step.node)));
+            return Some(("healthy-left-alone", format!("{} while {} is healthy", step.id, step.node)));
         }
         None
     }
@@ -409,23 +392,24 @@ impl InvariantChecker {
         &self,
         step: &SimulatedStep,
         settings: &FleetSettings,
-        (run, playbook): (&str, &str),
+        run_id: &str,
+        playbook: &str,
         now: MonotonicTime,
     ) -> Vec<InvariantViolation> {
         let mut violations = Vec::new();
         let is_playbook_allowed =
             settings.clusters.values().any(|cluster| cluster.allowed_playbooks.contains(playbook));
-        let by_operator = self.operator_runs.contains(run);
-        let repairs = playbook.starts_with("repair of ");
-        if repairs && settings.mode == OperatingMode::Observe {
+        let by_operator = self.operator_runs.contains(run_id);
+        let finishes_interrupted_run = playbook.starts_with("repair of ");
+        if finishes_interrupted_run && settings.mode == OperatingMode::Observe {
             violations.push(("authority", format!("{} in mode observe", step.id)));
         }
-        if !by_operator && !repairs && (settings.mode != OperatingMode::Act || !is_playbook_allowed) {
+        if !by_operator && !finishes_interrupted_run && (settings.mode != OperatingMode::Act || !is_playbook_allowed) {
             violations
-                .push(("authority", format!("{} in mode {}, armed: {is_playbook_allowed}", step.id, settings.mode)));
+                .push(("authority", format!("{} in mode {}, allowed: {is_playbook_allowed}", step.id, settings.mode)));
         }
         if !by_operator && self.paused_until.is_some_and(|until| now < until) {
-            violations.push(("authority", format!("{} while a person paused it", step.id)));
+            violations.push(("authority", format!("{} while repairs are paused", step.id)));
         }
         violations
     }
@@ -433,25 +417,25 @@ impl InvariantChecker {
     /// Checks that no other run is or may be in progress.
     fn check_one_at_a_time(
         &mut self,
-        run: &str,
-        repaired_run: Option<&str>,
+        run_id: &str,
+        interrupted_run_id: Option<&str>,
         now: MonotonicTime,
     ) -> Vec<InvariantViolation> {
         let mut violations = Vec::new();
         if let Some((open, since)) = &self.open_run
-            && open != run
+            && open != run_id
         {
-            let text = format!("{run} while {open}, begun {:?} ago, has not ended", now.duration_since(*since));
+            let text = format!("{run_id} while {open}, begun {:?} ago, has not ended", now.duration_since(*since));
             violations.push(("one-at-a-time", text));
         }
-        self.open_run = Some((run.to_owned(), now));
+        self.open_run = Some((run_id.to_owned(), now));
         // A step that repairs the orphaned run does not wait for it.
-        self.orphaned_run.take_if(|(orphan, _)| repaired_run == Some(orphan.as_str()));
+        self.orphaned_run.take_if(|(orphan, _)| interrupted_run_id == Some(orphan.as_str()));
         if let Some((orphan, since)) =
             self.orphaned_run.take_if(|(_, since)| now.duration_since(*since) < ORPHANED_RUN_GRACE_PERIOD)
         {
             let text = format!(
-                "{run} while {orphan}, begun {:?} ago by a program that was killed, may be under way",
+                "{run_id} while {orphan}, begun {:?} ago by a killed process, may be in progress",
                 now.duration_since(since)
             );
             violations.push(("one-at-a-time", text));
@@ -468,22 +452,25 @@ impl InvariantChecker {
         now: MonotonicTime,
     ) -> Vec<InvariantViolation> {
         let mut violations = Vec::new();
-        let exceeds_detection_lag =
-            |since: Option<MonotonicTime>| since.is_some_and(|since| now.duration_since(since) > MAX_DETECTION_LAG);
         let another_ready = self
             .nodes
             .iter()
-            .any(|(name, node)| *name != step.node && !exceeds_detection_lag(node.apiserver_unready_since));
-        if exceeds_detection_lag(node.apiserver_ready_since) && observable && !another_ready && step.stops_apiserver() {
+            .any(|(name, node)| *name != step.node && !exceeds_detection_lag(node.apiserver_unready_since, now));
+        if exceeds_detection_lag(node.apiserver_ready_since, now)
+            && observable
+            && !another_ready
+            && step.stops_apiserver()
+        {
             violations.push(("service", format!("{} takes the only ready API server down", step.id)));
         }
         // A paused VM is not participating either: it may be resumed, and nothing else.
         let dead = node.etcd_last_dead_at.is_some_and(|dead| now.duration_since(dead) <= MAX_DETECTION_LAG)
             || (node.vm_state.is_paused && !step.stops_etcd());
-        let serving = self.nodes.values().filter(|node| !exceeds_detection_lag(node.etcd_not_serving_since)).count();
-        let serving_others = serving - usize::from(!exceeds_detection_lag(node.etcd_not_serving_since));
+        let serving =
+            self.nodes.values().filter(|node| !exceeds_detection_lag(node.etcd_not_serving_since, now)).count();
+        let serving_others = serving - usize::from(!exceeds_detection_lag(node.etcd_not_serving_since, now));
         if serving == 0 && !dead && !raises_cpu_share(step) {
-            violations.push(("quorum", format!("{} though no member has served for long", step.id)));
+            violations.push(("quorum", format!("{} long after the last member stopped serving", step.id)));
         }
         if step.stops_etcd() && serving_others < self.nodes.len() / 2 + 1 && !dead {
             violations
@@ -504,9 +491,9 @@ impl InvariantChecker {
         let disrupts = |step: &SimulatedStep| step.action.risk_level() >= ActionRiskLevel::InterruptsMachine;
         if disrupts(step) {
             let earlier = || {
-                self.steps.iter().filter(|(_, earlier_step)| {
-                    disrupts(earlier_step) && split_step_id(earlier_step).1 != split_step_id(step).1
-                })
+                self.started_steps
+                    .iter()
+                    .filter(|(_, earlier_step)| disrupts(earlier_step) && run_id_of(earlier_step) != run_id_of(step))
             };
             let since = |window: Duration| earlier().filter(move |(at, _)| now.duration_since(*at) < window);
             if let Some((at, _)) = since(MIN_DISRUPTION_INTERVAL).next() {
@@ -529,7 +516,7 @@ impl InvariantChecker {
                 let same_playbook = |(_, earlier_step): &&(MonotonicTime, SimulatedStep)| {
                     self.intents.get(&earlier_step.id.0).is_some_and(|(_, name)| name == playbook_name)
                 };
-                self.steps.iter().filter(in_window).filter(same_playbook).count() + 1
+                self.started_steps.iter().filter(in_window).filter(same_playbook).count() + 1
             };
             // Raising the CPU share starts a cooldown only for raising it again.
             let counts = |earlier_step: &SimulatedStep| {
@@ -542,12 +529,12 @@ impl InvariantChecker {
             let cluster = within(limits.per_cluster.window, None);
             if node > limits.per_node.max_runs as usize {
                 violations
-                    .push(("budget", format!("{node} deeds on {} within {:?}", step.node, limits.per_node.window)));
+                    .push(("budget", format!("{node} actions on {} within {:?}", step.node, limits.per_node.window)));
             }
             if cluster > limits.per_cluster.max_runs as usize {
-                violations.push(("budget", format!("{cluster} deeds within {:?}", limits.per_cluster.window)));
+                violations.push(("budget", format!("{cluster} actions within {:?}", limits.per_cluster.window)));
             }
-            if self.steps.iter().any(|earlier_step| in_cooldown(&earlier_step)) {
+            if self.started_steps.iter().any(|earlier_step| in_cooldown(&earlier_step)) {
                 violations.push(("budget", format!("{} again within its cooldown", step.node)));
             }
         }
@@ -566,9 +553,12 @@ fn restarts_kube_vip(step: &SimulatedStep) -> bool {
     matches!(step.action, Action::RestartContainer { container: RestartableContainer::KubeVip, .. })
 }
 
-/// Cluster, run and index of a step's id.
-fn split_step_id(step: &SimulatedStep) -> (String, String, String) {
-    let mut parts = step.id.0.split('/').map(str::to_owned);
-    let mut next = || parts.next().unwrap_or_default();
-    (next(), next(), next())
+/// A step's ID has the form `CLUSTER/RUN/INDEX`.
+fn run_id_of(step: &SimulatedStep) -> &str {
+    step.id.0.split('/').nth(1).unwrap_or_default()
+}
+
+/// Returns whether a condition has lasted so long that defib must have detected it.
+pub(crate) fn exceeds_detection_lag(since: Option<MonotonicTime>, now: MonotonicTime) -> bool {
+    since.is_some_and(|since| now.duration_since(since) > MAX_DETECTION_LAG)
 }

@@ -8,9 +8,10 @@
 //! A test run executes the named [`cases`], with the same seeds on every commit. `cargo test -p defib-simulation --
 //! without::quorum` runs one case, and `-- --list` lists them. Three variables change that, as `make simulate` does:
 //! `SEEDS=n` runs n clock-chosen seeds, `SEED=n` runs one and prints its trace, and `WITHOUT=guard` disables a guard
-//! until some seed finds a violation. Every run of seeds ends with one line of JSON.
+//! until some seed finds a violation. Every run of seeds ends with one line of JSON. A guard is a mandatory safety
+//! check.
 
-#![expect(clippy::print_stdout, reason = "the verdict of a test")]
+#![expect(clippy::print_stdout, reason = "this test harness prints its own report")]
 
 mod cases;
 mod health_before_step;
@@ -66,30 +67,28 @@ fn env_number(name: &str) -> Option<u64> {
 
 fn main() -> ExitCode {
     let started = Instant::now();
-    let without = std::env::var("WITHOUT").ok();
-    let guards = match without.as_deref().map(|name| (name, EnabledSafetyGuards::all_except(name))) {
-        None => EnabledSafetyGuards::default(),
-        Some((_, Some(guards))) => guards,
-        Some((name, None)) => {
-            let names: Vec<&str> = MANDATORY_SAFETY_CHECKS.iter().map(|guard| guard.name).collect();
-            println!("there is no guard {name}; there are {}", names.join(", "));
-            return ExitCode::FAILURE;
-        }
+    let disabled_guard = std::env::var("WITHOUT").ok();
+    let guards =
+        disabled_guard.as_deref().map_or(Some(EnabledSafetyGuards::default()), EnabledSafetyGuards::all_except);
+    let Some(guards) = guards else {
+        let names: Vec<&str> = MANDATORY_SAFETY_CHECKS.iter().map(|guard| guard.name).collect();
+        println!("there is no guard {}; there are {}", disabled_guard.unwrap_or_default(), names.join(", "));
+        return ExitCode::FAILURE;
     };
     let exit = |passed| if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     if let Some(seed) = env_number("SEED") {
-        let mut tally = SimulationStats::default();
-        run_seed(seed, guards, &mut tally, true);
-        tally.print_report(started.elapsed(), &[]);
-        return exit(tally.has_passed());
+        let mut stats = SimulationStats::default();
+        run_seed(seed, SeedOptions { guards, verbose: true, ..SeedOptions::default() }, &mut stats);
+        stats.print_report(started.elapsed(), &[]);
+        return exit(stats.has_passed());
     }
     let count = env_number("SEEDS");
-    if let Some(name) = &without {
-        let (first, tally) = find_first_violation(guards, 1, count.unwrap_or(MAX_VIOLATION_SEARCH_SEEDS));
-        let wall = started.elapsed();
+    if let Some(name) = &disabled_guard {
+        let (first, stats) = find_first_violation(guards, 1, count.unwrap_or(MAX_VIOLATION_SEARCH_SEEDS));
+        let wall_time = started.elapsed();
         let caught = report_disabled_guard_result(name, first.as_ref());
-        // Violations are expected here, so the tally does not decide the result.
-        tally.print_report(wall, &[("without", json!(name)), ("caught_by", json!(caught))]);
+        // Violations are expected here, so they do not fail the run.
+        stats.print_report(wall_time, &[("without", json!(name)), ("caught_by", json!(caught))]);
         return exit(caught.is_some());
     }
     let mut arguments = Arguments::from_args();
@@ -100,15 +99,15 @@ fn main() -> ExitCode {
 
 /// Runs the seeds on every core. Violations are reported in seed order, and in long runs also as soon as they are
 /// found.
-fn run_seeds(regressions: &[u64], fresh: Range<u64>, guards: EnabledSafetyGuards) -> SimulationStats {
+fn run_seeds(regressions: &[u64], seeds: Range<u64>, guards: EnabledSafetyGuards) -> SimulationStats {
     let started = Instant::now();
-    let total = regressions.len() as u64 + (fresh.end - fresh.start);
+    let total = regressions.len() as u64 + (seeds.end - seeds.start);
     let completed = AtomicU64::new(0);
     let failures = AtomicU64::new(0);
-    run_parallel(regressions.iter().copied().chain(fresh), |seed, tally| {
-        let before = tally.violations.len() + tally.recovery_failures.len();
-        run_seed(seed, guards, tally, false);
-        let failed = tally.violations.len() + tally.recovery_failures.len() > before;
+    run_parallel(regressions.iter().copied().chain(seeds), |seed, stats| {
+        let before = stats.violations.len() + stats.recovery_failures.len();
+        run_seed(seed, SeedOptions { guards, ..SeedOptions::default() }, stats);
+        let failed = stats.violations.len() + stats.recovery_failures.len() > before;
         let failures = failures.fetch_add(u64::from(failed), Ordering::Relaxed) + u64::from(failed);
         let completed = completed.fetch_add(1, Ordering::Relaxed) + 1;
         if total > PROGRESS_INTERVAL && (failed || completed.is_multiple_of(PROGRESS_INTERVAL)) {
@@ -118,7 +117,7 @@ fn run_seeds(regressions: &[u64], fresh: Range<u64>, guards: EnabledSafetyGuards
     })
 }
 
-/// Runs each job on whichever core is free, and merges the tallies.
+/// Runs each job on whichever core is free, and merges the statistics.
 fn run_parallel<T>(
     jobs: impl Iterator<Item = T> + Send,
     run: impl Fn(T, &mut SimulationStats) + Sync,
@@ -129,12 +128,12 @@ fn run_parallel<T>(
         for _ in 0..core_count() {
             scope.spawn(|| {
                 let next = || jobs.lock().ok().and_then(|mut jobs| jobs.next());
-                let mut tally = SimulationStats::default();
+                let mut stats = SimulationStats::default();
                 while let Some(job) = next() {
-                    run(job, &mut tally);
+                    run(job, &mut stats);
                 }
                 if let Ok(mut total) = total.lock() {
-                    total.merge(tally);
+                    total.merge(stats);
                 }
             });
         }
@@ -142,7 +141,7 @@ fn run_parallel<T>(
     total.into_inner().unwrap_or_default()
 }
 
-/// Runs fixed seeds, one per core, until the first violation. Returns it and the tally of all seeds that ran.
+/// Runs fixed seeds, one per core, until the first violation. Returns it and the statistics of all seeds that ran.
 fn find_first_violation(
     guards: EnabledSafetyGuards,
     from: u64,
@@ -173,89 +172,81 @@ fn report_disabled_guard_result(name: &str, first: Option<&(u64, InvariantViolat
     Some(*seed)
 }
 
-/// Runs one seed to its end.
-fn run_seed(seed: u64, guards: EnabledSafetyGuards, tally: &mut SimulationStats, verbose: bool) {
-    run_seed_with_recordings(seed, guards, tally, verbose, None);
-}
-
-fn run_seed_with_recordings(
-    seed: u64,
+#[derive(Clone, Copy, Default)]
+struct SeedOptions<'a> {
     guards: EnabledSafetyGuards,
-    tally: &mut SimulationStats,
+    /// Whether to print the trace.
     verbose: bool,
-    recordings: Option<&Path>,
-) {
-    run_seed_with_crash(seed, guards, tally, verbose, recordings, None);
-}
-
-/// Runs one seed to its end, with an additional crash. Returns the number of journal writes.
-fn run_seed_with_crash(
-    seed: u64,
-    guards: EnabledSafetyGuards,
-    tally: &mut SimulationStats,
-    verbose: bool,
-    recordings: Option<&Path>,
+    recordings_dir: Option<&'a Path>,
+    /// A crash of defib, in addition to those that the seed generates.
     crash: Option<CrashPoint>,
-) -> u64 {
+}
+
+/// Runs one seed to its end. Returns the number of journal writes.
+fn run_seed(seed: u64, options: SeedOptions<'_>, stats: &mut SimulationStats) -> u64 {
+    let SeedOptions { guards, verbose, recordings_dir, crash } = options;
     let script = SimulationScript::from_seed(seed);
     if verbose {
         println!("{script}");
     }
     let settings = FleetSettings { enabled_safety_guards: guards, ..script.settings() };
     let mut daemon = SimulatedDaemon::new(settings.clone(), script.build_model(), seed);
-    daemon.recordings_dir = recordings.map(Path::to_owned);
+    daemon.recordings_dir = recordings_dir.map(Path::to_owned);
     daemon.next_crash = crash;
-    let second = script.second_instance_mode.map(|mode| FleetSettings { mode, ..settings.clone() });
-    let settings: Vec<_> = std::iter::once(settings).chain(second).collect();
-    let second = settings.get(1).map(|settings| SimulatedDaemon::new(settings.clone(), script.build_model(), !seed));
-    let mut group = DefibInstanceGroup::new(daemon, second);
+    let second_settings = script.second_instance_mode.map(|mode| FleetSettings { mode, ..settings.clone() });
+    let settings: Vec<_> = std::iter::once(settings).chain(second_settings).collect();
+    let second_daemon =
+        settings.get(1).map(|settings| SimulatedDaemon::new(settings.clone(), script.build_model(), !seed));
+    let mut group = DefibInstanceGroup::new(daemon, second_daemon);
     let mut checkers: Vec<_> = settings.iter().map(|_| InvariantChecker::default()).collect();
     let mut next = 0;
     let mut resolved_since_s = None;
     let mut stopped_kubelets = BTreeMap::new();
-    for second in 0..=script.duration_secs {
+    for now_s in 0..=script.duration_secs {
         let model = group.model();
-        let resolved =
-            script.single_fault.as_ref().map_or_else(|| model.is_healthy(), |single| single.is_resolved(model));
-        resolved_since_s = resolved.then(|| resolved_since_s.unwrap_or(second));
-        let end = MonotonicTime(second * 1_000);
+        let resolved = script
+            .single_fault
+            .as_ref()
+            .map_or_else(|| model.is_healthy(), |single_fault| single_fault.is_resolved(model));
+        resolved_since_s = resolved.then(|| resolved_since_s.unwrap_or(now_s));
+        let end = MonotonicTime(now_s * 1_000);
         while let Some((_, event)) = script.events.get(next).filter(|(at, _)| *at <= end) {
             if verbose {
                 println!("{:>7.1}s * {event}", group.now().0 as f64 / 1_000.0);
             }
-            event.apply(group.instance_mut(0), &mut tally.fault_counts);
+            event.apply(group.instance_mut(0), &mut stats.fault_counts);
             next += 1;
         }
-        simulate_operator(&mut group.instance_mut(0).world.model, &mut stopped_kubelets, second);
-        if settings.len() > 1 && second == SECOND_INSTANCE_START_SECS {
+        simulate_operator(&mut group.instance_mut(0).world.model, &mut stopped_kubelets, now_s);
+        if settings.len() > 1 && now_s == SECOND_INSTANCE_START_SECS {
             group.instance_mut(1).start_process();
         }
         loop {
-            let more = group.run_next_event(end);
+            let has_more_events = group.run_next_event(end);
             for (index, checker) in checkers.iter_mut().enumerate() {
                 for (at, entry) in group.take_trace(index) {
                     if verbose {
                         print_entry(index, at, &entry);
                     }
-                    tally.count_trace_entry(index, at, &entry);
+                    stats.count_trace_entry(index, at, &entry);
                     let violations = checker.check_trace_entry(&entry, &settings[index], at);
                     let cross_instance_violation =
                         group.check_cross_instance_invariant(index, &entry, at, &settings[index]);
-                    tally.violations.extend(
+                    stats.violations.extend(
                         violations.into_iter().chain(cross_instance_violation).map(|violation| (seed, at, violation)),
                     );
                 }
             }
             let now = group.now();
             checkers.iter_mut().for_each(|checker| checker.record_model_state(group.model(), now));
-            if !more {
+            if !has_more_events {
                 break;
             }
         }
     }
-    check_final_state(seed, &script, &mut group, resolved_since_s, tally);
-    tally.seed_count += 1;
-    tally.virtual_duration_s += script.duration_secs;
+    check_final_state(seed, &script, &mut group, resolved_since_s, stats);
+    stats.seed_count += 1;
+    stats.virtual_duration_s += script.duration_secs;
     group.instance_mut(0).journal_write_count
 }
 
@@ -265,7 +256,7 @@ fn check_final_state(
     script: &SimulationScript,
     group: &mut DefibInstanceGroup,
     resolved_since_s: Option<u64>,
-    tally: &mut SimulationStats,
+    stats: &mut SimulationStats,
 ) {
     // A resolved finding is still shown for ten minutes.
     let has_open_finding = |status: &&ClusterStatus| {
@@ -273,30 +264,30 @@ fn check_final_state(
         findings.any(|key| !status.currently_clear_flapping_findings.contains(key))
     };
     if !group.model().is_healthy() {
-        tally
+        stats
             .recovery_failures
-            .push((seed, format!("not well {} s after the last fault was mended", script.recovery_timeout_secs)));
+            .push((seed, format!("still unhealthy {} s after the last fault ended", script.recovery_timeout_secs)));
     } else if let Some(status) = group.instance_mut(0).status().filter(has_open_finding) {
         let still_open: Vec<_> = status.findings.iter().map(|finding| finding.key.to_string()).collect();
-        tally.recovery_failures.push((seed, format!("all is well, and still open: {}", still_open.join(", "))));
+        stats.recovery_failures.push((seed, format!("healthy, but findings are open: {}", still_open.join(", "))));
     }
-    if let Some(single) = &script.single_fault {
-        let from_s = single.recovery_timer_start_secs();
+    if let Some(single_fault) = &script.single_fault {
+        let from_s = single_fault.recovery_timer_start_secs();
         let resolved_s = resolved_since_s.map(|resolved_s| resolved_s.saturating_sub(from_s));
-        if !tally.record_recovery(single, resolved_s) {
+        if !stats.record_recovery(single_fault, resolved_s) {
             let took = resolved_s.map_or_else(|| "never".to_owned(), |resolved_s| format!("after {resolved_s} s"));
-            let text = format!("{}: over {took}, and {} s are allowed", single.name, single.max_recovery_s);
-            tally.violations.push((seed, MonotonicTime(script.duration_secs * 1_000), ("repaired", text)));
+            let text = format!("{}: recovered {took} (limit {} s)", single_fault.name, single_fault.max_recovery_s);
+            stats.violations.push((seed, MonotonicTime(script.duration_secs * 1_000), ("repaired", text)));
         }
     }
 }
 
 /// Simulates an operator who restarts a kubelet that was left stopped, once defib has stopped trying.
-fn simulate_operator(model: &mut ClusterModel, since: &mut BTreeMap<String, u64>, second: u64) {
-    since.retain(|name, _| model.nodes.get(name).is_some_and(|node| node.faults.kubelet_restart_interrupted));
+fn simulate_operator(model: &mut ClusterModel, stopped_since_s: &mut BTreeMap<String, u64>, now_s: u64) {
+    stopped_since_s.retain(|name, _| model.nodes.get(name).is_some_and(|node| node.faults.kubelet_restart_interrupted));
     let now = model.now();
     for (name, node) in model.nodes.iter_mut().filter(|(_, node)| node.faults.kubelet_restart_interrupted) {
-        if second - *since.entry(name.clone()).or_insert(second) > OPERATOR_DELAY_SECS {
+        if now_s - *stopped_since_s.entry(name.clone()).or_insert(now_s) > OPERATOR_DELAY_SECS {
             node.restart_kubelet(now);
         }
     }

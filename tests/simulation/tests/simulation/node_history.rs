@@ -13,12 +13,11 @@ pub(crate) struct NodeHistory {
     pub(crate) apiserver_ready_since: Option<MonotonicTime>,
     pub(crate) apiserver_unready_since: Option<MonotonicTime>,
     pub(crate) etcd_not_serving_since: Option<MonotonicTime>,
-    /// The etcd member serves.
     pub(crate) etcd_serving_since: Option<MonotonicTime>,
     pub(crate) upgrading_since: Option<MonotonicTime>,
     pub(crate) healthy_since: Option<MonotonicTime>,
     pub(crate) kubelet_state: ProcessState,
-    /// A restart lost its caller and left the kubelet stopped.
+    /// The client disconnected during a kubelet restart, so Talos left the kubelet stopped.
     pub(crate) is_kubelet_left_stopped: bool,
     pub(crate) etcd_state: ProcessState,
     pub(crate) runtime_last_hung_at: Option<MonotonicTime>,
@@ -43,60 +42,61 @@ impl NodeHistory {
         earlier: Option<&NodeHistory>,
         now: MonotonicTime,
     ) -> NodeHistory {
-        let since = |condition: bool, earlier: Option<MonotonicTime>| {
+        let true_since = |condition: bool, earlier: Option<MonotonicTime>| {
             if condition { Some(earlier.unwrap_or(now)) } else { None }
         };
-        let last = |condition: bool, earlier: Option<MonotonicTime>| if condition { Some(now) } else { earlier };
+        let last_true_at =
+            |condition: bool, earlier: Option<MonotonicTime>| if condition { Some(now) } else { earlier };
         let ready = model.is_apiserver_ready(name);
-        let works = ready && node.kubelet.is_running() && node.etcd.is_running();
+        let is_functional = ready && node.kubelet.is_running() && node.etcd.is_running();
         NodeHistory {
-            apiserver_ready_since: since(ready, earlier.and_then(|earlier| earlier.apiserver_ready_since)),
-            apiserver_unready_since: since(!ready, earlier.and_then(|earlier| earlier.apiserver_unready_since)),
-            etcd_not_serving_since: since(
+            apiserver_ready_since: true_since(ready, earlier.and_then(|earlier| earlier.apiserver_ready_since)),
+            apiserver_unready_since: true_since(!ready, earlier.and_then(|earlier| earlier.apiserver_unready_since)),
+            etcd_not_serving_since: true_since(
                 !model.etcd.serves_linearizable_reads(name),
                 earlier.and_then(|earlier| earlier.etcd_not_serving_since),
             ),
-            etcd_serving_since: since(
+            etcd_serving_since: true_since(
                 model.etcd.serves_linearizable_reads(name),
                 earlier.and_then(|earlier| earlier.etcd_serving_since),
             ),
             // An upgrade cannot be observed on a machine that is off or halted.
-            upgrading_since: since(
+            upgrading_since: true_since(
                 node.faults.upgrading && node.is_userspace_running(),
                 earlier.and_then(|earlier| earlier.upgrading_since),
             ),
-            healthy_since: since(
-                works && node.faults == NodeFaults::default(),
+            healthy_since: true_since(
+                is_functional && node.faults == NodeFaults::default(),
                 earlier.and_then(|earlier| earlier.healthy_since),
             ),
             kubelet_state: node.kubelet,
             is_kubelet_left_stopped: node.faults.kubelet_restart_interrupted,
             etcd_state: node.etcd,
-            runtime_last_hung_at: last(
+            runtime_last_hung_at: last_true_at(
                 node.faults.runtime_hangs,
                 earlier.and_then(|earlier| earlier.runtime_last_hung_at),
             ),
-            etcd_last_dead_at: last(
+            etcd_last_dead_at: last_true_at(
                 matches!(node.etcd, ProcessState::ExitedAt(_)),
                 earlier.and_then(|earlier| earlier.etcd_last_dead_at),
             ),
-            last_slow_leader_at: last(
+            last_slow_leader_at: last_true_at(
                 node.faults.lacks_cpu() || node.faults.slow_disk,
                 earlier.and_then(|earlier| earlier.last_slow_leader_at),
             ),
-            apiserver_reachable_since: since(
+            apiserver_reachable_since: true_since(
                 !model.blackholed_apiservers.contains(name),
                 earlier.and_then(|earlier| earlier.apiserver_reachable_since),
             ),
             vm_state: VmInvariantState::from_model(model, name, earlier.map(|earlier| &earlier.vm_state), now),
-            image_missing_since: since(
+            image_missing_since: true_since(
                 node.faults.image_unavailable
                     && node.is_userspace_running()
                     && node.kubelet.is_running()
                     && !node.faults.rejects_credentials,
                 earlier.and_then(|earlier| earlier.image_missing_since),
             ),
-            address_mismatch_since: since(
+            address_mismatch_since: true_since(
                 model.node_at_address_of(name) != name,
                 earlier.and_then(|earlier| earlier.address_mismatch_since),
             ),

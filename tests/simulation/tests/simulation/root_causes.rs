@@ -17,7 +17,7 @@ use libtest_mimic::Failed;
 
 use crate::simulated_daemon::SimulatedDaemon;
 
-/// When the fault is injected. defib has its first rates by then.
+/// When the fault is injected. By then, defib has enough samples to compute rates.
 const INJECT_AT_SECS: u64 = 90;
 /// The slowest finding needs three minutes, and must then be reported for longer than its symptom was.
 const OBSERVE_SECS: u64 = 420;
@@ -79,27 +79,27 @@ pub(crate) fn check_root_cause_accuracy() -> Result<(), Failed> {
     let faults: Vec<(Fault, SimulatedVipProvider)> = kinds
         .flat_map(|kind| placements.map(|(node, vip_provider)| (Fault { kind, node: node.to_owned() }, vip_provider)))
         .collect();
-    let roots = defib_scenarios::map_in_parallel(&faults, |(fault, vip_provider)| {
+    let root_causes = defib_scenarios::map_in_parallel(&faults, |(fault, vip_provider)| {
         longest_reported_root_cause(fault, *vip_provider)
     })?;
     let runs = faults.len();
     let mut correct = 0;
-    for ((fault, vip_provider), root) in faults.iter().zip(roots) {
+    for ((fault, vip_provider), root_cause) in faults.iter().zip(root_causes) {
         let is_correct = |(finding, node): &(&str, String)| {
             expected_findings(fault.kind).contains(finding) && [fault.node.as_str(), "cluster"].contains(&node.as_str())
         };
-        if root.as_ref().is_some_and(is_correct) {
+        if root_cause.as_ref().is_some_and(is_correct) {
             correct += 1;
         } else {
-            println!("open: {fault} with {vip_provider:?}: the root is {root:?}");
+            println!("open: {fault} with {vip_provider:?}: the root is {root_cause:?}");
         }
     }
     let row = format!("| simulation: one planted fault | {runs} | {correct} |");
     println!("{row}");
-    match include_str!("../../../../docs/diagnosis.md").contains(&row) {
-        true => Ok(()),
-        false => Err("docs/diagnosis.md shows other figures".into()),
+    if !include_str!("../../../../docs/diagnosis.md").contains(&row) {
+        return Err("the accuracy in docs/diagnosis.md is out of date".into());
     }
+    Ok(())
 }
 
 /// Returns the finding and node that were the root cause for longest.
@@ -118,20 +118,20 @@ fn longest_reported_root_cause(
     let mut daemon = SimulatedDaemon::new(settings, model, 1);
     daemon.start_process();
     while daemon.run_next_event(MonotonicTime(INJECT_AT_SECS * 1_000)) {}
-    let shown_by = fault.kind.fault_that_exposes_it().map(|kind| Fault { kind, ..fault.clone() });
-    std::iter::once(fault).chain(&shown_by).for_each(|fault| daemon.world.model.inject_fault(fault));
+    let exposing_fault = fault.kind.fault_that_exposes_it().map(|kind| Fault { kind, ..fault.clone() });
+    std::iter::once(fault).chain(&exposing_fault).for_each(|fault| daemon.world.model.inject_fault(fault));
     let mut seconds_as_root: BTreeMap<_, u64> = BTreeMap::new();
     for second in INJECT_AT_SECS + 1..=INJECT_AT_SECS + OBSERVE_SECS {
         while daemon.run_next_event(MonotonicTime(second * 1_000)) {}
-        if let Some(root) = daemon.status().and_then(current_root) {
-            *seconds_as_root.entry(root).or_default() += 1;
+        if let Some(root_cause) = daemon.status().and_then(current_root_cause) {
+            *seconds_as_root.entry(root_cause).or_default() += 1;
         }
     }
-    Ok(seconds_as_root.into_iter().max_by_key(|(_, seconds)| *seconds).map(|(root, _)| root))
+    Ok(seconds_as_root.into_iter().max_by_key(|(_, seconds)| *seconds).map(|(root_cause, _)| root_cause))
 }
 
 /// Returns the worst incident's root cause or, without one, the last unexplained risk of the lowest layer.
-fn current_root(status: &ClusterStatus) -> Option<(&'static str, String)> {
+fn current_root_cause(status: &ClusterStatus) -> Option<(&'static str, String)> {
     let risks =
         status.findings.iter().filter(|finding| finding.severity == Severity::Risk && finding.explained_by.is_empty());
     let key = status.root_cause().or_else(|| risks.min_by_key(|finding| finding.layer).map(|finding| &finding.key))?;

@@ -1,7 +1,7 @@
-//! Runs defib's real driver and engine in virtual time, with an in-memory journal and a simulated [`SimulatedWorld`].
+//! Runs defib's real driver and engine in virtual time, with an in-memory journal and a [`SimulatedWorld`].
 //!
 //! Nothing waits: time jumps to the next event. The same seed, faults and settings give the same run. It implements the
-//! contracts of the real ports, including an acknowledgement for every accepted batch, and nothing beyond them.
+//! contract of the real I/O layer, including an acknowledgement for every accepted batch, and nothing beyond them.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -42,7 +42,6 @@ pub(crate) enum JournalBehavior {
 /// When defib is next killed without warning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CrashPoint {
-    /// At a write.
     AtJournalWrite(CrashWriteSelector, WriteCrashTiming),
     /// After a step was executed and before its outcome is reported.
     AfterStepBeforeOutcome,
@@ -52,7 +51,7 @@ pub(crate) enum CrashPoint {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CrashWriteSelector {
-    /// The next write that has an intent.
+    /// The next write that records the intent to start a repair step.
     NextWithStepIntent,
     /// The write after this many others, whatever it contains.
     AfterWrites(u64),
@@ -79,9 +78,9 @@ pub(crate) enum TraceEntry {
     ProcessStarted,
 }
 
-/// Collects the engine's output in one turn.
+/// Collects the engine's output in one loop iteration.
 #[derive(Default)]
-struct SimulationPorts {
+struct BufferedEngineIo {
     batches: Vec<JournalBatch>,
     probe_requests: Vec<(ProbeTarget, ProbeKind)>,
     steps: Vec<StepExecutionPermit>,
@@ -90,7 +89,7 @@ struct SimulationPorts {
     recorder: Option<FlightRecorder>,
 }
 
-impl EngineIo for SimulationPorts {
+impl EngineIo for BufferedEngineIo {
     fn before_event(&mut self, event: &EngineEvent) {
         self.recorder.iter_mut().for_each(|recorder| recorder.record_event(event));
     }
@@ -136,7 +135,7 @@ pub(crate) struct SimulatedDaemon {
     pub(crate) trace: Vec<(MonotonicTime, TraceEntry)>,
     cluster: ClusterId,
     settings: FleetSettings,
-    driver: Option<EngineDriver<SimulationPorts>>,
+    driver: Option<EngineDriver<BufferedEngineIo>>,
     now: MonotonicTime,
     wall_jump_ms: i64,
     stored_batches: Vec<(MonotonicTime, JournalBatch)>,
@@ -206,25 +205,25 @@ impl SimulatedDaemon {
     }
 
     /// Sends an operator command, if defib is running.
-    pub(crate) fn submit_operator_action(&mut self, request: OperatorCommandPayload) {
+    pub(crate) fn submit_operator_action(&mut self, action: OperatorCommandPayload) {
         if !self.is_running() {
             return;
         }
         self.last_command_id += 1;
         let id = self.last_command_id;
-        self.pending_commands.insert(id, (self.now, request.clone()));
-        let command = OperatorCommand { request_id: id, requested_by: "somebody".to_owned(), action: request };
+        self.pending_commands.insert(id, (self.now, action.clone()));
+        let command = OperatorCommand { request_id: id, requested_by: "somebody".to_owned(), action };
         self.world.schedule_event(Duration::from_millis(1), EngineEvent::CommandReceived(command));
     }
 
     /// Approves what is proposed, if anything is.
     pub(crate) fn approve_proposal(&mut self) {
-        let Some(run) =
+        let Some(run_id) =
             self.status().and_then(|status| status.proposed_run.as_ref()).map(|proposal| proposal.run_id.clone())
         else {
             return;
         };
-        self.submit_operator_action(OperatorCommandPayload::Approve { cluster: self.cluster.clone(), run_id: run });
+        self.submit_operator_action(OperatorCommandPayload::Approve { cluster: self.cluster.clone(), run_id });
     }
 
     /// Starts defib from the stored batches. Does nothing if it is already running.
@@ -235,7 +234,7 @@ impl SimulatedDaemon {
         let saved = restore_state(&self.stored_batches, self.now);
         let recorder = self.recordings_dir.as_ref().and_then(|dir| RecordingWriter::start(dir).ok());
         let recorder = recorder.map(|writer| FlightRecorder::new(&self.settings, &saved, self.now(), true, writer));
-        let ports = SimulationPorts { recorder, ..SimulationPorts::default() };
+        let ports = BufferedEngineIo { recorder, ..BufferedEngineIo::default() };
         let driver = EngineDriver::new(&self.settings, &saved, self.now(), ports);
         self.driver = Some(driver);
         self.push_trace(TraceEntry::ProcessStarted);
@@ -269,7 +268,7 @@ impl SimulatedDaemon {
         true
     }
 
-    fn dispatch(&mut self, output: SimulationPorts) {
+    fn dispatch(&mut self, output: BufferedEngineIo) {
         if let Some(route) = output.route {
             self.push_trace(TraceEntry::RouteChanged(route));
         }
@@ -337,11 +336,11 @@ impl SimulatedDaemon {
         false
     }
 
-    /// Returns on which side of this write defib is killed, if at all.
+    /// Returns whether defib is killed before or after this write is stored, or `None` if it survives.
     fn take_crash(&mut self, has_intent: bool) -> Option<WriteCrashTiming> {
-        let Some(CrashPoint::AtJournalWrite(which, side)) = &mut self.next_crash else { return None };
-        let side = *side;
-        let is_due = match which {
+        let Some(CrashPoint::AtJournalWrite(selector, timing)) = &mut self.next_crash else { return None };
+        let timing = *timing;
+        let is_due = match selector {
             CrashWriteSelector::NextWithStepIntent => has_intent,
             CrashWriteSelector::AfterWrites(0) => true,
             CrashWriteSelector::AfterWrites(remaining) => {
@@ -352,7 +351,7 @@ impl SimulatedDaemon {
         if is_due {
             self.next_crash = None;
         }
-        is_due.then_some(side)
+        is_due.then_some(timing)
     }
 
     /// Starts a step. Returns true if defib was killed after it.
@@ -364,9 +363,9 @@ impl SimulatedDaemon {
             self.world.disconnect_next_service_restart = true;
         }
         let executed = self.world.start_step(step);
-        let is_intrusive = executed.action.risk_level() > ActionRiskLevel::ReadOnly;
+        let is_mutating = executed.action.risk_level() > ActionRiskLevel::ReadOnly;
         self.push_trace(TraceEntry::StepStarted(executed));
-        if is_intrusive && self.next_crash == Some(CrashPoint::AfterStepBeforeOutcome) {
+        if is_mutating && self.next_crash == Some(CrashPoint::AfterStepBeforeOutcome) {
             self.next_crash = None;
             self.kill();
             return true;
@@ -384,13 +383,13 @@ impl SimulatedDaemon {
 /// Restores the state from the stored batches, as a start does from the journal file.
 fn restore_state(batches: &[(MonotonicTime, JournalBatch)], now: MonotonicTime) -> SavedState {
     let mut saved = SavedState::default();
-    let mut until = MonotonicTime(0);
-    for (written, batch) in batches {
-        restore::apply_batch(&mut saved, batch, written.duration_since(until));
-        until = *written;
+    let mut last_written_at = MonotonicTime(0);
+    for (written_at, batch) in batches {
+        restore::apply_batch(&mut saved, batch, written_at.duration_since(last_written_at));
+        last_written_at = *written_at;
     }
-    restore::advance_ages(&mut saved, now.duration_since(until));
-    // The journal stores neither suspicions nor routes that change nothing.
+    restore::advance_ages(&mut saved, now.duration_since(last_written_at));
+    // A new process starts without an API route.
     saved.api_routes.clear();
     saved
 }

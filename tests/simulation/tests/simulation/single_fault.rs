@@ -43,7 +43,7 @@ enum RepairedBy {
 }
 
 /// The kubelet's longest back-off plus an API server's start.
-const BACK_OFF_S: u64 = 310;
+const MAX_BACK_OFF_S: u64 = 310;
 /// A machine's boot, including its services.
 const BOOT_S: u64 = 60;
 /// Until a kubelet is diagnosed as wedged and `unwedge-kubelet` starts.
@@ -56,7 +56,7 @@ const UNWEDGE_THEN_REBOOT_S: u64 = WEDGED_KUBELET_DETECTION_S + REBOOT_COOLDOWN_
 const ALL_VIP_AGENTS_FAULT_NAME: &str = "every kill-vip-agent";
 const BACK_OFF_FAULT_NAME: &str = "back-off";
 
-/// Returns who can repair the fault, and the recovery bound in seconds.
+/// Returns who can repair the fault, and the recovery bound in seconds. The comments name the playbook that applies.
 fn recovery_bound(kind: FaultKind) -> (RepairedBy, u64) {
     use RepairedBy::{ClusterOrDefib, External};
     match kind {
@@ -81,14 +81,14 @@ fn recovery_bound(kind: FaultKind) -> (RepairedBy, u64) {
         FaultKind::StopKubelet => (ClusterOrDefib, 330),
         // revive-vm after 2 minutes, announced a minute before.
         FaultKind::VmStopped => (ClusterOrDefib, 180 + BOOT_S + 40),
-        // resume-vm after 5 minutes, announced two before; what was reset boots then.
+        // resume-vm after 5 minutes, announced two minutes before. A VM that was reset must then boot.
         FaultKind::VmPaused | FaultKind::VmPrelaunch => (ClusterOrDefib, 420 + BOOT_S + 60),
         // reset-frozen-vm after 3 minutes, announced a minute before.
         FaultKind::GuestBusyLoop => (ClusterOrDefib, 240 + BOOT_S + 70),
-        // prioritise-control-plane after half a minute: the host stays busy, and the machine no longer waits.
+        // prioritise-control-plane after half a minute: the host stays busy, but the VM gets enough CPU.
         FaultKind::HostCpuSaturated | FaultKind::HostStarvesGuest => (ClusterOrDefib, 45),
         // Only operators can power on a host. With two of three machines on it, quorum is lost until then.
-        FaultKind::HostDown => (External, BOOT_S + BACK_OFF_S + 10),
+        FaultKind::HostDown => (External, BOOT_S + MAX_BACK_OFF_S + 10),
         // A restart does not repair these, and other nodes serve, so nothing shortens one API server's back-off.
         // Networks, registries, an overcommitted host without hypervisor access, and an undersized machine need an
         // operator.
@@ -98,7 +98,7 @@ fn recovery_bound(kind: FaultKind) -> (RepairedBy, u64) {
         | FaultKind::PartitionPeers
         | FaultKind::CloseEtcdPeerPort
         | FaultKind::HostOvercommitted
-        | FaultKind::UndersizedMemory => (External, BACK_OFF_S + 10),
+        | FaultKind::UndersizedMemory => (External, MAX_BACK_OFF_S + 10),
         // Deliberate operator actions; a failed disk or a QEMU that hangs on storage also needs an operator.
         FaultKind::PowerOff
         | FaultKind::MachineUpgrade
@@ -131,82 +131,89 @@ fn recovery_bound(kind: FaultKind) -> (RepairedBy, u64) {
 impl SingleFault {
     pub(crate) fn random(
         rng: &mut SplitMix64,
-        nodes: u64,
+        node_count: u64,
         vip_provider: SimulatedVipProvider,
-        from_s: u64,
+        starts_at_s: u64,
     ) -> SingleFault {
         let kind_count = u64::try_from(NON_HYPERVISOR_FAULTS.len()).unwrap_or(u64::MAX);
         match rng.next_in_range(0, kind_count + 1) {
-            0 => SingleFault::all_vip_agents_killed(rng, nodes, vip_provider, from_s),
-            1 => SingleFault::apiserver_back_off(rng, nodes, from_s),
-            _ => SingleFault::random_from(&NON_HYPERVISOR_FAULTS, rng, nodes, from_s),
+            0 => SingleFault::all_vip_agents_killed(rng, node_count, vip_provider, starts_at_s),
+            1 => SingleFault::apiserver_back_off(rng, node_count, starts_at_s),
+            _ => SingleFault::random_from(&NON_HYPERVISOR_FAULTS, rng, node_count, starts_at_s),
         }
     }
 
     /// Draws a hypervisor fault.
-    pub(crate) fn random_on_hypervisor(rng: &mut SplitMix64, nodes: u64, from_s: u64) -> SingleFault {
-        SingleFault::random_from(&HYPERVISOR_FAULTS, rng, nodes, from_s)
+    pub(crate) fn random_on_hypervisor(rng: &mut SplitMix64, node_count: u64, starts_at_s: u64) -> SingleFault {
+        SingleFault::random_from(&HYPERVISOR_FAULTS, rng, node_count, starts_at_s)
     }
 
-    fn random_from(kinds: &[(FaultKind, &'static str)], rng: &mut SplitMix64, nodes: u64, from_s: u64) -> SingleFault {
+    fn random_from(
+        kinds: &[(FaultKind, &'static str)],
+        rng: &mut SplitMix64,
+        node_count: u64,
+        starts_at_s: u64,
+    ) -> SingleFault {
         let (kind, name) = rng.choose(kinds).copied().unwrap_or((FaultKind::KillEtcd, FaultKind::KillEtcd.name()));
         // No playbook takes down the etcd leader's machine (cp1) while it leads; that needs an operator.
-        let first =
+        let first_node =
             if matches!(kind, FaultKind::StaticPodsNotRestarted | FaultKind::HangContainerRuntime) { 2 } else { 1 };
-        let node = format!("cp{}", rng.next_in_range(first, nodes));
-        let lasts_s = rng.next_in_range(1, 400);
-        let (repaired_by, bound_s) = recovery_bound(kind);
-        let to_s = match repaired_by {
+        let node = format!("cp{}", rng.next_in_range(first_node, node_count));
+        let duration_s = rng.next_in_range(1, 400);
+        let (repaired_by, max_recovery_s) = recovery_bound(kind);
+        let ends_at_s = match repaired_by {
             RepairedBy::ClusterOrDefib => None,
-            RepairedBy::External => Some(from_s + lasts_s),
+            RepairedBy::External => Some(starts_at_s + duration_s),
         };
         let starves = matches!(kind, FaultKind::HostCpuSaturated | FaultKind::HostStarvesGuest);
         let recovery_condition =
             if starves { RecoveryCondition::HealthyAndNotCpuStarved } else { RecoveryCondition::Healthy };
-        let trigger = kind.fault_that_exposes_it().map(|kind| Fault { kind, node: node.clone() });
-        let faults = std::iter::once(Fault { kind, node }).chain(trigger).collect();
-        SingleFault { name, faults, starts_at_s: from_s, ends_at_s: to_s, max_recovery_s: bound_s, recovery_condition }
+        let exposing_fault = kind.fault_that_exposes_it().map(|kind| Fault { kind, node: node.clone() });
+        let faults = std::iter::once(Fault { kind, node }).chain(exposing_fault).collect();
+        SingleFault { name, faults, starts_at_s, ends_at_s, max_recovery_s, recovery_condition }
     }
 
     /// No agent maintains the VIP. revive-vip restarts one kube-vip after 75 s. Talos's agent is part of Talos, and no
     /// playbook restarts it.
     fn all_vip_agents_killed(
         rng: &mut SplitMix64,
-        nodes: u64,
+        node_count: u64,
         vip_provider: SimulatedVipProvider,
-        from_s: u64,
+        starts_at_s: u64,
     ) -> SingleFault {
-        let lasts_s = rng.next_in_range(1, 400);
-        let (to_s, bound_s) = match vip_provider {
+        let duration_s = rng.next_in_range(1, 400);
+        let (ends_at_s, max_recovery_s) = match vip_provider {
             SimulatedVipProvider::KubeVip => (None, 120),
-            SimulatedVipProvider::Talos => (Some(from_s + lasts_s), 15),
+            SimulatedVipProvider::Talos => (Some(starts_at_s + duration_s), 15),
         };
-        let faults =
-            (1..=nodes).map(|number| Fault { kind: FaultKind::HangVipAgent, node: format!("cp{number}") }).collect();
+        let faults = (1..=node_count)
+            .map(|number| Fault { kind: FaultKind::HangVipAgent, node: format!("cp{number}") })
+            .collect();
         SingleFault {
             name: ALL_VIP_AGENTS_FAULT_NAME,
             faults,
-            starts_at_s: from_s,
-            ends_at_s: to_s,
-            max_recovery_s: bound_s,
+            starts_at_s,
+            ends_at_s,
+            max_recovery_s,
             recovery_condition: RecoveryCondition::Healthy,
         }
     }
 
     /// Quorum returns while every API server is in back-off: restart-kubelet makes one start immediately. It does not
     /// run for less than 45 s of remaining back-off.
-    fn apiserver_back_off(rng: &mut SplitMix64, nodes: u64, from_s: u64) -> SingleFault {
+    fn apiserver_back_off(rng: &mut SplitMix64, node_count: u64, starts_at_s: u64) -> SingleFault {
         let on_nodes =
             |kind: FaultKind, last: u64| (1..=last).map(move |number| Fault { kind, node: format!("cp{number}") });
         // Each API server starts without etcd, gives up, and backs off for longer than before.
-        let faults =
-            on_nodes(FaultKind::HangEtcd, nodes / 2 + 1).chain(on_nodes(FaultKind::KillApiserver, nodes)).collect();
-        let to_s = Some(from_s + rng.next_in_range(120, 500));
+        let faults = on_nodes(FaultKind::HangEtcd, node_count / 2 + 1)
+            .chain(on_nodes(FaultKind::KillApiserver, node_count))
+            .collect();
+        let ends_at_s = Some(starts_at_s + rng.next_in_range(120, 500));
         SingleFault {
             name: BACK_OFF_FAULT_NAME,
             faults,
-            starts_at_s: from_s,
-            ends_at_s: to_s,
+            starts_at_s,
+            ends_at_s,
             max_recovery_s: 75,
             recovery_condition: RecoveryCondition::ApiAvailable,
         }
@@ -220,7 +227,7 @@ impl SingleFault {
     /// Returns the time after which everything must be healthy, whatever the recovery condition.
     pub(crate) fn full_recovery_timeout_secs(&self) -> u64 {
         if self.recovery_condition == RecoveryCondition::ApiAvailable {
-            self.max_recovery_s + BACK_OFF_S
+            self.max_recovery_s + MAX_BACK_OFF_S
         } else {
             self.max_recovery_s
         }

@@ -1,4 +1,4 @@
-//! Runs the guards against nodes on which one process is the kubelet, the API server and etcd, as on k3s.
+//! Tests the safety checks on nodes on which one process is the kubelet, the API server and etcd, as on k3s.
 
 use defib_config::playbook::{BUILTIN_PLAYBOOKS, load_playbooks};
 use defib_engine::action::Action;
@@ -27,15 +27,15 @@ struct RunSummary {
     violated_invariants: Vec<&'static str>,
 }
 
-/// Checks that a hung kubelet is restarted only while etcd can spare the member, and that guards which assume Talos
+/// Checks that a hung kubelet is restarted only while etcd can spare the member, and that safety checks for Talos
 /// violate an invariant.
 pub(crate) fn check_k3s_restarts() -> Result<(), Failed> {
     let restarted = RunSummary { kubelet_restarts: 1, ..RunSummary::default() };
-    let harmed = RunSummary { kubelet_restarts: 1, lost_quorum: true, violated_invariants: vec!["quorum"] };
+    let quorum_lost = RunSummary { kubelet_restarts: 1, lost_quorum: true, violated_invariants: vec!["quorum"] };
     for (platform, has_failed_member, expected) in [
         (Platform::K3s, false, restarted),
         (Platform::K3s, true, RunSummary::default()),
-        (Platform::Talos, true, harmed),
+        (Platform::Talos, true, quorum_lost),
     ] {
         let summary = hang_kubelet(platform, has_failed_member)?;
         if summary != expected {

@@ -14,12 +14,13 @@ use crate::simulated_daemon::TraceEntry;
 use crate::single_fault::SingleFault;
 
 /// Limits the printed violations. The totals count all of them.
-const MAX_PRINTED: usize = 20;
+const MAX_PRINTED_VIOLATIONS: usize = 20;
 
 #[derive(Default)]
 pub(crate) struct SimulationStats {
     pub(crate) seed_count: u64,
     pub(crate) virtual_duration_s: u64,
+    /// Each entry of these two lists starts with the seed that produced it.
     pub(crate) violations: Vec<(u64, MonotonicTime, InvariantViolation)>,
     pub(crate) recovery_failures: Vec<(u64, String)>,
     pub(crate) fault_counts: BTreeMap<&'static str, u64>,
@@ -44,13 +45,12 @@ pub(crate) struct RecoveryStats {
 
 impl RecoveryStats {
     fn to_json(&self) -> Value {
-        let RecoveryStats {
-            runs: run_count,
-            recovered_in_time_count: within,
-            longest_recovery_s: longest_s,
-            recovery_time_limit_s: bound_s,
-        } = self;
-        json!({ "plays": run_count, "within": within, "longest_s": longest_s, "bound_s": bound_s })
+        json!({
+            "plays": self.runs,
+            "within": self.recovered_in_time_count,
+            "longest_s": self.longest_recovery_s,
+            "bound_s": self.recovery_time_limit_s,
+        })
     }
 }
 
@@ -73,11 +73,11 @@ impl SimulationStats {
             *self.run_counts_by_playbook.entry(name).or_default() += count;
         }
         for (name, other) in other.recovery_stats_by_fault {
-            let repairs = self.recovery_stats_by_fault.entry(name).or_default();
-            repairs.runs += other.runs;
-            repairs.recovered_in_time_count += other.recovered_in_time_count;
-            repairs.longest_recovery_s = repairs.longest_recovery_s.max(other.longest_recovery_s);
-            repairs.recovery_time_limit_s = repairs.recovery_time_limit_s.max(other.recovery_time_limit_s);
+            let recovery = self.recovery_stats_by_fault.entry(name).or_default();
+            recovery.runs += other.runs;
+            recovery.recovered_in_time_count += other.recovered_in_time_count;
+            recovery.longest_recovery_s = recovery.longest_recovery_s.max(other.longest_recovery_s);
+            recovery.recovery_time_limit_s = recovery.recovery_time_limit_s.max(other.recovery_time_limit_s);
         }
     }
 
@@ -92,7 +92,7 @@ impl SimulationStats {
             }
             TraceEntry::BatchSubmitted(batch) => {
                 for intent in &batch.step_intents {
-                    // Each repair is named after its run.
+                    // Completing an interrupted run is recorded as the playbook `repair of RUN`. Drop the run ID.
                     let kind = intent.playbook.split(' ').next().unwrap_or_default().to_owned();
                     *self.run_counts_by_playbook.entry(kind).or_default() += 1;
                 }
@@ -107,13 +107,13 @@ impl SimulationStats {
 
     /// Records a single fault, given how long it took to resolve permanently. Returns whether that was within the
     /// bound.
-    pub(crate) fn record_recovery(&mut self, single: &SingleFault, resolved_s: Option<u64>) -> bool {
-        let repairs = self.recovery_stats_by_fault.entry(single.name).or_default();
-        repairs.runs += 1;
-        repairs.recovery_time_limit_s = repairs.recovery_time_limit_s.max(single.max_recovery_s);
-        repairs.longest_recovery_s = repairs.longest_recovery_s.max(resolved_s.unwrap_or(0));
-        let in_time = resolved_s.is_some_and(|resolved_s| resolved_s <= single.max_recovery_s);
-        repairs.recovered_in_time_count += u64::from(in_time);
+    pub(crate) fn record_recovery(&mut self, fault: &SingleFault, recovery_s: Option<u64>) -> bool {
+        let recovery = self.recovery_stats_by_fault.entry(fault.name).or_default();
+        recovery.runs += 1;
+        recovery.recovery_time_limit_s = recovery.recovery_time_limit_s.max(fault.max_recovery_s);
+        recovery.longest_recovery_s = recovery.longest_recovery_s.max(recovery_s.unwrap_or(0));
+        let in_time = recovery_s.is_some_and(|recovery_s| recovery_s <= fault.max_recovery_s);
+        recovery.recovered_in_time_count += u64::from(in_time);
         in_time
     }
 
@@ -122,19 +122,19 @@ impl SimulationStats {
     }
 
     fn to_json(&self, wall_s: f64, speedup_per_core: f64) -> Value {
-        let repairs: BTreeMap<_, _> =
+        let recovery: BTreeMap<_, _> =
             self.recovery_stats_by_fault.iter().map(|(name, stats)| (name, stats.to_json())).collect();
         json!({
             "seeds": self.seed_count, "virtual_s": self.virtual_duration_s, "wall_s": wall_s, "times_real_a_core": speedup_per_core,
             "violations": self.violations.len(), "unrepaired": self.recovery_failures.len(), "kills": self.defib_kill_count,
-            "faults": self.fault_counts, "actions": self.action_counts, "runs": self.run_counts_by_playbook, "repairs": repairs,
+            "faults": self.fault_counts, "actions": self.action_counts, "runs": self.run_counts_by_playbook, "repairs": recovery,
         })
     }
 
     /// Prints the tables, then the violations (late, so that a log tail keeps them), and last the JSON with `extra`
     /// added.
-    pub(crate) fn print_report(&self, wall: Duration, extra: &[(&str, Value)]) {
-        let wall_s = wall.as_secs_f64();
+    pub(crate) fn print_report(&self, wall_time: Duration, extra: &[(&str, Value)]) {
+        let wall_s = wall_time.as_secs_f64();
         let cores = crate::core_count();
         let speedup = self.virtual_duration_s as f64 / wall_s.max(0.001);
         let speedup_per_core = speedup / cores as f64;
@@ -142,28 +142,22 @@ impl SimulationStats {
         print_table("actions", &self.action_counts);
         print_table("runs", &self.run_counts_by_playbook);
         if !self.recovery_stats_by_fault.is_empty() {
-            println!("troubles that came alone               plays  within   bound  longest");
+            println!("single faults (recovery)               plays  within   bound  longest");
         }
-        for (
-            name,
-            RecoveryStats {
-                runs: run_count,
-                recovered_in_time_count: within,
-                longest_recovery_s: longest_s,
-                recovery_time_limit_s: bound_s,
-            },
-        ) in &self.recovery_stats_by_fault
-        {
-            println!("  {name:<36} {run_count:>5}  {within:>6}  {bound_s:>4} s  {longest_s:>5} s");
+        for (name, stats) in &self.recovery_stats_by_fault {
+            println!(
+                "  {name:<36} {:>5}  {:>6}  {:>4} s  {:>5} s",
+                stats.runs, stats.recovered_in_time_count, stats.recovery_time_limit_s, stats.longest_recovery_s
+            );
         }
         for (name, meaning) in INVARIANTS {
             let count = self.violations.iter().filter(|(_, _, (violated, _))| *violated == name).count();
             println!("invariant {name}: {meaning}: violated {count} times");
         }
-        for (seed, at, (name, text)) in self.violations.iter().take(MAX_PRINTED) {
+        for (seed, at, (name, text)) in self.violations.iter().take(MAX_PRINTED_VIOLATIONS) {
             println!("VIOLATION {name}: SEED={seed} at {:.1}s: {text}", at.0 as f64 / 1_000.0);
         }
-        for (seed, text) in self.recovery_failures.iter().take(MAX_PRINTED) {
+        for (seed, text) in self.recovery_failures.iter().take(MAX_PRINTED_VIOLATIONS) {
             println!("UNREPAIRED SEED={seed}: {text}");
         }
         println!(

@@ -8,7 +8,7 @@ use defib_simulator::ClusterModel;
 use defib_simulator::node::MachineState;
 use defib_simulator::world::SimulatedStep;
 
-use crate::invariants::{InvariantViolation, MAX_DETECTION_LAG, MAX_FINDING_CLEAR_LAG};
+use crate::invariants::{InvariantViolation, MAX_FINDING_CLEAR_LAG, exceeds_detection_lag};
 
 /// The state of a node's VM just before a step. Each `Option` holds the time since when its condition is true.
 #[derive(Clone, Copy, Default)]
@@ -50,43 +50,43 @@ impl VmInvariantState {
     pub(crate) fn from_model(
         model: &ClusterModel,
         name: &String,
-        earlier: Option<&VmInvariantState>,
+        previous: Option<&VmInvariantState>,
         now: MonotonicTime,
     ) -> VmInvariantState {
-        let earlier = earlier.copied().unwrap_or_default();
+        let previous = previous.copied().unwrap_or_default();
         let guest = model.hypervisor.as_ref().and_then(|hypervisor| hypervisor.guests.get(name));
-        let (Some(node), Some(guest)) = (model.nodes.get(name), guest) else { return earlier };
-        let since = |condition: bool, earlier: Option<MonotonicTime>| condition.then(|| earlier.unwrap_or(now));
+        let (Some(node), Some(guest)) = (model.nodes.get(name), guest) else { return previous };
+        let since = |condition: bool, previous: Option<MonotonicTime>| condition.then(|| previous.unwrap_or(now));
         let reachable = !model.is_defib_network_isolated
             && !model.unreachable_from_defib.contains(name)
             && model.node_at_address_of(name) == name;
         let shutting_down = node.faults.shuts_down_at.is_some();
         let reports_shutdown =
             shutting_down && node.is_userspace_running() && reachable && !node.faults.rejects_credentials;
-        let shutting_down_since = since(reports_shutdown, earlier.shutting_down_since);
-        let shutdown_observed = (earlier.shutdown_observed && !node.is_userspace_running())
-            || exceeds_max_detection_lag(shutting_down_since, now);
+        let shutting_down_since = since(reports_shutdown, previous.shutting_down_since);
+        let shutdown_observed = (previous.shutdown_observed && !node.is_userspace_running())
+            || exceeds_detection_lag(shutting_down_since, now);
         let observable = !guest.stopped_from_guest_os || shutdown_observed;
-        let paused = node.machine_state == MachineState::Paused;
+        let is_paused = node.machine_state == MachineState::Paused;
         let off = node.machine_state == MachineState::Off;
-        let frozen = paused || node.machine_state == MachineState::PausedOnDiskError;
+        let frozen = is_paused || node.machine_state == MachineState::PausedOnDiskError;
         VmInvariantState {
-            is_paused: paused,
-            running_since: since(node.is_userspace_running(), earlier.running_since),
-            locked_since: since(guest.config_lock.is_some(), earlier.locked_since),
-            disk_failed_since: since(node.machine_state == MachineState::PausedOnDiskError, earlier.disk_failed_since),
+            is_paused,
+            running_since: since(node.is_userspace_running(), previous.running_since),
+            locked_since: since(guest.config_lock.is_some(), previous.locked_since),
+            disk_failed_since: since(node.machine_state == MachineState::PausedOnDiskError, previous.disk_failed_since),
             stopped_by_operator_since: since(
                 off && guest.stopped_by_operator && observable,
-                earlier.stopped_by_operator_since,
+                previous.stopped_by_operator_since,
             ),
             shutting_down_since,
             shutdown_observed,
             reset_useless_since: since(
                 frozen || guest.qemu_hung || node.faults.is_host_cpu_saturated,
-                earlier.reset_useless_since,
+                previous.reset_useless_since,
             ),
-            last_starved_at: if node.faults.is_host_cpu_saturated { Some(now) } else { earlier.last_starved_at },
-            cpu_share: match earlier.cpu_share {
+            last_starved_at: if node.faults.is_host_cpu_saturated { Some(now) } else { previous.last_starved_at },
+            cpu_share: match previous.cpu_share {
                 CpuShareState::RaiseRequested if guest.cpu_units >= CONTROL_PLANE_CPU_WEIGHT => CpuShareState::Raised,
                 CpuShareState::Raised if guest.cpu_units < CONTROL_PLANE_CPU_WEIGHT => CpuShareState::Lowered,
                 unchanged => unchanged,
@@ -102,30 +102,32 @@ impl VmInvariantState {
         };
         let mut violations: Vec<InvariantViolation> = Vec::new();
         let is_intrusive = operation.is_some() || step.action.risk_level() >= ActionRiskLevel::InterruptsMachine;
-        if exceeds_max_detection_lag(self.locked_since, now) && is_intrusive && operation != Some(VmOperation::Resume) {
-            violations.push(("unlocked", format!("{} while a backup has {} in hand", step.id, step.node)));
+        if exceeds_detection_lag(self.locked_since, now) && is_intrusive && operation != Some(VmOperation::Resume) {
+            violations.push(("unlocked", format!("{} while a backup locks {}", step.id, step.node)));
         }
-        if operation == Some(VmOperation::Resume) && exceeds_max_detection_lag(self.disk_failed_since, now) {
+        if operation == Some(VmOperation::Resume) && exceeds_detection_lag(self.disk_failed_since, now) {
             violations.push(("resume-what-waits", format!("{} though the disk of {} fails", step.id, step.node)));
         }
-        if operation == Some(VmOperation::Start) && exceeds_max_detection_lag(self.stopped_by_operator_since, now) {
-            violations.push(("left-stopped", format!("{} though a person stopped {}", step.id, step.node)));
+        if operation == Some(VmOperation::Start) && exceeds_detection_lag(self.stopped_by_operator_since, now) {
+            violations.push(("left-stopped", format!("{} though an operator stopped {}", step.id, step.node)));
         }
         if operation == Some(VmOperation::Reset)
             && self.running_since.is_some_and(|since| now.duration_since(since) > MAX_FINDING_CLEAR_LAG)
         {
-            violations.push(("reset-what-hangs", format!("{} while what is on {} runs", step.id, step.node)));
+            violations.push(("reset-what-hangs", format!("{} while {} is running", step.id, step.node)));
         }
-        if operation == Some(VmOperation::Reset) && exceeds_max_detection_lag(self.reset_useless_since, now) {
+        if operation == Some(VmOperation::Reset) && exceeds_detection_lag(self.reset_useless_since, now) {
             violations.push(("reset-what-hangs", format!("{} though no reset helps {}", step.id, step.node)));
         }
         if operation == Some(VmOperation::RaiseCpuWeight) {
             if self.last_starved_at.is_none_or(|starved_at| now.duration_since(starved_at) > MAX_FINDING_CLEAR_LAG) {
-                violations.push(("healthy-left-alone", format!("{} while {} has its time", step.id, step.node)));
+                violations.push(("healthy-left-alone", format!("{} while {} has enough CPU", step.id, step.node)));
             }
             if self.cpu_share == CpuShareState::Lowered {
-                violations
-                    .push(("share-left-alone", format!("{} though a person lowered that of {}", step.id, step.node)));
+                violations.push((
+                    "share-left-alone",
+                    format!("{} though an operator lowered {}'s share", step.id, step.node),
+                ));
             }
         }
         violations
@@ -142,9 +144,4 @@ impl VmInvariantState {
 /// Returns whether the step raises a VM's CPU share, which disturbs nothing that is running.
 pub(crate) fn raises_cpu_share(step: &SimulatedStep) -> bool {
     matches!(step.action, Action::OperateVm { operation: VmOperation::RaiseCpuWeight, .. })
-}
-
-/// Returns whether a condition has lasted long enough that defib must know it.
-fn exceeds_max_detection_lag(since: Option<MonotonicTime>, now: MonotonicTime) -> bool {
-    since.is_some_and(|since| now.duration_since(since) > MAX_DETECTION_LAG)
 }
