@@ -12,7 +12,7 @@
 //! - `d08f6dbb`: like `bdcaaef6`, with a hypervisor, evidence and received logs (two lines that a script sent); its
 //!   example configuration and shipped playbooks; and the start of a rehearsal's recording with workers and OOM kills.
 
-#![expect(clippy::unwrap_used, reason = "a test says what went wrong by panicking")]
+#![expect(clippy::unwrap_used, reason = "tests report failures by panicking")]
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -36,8 +36,8 @@ struct ReleaseFixture {
     now: UnixMs,
     /// The node whose API server hung, and the run's result according to the journal.
     repair: (&'static str, RunEffectOnFinding),
-    last_run: u64,
-    last_incident: u64,
+    last_run_number: u64,
+    last_incident_number: u64,
 }
 
 const RELEASES: [ReleaseFixture; 3] = [
@@ -45,22 +45,22 @@ const RELEASES: [ReleaseFixture; 3] = [
         commit: "360212b",
         now: UnixMs(1_797_543_700_000),
         repair: ("cp2", RunEffectOnFinding::EndedWithoutEscalation),
-        last_run: 1,
-        last_incident: 5,
+        last_run_number: 1,
+        last_incident_number: 5,
     },
     ReleaseFixture {
         commit: "bdcaaef6",
         now: UnixMs(1_797_941_700_000),
         repair: ("cp2", RunEffectOnFinding::EndedWithoutEscalation),
-        last_run: 1,
-        last_incident: 3,
+        last_run_number: 1,
+        last_incident_number: 3,
     },
     ReleaseFixture {
         commit: "d08f6dbb",
         now: UnixMs(1_798_304_750_000),
         repair: ("cp2", RunEffectOnFinding::EndedWithoutEscalation),
-        last_run: 1,
-        last_incident: 2,
+        last_run_number: 1,
+        last_incident_number: 2,
     },
 ];
 
@@ -77,12 +77,12 @@ fn a_journal_keeps_its_reservations_pauses_and_runs() {
         std::fs::copy(fixture_dir(release.commit).join("journal/journal.sqlite"), dir.join("journal.sqlite")).unwrap();
         let count_rows = |reader: &JournalReader| {
             let rows = reader.query_records(1_000, &defib_journal::RecordFilter::default()).unwrap().rows;
-            // States are shown on screens, and have no line.
+            // Cluster state records are not rendered as log lines.
             let rows: Vec<_> = rows.iter().filter(|row| !matches!(row.body, RecordBody::ClusterState(_))).collect();
             (rows.len(), rows.iter().filter(|row| journal_record_line::render_record_line(&row.body).is_some()).count())
         };
         let (rows, lines) = count_rows(&JournalReader::open(&dir).unwrap());
-        assert!(rows > 20 && lines >= rows - 10, "{}: {lines} of {rows} rows can be told", release.commit);
+        assert!(rows > 20 && lines >= rows - 10, "{}: {lines} of {rows} rows were rendered", release.commit);
 
         let opened = Journal::open(&dir, release.now).unwrap();
         assert_eq!(
@@ -97,7 +97,7 @@ fn a_journal_keeps_its_reservations_pauses_and_runs() {
         );
         assert_eq!(
             (saved.last_run_number["lab"], saved.last_incident_number["lab"]),
-            (release.last_run, release.last_incident)
+            (release.last_run_number, release.last_incident_number)
         );
         assert_eq!(saved.per_cluster_pauses["lab"].value.reason, "change of disks in rack 2");
         assert!(saved.unacknowledged_regressions.is_empty());
@@ -130,10 +130,10 @@ fn journal_is_backed_up_before_migration() {
 fn old_flight_recordings_replay() {
     for release in RELEASES {
         let recording = Recording::read(&fixture_dir(release.commit).join("lab-I-1.recording")).unwrap();
-        let texts: Vec<_> = recording.header.playbook_sources.iter().map(|(name, text)| (&**name, &**text)).collect();
+        let sources: Vec<_> = recording.header.playbook_sources.iter().map(|(name, text)| (&**name, &**text)).collect();
         let settings = replay::settings_from_recording(
             &recording.header,
-            playbook::load_playbooks_from_flight_recording(&texts, None).unwrap(),
+            playbook::load_playbooks_from_flight_recording(&sources, None).unwrap(),
         );
         let result = replay::replay_recording(&recording, &settings, &settings);
         assert!(
@@ -150,10 +150,10 @@ fn old_flight_recordings_replay() {
 fn old_vm_observation_keeps_who_stopped_it() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/older/6ca263c/vm-stopped-by-person.recording");
     let recording = Recording::read(&file).unwrap();
-    let turns = recording
+    let inputs = recording
         .lines
         .iter()
-        .filter_map(|line| if let RecordingLine::EngineInput(turn) = line { Some(turn) } else { None });
+        .filter_map(|line| if let RecordingLine::EngineInput(input) = line { Some(input) } else { None });
     let vm = |event: &EngineEvent| match event {
         EngineEvent::ProbeCompleted(observation) => match &observation.outcome {
             ProbeOutcome::Healthy(ProbeData::HypervisorVm(vm)) if vm.state == VmState::Stopped => Some((**vm).clone()),
@@ -161,14 +161,21 @@ fn old_vm_observation_keeps_who_stopped_it() {
         },
         _ => None,
     };
-    let stopped = turns.flat_map(|turn| &turn.events).find_map(vm).unwrap();
+    let stopped = inputs.flat_map(|input| &input.events).find_map(vm).unwrap();
     assert_eq!(stopped.stopped_by, Some(VmStopInitiator::User("root@pam".to_owned())));
     assert_eq!((stopped.id, stopped.cpu_units, stopped.qmp_responds), (0, Some(1_024), None));
 }
 
-/// Loads a released version's configuration. Returns the allowed playbooks, the warnings about playbooks that are no
-/// longer allowed, and those about renamed keys.
-fn load_release_config(commit: &str) -> (Vec<String>, Vec<String>, Vec<String>) {
+struct LoadedConfig {
+    /// The names of the playbooks that may run.
+    allowed: Vec<String>,
+    /// Warnings about playbooks that are no longer allowed.
+    warnings: Vec<String>,
+    /// Warnings about renamed playbook keys.
+    deprecations: Vec<String>,
+}
+
+fn load_release_config(commit: &str) -> LoadedConfig {
     let load = |dir: Option<&Path>| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, dir);
     let (config, playbooks) =
         engine_settings_from_config::load_config_and_playbooks(&fixture_dir(commit).join("defib.yaml"), load).unwrap();
@@ -176,35 +183,35 @@ fn load_release_config(commit: &str) -> (Vec<String>, Vec<String>, Vec<String>) 
         .map(|playbook| playbook.name.clone())
         .collect();
     let warnings = engine_settings_from_config::disallowed_playbook_warnings(&config, &playbooks);
-    let renamed: Vec<_> = playbooks.iter().filter_map(playbook::deprecation_warning).collect();
+    let deprecations: Vec<_> = playbooks.iter().filter_map(playbook::deprecation_warning).collect();
     assert_eq!(
         engine_settings_from_config::config_warnings(&config, &playbooks),
-        [warnings.clone(), renamed.clone()].concat()
+        [warnings.clone(), deprecations.clone()].concat()
     );
-    (allowed, warnings, renamed)
+    LoadedConfig { allowed, warnings, deprecations }
 }
 
 #[test]
 fn old_config_loads_and_warns_about_disallowed_playbooks() {
-    let (allowed, warnings, renamed) = load_release_config("360212b");
-    assert_eq!(allowed, ["restart-kubelet"], "both others are a person's own");
+    let LoadedConfig { allowed, warnings, deprecations } = load_release_config("360212b");
+    assert_eq!(allowed, ["restart-kubelet"], "the other two playbooks are user-defined");
     assert_eq!(warnings.len(), 2, "{warnings:?}");
     assert!(warnings.iter().all(|text| text.contains("move it from `arm` to `arm-unproven`")), "{warnings:?}");
-    assert_eq!(renamed.len(), 2, "{renamed:?}");
+    assert_eq!(deprecations.len(), 2, "{deprecations:?}");
     assert!(
-        renamed
+        deprecations
             .iter()
             .all(|text| text.contains("`otherwise` is deprecated but still works; rename it to `on-failure`")),
-        "{renamed:?}"
+        "{deprecations:?}"
     );
 
-    let (allowed, warnings, renamed) = load_release_config("bdcaaef6");
+    let LoadedConfig { allowed, warnings, deprecations } = load_release_config("bdcaaef6");
     assert_eq!(allowed, ["start-kubelet", "restart-kubelet", "restart-apiserver"]);
-    assert!(warnings.is_empty() && renamed.is_empty(), "{warnings:?} {renamed:?}");
+    assert!(warnings.is_empty() && deprecations.is_empty(), "{warnings:?} {deprecations:?}");
 
-    let (allowed, warnings, renamed) = load_release_config("d08f6dbb");
+    let LoadedConfig { allowed, warnings, deprecations } = load_release_config("d08f6dbb");
     assert_eq!(allowed, ["restart-kubelet", "restart-apiserver"]);
-    assert!(warnings.is_empty() && renamed.is_empty(), "{warnings:?} {renamed:?}");
+    assert!(warnings.is_empty() && deprecations.is_empty(), "{warnings:?} {deprecations:?}");
 }
 
 #[test]
@@ -218,10 +225,10 @@ fn the_example_configuration_and_the_shipped_playbooks_still_load() {
 #[test]
 fn a_recording_with_workers_and_oom_kills_replays_the_same() {
     let recording = Recording::read(&fixture_dir("d08f6dbb").join("rehearsal-incident-b.recording")).unwrap();
-    let texts: Vec<_> = recording.header.playbook_sources.iter().map(|(name, text)| (&**name, &**text)).collect();
+    let sources: Vec<_> = recording.header.playbook_sources.iter().map(|(name, text)| (&**name, &**text)).collect();
     let settings = replay::settings_from_recording(
         &recording.header,
-        playbook::load_playbooks_from_flight_recording(&texts, None).unwrap(),
+        playbook::load_playbooks_from_flight_recording(&sources, None).unwrap(),
     );
     let result = replay::replay_recording(&recording, &settings, &settings);
     assert!(result.engine_iteration_count > 1_000 && result.first_action_diff.is_none(), "{result:?}");

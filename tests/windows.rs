@@ -12,10 +12,10 @@ use defib_engine::time::MonotonicTime;
 use proptest::prelude::*;
 
 const NODES: [&str; 3] = ["cp1", "cp2", "cp3"];
-/// The sample interval.
+/// The interval between samples.
 const STEP_MS: u64 = 1_000;
 
-fn observe(windows: &mut SampleWindows, at: u64, target: ProbeTarget, kind: ProbeKind, facts: ProbeData) {
+fn observe(windows: &mut SampleWindows, at: u64, target: ProbeTarget, kind: ProbeKind, data: ProbeData) {
     let at = MonotonicTime(at);
     windows.observe(&Observation {
         target,
@@ -23,7 +23,7 @@ fn observe(windows: &mut SampleWindows, at: u64, target: ProbeTarget, kind: Prob
         kind,
         sent_at: at,
         finished_at: at,
-        outcome: ProbeOutcome::Healthy(facts),
+        outcome: ProbeOutcome::Healthy(data),
     });
 }
 
@@ -32,14 +32,14 @@ fn node_target(name: &str) -> ProbeTarget {
 }
 
 /// Counts the samples in the window for which `predicate` holds, compared with the previous sample.
-fn count_pairs<T>(samples: &[T], from: usize, predicate: impl Fn(&T, &T) -> bool) -> usize {
-    let numbered = samples.windows(2).enumerate().filter(|(index, _)| index + 1 >= from);
+fn count_pairs<T>(samples: &[T], window_start: usize, predicate: impl Fn(&T, &T) -> bool) -> usize {
+    let numbered = samples.windows(2).enumerate().filter(|(index, _)| index + 1 >= window_start);
     numbered.filter(|(_, pair)| predicate(&pair[0], &pair[1])).count()
 }
 
 proptest! {
     #[test]
-    fn vip_moves_match_changes(holders in prop::collection::vec(0..3_usize, 1..60), from in 1..60_usize) {
+    fn vip_moves_match_changes(holders in prop::collection::vec(0..3_usize, 1..60), window_start in 1..60_usize) {
         let mut windows = SampleWindows::default();
         for name in NODES {
             let apiserver = ApiserverStatus { certificate_sha256: name.to_owned(), ..ApiserverStatus::default() };
@@ -49,27 +49,27 @@ proptest! {
             let vip = VipStatus { certificate_sha256: NODES[*holder].to_owned(), ..VipStatus::default() };
             observe(&mut windows, index as u64 * STEP_MS, ProbeTarget::Vip("prod".to_owned()), ProbeKind::Vip, ProbeData::Vip(vip));
         }
-        let counted = windows.vip_moves_since(MonotonicTime(from as u64 * STEP_MS)).count();
-        prop_assert_eq!(counted, count_pairs(&holders, from, |before, now| before != now));
+        let counted = windows.vip_moves_since(MonotonicTime(window_start as u64 * STEP_MS)).count();
+        prop_assert_eq!(counted, count_pairs(&holders, window_start, |before, now| before != now));
     }
 
     #[test]
-    fn reboots_match_resets(times in prop::collection::vec(0..5_u32, 1..60), from in 1..60_usize) {
+    fn reboots_match_resets(times in prop::collection::vec(0..5_u32, 1..60), window_start in 1..60_usize) {
         let mut windows = SampleWindows::default();
         for (index, idle_s) in times.iter().enumerate() {
-            let cpu = CpuTimes { idle_s: f64::from(*idle_s), ..CpuTimes::default() };
-            let metrics = MachineMetrics { cpu_times: cpu, ..MachineMetrics::default() };
+            let cpu_times = CpuTimes { idle_s: f64::from(*idle_s), ..CpuTimes::default() };
+            let metrics = MachineMetrics { cpu_times, ..MachineMetrics::default() };
             let machine = ProbeData::MachineMetrics(Box::new(metrics));
             observe(&mut windows, index as u64 * STEP_MS, node_target("cp1"), ProbeKind::MachineMetrics, machine);
         }
-        let counted = windows.boot_count_since(&"cp1".to_owned(), MonotonicTime(from as u64 * STEP_MS));
-        prop_assert_eq!(counted, count_pairs(&times, from, |before, now| now < before));
+        let counted = windows.boot_count_since(&"cp1".to_owned(), MonotonicTime(window_start as u64 * STEP_MS));
+        prop_assert_eq!(counted, count_pairs(&times, window_start, |before, now| now < before));
     }
 
     #[test]
     fn apiserver_starts_match_restart_increase(
         steps in prop::collection::vec((0..2_u64, any::<bool>()), 1..60),
-        from in 1..60_usize,
+        window_start in 1..60_usize,
     ) {
         let mut windows = SampleWindows::default();
         let mut restarts = 0;
@@ -83,13 +83,17 @@ proptest! {
                 ProbeData::NodeContainers(vec![container]));
             observed.push(if *running { restarts } else { observed.last().copied().unwrap_or(u64::MAX) });
         }
-        // Several restarts between two samples are one start that was seen: a sample has one container.
-        let rises = count_pairs(&observed, from, |before, now| *before != u64::MAX && now > before);
-        prop_assert_eq!(windows.static_pod_starts_since(&"cp1".to_owned(), APISERVER_POD_NAME, MonotonicTime(from as u64 * STEP_MS)).count(), rises);
+        // Several restarts between two samples count as one start, because a sample shows only one container.
+        let rises = count_pairs(&observed, window_start, |before, now| *before != u64::MAX && now > before);
+        let since = MonotonicTime(window_start as u64 * STEP_MS);
+        prop_assert_eq!(windows.static_pod_starts_since(&"cp1".to_owned(), APISERVER_POD_NAME, since).count(), rises);
     }
 
     #[test]
-    fn elections_are_the_increase_of_the_term(rises in prop::collection::vec(0..3_u64, 1..60), from in 1..60_usize) {
+    fn elections_are_the_increase_of_the_term(
+        rises in prop::collection::vec(0..3_u64, 1..60),
+        window_start in 1..60_usize,
+    ) {
         let mut windows = SampleWindows::default();
         let mut term = 7;
         let mut terms = Vec::new();
@@ -102,8 +106,9 @@ proptest! {
             let data = ProbeData::EtcdStatus(status);
             observe(&mut windows, index as u64 * STEP_MS, reporter, ProbeKind::EtcdStatus, data);
         }
-        // The sample before the window is where the increase begins.
-        let initial_term = terms.get(from.min(terms.len()) - 1).copied().unwrap_or(term);
-        prop_assert_eq!(windows.election_count_since(MonotonicTime(from as u64 * STEP_MS)), term - initial_term);
+        // The increase counts from the last sample before the window.
+        let initial_term = terms.get(window_start.min(terms.len()) - 1).copied().unwrap_or(term);
+        let counted = windows.election_count_since(MonotonicTime(window_start as u64 * STEP_MS));
+        prop_assert_eq!(counted, term - initial_term);
     }
 }

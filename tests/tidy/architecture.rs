@@ -170,7 +170,7 @@ pub(crate) fn engine_respects_layers(sources: &[SourceFile]) -> Vec<String> {
         .collect()
 }
 
-/// No clock, no input or output, no threads in the engine.
+/// The engine uses no clock, I/O or threads.
 pub(crate) fn engine_is_pure(sources: &[SourceFile]) -> Vec<String> {
     let engine = || sources.iter().filter(|source| source.is_under(&["src/engine"]));
     let names = engine().flat_map(|source| source.find_names(&["Instant", "SystemTime", "tokio"]));
@@ -237,7 +237,7 @@ pub(crate) fn cli_does_not_use_web(sources: &[SourceFile]) -> Vec<String> {
     commands.flat_map(|source| source.find_module_uses("defib_presentation", &["web"])).collect()
 }
 
-/// Only tests and replay may disable a guard; code that can act may not.
+/// Only tests and replay may disable a guard (a mandatory safety check); code that can run repairs may not.
 pub(crate) fn guards_are_never_disabled(sources: &[SourceFile]) -> Vec<String> {
     let production =
         sources.iter().filter(|source| source.is_under(&["src"]) && !source.is_under(&["src/engine/safety_check"]));

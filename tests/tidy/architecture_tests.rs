@@ -3,7 +3,7 @@
 use super::architecture::{self, SourceFile};
 use super::{read_file, read_rust_sources, repo_root};
 
-/// An architecture rule, a source that violates it, and one that does not.
+/// An architecture rule, a source that violates it, and one that does not. Each source is a path and its text.
 type ArchitectureRuleCase =
     (fn(&[SourceFile]) -> Vec<String>, (&'static str, &'static str), (&'static str, &'static str));
 

@@ -1,5 +1,5 @@
-//! Generates `docs/reference/causes.md`: the causal map and every link that follows from it, so that a review shows all
-//! links that a new row adds.
+//! Generates `docs/reference/causes.md`: the component dependencies (the causal map) and every cause-effect link
+//! between findings that follows from them, so that a review shows all links that a new dependency adds.
 
 use std::fmt::Write;
 
@@ -16,13 +16,16 @@ pub(crate) fn write_causes_page(page: &mut String) {
          it fails on | findings |\n|---|---|---|---|---|---|\n",
     );
     for row in COMPONENTS {
-        let needs =
-            [DependencyKind::Transitive, DependencyKind::Direct, DependencyKind::ExplainsOnlyExit].map(|kind| {
-                let used =
-                    row.dependencies.iter().filter(|(need, _)| *need == kind).flat_map(|(_, components)| *components);
-                Vec::from_iter(used.map(|part| part.spec().name)).join(", ")
+        let dependency_cells = [DependencyKind::Transitive, DependencyKind::Direct, DependencyKind::ExplainsOnlyExit]
+            .map(|kind| {
+                let dependencies = row
+                    .dependencies
+                    .iter()
+                    .filter(|(dependency_kind, _)| *dependency_kind == kind)
+                    .flat_map(|(_, components)| *components);
+                Vec::from_iter(dependencies.map(|component| component.spec().name)).join(", ")
             });
-        let reach = match row.fault_scope {
+        let fault_scope = match row.fault_scope {
             FaultScope::AnyNode => "any node",
             FaultScope::Majority => "most nodes",
             FaultScope::VipHolder => "the node that last held the VIP",
@@ -31,7 +34,13 @@ pub(crate) fn write_causes_page(page: &mut String) {
         let findings = Vec::from_iter(
             findings.map(|rule| format!("{} ({})", rule.name, describe_failure_mode(rule.failure_mode))),
         );
-        let _ = writeln!(page, "| {} | {} | {reach} | {} |", row.name, needs.join(" | "), findings.join(", "));
+        let _ = writeln!(
+            page,
+            "| {} | {} | {fault_scope} | {} |",
+            row.name,
+            dependency_cells.join(" | "),
+            findings.join(", ")
+        );
     }
     page.push_str("\n## Overrides\n\n| cause | effect | applies | reason |\n|---|---|---|---|\n");
     for row in CAUSAL_LINK_OVERRIDES {

@@ -32,14 +32,15 @@ pub(crate) fn regenerate_key_tables(current: &str) -> Result<String, String> {
 /// Writes a row for each key of a schema node: required keys first, and each key followed by its nested keys.
 fn write_rows(page: &mut String, prefix: &str, node: &Value) {
     let Some(map) = object_schema(node) else { return };
-    let required = |name: &str| map["required"].as_array().is_some_and(|names| names.iter().any(|entry| entry == name));
+    let is_required =
+        |name: &str| map["required"].as_array().is_some_and(|names| names.iter().any(|entry| entry == name));
     let mut keys = Vec::from_iter(map["properties"].as_object().into_iter().flatten());
-    keys.sort_by_key(|(name, _)| (!required(name), *name));
+    keys.sort_by_key(|(name, _)| (!is_required(name), *name));
     for (name, node) in keys {
         let path = format!("{prefix}{name}");
-        let needed = if required(name) { "; required" } else { "" };
+        let required_suffix = if is_required(name) { "; required" } else { "" };
         let description = node["description"].as_str().unwrap_or_default();
-        let _ = writeln!(page, "| `{path}` | {}{needed} | {description} |", describe_value(node));
+        let _ = writeln!(page, "| `{path}` | {}{required_suffix} | {description} |", describe_value(node));
         if SEPARATE_TABLES.iter().all(|(key, _)| *key != path) {
             write_rows(page, &format!("{path}."), node);
         }
@@ -51,8 +52,12 @@ fn object_schema(node: &Value) -> Option<&Value> {
     if node["properties"].is_object() {
         return Some(node);
     }
-    let forms = node["anyOf"].as_array().into_iter().flatten();
-    ["items", "additionalProperties"].iter().filter_map(|inner| node.get(inner)).chain(forms).find_map(object_schema)
+    let alternatives = node["anyOf"].as_array().into_iter().flatten();
+    ["items", "additionalProperties"]
+        .iter()
+        .filter_map(|inner| node.get(inner))
+        .chain(alternatives)
+        .find_map(object_schema)
 }
 
 /// Describes the allowed values briefly.
@@ -61,8 +66,8 @@ fn describe_value(node: &Value) -> String {
         return Vec::from_iter(variants.iter().filter_map(Value::as_str).map(|variant| format!("`{variant}`")))
             .join(", ");
     }
-    if let Some(forms) = node["anyOf"].as_array() {
-        return Vec::from_iter(forms.iter().map(describe_value)).join(" or ");
+    if let Some(alternatives) = node["anyOf"].as_array() {
+        return Vec::from_iter(alternatives.iter().map(describe_value)).join(" or ");
     }
     match node["type"].as_str() {
         Some("string") => "string".to_owned(),

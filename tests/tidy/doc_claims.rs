@@ -46,10 +46,14 @@ fn docs_name_the_right_allowlist_key_for_each_playbook() -> Result<(), String> {
     for playbook in defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None)
         .map_err(|problems| problems.to_string())?
     {
-        let key = match playbook.test_evidence {
-            _ if playbook.is_manual_only() => "| none; requires `defib recover`",
-            PlaybookTestEvidence::LabTested { .. } | PlaybookTestEvidence::NotNeededForReadOnly => "| `arm` |",
-            PlaybookTestEvidence::SimulatedOnly => "| `arm-unproven` |",
+        // `arm` is the config key that allows playbooks to run. `arm-unproven` allows those without a lab test.
+        let key = if playbook.is_manual_only() {
+            "| none; requires `defib recover`"
+        } else {
+            match playbook.test_evidence {
+                PlaybookTestEvidence::LabTested { .. } | PlaybookTestEvidence::NotNeededForReadOnly => "| `arm` |",
+                PlaybookTestEvidence::SimulatedOnly => "| `arm-unproven` |",
+            }
         };
         let name = format!("`{}`", playbook.name);
         let row = page.lines().find(|line| line.starts_with('|') && line.contains(&name));

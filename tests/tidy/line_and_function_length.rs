@@ -6,7 +6,7 @@ use super::architecture::SourceFile;
 
 /// rustfmt keeps code within this, and leaves comments as they are.
 pub(crate) const MAX_LINE_COLUMNS: usize = 120;
-/// More than a reader sees at once.
+/// About one screen.
 const MAX_FUNCTION_LINES: usize = 70;
 
 /// Returns the lines that are too wide. Exempts code lines with a string literal and table rows, which cannot be
@@ -62,8 +62,8 @@ fn function_lengths(text: &str) -> Vec<(&str, usize)> {
 fn function_name(line: &str) -> Option<&str> {
     let (before, after) = line.split_once("fn ")?;
     let modifier = |word: &str| word.starts_with("pub") || ["async", "const", "unsafe"].contains(&word);
-    let begins = before.split_whitespace().all(modifier) && (before.is_empty() || before.ends_with(' '));
-    begins.then(|| after.split(['(', '<']).next().unwrap_or_default())
+    let is_declaration = before.split_whitespace().all(modifier) && (before.is_empty() || before.ends_with(' '));
+    is_declaration.then(|| after.split(['(', '<']).next().unwrap_or_default())
 }
 
 #[test]
@@ -80,14 +80,14 @@ fn every_line_and_every_function_is_short() -> Result<(), String> {
 fn detects_wide_lines_and_long_functions() {
     let source_of = |text: String| [SourceFile { path: "src/x.rs".to_owned(), text }];
     let full = "x".repeat(MAX_LINE_COLUMNS);
-    for (text, found) in [
+    for (text, expected_count) in [
         (full.clone(), 0),
         (format!("{full}x"), 1),
         (format!("// {full}"), 1),
         (format!("//! | {full} |"), 0),
         (format!("\"{full}\""), 0),
     ] {
-        assert_eq!(find_wide_lines(&source_of(text.clone())).len(), found, "{text}");
+        assert_eq!(find_wide_lines(&source_of(text.clone())).len(), expected_count, "{text}");
     }
     let function = |lines: usize| {
         let body = "\n".repeat(lines - 4);

@@ -53,19 +53,19 @@ fn reference_docs_are_up_to_date() -> Result<(), String> {
     let rules = prometheus_alert_rules::generate_alert_rules(&read_file(
         &repo_root().join(prometheus_alert_rules::ALERT_RULES_FILE),
     )?)?;
-    let manual = config_keys::regenerate_key_tables(&read_file(&repo_root().join(config_keys::CONFIG_DOC_PATH))?)?;
+    let config_page = config_keys::regenerate_key_tables(&read_file(&repo_root().join(config_keys::CONFIG_DOC_PATH))?)?;
     let generated = pages.iter().map(|(name, page)| (dir.join(name), page));
     for (file, page) in generated.chain([
         (repo_root().join(prometheus_alert_rules::ALERT_RULES_FILE), &rules),
-        (repo_root().join(config_keys::CONFIG_DOC_PATH), &manual),
+        (repo_root().join(config_keys::CONFIG_DOC_PATH), &config_page),
     ]) {
         if std::env::var_os("UPDATE_REFERENCE").is_some_and(|value| value == "1") {
             assert!(std::env::var_os("CI").is_none(), "the reference is not rewritten in CI");
             std::fs::write(&file, page).map_err(|error| format!("{}: {error}", file.display()))?;
         }
         let written = read_file(&file)?;
-        let differs = written.lines().zip(page.lines()).position(|(written, page)| written != page);
-        assert!(written == *page, "{} differs near line {}", file.display(), differs.unwrap_or_default() + 1);
+        let first_difference = written.lines().zip(page.lines()).position(|(written, page)| written != page);
+        assert!(written == *page, "{} differs near line {}", file.display(), first_difference.unwrap_or_default() + 1);
     }
     assert_eq!(
         find_files_by_extension(dir, "md")?.len(),
@@ -75,20 +75,22 @@ fn reference_docs_are_up_to_date() -> Result<(), String> {
     Ok(())
 }
 
+/// A drill is a lab test that injects an outage into real components.
 #[test]
 fn every_drilled_playbook_names_its_drill() -> Result<(), String> {
-    let drills = read_file(&repo_root().join("tests/e2e/main.rs"))?;
-    let shipped = defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None)
+    let e2e_source = read_file(&repo_root().join("tests/e2e/main.rs"))?;
+    let builtin_playbooks = defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None)
         .map_err(|problems| problems.to_string())?;
-    let named: Vec<&str> = shipped
+    let lab_test_names: Vec<&str> = builtin_playbooks
         .iter()
         .filter_map(|playbook| match playbook.test_evidence {
-            PlaybookTestEvidence::LabTested { test_name: test, .. } => Some(test),
+            PlaybookTestEvidence::LabTested { test_name, .. } => Some(test_name),
             _ => None,
         })
         .collect();
-    assert!(!named.is_empty(), "no built-in playbook is lab-tested");
-    let missing: Vec<&&str> = named.iter().filter(|test| !drills.contains(&format!("(\"{test}\","))).collect();
+    assert!(!lab_test_names.is_empty(), "no built-in playbook is lab-tested");
+    let missing: Vec<&&str> =
+        lab_test_names.iter().filter(|test_name| !e2e_source.contains(&format!("(\"{test_name}\","))).collect();
     assert!(missing.is_empty(), "tests/e2e/main.rs has no {missing:?}");
     Ok(())
 }

@@ -17,15 +17,15 @@ fn wide_line_numbers(page: &str) -> Vec<usize> {
 
 /// Returns each line split into its wrapped parts.
 fn wrap_lines(page: &str) -> Vec<Vec<String>> {
-    let mut fenced = false;
+    let mut in_fenced_block = false;
     let mut in_prose = false;
     let parts = |line: &str| {
         let text = line.trim_start();
-        let fence = text.starts_with("```");
-        fenced ^= fence;
+        let is_fence = text.starts_with("```");
+        in_fenced_block ^= is_fence;
         // An indented line directly below prose continues that prose.
-        let code = fence || fenced || (!in_prose && line.starts_with("    "));
-        in_prose = !(code || text.is_empty() || text.starts_with(['|', '#']));
+        let is_code = is_fence || in_fenced_block || (!in_prose && line.starts_with("    "));
+        in_prose = !(is_code || text.is_empty() || text.starts_with(['|', '#']));
         if in_prose && column_count(line) > MAX_LINE_COLUMNS { wrap_line(line) } else { vec![line.to_owned()] }
     };
     page.lines().map(parts).collect()
@@ -35,13 +35,13 @@ fn wrap_lines(page: &str) -> Vec<Vec<String>> {
 fn wrap_line(line: &str) -> Vec<String> {
     let text = line.trim_start();
     let text = text.split_once(' ').filter(|(first, _)| is_list_marker(first)).map_or(text, |(_, rest)| rest);
-    let lead = &line[..line.len() - text.len()];
+    let prefix = &line[..line.len() - text.len()];
     let mut parts: Vec<String> = Vec::new();
     for word in split_at_breaks(text) {
         match parts.last_mut() {
-            None => parts.push(format!("{lead}{word}")),
+            None => parts.push(format!("{prefix}{word}")),
             Some(last) if column_count(last) + 1 + column_count(&word) <= MAX_LINE_COLUMNS => last.extend([" ", &word]),
-            Some(_) => parts.push(" ".repeat(lead.len()) + &word),
+            Some(_) => parts.push(" ".repeat(prefix.len()) + &word),
         }
     }
     parts

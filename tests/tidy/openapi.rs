@@ -72,7 +72,7 @@ fn build_schemas(mut generator: SchemaGenerator) -> Result<Map<String, Value>, S
     Ok(schemas)
 }
 
-/// Builds a GET operation from its id, summary, parameters and responses by status.
+/// Builds a GET operation from its id, summary, parameters (location, name, description) and responses by status.
 fn get_operation(name: &str, summary: &str, parameters: &[(&str, &str, &str)], responses: Value) -> Value {
     let parameter = |(location, name, description): &(&str, &str, &str)| {
         let schema = json!({ "type": if *name == "after" { "integer" } else { "string" } });
@@ -86,16 +86,20 @@ fn get_operation(name: &str, summary: &str, parameters: &[(&str, &str, &str)], r
 
 fn build_paths(generator: &mut SchemaGenerator) -> Value {
     let states = generator.subschema_for::<Vec<ClusterStateJson>>();
-    let answer = generator.subschema_for::<CommandResponse>();
+    let command_response = generator.subschema_for::<CommandResponse>();
     let records = generator.subschema_for::<Vec<EventRecordJson>>();
     let json_response = |description: &str, schema: &Schema| {
         let content = json!({ "application/json": { "schema": schema } });
         json!({ "description": description, "content": content })
     };
-    let text = |description: &str| json!({ "description": description, "content": { "text/plain": { "schema": { "type": "string" } } } });
+    let text_response = |description: &str| json!({ "description": description, "content": { "text/plain": { "schema": { "type": "string" } } } });
     let health = |name: &str, summary: &str| {
-        let mut path =
-            get_operation(name, summary, &[], json!({ "200": text("Yes."), "503": text("No, with the reason.") }));
+        let mut path = get_operation(
+            name,
+            summary,
+            &[],
+            json!({ "200": text_response("Yes."), "503": text_response("No, with the reason.") }),
+        );
         let responses = json!({ "200": { "description": "Yes." }, "503": { "description": "No." } });
         path["head"] = json!({ "operationId": format!("{name}Head"), "summary": summary, "responses": responses });
         path
@@ -103,14 +107,14 @@ fn build_paths(generator: &mut SchemaGenerator) -> Value {
     json!({
         "/api/v1/status": get_operation("status", "The state of every cluster", &[("query", "cluster", "Only this cluster.")], json!({
             "200": json_response("One state for each cluster.", &states),
-            "404": json_response("defib does not watch this cluster.", &answer),
+            "404": json_response("defib does not watch this cluster.", &command_response),
         })),
         "/api/v1/clusters/{cluster}/plans": get_operation("plans", "What defib would do, or what blocks it. Nothing is started", &[
             ("path", "cluster", "The cluster."), ("query", "playbook", "Only this playbook."), ("query", "node", "Only this node."),
         ], json!({
-            "200": json_response("The plans; or `answer` is `refused`, and `text` says why.", &answer),
-            "503": json_response("defib is busy, or is ending.", &answer),
-            "504": json_response("defib's loop did not answer in time.", &answer),
+            "200": json_response("The plans; or `answer` is `refused`, and `text` says why.", &command_response),
+            "503": json_response("defib is busy, or is ending.", &command_response),
+            "504": json_response("defib's loop did not answer in time.", &command_response),
         })),
         "/api/v1/history": get_operation("history", "The newest 500 records since defib started, the oldest first", &[
             ("query", "after", "Only records with a greater `revision`."),
@@ -118,7 +122,7 @@ fn build_paths(generator: &mut SchemaGenerator) -> Value {
         "/api/v1/openapi.json": get_operation("openapi", "This document", &[], json!({ "200": json_response("The document.", &json_schema!({})) })),
         "/healthz": health("healthz", "Whether defib's loop runs"),
         "/readyz": health("readyz", "Whether defib has judged every cluster, and can write its journal"),
-        "/metrics": get_operation("metrics", "The metrics for Prometheus", &[], json!({ "200": text("The metrics.") })),
+        "/metrics": get_operation("metrics", "The metrics for Prometheus", &[], json!({ "200": text_response("The metrics.") })),
     })
 }
 

@@ -1,4 +1,4 @@
-//! `deploy/prometheus/defib.rules.yaml`: an alert for every finding that can be the root of an incident.
+//! `deploy/prometheus/defib.rules.yaml`: an alert for every finding that can be the root cause of an incident.
 //!
 //! The part above [`GENERATED_MARKER`] is handwritten. The rest is generated from the diagnosis rules.
 
@@ -50,8 +50,9 @@ fn write_alert(text: &mut String, rule: &DiagnosisRule) {
         summary.replace('\'', "''")
     );
     // An alert cannot know the cluster's distribution. The page at the runbook URL does.
-    let both = [&["On Talos:"], rule.troubleshooting_steps, &["On kubeadm:"], rule.kubeadm_next_steps].concat();
-    for step in if rule.kubeadm_next_steps.is_empty() { rule.troubleshooting_steps } else { &both } {
+    let steps_by_distribution =
+        [&["On Talos:"], rule.troubleshooting_steps, &["On kubeadm:"], rule.kubeadm_next_steps].concat();
+    for step in if rule.kubeadm_next_steps.is_empty() { rule.troubleshooting_steps } else { &steps_by_distribution } {
         let _ = writeln!(text, "            {}", TemplateVars::default().render(step));
     }
     let _ = writeln!(text, "          runbook_url: {RUNBOOK_URL}{name}");

@@ -1,5 +1,5 @@
-//! Generates `docs/reference/` from defib's own tables: one page each for findings, probes, guards, playbooks and
-//! limits.
+//! Generates `docs/reference/` from defib's own tables: one page each for findings, probes, safety checks,
+//! playbooks, causes and limits.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -19,15 +19,15 @@ use defib_engine::time::HumanDuration;
 
 /// Returns each page's file name in `docs/reference` and its text.
 pub(crate) fn generate_pages() -> Result<Vec<(&'static str, String)>, String> {
-    let shipped = defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None)
+    let builtins = defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None)
         .map_err(|problems| problems.to_string())?;
     Ok(vec![
         ("findings.md", build_page("Findings", write_findings)),
         ("probes.md", build_page("Probes", write_probes)),
-        ("guards.md", build_page("Safety checks and requirements", write_guards)),
-        ("playbooks.md", build_page("Playbooks", |page| write_playbooks(page, &shipped))),
+        ("guards.md", build_page("Safety checks and requirements", write_safety_checks)),
+        ("playbooks.md", build_page("Playbooks", |page| write_playbooks(page, &builtins))),
         ("causes.md", build_page("Causes", super::causal_map_page::write_causes_page)),
-        ("limits.md", build_page("Limits", |page| write_limits(page, &shipped))),
+        ("limits.md", build_page("Limits", |page| write_limits(page, &builtins))),
     ])
 }
 
@@ -51,24 +51,16 @@ fn write_findings(page: &mut String) {
         etcd-slow-disk: { fsync-from: 50ms, opens-after: 2m }\n",
     );
     for rule in diagnosis::ALL_RULES {
-        let DiagnosisRule {
-            name,
-            description: meaning,
-            title,
-            troubleshooting_steps: next,
-            severity: class,
-            scope,
-            ..
-        } = rule;
-        let fill = |text: &str| TemplateVars::default().render(text);
-        let _ = write!(page, "\n## {name}\n\n{} {}\n\n", fill(&to_sentence(title)), to_sentence(meaning));
-        for step in *next {
-            let _ = writeln!(page, "{}", fill(step));
+        let DiagnosisRule { name, description, title, troubleshooting_steps, severity, scope, .. } = rule;
+        let render = |text: &str| TemplateVars::default().render(text);
+        let _ = write!(page, "\n## {name}\n\n{} {}\n\n", render(&to_sentence(title)), to_sentence(description));
+        for step in *troubleshooting_steps {
+            let _ = writeln!(page, "{}", render(step));
         }
         if !rule.kubeadm_next_steps.is_empty() {
             page.push_str("\nOn kubeadm:\n\n");
             for step in rule.kubeadm_next_steps {
-                let _ = writeln!(page, "{}", fill(step));
+                let _ = writeln!(page, "{}", render(step));
             }
         }
         page.push('\n');
@@ -77,7 +69,7 @@ fn write_findings(page: &mut String) {
             RuleScope::Node => "node",
         };
         write_bullet(page, "layer", rule.layer().name());
-        write_bullet(page, "class", class.name());
+        write_bullet(page, "class", severity.name());
         write_bullet(page, "scope", scope);
         write_bullet(page, "probes", &format_list(rule.probe_kinds.iter().map(|kind| kind.name().to_owned())));
         write_bullet(
@@ -85,16 +77,16 @@ fn write_findings(page: &mut String) {
             "component",
             &format!("{} ([possible causes](causes.md#{name}))", rule.component.spec().name),
         );
-        write_bullet(page, "opens after", &format_time(rule.debounce_timing.open_after));
-        write_bullet(page, "closes after", &format_time(rule.debounce_timing.close_after));
+        write_bullet(page, "opens after", &format_duration(rule.debounce_timing.open_after));
+        write_bullet(page, "closes after", &format_duration(rule.debounce_timing.close_after));
         for threshold in rule.thresholds {
-            let span =
+            let range =
                 format!("{} to {}", threshold.format_value(threshold.min), threshold.format_value(threshold.max));
             write_bullet(
                 page,
                 &format!("`{}`", threshold.name),
                 &format!(
-                    "{} (range {span}); {}",
+                    "{} (range {range}); {}",
                     threshold.format_value(threshold.default_value),
                     threshold.default_value_source
                 ),
@@ -110,36 +102,36 @@ fn write_probes(page: &mut String) {
         interval.\n\n| probe | checks | interval | if unchanged | timeout | valid for |\n|---|---|---|---|---|---|\n",
     );
     for spec in PROBES {
-        let every = format_time(spec.interval);
-        let deadline = format_time(spec.timeout);
-        let max_age = format_time(spec.kind.max_age());
-        let unchanged = spec.kind.max_age_with_talos_watch().map(format_time).unwrap_or_default();
+        let interval = format_duration(spec.interval);
+        let timeout = format_duration(spec.timeout);
+        let max_age = format_duration(spec.kind.max_age());
+        let unchanged = spec.kind.max_age_with_talos_watch().map(format_duration).unwrap_or_default();
         let _ = writeln!(
             page,
-            "| `{}` | {} | {every} | {unchanged} | {deadline} | {max_age} |",
+            "| `{}` | {} | {interval} | {unchanged} | {timeout} | {max_age} |",
             spec.name,
             spec.query_description.trim()
         );
     }
 }
 
-fn write_guards(page: &mut String) {
+fn write_safety_checks(page: &mut String) {
     page.push_str(
         "\nBefore an action, defib evaluates all safety checks and the playbook's requirements. A failed \
         check blocks the playbook, as does a missing or stale probe result. `defib explain` shows the reason, what \
         unblocks the playbook, and any missing configuration key.\n",
     );
-    checks(
+    write_check_table(
         page,
         "Safety checks",
         "These run before every action, in this order. No setting or playbook can disable them. Only `defib recover` \
          can [override parts of `budget` and `authority`](../safety.md#what-an-operators-command-can-override).",
         MANDATORY_SAFETY_CHECKS,
     );
-    checks(page, "Requirements", "A playbook lists its requirements under `require`.", OPT_IN_SAFETY_CHECKS);
+    write_check_table(page, "Requirements", "A playbook lists its requirements under `require`.", OPT_IN_SAFETY_CHECKS);
 }
 
-fn checks(page: &mut String, title: &str, intro: &str, checks: &[&SafetyCheck]) {
+fn write_check_table(page: &mut String, title: &str, intro: &str, checks: &[&SafetyCheck]) {
     let _ = write!(page, "\n## {title}\n\n{intro}\n\n| name | passes when |\n|---|---|\n");
     for check in checks {
         let argument = if check.takes_duration_argument { ": DURATION" } else { "" };
@@ -147,7 +139,7 @@ fn checks(page: &mut String, title: &str, intro: &str, checks: &[&SafetyCheck]) 
     }
 }
 
-fn write_playbooks(page: &mut String, shipped: &[Playbook]) {
+fn write_playbooks(page: &mut String, builtins: &[Playbook]) {
     page.push_str(
         "\nThe built-in playbooks are listed in priority order.\n\n- A playbook makes at most one change. \
         Saving logs (`collect-evidence`) is not a change.\n- A playbook runs automatically only if you [allow \
@@ -159,37 +151,37 @@ fn write_playbooks(page: &mut String, shipped: &[Playbook]) {
         on a simulated cluster first: `defib rehearse back-off --playbooks mine`.\n",
     );
     write_actions(page);
-    for playbook in shipped {
-        write_playbook(page, playbook, shipped);
+    for playbook in builtins {
+        write_playbook(page, playbook, builtins);
     }
 }
 
-fn write_playbook(page: &mut String, playbook: &Playbook, shipped: &[Playbook]) {
+fn write_playbook(page: &mut String, playbook: &Playbook, builtins: &[Playbook]) {
     let Playbook {
         name,
         trigger,
-        required_checks: requirements,
+        required_checks,
         limits,
-        announcement_lead_time: veto_window,
+        announcement_lead_time,
         steps,
-        verification: verify,
-        next_playbook_on_failure: on_failure,
-        test_evidence: proof,
+        verification,
+        next_playbook_on_failure,
+        test_evidence,
         source_yaml: _,
         interrupted_run_id: _,
     } = playbook;
     let _ = write!(page, "\n## {name}\n\n");
     write_header_comment(page, name);
     page.push('\n');
-    write_bullet(page, "testing", &proof.to_string());
+    write_bullet(page, "testing", &test_evidence.to_string());
     write_bullet(page, "class", &playbook.action_class().to_string());
     let condition =
-        format!("{} has been open for {}", trigger.rule.name, format_time(trigger.min_finding_open_duration));
+        format!("{} has been open for {}", trigger.rule.name, format_duration(trigger.min_finding_open_duration));
     write_bullet(page, "trigger", &condition);
-    let required = requirements.iter().map(|requirement| {
+    let required = required_checks.iter().map(|requirement| {
         requirement.duration.map_or_else(
             || requirement.check.name.to_owned(),
-            |duration| format!("{}: {}", requirement.check.name, format_time(duration)),
+            |duration| format!("{}: {}", requirement.check.name, format_duration(duration)),
         )
     });
     write_bullet(page, "requires", &format_list(required));
@@ -201,42 +193,40 @@ fn write_playbook(page: &mut String, playbook: &Playbook, shipped: &[Playbook]) 
     write_bullet(
         page,
         "limits",
-        &format!("{}, node cooldown {}", format_playbook_rate_limits(limits), format_time(limits.cooldown)),
+        &format!("{}, node cooldown {}", format_playbook_rate_limits(limits), format_duration(limits.cooldown)),
     );
     write_bullet(
         page,
         "starts",
-        &if veto_window.is_zero() {
+        &if announcement_lead_time.is_zero() {
             "immediately".to_owned()
         } else {
-            format!("{} after it is announced; `defib pause` cancels it", format_time(*veto_window))
+            format!("{} after it is announced; `defib pause` cancels it", format_duration(*announcement_lead_time))
         },
     );
     write_bullet(
         page,
         "steps",
-        &format_list(
-            steps.iter().map(|step| {
-                format!("{step} ({}, within {})", step.risk_level(), format_time(step.configured_timeout()))
-            }),
-        ),
+        &format_list(steps.iter().map(|step| {
+            format!("{step} ({}, within {})", step.risk_level(), format_duration(step.configured_timeout()))
+        })),
     );
-    write_bullet(page, "verified when", &describe_verification(verify));
+    write_bullet(page, "verified when", &describe_verification(verification));
     let is_escalation =
-        shipped.iter().any(|candidate| candidate.next_playbook_on_failure.as_deref() == Some(name.as_str()));
+        builtins.iter().any(|candidate| candidate.next_playbook_on_failure.as_deref() == Some(name.as_str()));
     write_bullet(
         page,
         "on failure",
-        &describe_on_failure(on_failure.as_deref(), is_escalation, playbook.is_manual_only()),
+        &describe_on_failure(next_playbook_on_failure.as_deref(), is_escalation, playbook.is_manual_only()),
     );
 }
 
-fn describe_verification(verify: &Verification) -> String {
+fn describe_verification(verification: &Verification) -> String {
     format!(
         "{} is resolved within {} of the action and stays resolved for {}",
-        verify.rules_to_clear.iter().map(|rule| rule.name).collect::<Vec<_>>().join(", "),
-        format_time(verify.clear_timeout),
-        format_time(verify.stay_clear_duration)
+        verification.rules_to_clear.iter().map(|rule| rule.name).collect::<Vec<_>>().join(", "),
+        format_duration(verification.clear_timeout),
+        format_duration(verification.stay_clear_duration)
     )
 }
 
@@ -244,7 +234,7 @@ fn describe_verification(verify: &Verification) -> String {
 fn write_header_comment(page: &mut String, name: &str) {
     let text = defib_config::playbook::BUILTIN_PLAYBOOKS
         .iter()
-        .find(|(shipped, _)| *shipped == name)
+        .find(|(builtin_name, _)| *builtin_name == name)
         .map_or("", |(_, text)| text);
     for line in text.lines().map_while(|line| line.strip_prefix('#')) {
         let _ = writeln!(page, "{}", line.trim_start());
@@ -253,12 +243,12 @@ fn write_header_comment(page: &mut String, name: &str) {
 
 /// Describes what defib does after a failed run. `is_escalation`: the playbook is another one's escalation.
 fn describe_on_failure(next: Option<&str>, is_escalation: bool, manual_only: bool) -> String {
-    let shown = "`defib status`, the log and the metrics report the failure";
+    let reporting = "`defib status`, the log and the metrics report the failure";
     match next {
-        Some(next) => format!("defib tries [{next}](#{next}) if it is allowed; {shown}"),
-        None if manual_only => format!("defib stops; {shown}"),
-        None if is_escalation => format!("defib stops on this node until you run `defib ack`; {shown}"),
-        None => format!("{shown}; defib may retry within the rate limits"),
+        Some(next) => format!("defib tries [{next}](#{next}) if it is allowed; {reporting}"),
+        None if manual_only => format!("defib stops; {reporting}"),
+        None if is_escalation => format!("defib stops on this node until you run `defib ack`; {reporting}"),
+        None => format!("{reporting}; defib may retry within the rate limits"),
     }
 }
 
@@ -266,57 +256,57 @@ fn write_actions(page: &mut String) {
     page.push_str(
         "\n## Actions\n\nThese actions are available under `steps`.\n\n| action | description |\n|---|---|\n",
     );
-    for form in ACTION_SPECS {
-        let detail = match &form.syntax {
+    for spec in ACTION_SPECS {
+        let detail = match &spec.syntax {
             ActionSyntax::NoArgs(_) => String::new(),
             ActionSyntax::WithTimeout(_) => ": { deadline: DURATION }".to_owned(),
             ActionSyntax::WithParameter(detail) => {
                 format!(": {{ {}: {}, deadline: DURATION }}", detail.key, detail.allowed_values.join(" or "))
             }
         };
-        let _ = writeln!(page, "| `{}{detail}` | {} |", form.name, form.description);
+        let _ = writeln!(page, "| `{}{detail}` | {} |", spec.name, spec.description);
     }
 }
 
-fn write_limits(page: &mut String, shipped: &[Playbook]) {
+fn write_limits(page: &mut String, builtins: &[Playbook]) {
     page.push_str(
         "\nAn action counts against its rate limits before it starts, even if it then fails or is \
         canceled. Changing the system clock does not reset a limit.\n\n## Per-playbook limits\n\nTo change a limit, \
         copy the playbook and edit `limits`.\n\n| playbook | per node | per cluster | node cooldown after any run \
         |\n|---|---|---|---|\n",
     );
-    for playbook in shipped.iter().filter(|playbook| !playbook.is_read_only()) {
+    for playbook in builtins.iter().filter(|playbook| !playbook.is_read_only()) {
         let PlaybookLimits { per_node, per_cluster, cooldown } = &playbook.limits;
         let node = format_rate_limit(*per_node);
         let cluster = format_rate_limit(*per_cluster);
-        let _ = writeln!(page, "| `{}` | {node} | {cluster} | {} |", playbook.name, format_time(*cooldown));
+        let _ = writeln!(page, "| `{}` | {node} | {cluster} | {} |", playbook.name, format_duration(*cooldown));
     }
     page.push_str(
         "\n## Global limits\n\n*Disruptive* actions interrupt a whole node. Only the two rate limits on \
         disruptive runs are configurable, under `disruptive` in `defib.yaml`.\n\n| limit | value |\n|---|---|\n",
     );
-    let mut line = |name: &str, value: String| {
+    let mut write_row = |name: &str, value: String| {
         let _ = writeln!(page, "| {name} | {value} |");
     };
-    line("concurrent runs per cluster", "1".to_owned());
-    line("concurrent disruptive runs across all clusters", "1".to_owned());
-    line("wait between disruptive actions in a cluster", format_time(MIN_DISRUPTION_INTERVAL));
+    write_row("concurrent runs per cluster", "1".to_owned());
+    write_row("concurrent disruptive runs across all clusters", "1".to_owned());
+    write_row("wait between disruptive actions in a cluster", format_duration(MIN_DISRUPTION_INTERVAL));
     let DisruptionLimits { per_node, per_fleet } = DisruptionLimits::default();
-    line("disruptive runs per node, across all playbooks", format_rate_limit(per_node));
-    line("disruptive runs across all clusters", format_rate_limit(per_fleet));
-    line(
+    write_row("disruptive runs per node, across all playbooks", format_rate_limit(per_node));
+    write_row("disruptive runs across all clusters", format_rate_limit(per_fleet));
+    write_row(
         "wait before an action that did not fix the problem runs on another node",
-        format_time(INEFFECTIVE_RUN_BACKOFF),
+        format_duration(INEFFECTIVE_RUN_BACKOFF),
     );
-    line(
+    write_row(
         "wait before an action runs on any node, if its finding recurred within ten minutes",
-        format_time(INEFFECTIVE_RUN_BACKOFF),
+        format_duration(INEFFECTIVE_RUN_BACKOFF),
     );
-    line(
+    write_row(
         "runs of a playbook on a node before `defib ack` is required",
-        format!("{RUNS_UNTIL_ACK_REQUIRED} within {}", format_time(ACK_REQUIRED_RUN_WINDOW)),
+        format!("{RUNS_UNTIL_ACK_REQUIRED} within {}", format_duration(ACK_REQUIRED_RUN_WINDOW)),
     );
-    line("maximum window of a rate limit", format_time(MAX_RATE_LIMIT_WINDOW));
+    write_row("maximum window of a rate limit", format_duration(MAX_RATE_LIMIT_WINDOW));
 }
 
 fn format_playbook_rate_limits(limits: &PlaybookLimits) -> String {
@@ -324,7 +314,7 @@ fn format_playbook_rate_limits(limits: &PlaybookLimits) -> String {
 }
 
 fn format_rate_limit(limit: RateLimit) -> String {
-    format!("{} per {}", limit.max_runs, format_time(limit.window))
+    format!("{} per {}", limit.max_runs, format_duration(limit.window))
 }
 
 fn write_bullet(page: &mut String, name: &str, value: &str) {
@@ -336,7 +326,7 @@ fn format_list(items: impl Iterator<Item = String>) -> String {
     if items.is_empty() { "none".to_owned() } else { items.join(", ") }
 }
 
-fn format_time(duration: Duration) -> String {
+fn format_duration(duration: Duration) -> String {
     if duration.is_zero() { "immediately".to_owned() } else { HumanDuration(duration).to_string() }
 }
 

@@ -8,16 +8,16 @@ pub(crate) struct Token<'a> {
 
 pub(crate) fn tokenize(source: &str) -> Vec<Token<'_>> {
     let mut tokens = Vec::new();
-    let mut line = 1;
+    let mut line_number = 1;
     let mut rest = source;
     while let Some(first) = rest.chars().next() {
         let skipped = comment_or_literal_length(rest);
         let word_length = rest.find(|letter: char| !letter.is_alphanumeric() && letter != '_').unwrap_or(rest.len());
         let (text, after) = rest.split_at(skipped.unwrap_or(word_length.max(first.len_utf8())));
         if skipped.is_none() && !first.is_whitespace() {
-            tokens.push(Token { line_number: line, text });
+            tokens.push(Token { line_number, text });
         }
-        line += text.matches('\n').count();
+        line_number += text.matches('\n').count();
         rest = after;
     }
     tokens

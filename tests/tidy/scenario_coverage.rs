@@ -19,20 +19,23 @@ pub(crate) struct RequiredOutput {
 const UNBLOCK_PHRASES: [(&str, &str); 11] = [
     ("at a time", "; for another "),
     ("when a finding clears", " is resolved"),
-    ("when a probe answers", "; until a new probe result is available"),
+    ("when a probe responds", "; until a new probe result is available"),
     ("when a run ends", "; until that run finishes"),
-    ("when the journal answers", "; until the journal is writable"),
-    ("only by a person", "; until an operator intervenes"),
+    ("when the journal is writable", "; until the journal is writable"),
+    ("only by an operator", "; until an operator intervenes"),
     ("by an approval", "; until an operator runs `defib approve`"),
     ("by an acknowledgement", "; until an operator runs `defib ack`"),
     ("with the node", "; until this condition changes"),
     ("on another node", "; not applicable to this node"),
-    ("when it is armed", "; until the playbook is allowed"),
+    ("when the playbook is allowed", "; until the playbook is allowed"),
 ];
 
 /// Blockers of manual-only playbooks appear only in a command's reply. These are the indents of its playbook lines and
 /// check lines.
-const REPLY_INDENTS: [&str; 2] = ["                 ", "                   "];
+const REPLY_PLAYBOOK_INDENT: &str = "                 ";
+const REPLY_CHECK_INDENT: &str = "                   ";
+/// The label of the lines that report a blocked playbook.
+const BLOCKED_LABEL: &str = " hold     ";
 /// Checks that only manual-only playbooks require.
 const MANUAL_ONLY_CHECKS: [&str; 1] = ["member-lost"];
 
@@ -57,10 +60,10 @@ pub(crate) fn required_outputs() -> Result<Vec<RequiredOutput>, String> {
         .chain(["when"]);
     for check in checks {
         if MANUAL_ONLY_CHECKS.contains(&check) {
-            require(format!("check {check} that blocks"), REPLY_INDENTS[1], vec![format!(" ({check})")]);
+            require(format!("check {check} that blocks"), REPLY_CHECK_INDENT, vec![format!(" ({check})")]);
             continue;
         }
-        require(format!("check {check} that blocks"), " hold     ", vec![format!(": {check}: ")]);
+        require(format!("check {check} that blocks"), BLOCKED_LABEL, vec![format!(": {check}: ")]);
     }
     for playbook in defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None)
         .map_err(|problems| problems.to_string())?
@@ -69,9 +72,9 @@ pub(crate) fn required_outputs() -> Result<Vec<RequiredOutput>, String> {
         require(format!("playbook {name} that runs"), " decision R-", vec![format!(" {name} ")]);
         if playbook.is_manual_only() {
             let blocked = ["cp1", "cp2", "cp3"].map(|node| format!("{name} {node} held for "));
-            require(format!("playbook {name} that is blocked"), REPLY_INDENTS[0], blocked.to_vec());
+            require(format!("playbook {name} that is blocked"), REPLY_PLAYBOOK_INDENT, blocked.to_vec());
         } else {
-            require(format!("playbook {name} that is blocked"), " hold     ", vec![format!("{name} ")]);
+            require(format!("playbook {name} that is blocked"), BLOCKED_LABEL, vec![format!("{name} ")]);
         }
         if let Some(next) = &playbook.next_playbook_on_failure {
             require(
@@ -81,14 +84,14 @@ pub(crate) fn required_outputs() -> Result<Vec<RequiredOutput>, String> {
             );
         }
     }
-    for form in ACTION_SPECS {
-        require(format!("action {}", form.name), " start    ", vec![format!(" {} ", form.name)]);
+    for spec in ACTION_SPECS {
+        require(format!("action {}", spec.name), " start    ", vec![format!(" {} ", spec.name)]);
     }
     for (name, phrase) in UNBLOCK_PHRASES {
-        require(format!("a blocker that ends {name}"), " hold     ", vec![phrase.to_owned()]);
+        require(format!("a blocker that ends {name}"), BLOCKED_LABEL, vec![phrase.to_owned()]);
     }
-    for end in RUN_RESULTS {
-        require(format!("a run that is{end}"), " run      R-", vec![end.to_owned()]);
+    for result in RUN_RESULTS {
+        require(format!("a run that is{result}"), " run      R-", vec![result.to_owned()]);
     }
     Ok(outputs)
 }

@@ -9,7 +9,7 @@ use syn::{Attribute, Fields, Item, Meta};
 
 use super::{read_file, read_rust_sources, repo_root};
 
-const FILE: &str = "tests/tidy/stored_keys.txt";
+const PINNED_KEYS_FILE: &str = "tests/tidy/stored_keys.txt";
 
 /// The keys of one struct, of one enum, or of the fields of one variant.
 type KeySet = BTreeSet<String>;
@@ -46,17 +46,17 @@ fn serde_key(name: &syn::Ident, attributes: &[Attribute], container: &[Attribute
         return Some(key);
     }
     let name = name.to_string();
-    let mut words = String::new();
+    let mut snake_case = String::new();
     for letter in name.chars() {
-        if letter.is_uppercase() && !words.is_empty() {
-            words.push('_');
+        if letter.is_uppercase() && !snake_case.is_empty() {
+            snake_case.push('_');
         }
-        words.push(letter.to_ascii_lowercase());
+        snake_case.push(letter.to_ascii_lowercase());
     }
     Some(match serde_value(container, "rename_all").as_deref() {
         None => name,
-        Some("kebab-case") => words.replace('_', "-"),
-        Some("snake_case") => words,
+        Some("kebab-case") => snake_case.replace('_', "-"),
+        Some("snake_case") => snake_case,
         Some("lowercase") => name.to_lowercase(),
         Some(rule) => format!("{rule}({name})"),
     })
@@ -115,20 +115,23 @@ fn stored_and_published_keys_are_unchanged() -> Result<(), String> {
     for source in read_rust_sources()?.iter().filter(|source| source.path.starts_with("src/")) {
         current.extend(key_sets(&source.text).map_err(|error| format!("{}: {error}", source.path))?);
     }
-    let file = repo_root().join(FILE);
+    let file = repo_root().join(PINNED_KEYS_FILE);
     assert_eq!(
         pinned_lines_with_missing_keys(&read_file(&file)?, &current),
         Vec::<&str>::new(),
-        "a key in these lines of {FILE} changed"
+        "a key in these lines of {PINNED_KEYS_FILE} changed"
     );
     let mut lines: Vec<String> = current.iter().map(to_line).collect();
     lines.sort();
     let expected = lines.join("\n") + "\n";
     if std::env::var_os("UPDATE_REFERENCE").is_some_and(|value| value == "1") {
         assert!(std::env::var_os("CI").is_none(), "the reference is not rewritten in CI");
-        std::fs::write(&file, &expected).map_err(|error| format!("{FILE}: {error}"))?;
+        std::fs::write(&file, &expected).map_err(|error| format!("{PINNED_KEYS_FILE}: {error}"))?;
     }
-    assert!(read_file(&file)? == expected, "{FILE} lacks new keys: UPDATE_REFERENCE=1 cargo test --test tidy");
+    assert!(
+        read_file(&file)? == expected,
+        "{PINNED_KEYS_FILE} lacks new keys: UPDATE_REFERENCE=1 cargo test --test tidy"
+    );
     Ok(())
 }
 
