@@ -27,7 +27,7 @@ use crate::hypervisor::VmOperationRequest;
 use crate::node_driver::{NodeOperation, NodeOperationRequest};
 
 /// An etcd member's client, with the name of its node.
-type NamedMember = (String, std::sync::Arc<crate::client::etcd::EtcdMemberClient>);
+type NamedMember = (String, Arc<crate::client::etcd::EtcdMemberClient>);
 
 /// Executes steps, each in its own task.
 #[derive(Clone)]
@@ -82,54 +82,47 @@ impl StepExecutor {
 
     /// Returns the step's outcome, as `Err` if the step was not started.
     async fn try_execute(&self, step: &StepExecutionPermit) -> Result<StepOutcome, StepOutcome> {
-        let is_late = self.clock.monotonic_now() >= step.start_deadline();
-        let send_before = self.clock.to_instant(step.start_deadline());
-        let no_driver = || StepOutcome::Failed(format!("no Talos API is configured for {}", step.node()));
-        let node = self.clients.node_driver(step.cluster(), step.node()).ok_or_else(no_driver);
-        let request =
-            |operation| NodeOperationRequest { operation, send_before, timeout: step.action().configured_timeout() };
-        if is_late {
+        if self.clock.monotonic_now() >= step.start_deadline() {
             return Err(StepOutcome::CancelledBeforeStart("the deadline for starting the step had passed".to_owned()));
         }
+        let send_before = self.clock.to_instant(step.start_deadline());
+        let no_driver = || StepOutcome::Failed(format!("no Talos API is configured for {}", step.node()));
+        let driver = self.clients.node_driver(step.cluster(), step.node()).ok_or_else(no_driver);
+        let request =
+            |operation| NodeOperationRequest { operation, send_before, timeout: step.action().configured_timeout() };
         Ok(match step.action() {
-            Action::OperateVm { operation, location, timeout: deadline } => {
-                let Some(machine) = self.clients.vm_handle(step.cluster(), step.node()) else {
-                    return Err(no_hypervisor(step));
-                };
-                let Some(location) = location.as_ref() else { return Err(no_hypervisor(step)) };
-                machine
-                    .perform_operation(VmOperationRequest {
-                        operation: *operation,
-                        location,
-                        send_before,
-                        timeout: *deadline,
-                    })
+            Action::OperateVm { operation, location, timeout } => {
+                let vm = self.clients.vm_handle(step.cluster(), step.node()).ok_or_else(|| unknown_vm_failure(step))?;
+                let location = location.as_ref().ok_or_else(|| unknown_vm_failure(step))?;
+                let request = VmOperationRequest { operation: *operation, location, send_before, timeout: *timeout };
+                vm.perform_operation(request).await
+            }
+            Action::ReclaimEtcdSpace { timeout } => {
+                let members = self.clients.etcd_member_clients(step.cluster());
+                reclaim_space::run(&members, step, &self.evidence_dir, *timeout).await
+            }
+            Action::MoveEtcdLeader { new_leader, timeout } => {
+                let new_leader =
+                    new_leader.as_ref().ok_or_else(|| StepOutcome::Failed("no new leader was selected".to_owned()))?;
+                move_leader::run(&self.clients.etcd_member_clients(step.cluster()), step.node(), new_leader, *timeout)
                     .await
             }
-            Action::ReclaimEtcdSpace { timeout: deadline } => {
-                let members = self.clients.etcd_member_clients(step.cluster());
-                reclaim_space::run(&members, step, &self.evidence_dir, *deadline).await
-            }
-            Action::MoveEtcdLeader { new_leader: to, timeout: deadline } => {
-                let to = to.as_ref().ok_or_else(|| StepOutcome::Failed("no new leader was selected".to_owned()))?;
-                move_leader::run(&self.clients.etcd_member_clients(step.cluster()), step.node(), to, *deadline).await
-            }
-            Action::ReplaceEtcdMember { timeout: deadline } => {
+            Action::ReplaceEtcdMember { timeout } => {
                 let members = self.clients.etcd_member_clients(step.cluster());
                 let talos = self.clients.talos_client(step.cluster(), step.node()).ok_or_else(no_driver)?;
-                replace_member::run(&members, talos, step, &self.evidence_dir, *deadline).await
+                replace_member::run(&members, talos, step, &self.evidence_dir, *timeout).await
             }
-            Action::CollectDiagnostics => collect_evidence::run(node?, step, &self.evidence_dir).await,
+            Action::CollectDiagnostics => collect_evidence::run(driver?, step, &self.evidence_dir).await,
             Action::RestartService { service, .. } => {
-                node?.perform_operation(request(NodeOperation::RestartService(*service))).await
+                driver?.perform_operation(request(NodeOperation::RestartService(*service))).await
             }
             Action::StartService { service, .. } => {
-                node?.perform_operation(request(NodeOperation::StartService(*service))).await
+                driver?.perform_operation(request(NodeOperation::StartService(*service))).await
             }
             Action::RestartContainer { container, .. } => {
-                node?.perform_operation(request(NodeOperation::RestartContainer(*container))).await
+                driver?.perform_operation(request(NodeOperation::RestartContainer(*container))).await
             }
-            Action::RebootNode { mode, .. } => node?.perform_operation(request(NodeOperation::Reboot(*mode))).await,
+            Action::RebootNode { mode, .. } => driver?.perform_operation(request(NodeOperation::Reboot(*mode))).await,
         })
     }
 }
@@ -143,11 +136,10 @@ fn step_output_file_path(directory: &Path, step: &StepExecutionPermit, extension
 }
 
 /// Returns the stem of a step's file names, up to the dot.
-pub fn evidence_file_stem(step: &str) -> String {
-    step.replace('/', "_")
+pub fn evidence_file_stem(step_id: &str) -> String {
+    step_id.replace('/', "_")
 }
 
-/// Returns the outcome of a step whose node has no known virtual machine.
-fn no_hypervisor(step: &StepExecutionPermit) -> StepOutcome {
+fn unknown_vm_failure(step: &StepExecutionPermit) -> StepOutcome {
     StepOutcome::Failed(format!("cannot run {} because no VM is known for {}", step.action(), step.node()))
 }

@@ -5,21 +5,21 @@
 //! needs nor adds credentials. Guarantees:
 //!
 //! - A new connection goes to the first API server of the [`ApiRoute`] that accepts it. If one is slow to answer,
-//!   others are tried at the same time. API servers that are not ready are tried last: a running one can best say
-//!   itself what is wrong. If none accepts within [`dial::DIAL_TIMEOUT`], the connection is reset, and `kubectl get`
-//!   tries again by itself.
+//!   others are tried concurrently. API servers that are not ready are tried last, because their error responses
+//!   still help the client. If none accepts within [`dial::DIAL_TIMEOUT`], the connection is reset, and `kubectl get`
+//!   retries automatically.
 //! - The client must send its first bytes within ten seconds. Otherwise the connection ends before any API server sees
-//!   it.
-//! - A connection is cut only if its API server has been given up while another is ready. This takes ten seconds if the
+//!   the connection.
+//! - A connection is cut only if its API server has left the route and another is ready. This takes ten seconds if the
 //!   API server has sent nothing to any client in that time, and a minute otherwise. The connection is then reset, so
 //!   that the client reconnects at once, to another API server. An idle connection is never cut for being idle: watches
 //!   are idle.
-//! - It runs on its own thread, so that no amount of traffic delays a probe. The number of connections is limited (one
-//!   more is reset). Each direction uses [`tcp_relay::RELAY_BUFFER_BYTES`] of memory while it has bytes to forward, and
-//!   none otherwise.
-//! - Before the first probe it uses the route of the process before.
+//! - Forwarding runs on its own thread, so that traffic never delays a probe. Connections over the limit are reset.
+//!   Each direction uses [`tcp_relay::RELAY_BUFFER_BYTES`] of memory only while it has bytes to forward.
+//! - Until the first probe, the route that the previous process saved is used.
 //!
-//! [`kubeconfig`] writes the kubeconfig for operators. The engine chooses the [`ApiRoute`].
+//! [`kubeconfig`] writes the kubeconfig for operators. The engine chooses the [`ApiRoute`], which ranks the ready API
+//! servers. The config key for this feature is `lifeline`.
 
 mod dial;
 mod fallback_metrics;
@@ -113,10 +113,10 @@ fn reuse_or_create<Settings: Clone + PartialEq>(
     {
         return old.clone();
     }
-    let (routes_tx, routes_rx) = watch::channel(route.clone());
-    let (alive_tx, alive_rx) = watch::channel(());
-    tasks.push(PendingFallbackTask { settings: settings.clone(), route_rx: routes_rx, task_alive_tx: alive_tx });
-    FallbackTaskHandle { settings, route_tx: routes_tx, task_alive_rx: alive_rx }
+    let (route_tx, route_rx) = watch::channel(route.clone());
+    let (task_alive_tx, task_alive_rx) = watch::channel(());
+    tasks.push(PendingFallbackTask { settings: settings.clone(), route_rx, task_alive_tx });
+    FallbackTaskHandle { settings, route_tx, task_alive_rx }
 }
 
 impl ApiFallbackProxies {
@@ -127,9 +127,9 @@ impl ApiFallbackProxies {
     /// The system cannot start a thread or an event loop.
     pub fn start(
         clusters: &[ClusterConfig],
-        saved: &BTreeMap<ClusterId, ApiRoute>,
+        saved_routes: &BTreeMap<ClusterId, ApiRoute>,
     ) -> std::io::Result<ApiFallbackProxies> {
-        ApiFallbackProxies::default().with_new_config(clusters, saved)
+        ApiFallbackProxies::default().with_new_config(clusters, saved_routes)
     }
 
     /// Returns the API fallbacks for these clusters. A listener whose settings and nodes are unchanged keeps running,
@@ -140,22 +140,27 @@ impl ApiFallbackProxies {
     pub fn with_new_config(
         &self,
         clusters: &[ClusterConfig],
-        saved: &BTreeMap<ClusterId, ApiRoute>,
+        saved_routes: &BTreeMap<ClusterId, ApiRoute>,
     ) -> std::io::Result<ApiFallbackProxies> {
         let mut fallbacks = ApiFallbackProxies::default();
         let mut changes = FallbackTaskChanges::default();
         let empty = ClusterFallback::default();
         for cluster in clusters.iter().filter(|cluster| cluster.api_fallback.is_some()) {
             let old = self.clusters.get(&cluster.name).unwrap_or(&empty);
-            let route = old.route_senders().next().map(|routes| routes.borrow().clone());
-            let route = route.or_else(|| saved.get(&cluster.name).cloned()).unwrap_or_default();
+            let route = old.route_senders().next().map(|route_tx| route_tx.borrow().clone());
+            let route = route.or_else(|| saved_routes.get(&cluster.name).cloned()).unwrap_or_default();
             let listener = FallbackListenerSettings::from_cluster(cluster).map(|settings| {
                 reuse_or_create(old.listener.as_ref(), settings, &route, &mut changes.listeners_to_start)
             });
-            let writer = KubeconfigWriter::new(cluster).map(|new| {
-                reuse_or_create(old.kubeconfig_writer.as_ref(), new, &route, &mut changes.kubeconfig_writers_to_start)
+            let kubeconfig_writer = KubeconfigWriter::new(cluster).map(|settings| {
+                reuse_or_create(
+                    old.kubeconfig_writer.as_ref(),
+                    settings,
+                    &route,
+                    &mut changes.kubeconfig_writers_to_start,
+                )
             });
-            fallbacks.clusters.insert(cluster.name.clone(), ClusterFallback { listener, kubeconfig_writer: writer });
+            fallbacks.clusters.insert(cluster.name.clone(), ClusterFallback { listener, kubeconfig_writer });
         }
         if changes.listeners_to_start.is_empty() && changes.kubeconfig_writers_to_start.is_empty() {
             return Ok(fallbacks);
@@ -177,8 +182,8 @@ impl ApiFallbackProxies {
     /// Routes a cluster's clients along `route` from now on.
     pub fn set_route(&self, cluster: &str, route: ApiRoute) {
         let Some(fallback) = self.clusters.get(cluster) else { return };
-        for routes in fallback.route_senders() {
-            routes.send_replace(route.clone());
+        for route_tx in fallback.route_senders() {
+            route_tx.send_replace(route.clone());
         }
     }
 }
@@ -217,36 +222,29 @@ fn descriptor_limit() -> Option<usize> {
 
 /// Runs the new tasks until their senders are dropped. First waits for the old tasks, which may still hold the same
 /// address or file.
-async fn run_fallback_tasks(
-    FallbackTaskChanges {
-        listeners_to_start: listeners,
-        kubeconfig_writers_to_start: writers,
-        stopping_tasks: stopping,
-    }: FallbackTaskChanges,
-) {
+async fn run_fallback_tasks(changes: FallbackTaskChanges) {
     let all_stopped = async {
-        for mut old in stopping {
+        for mut old in changes.stopping_tasks {
             wait_for_senders_dropped(&mut old).await;
         }
     };
     let _ = tokio::time::timeout(OLD_TASK_SHUTDOWN_TIMEOUT, all_stopped).await;
     let mut tasks = tokio::task::JoinSet::new();
-    for PendingFallbackTask { settings, route_rx: routes, task_alive_tx: alive } in listeners {
+    for PendingFallbackTask { settings, route_rx, task_alive_tx } in changes.listeners_to_start {
         tasks.spawn(async move {
-            listener::accept_connections(Arc::new(FallbackListener::new(settings)), routes).await;
-            drop(alive);
+            listener::accept_connections(Arc::new(FallbackListener::new(settings)), route_rx).await;
+            drop(task_alive_tx);
         });
     }
-    for PendingFallbackTask { settings, route_rx: routes, task_alive_tx: alive } in writers {
+    for PendingFallbackTask { settings, route_rx, task_alive_tx } in changes.kubeconfig_writers_to_start {
         tasks.spawn(async move {
-            settings.run(routes).await;
-            drop(alive);
+            settings.run(route_rx).await;
+            drop(task_alive_tx);
         });
     }
     tasks.join_all().await;
 }
 
-/// Waits until all senders are dropped.
 async fn wait_for_senders_dropped<T>(channel: &mut watch::Receiver<T>) {
     while channel.changed().await.is_ok() {}
 }

@@ -81,7 +81,7 @@ pub enum CaError {
     NotYetValid {
         /// The file with the CA.
         file: String,
-        /// From when it is valid.
+        /// When it becomes valid.
         from: SystemTime,
     },
     /// The system has no random numbers, or signing failed.
@@ -145,7 +145,7 @@ impl CertificateAuthority {
     /// Reads a CA; `now` decides whether it is valid.
     ///
     /// # Errors
-    /// [`CaError`]: it cannot sign.
+    /// [`CaError`] if the CA cannot be read, is not valid at `now`, or may not sign certificates.
     pub fn load(certificate: PemSource, key: PemSource, now: SystemTime) -> Result<CertificateAuthority, CaError> {
         let file = certificate.path().display().to_string();
         let pair = load_certified_key(certificate, key)?;
@@ -197,7 +197,7 @@ impl CertificateAuthority {
         let key_id = self.authority_key_extension();
         let extensions =
             encode_der(DER_SEQUENCE, &[CLIENT_EXTENSIONS[0], CLIENT_EXTENSIONS[1], CLIENT_EXTENSIONS[2], &key_id]);
-        let tbs = encode_der(
+        let to_be_signed = encode_der(
             DER_SEQUENCE,
             &[
                 // Version 3, the first with extensions.
@@ -211,7 +211,7 @@ impl CertificateAuthority {
                 &encode_der(0xa3, &[&extensions]),
             ],
         );
-        let certificate = append_signature(&tbs, signer.as_ref(), algorithm)?;
+        let certificate = append_signature(&to_be_signed, signer.as_ref(), algorithm)?;
         Ok(IssuedCertificate { certificate_pem: encode_pem("CERTIFICATE", &certificate), key_pem, not_after })
     }
 
@@ -285,9 +285,10 @@ fn encode_attribute(kind: &[u8], text: &str) -> Vec<u8> {
 /// DER writes years before 2050 with two digits.
 fn encode_time(at: SystemTime) -> Vec<u8> {
     let text: String = humantime::format_rfc3339_seconds(at).to_string().chars().filter(char::is_ascii_digit).collect();
-    match text.as_str() {
-        year if year < "2050" => encode_der(DER_UTC_TIME, &[&text.as_bytes()[2..], b"Z"]),
-        _ => encode_der(DER_GENERALIZED_TIME, &[text.as_bytes(), b"Z"]),
+    if text.as_str() < "2050" {
+        encode_der(DER_UTC_TIME, &[&text.as_bytes()[2..], b"Z"])
+    } else {
+        encode_der(DER_GENERALIZED_TIME, &[text.as_bytes(), b"Z"])
     }
 }
 
@@ -322,8 +323,8 @@ mod tests {
     }
 
     fn load_ca(dir: &Path) -> Result<CertificateAuthority, CaError> {
-        let part = |name: &str| PemSource::File(dir.join(name));
-        CertificateAuthority::load(part("ca.crt"), part("ca.key"), SystemTime::now())
+        let pem_file = |name: &str| PemSource::File(dir.join(name));
+        CertificateAuthority::load(pem_file("ca.crt"), pem_file("ca.key"), SystemTime::now())
     }
 
     /// Verifies the certificate as a server that requires client certificates would.
@@ -366,11 +367,11 @@ mod tests {
             let output = openssl(dir.path(), "x509 -in own.crt -noout -subject -issuer -nameopt RFC2253");
             assert_eq!(output, "subject=CN=defib,O=system:monitoring\nissuer=O=kubernetes\n", "{kind}");
             verify_client(&ca, &issued.certificate_pem).unwrap();
-            let part = |name: &str| PemSource::File(dir.path().join(name));
-            let pair = load_certified_key(part("own.crt"), part("own.key")).unwrap();
+            let pem_file = |name: &str| PemSource::File(dir.path().join(name));
+            let pair = load_certified_key(pem_file("own.crt"), pem_file("own.key")).unwrap();
             assert_eq!(subject_organizations(&pair.cert[0]), ["system:monitoring"]);
             assert!(matches!(
-                CertificateAuthority::load(part("own.crt"), part("own.key"), SystemTime::now()),
+                CertificateAuthority::load(pem_file("own.crt"), pem_file("own.key"), SystemTime::now()),
                 Err(CaError::NotCa(_))
             ));
         }
@@ -388,10 +389,10 @@ mod tests {
         let issued = ca.issue_client_certificate("defib", None, 365, SystemTime::now()).unwrap();
         assert_eq!(issued.not_after, ca.not_after);
         let later = SystemTime::now() + DAY * 10;
-        let part = |name: &str| PemSource::File(dir.path().join(name));
-        let error = CertificateAuthority::load(part("ca.crt"), part("ca.key"), later).unwrap_err().to_string();
+        let pem_file = |name: &str| PemSource::File(dir.path().join(name));
+        let error = CertificateAuthority::load(pem_file("ca.crt"), pem_file("ca.key"), later).unwrap_err().to_string();
         assert!(error.contains("expired at"), "{error}");
-        let error = CertificateAuthority::load(part("ca.crt"), part("ca.key"), SystemTime::now() - DAY)
+        let error = CertificateAuthority::load(pem_file("ca.crt"), pem_file("ca.key"), SystemTime::now() - DAY)
             .unwrap_err()
             .to_string();
         assert!(error.contains("is not valid until"), "{error}");

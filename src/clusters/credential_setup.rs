@@ -41,7 +41,7 @@ pub enum SetupError {
     /// The response is not what a Kubernetes API server sends.
     #[error("cannot {action} because the response is not a valid Kubernetes object")]
     InvalidResponse { action: String },
-    /// An object has one of defib's names and other content, and defib did not create it.
+    /// An object with defib's name exists with different content, and defib did not create it.
     #[error("{0} already exists and was not created by defib")]
     ForeignObject(String),
     /// An approver denied the request, or the signer refused it.

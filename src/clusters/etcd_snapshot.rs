@@ -74,12 +74,10 @@ pub async fn save_snapshot(member: &EtcdMemberClient, file: &Path) -> Result<Sav
     partial.push(".partial");
     let partial = PathBuf::from(partial);
     let write_error = |error| SnapshotError::Write(partial.clone(), error);
-    let output = match private_files::create_new_private_file(&partial) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-            return Err(SnapshotError::AlreadyExists(partial));
-        }
-        opened => opened.map_err(write_error)?,
-    };
+    let output = private_files::create_new_private_file(&partial).map_err(|error| match error.kind() {
+        io::ErrorKind::AlreadyExists => SnapshotError::AlreadyExists(partial.clone()),
+        _ => write_error(error),
+    })?;
     let _cleanup = PartialFileGuard(partial.clone());
     let (saved, output) = download(&mut snapshot, output, &partial).await?;
     let source = partial.clone();

@@ -1,7 +1,7 @@
-//! Builds the clients for everything in the configuration, once. `probing`, `execute` and the snapshots borrow them.
-//! Observing and acting use different credentials by having one [`FleetClients`] each.
+//! Builds the clients for all configured clusters (the fleet) once. Probes, actions and snapshots borrow them.
+//! Observing and acting each have their own [`FleetClients`], so that they can use different credentials.
 //!
-//! `config::ClusterConfig::enabled_probes` decides which client serves which probe. Probe scheduling is done elsewhere.
+//! `ClusterConfig::enabled_probes` decides which client serves which probe.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -67,7 +67,7 @@ pub struct NodeClients {
     /// The client for that member's metrics.
     pub etcd_metrics: Option<Arc<EtcdMetricsClient>>,
     pub node_driver: Option<Arc<dyn NodeDriver>>,
-    /// The same node as `driver`, for what only Talos offers.
+    /// The client behind `node_driver`, for operations that only Talos offers.
     pub talos: Option<Arc<TalosClient>>,
     /// The node's virtual machine on the hypervisor.
     pub vm: Option<Arc<dyn VmHandle>>,
@@ -144,25 +144,25 @@ impl ClusterClients {
         hypervisor: Option<Arc<dyn HypervisorDriver>>,
         disconnect_tx: &mpsc::Sender<DisconnectEvent>,
     ) -> ClusterClients {
-        let kubernetes =
-            cluster.kubernetes_credential.as_ref().map(|access| Arc::new(kubernetes_credential_cache(access)));
-        let etcd = cluster
+        let kubernetes_credential =
+            cluster.kubernetes_credential.as_ref().map(|credential| Arc::new(kubernetes_credential_cache(credential)));
+        let etcd_credential = cluster
             .etcd_credential
             .as_ref()
             .map(|credential| Arc::new(CredentialCache::new(PemCredentialLoader::new(credential))));
-        let talos = cluster
+        let talos_credential = cluster
             .talos_credential
             .as_ref()
-            .map(|talos| Arc::new(CredentialCache::new(ConfigFileCredential::new(talos))));
-        let vip = ControlPlaneEndpoint::new(cluster, kubernetes.clone()).map(Arc::new);
+            .map(|credential| Arc::new(CredentialCache::new(ConfigFileCredential::new(credential))));
+        let control_plane_endpoint = ControlPlaneEndpoint::new(cluster, kubernetes_credential.clone()).map(Arc::new);
         let mut clients = ClusterClients {
             config: cluster.clone(),
-            kubernetes_credential: kubernetes,
-            etcd_credential: etcd,
-            talos_credential: talos,
+            kubernetes_credential,
+            etcd_credential,
+            talos_credential,
             hypervisor,
             cluster_api: cluster.cluster_api.as_ref().map(|config| Arc::new(ClusterApiClient::new(config))),
-            control_plane_endpoint: vip,
+            control_plane_endpoint,
             nodes: BTreeMap::new(),
         };
         clients.nodes = cluster
@@ -170,18 +170,18 @@ impl ClusterClients {
             .iter()
             .map(|node| (node.name.clone(), clients.build_node_clients(node, disconnect_tx)))
             .collect();
-        let members: Vec<_> = clients.nodes.values().filter_map(|node| node.etcd_member.clone()).collect();
+        let etcd_clients: Vec<_> = clients.nodes.values().filter_map(|node| node.etcd_member.clone()).collect();
         for node in &cluster.nodes {
             let Some(driver) = clients.hypervisor.clone() else { break };
             let Some(node_clients) = clients.nodes.get_mut(&node.name) else { continue };
-            let lookup = hypervisor::NodeVmSearchCriteria {
+            let criteria = hypervisor::NodeVmSearchCriteria {
                 cluster: cluster.name.clone(),
                 node_name: node.name.clone(),
                 vm_id: node.vm_id,
                 talos_client: node_clients.talos.clone(),
-                etcd_clients: members.clone(),
+                etcd_clients: etcd_clients.clone(),
             };
-            node_clients.vm = Some(driver.node_vm_handle(lookup));
+            node_clients.vm = Some(driver.node_vm_handle(criteria));
         }
         clients
     }

@@ -1,6 +1,6 @@
 //! The interface through which defib observes and changes a node, whatever its platform. Talos is the only driver.
 //!
-//! A driver translates its platform's terms into the engine's neutral facts. Watches and erasing a member are specific
+//! A driver translates its platform's terms into the engine's neutral types. Watches and erasing a member are specific
 //! to Talos, and use its client directly.
 
 pub(crate) mod talos;
@@ -17,7 +17,7 @@ use crate::hypervisor::DriverFuture;
 /// One control-plane node.
 pub trait NodeDriver: Debug + Send + Sync {
     /// Runs one probe. With `bypass_cache`, no cached response is used.
-    fn probe(&self, kind: ProbeKind, bypass_cache: bool, deadline: Duration) -> DriverFuture<'_, ProbeOutcome>;
+    fn probe(&self, kind: ProbeKind, bypass_cache: bool, timeout: Duration) -> DriverFuture<'_, ProbeOutcome>;
 
     /// Returns the node's services, containers and log tails as text. Read-only and size-limited.
     fn collect_evidence(&self) -> DriverFuture<'_, String>;

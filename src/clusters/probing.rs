@@ -84,7 +84,7 @@ pub struct ClusterObserver {
 /// The client and state for one target and probe kind.
 #[derive(Debug)]
 struct ProbeSlot {
-    path: ProbeAccessRoute,
+    access_route: ProbeAccessRoute,
     client: ProbeClient,
     /// Locked during a probe, so that at most one is in flight per target and kind.
     apiserver_startup_tracker: Mutex<ApiServerStartupTracker>,
@@ -100,7 +100,7 @@ enum ProbeClient {
     EtcdMetrics(Arc<EtcdMetricsClient>),
     Credentials(ClusterCredentials),
     Snapshots(Arc<SnapshotDirectory>),
-    Logs(Arc<protocol_probes::received_node_logs::ReceivedLogs>),
+    ReceivedNodeLogs(Arc<protocol_probes::received_node_logs::ReceivedLogs>),
     /// Holds the cluster name.
     SubsystemHealth(String),
     OwnNetworkCheck(SocketAddr),
@@ -128,22 +128,22 @@ impl ClusterObserver {
         clock: Clock,
     ) -> ClusterObserver {
         let mut probes: BTreeMap<(ProbeTarget, ProbeKind), ProbeSlot> = BTreeMap::new();
-        let mut add = |target, kind, path, client| {
+        let mut add = |target, kind, access_route, client| {
             let probe = ProbeSlot {
-                path,
+                access_route,
                 client,
                 apiserver_startup_tracker: Mutex::default(),
                 timeout: std::sync::Mutex::default(),
             };
             probes.insert((target, kind), probe);
         };
-        for canary in network_check_addresses {
+        for address in network_check_addresses {
             let kind = ProbeKind::Canary;
             add(
-                ProbeTarget::NetworkCheck(canary.to_string()),
+                ProbeTarget::NetworkCheck(address.to_string()),
                 kind,
                 kind.spec().access_route,
-                ProbeClient::OwnNetworkCheck(*canary),
+                ProbeClient::OwnNetworkCheck(*address),
             );
         }
         for cluster in clients.clusters() {
@@ -157,20 +157,20 @@ impl ClusterObserver {
                 );
             }
         }
-        let (changes_tx, changes) = mpsc::channel(MAX_PENDING_WATCH_CHANGES);
-        let mut watches = BTreeMap::new();
-        let mut workers = BTreeMap::new();
+        let (watch_change_tx, watch_change_rx) = mpsc::channel(MAX_PENDING_WATCH_CHANGES);
+        let mut talos_watch_caches = BTreeMap::new();
+        let mut workers_probes = BTreeMap::new();
         let mut objects_probes = BTreeMap::new();
         for ((target, kind), probe) in &probes {
             if let (ProbeTarget::Node(cluster, node), ProbeKind::BootStage) = (target, kind)
                 && let Some(client) = clients.talos_client(cluster, node)
             {
-                let watch = TalosWatchCache::new(target.clone(), Arc::clone(client), clock, changes_tx.clone());
-                watches.insert(target.clone(), watch);
+                let watch = TalosWatchCache::new(target.clone(), Arc::clone(client), clock, watch_change_tx.clone());
+                talos_watch_caches.insert(target.clone(), watch);
             }
             let Some(cluster) = target.cluster() else { continue };
             if let ProbeClient::Workers(workers_probe) = &probe.client {
-                workers.insert(cluster.clone(), Arc::clone(workers_probe));
+                workers_probes.insert(cluster.clone(), Arc::clone(workers_probe));
             }
             if let ProbeClient::ControlPlaneObjects(objects_probe) = &probe.client {
                 objects_probes.insert(cluster.clone(), Arc::clone(objects_probe));
@@ -178,10 +178,10 @@ impl ClusterObserver {
         }
         ClusterObserver {
             probes,
-            talos_watch_caches: watches,
-            workers_probes: workers,
+            talos_watch_caches,
+            workers_probes,
             objects_probes,
-            watch_change_rx: Mutex::new(changes),
+            watch_change_rx: Mutex::new(watch_change_rx),
             clients,
             clock,
         }
@@ -194,7 +194,7 @@ impl ClusterObserver {
 
     /// Returns all configured probes, sorted.
     pub fn configured_probes(&self) -> Vec<(ProbeTarget, ProbeAccessRoute, ProbeKind)> {
-        self.probes.iter().map(|((target, kind), probe)| (target.clone(), probe.path, *kind)).collect()
+        self.probes.iter().map(|((target, kind), probe)| (target.clone(), probe.access_route, *kind)).collect()
     }
 
     /// Returns the snapshot directories of all clusters that have a snapshot schedule.
@@ -250,9 +250,9 @@ impl ClusterObserver {
             );
         };
         let mut startup = probe.apiserver_startup_tracker.lock().await;
-        let sent = self.clock.monotonic_now();
+        let sent_at = self.clock.monotonic_now();
         let started = StallExcludingInstant::now();
-        let deadlines = match (&probe.client, kind) {
+        let timeouts = match (&probe.client, kind) {
             (ProbeClient::Node(_), ProbeKind::EtcdReadLinearizable) => {
                 ProbeTimeouts::from_total(crate::node_driver::talos::QUORUM_READ_TIMEOUT)
             }
@@ -261,15 +261,16 @@ impl ClusterObserver {
             _ => probe.lock_timeout().next_timeouts(kind),
         };
         let outcome = stall_free_time::timeout(
-            deadlines.total + DEADLINE_GRACE_PERIOD,
-            probe.client.probe(kind, deadlines, bypass_cache),
+            timeouts.total + DEADLINE_GRACE_PERIOD,
+            probe.client.probe(kind, timeouts, bypass_cache),
         )
         .await;
         let outcome = outcome.unwrap_or(ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
         let elapsed = started.elapsed();
         probe.record_outcome(&outcome, elapsed);
-        let path = if let ProbeClient::Vip(endpoint) = &probe.client { endpoint.probe_path() } else { probe.path };
-        let observation = make_observation(path, sent, startup.reclassify_startup_403(kind, outcome, sent));
+        let path =
+            if let ProbeClient::Vip(endpoint) = &probe.client { endpoint.probe_path() } else { probe.access_route };
+        let observation = make_observation(path, sent_at, startup.reclassify_startup_403(kind, outcome, sent_at));
         if let Some(watch) = self.talos_watch_caches.get(target) {
             watch.record_observation(&observation);
         }
@@ -306,7 +307,8 @@ fn build_cluster_clients(cluster: &ClusterClients) -> Vec<(ProbeTarget, &'static
     clients
 }
 
-/// Returns the route of the operator's kubeconfig, if that is the credential. Probes without a credential take it, too.
+/// Returns the server and proxy of the operator's kubeconfig, if that is the credential. Unauthenticated probes use
+/// this route too.
 fn kubeconfig_route(cluster: &ClusterClients) -> Option<Arc<ServerRoute>> {
     cluster.kubernetes_credential.as_ref()?.route()
 }
@@ -351,13 +353,13 @@ fn build_client(cluster: &ClusterClients, target: &ProbeTarget, spec: &ProbeSpec
         )))),
         ProbeConfigPrerequisite::DefibDaemonRunning => Some(ProbeClient::SubsystemHealth(config.name.clone())),
         ProbeConfigPrerequisite::AddressOnly => {
-            let talos = config.talos_credential.as_ref().map(|_| config.ports.talos);
+            let talos_port = config.talos_credential.as_ref().map(|_| config.ports.talos);
             let node = config.nodes.iter().find(|node| Some(&node.name) == target.node())?;
             Some(ProbeClient::Certificates(NodeTlsEndpoints {
                 address: node.address,
                 apiserver_port: node.runs_apiserver().then_some(config.ports.apiserver),
                 etcd_port: config.runs_etcd(node).then_some(config.ports.etcd),
-                talos_port: talos,
+                talos_port,
                 route: kubeconfig_route(cluster),
             }))
         }
@@ -369,9 +371,9 @@ fn build_client(cluster: &ClusterClients, target: &ProbeTarget, spec: &ProbeSpec
             target.node()?.clone(),
             node_address(config, target)?,
         )),
-        ProbeConfigPrerequisite::LogReceiver => {
-            Some(ProbeClient::Logs(Arc::new(protocol_probes::received_node_logs::ReceivedLogs::for_cluster(config)?)))
-        }
+        ProbeConfigPrerequisite::LogReceiver => Some(ProbeClient::ReceivedNodeLogs(Arc::new(
+            protocol_probes::received_node_logs::ReceivedLogs::for_cluster(config)?,
+        ))),
     }
 }
 
@@ -400,7 +402,7 @@ impl ProbeSlot {
         let mut timeout = self.lock_timeout();
         match outcome {
             // A response that waited for etcd does not measure the network latency to the API server.
-            ProbeOutcome::Healthy(ProbeData::Apiserver(facts)) if !facts.is_ready => {}
+            ProbeOutcome::Healthy(ProbeData::Apiserver(status)) if !status.is_ready => {}
             ProbeOutcome::Healthy(ProbeData::Vip(vip)) => {
                 timeout.record_response_latency(vip.connect_duration + vip.handshake_duration)
             }
@@ -419,54 +421,52 @@ impl ProbeSlot {
 }
 
 impl ProbeClient {
-    async fn probe(&self, kind: ProbeKind, deadlines: ProbeTimeouts, bypass_cache: bool) -> ProbeOutcome {
-        let deadline = deadlines.total;
+    async fn probe(&self, kind: ProbeKind, timeouts: ProbeTimeouts, bypass_cache: bool) -> ProbeOutcome {
+        let timeout = timeouts.total;
         match self {
-            ProbeClient::Node(client) => client.probe(kind, bypass_cache, deadline).await,
-            ProbeClient::Etcd(client) => protocol_probes::etcd::probe_etcd_member(client, kind, deadline).await,
-            ProbeClient::Apiserver(client) => {
-                protocol_probes::apiserver::probe_apiserver(client, kind, deadlines).await
-            }
+            ProbeClient::Node(client) => client.probe(kind, bypass_cache, timeout).await,
+            ProbeClient::Etcd(client) => protocol_probes::etcd::probe_etcd_member(client, kind, timeout).await,
+            ProbeClient::Apiserver(client) => protocol_probes::apiserver::probe_apiserver(client, kind, timeouts).await,
             ProbeClient::Vip(client) => {
-                protocol_probes::vip::probe_control_plane_endpoint(client, kind, deadlines).await
+                protocol_probes::vip::probe_control_plane_endpoint(client, kind, timeouts).await
             }
             ProbeClient::EtcdMetrics(client) => {
-                protocol_probes::etcd_metrics::probe_etcd_metrics(client, kind, deadline).await
+                protocol_probes::etcd_metrics::probe_etcd_metrics(client, kind, timeout).await
             }
             ProbeClient::Credentials(credentials) => {
-                protocol_probes::client_credentials::probe_credentials(credentials, kind, deadline).await
+                protocol_probes::client_credentials::probe_credentials(credentials, kind, timeout).await
             }
             ProbeClient::Snapshots(snapshots) => {
-                protocol_probes::local_etcd_snapshots::probe_snapshot_directory(snapshots, kind, deadline).await
+                protocol_probes::local_etcd_snapshots::probe_snapshot_directory(snapshots, kind, timeout).await
             }
-            ProbeClient::Logs(received) => {
-                protocol_probes::received_node_logs::probe_received_logs(received, kind, deadline).await
+            ProbeClient::ReceivedNodeLogs(received) => {
+                protocol_probes::received_node_logs::probe_received_logs(received, kind, timeout).await
             }
             ProbeClient::SubsystemHealth(cluster) => {
                 ProbeOutcome::Healthy(ProbeData::SafetyNets(subsystem_health::failed_subsystems_for_cluster(cluster)))
             }
             ProbeClient::OwnNetworkCheck(address) => {
-                protocol_probes::own_connectivity::probe_own_network(address, kind, deadline).await
+                protocol_probes::own_connectivity::probe_own_network(address, kind, timeout).await
             }
             ProbeClient::Certificates(servers) => {
-                protocol_probes::serving_certificates::probe_serving_certificates(servers, kind, deadline).await
+                protocol_probes::serving_certificates::probe_serving_certificates(servers, kind, timeout).await
             }
-            ProbeClient::Hypervisor(machine) => {
-                hypervisor::run_hypervisor_probe(machine.as_ref(), kind, bypass_cache, deadline).await
+            ProbeClient::Hypervisor(vm) => {
+                hypervisor::run_hypervisor_probe(vm.as_ref(), kind, bypass_cache, timeout).await
             }
-            ProbeClient::Workers(workers) => workers.probe_workers(deadline).await,
-            ProbeClient::ControlPlaneObjects(objects) => objects.probe_objects(deadline).await,
+            ProbeClient::Workers(workers) => workers.probe_workers(timeout).await,
+            ProbeClient::ControlPlaneObjects(objects) => objects.probe_objects(timeout).await,
             ProbeClient::ClusterApi(client, node, address) => {
-                let status = client.machine_status((node, *address), bypass_cache, deadline).await;
+                let status = client.machine_status(node, *address, bypass_cache, timeout).await;
                 status.map(ProbeData::ClusterApi).map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
             }
             ProbeClient::Workloads(client) => client
-                .poll_new_workloads(deadline)
+                .poll_new_workloads(timeout)
                 .await
                 .map(ProbeData::EtcdWorkloads)
                 .map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy),
             ProbeClient::TcpPortCheck(address, route) => {
-                protocol_probes::tcp_port::probe_tcp_port(address, route.as_deref(), kind, deadline).await
+                protocol_probes::tcp_port::probe_tcp_port(address, route.as_deref(), kind, timeout).await
             }
         }
     }

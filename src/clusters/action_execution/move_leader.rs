@@ -52,7 +52,7 @@ pub(super) async fn run(
     }
 }
 
-/// Checks that the engine's conditions still hold.
+/// Checks that `from` is still the leader and that `to` is a voting member that follows it.
 fn check_preconditions(from: &str, leader: &EtcdStatus, to: &str, successor: &EtcdStatus) -> Result<(), String> {
     if leader.leader_id != leader.member_id {
         return Err(format!("{from} is no longer the leader"));
@@ -73,8 +73,8 @@ mod tests {
 
     use super::*;
 
-    fn status(member_id: u64, leader: u64) -> EtcdStatus {
-        EtcdStatus { cluster_id: 1, member_id, leader_id: leader, ..EtcdStatus::default() }
+    fn status(member_id: u64, leader_id: u64) -> EtcdStatus {
+        EtcdStatus { cluster_id: 1, member_id, leader_id, ..EtcdStatus::default() }
     }
 
     #[test]

@@ -30,12 +30,12 @@ const MIB: u64 = 1024 * 1024;
 pub(super) async fn run(
     members: &[NamedMember],
     step: &StepExecutionPermit,
-    directory: &Path,
+    evidence_dir: &Path,
     timeout: Duration,
 ) -> StepOutcome {
     let deadline = StallExcludingInstant::now() + timeout;
-    step_outcome::run_multi_part_step(timeout, async |completed| {
-        reclaim(members, step, directory, deadline, completed).await
+    step_outcome::run_multi_part_step(timeout, async |completed_parts| {
+        reclaim(members, step, evidence_dir, deadline, completed_parts).await
     })
     .await
 }
@@ -43,20 +43,20 @@ pub(super) async fn run(
 async fn reclaim(
     members: &[NamedMember],
     step: &StepExecutionPermit,
-    directory: &Path,
+    evidence_dir: &Path,
     deadline: StallExcludingInstant,
-    completed: &mut Vec<String>,
+    completed_parts: &mut Vec<String>,
 ) -> Result<(), StepError> {
     let before = fetch_statuses(members).await.map_err(StepError::Failed)?;
     let source = etcd_snapshot::select_snapshot_member(&before.iter().collect::<Vec<_>>());
     let (name, member) = source
         .and_then(|index| members.get(index))
         .ok_or_else(|| StepError::Failed("no etcd member can provide a snapshot".to_owned()))?;
-    let file = super::step_output_file_path(directory, step, "db");
-    private_files::create_private_dir_all(directory)
-        .map_err(|error| StepError::Failed(format!("{}: {error}", directory.display())))?;
+    let file = super::step_output_file_path(evidence_dir, step, "db");
+    private_files::create_private_dir_all(evidence_dir)
+        .map_err(|error| StepError::Failed(format!("{}: {error}", evidence_dir.display())))?;
     etcd_snapshot::save_snapshot(member, &file).await.map_err(|error| StepError::Failed(error.to_string()))?;
-    completed.push(format!("saved a snapshot of {name} to {}", file.display()));
+    completed_parts.push(format!("saved a snapshot of {name} to {}", file.display()));
 
     // The snapshot may have taken minutes.
     fetch_statuses(members).await.map_err(StepError::Failed)?;
@@ -64,14 +64,14 @@ async fn reclaim(
         .compact(deadline)
         .await
         .map_err(|error| StepError::from_etcd_error(&format!("compaction on {name}"), &error))?;
-    completed.push(format!("compacted at revision {revision}"));
+    completed_parts.push(format!("compacted at revision {revision}"));
     for (name, member) in leader_last(members, &before) {
         fetch_statuses(members).await.map_err(StepError::Failed)?;
         member
             .defragment(deadline)
             .await
             .map_err(|error| StepError::from_etcd_error(&format!("defragmentation on {name}"), &error))?;
-        completed.push(format!("defragmented {name}"));
+        completed_parts.push(format!("defragmented {name}"));
     }
     let after = fetch_statuses(members).await.map_err(StepError::Failed)?;
     let size_before = largest_db_size(&before);
@@ -83,16 +83,16 @@ async fn reclaim(
         );
         return Err(StepError::Failed(reason));
     }
-    completed.push(sizes);
+    completed_parts.push(sizes);
     let disarmed = member
         .disarm_no_space_alarms(deadline)
         .await
         .map_err(|error| StepError::from_etcd_error(&format!("disarming the NOSPACE alarm on {name}"), &error))?;
-    completed.push(format!("disarmed the NOSPACE alarm on {disarmed} of the members"));
+    completed_parts.push(format!("disarmed the NOSPACE alarm on {disarmed} of the members"));
     Ok(())
 }
 
-/// Returns the status of every member. Fails if any status is unexpected.
+/// Returns the status of every member. Fails if a member is unhealthy or belongs to a different cluster.
 async fn fetch_statuses(members: &[NamedMember]) -> Result<Vec<EtcdStatus>, String> {
     let mut statuses = Vec::new();
     for (name, member) in members {
@@ -140,11 +140,11 @@ fn largest_db_size(statuses: &[EtcdStatus]) -> u64 {
 mod tests {
     use super::*;
 
-    fn status(member_id: u64, leader: u64) -> EtcdStatus {
+    fn status(member_id: u64, leader_id: u64) -> EtcdStatus {
         EtcdStatus {
             cluster_id: 1,
             member_id,
-            leader_id: leader,
+            leader_id,
             raft_term: 2,
             raft_index: 9,
             raft_applied_index: 9,

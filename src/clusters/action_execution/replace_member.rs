@@ -57,12 +57,12 @@ pub(super) async fn run(
     members: &[NamedMember],
     talos: &TalosClient,
     step: &StepExecutionPermit,
-    directory: &Path,
+    evidence_dir: &Path,
     timeout: Duration,
 ) -> StepOutcome {
     let deadline = StallExcludingInstant::now() + timeout;
-    step_outcome::run_multi_part_step(timeout, async |completed| {
-        replace(members, talos, step, directory, deadline, completed).await
+    step_outcome::run_multi_part_step(timeout, async |completed_parts| {
+        replace(members, talos, step, evidence_dir, deadline, completed_parts).await
     })
     .await
 }
@@ -71,9 +71,9 @@ async fn replace(
     members: &[NamedMember],
     talos: &TalosClient,
     step: &StepExecutionPermit,
-    directory: &Path,
+    evidence_dir: &Path,
     deadline: StallExcludingInstant,
-    completed: &mut Vec<String>,
+    completed_parts: &mut Vec<String>,
 ) -> Result<(), StepError> {
     let target_node = step.node().as_str();
     if !talos
@@ -98,11 +98,11 @@ async fn replace(
             target.ok_or_else(|| StepError::Failed(format!("no etcd credential is configured for {target_node}")))?;
         verify_store_diverged(&membership.peers, target_node, target).await.map_err(StepError::Failed)?;
     }
-    let file = super::step_output_file_path(directory, step, "db");
-    private_files::create_private_dir_all(directory)
-        .map_err(|error| StepError::Failed(format!("{}: {error}", directory.display())))?;
+    let file = super::step_output_file_path(evidence_dir, step, "db");
+    private_files::create_private_dir_all(evidence_dir)
+        .map_err(|error| StepError::Failed(format!("{}: {error}", evidence_dir.display())))?;
     etcd_snapshot::save_snapshot(peer, &file).await.map_err(|error| StepError::Failed(error.to_string()))?;
-    completed.push(format!("saved a snapshot of {name} to {}", file.display()));
+    completed_parts.push(format!("saved a snapshot of {name} to {}", file.display()));
 
     // The snapshot may have taken minutes.
     if query_peers(members, target_node).await.map_err(StepError::Failed)?.target_id != membership.target_id {
@@ -112,7 +112,7 @@ async fn replace(
         peer.remove_member(id, deadline)
             .await
             .map_err(|error| StepError::from_etcd_error(&format!("member removal through {name}"), &error))?;
-        completed.push(format!("removed member {id:x}"));
+        completed_parts.push(format!("removed member {id:x}"));
     }
     let mut corrupt_ids: Vec<u64> = Vec::from_iter(membership.target_id);
     corrupt_ids.extend_from_slice(&membership.removed_corrupt_ids);
@@ -120,14 +120,14 @@ async fn replace(
         peer.disarm_corrupt_alarm(id, deadline).await.map_err(|error| {
             StepError::from_etcd_error(&format!("disarming the CORRUPT alarm through {name}"), &error)
         })?;
-        completed.push(format!("disarmed the CORRUPT alarm of member {id:x}"));
+        completed_parts.push(format!("disarmed the CORRUPT alarm of member {id:x}"));
     }
     wait_for_leader(&membership.peers, deadline).await.map_err(StepError::Failed)?;
     let remaining = deadline.saturating_duration_since(StallExcludingInstant::now());
     let actor_id = talos
         .wipe_ephemeral_and_reboot(disk, tokio::time::Instant::now() + remaining, RESET_TIMEOUT.min(remaining))
         .await?;
-    completed.push(format!("Talos is wiping and rebooting {target_node}{}", actor_suffix(&actor_id)));
+    completed_parts.push(format!("Talos is wiping and rebooting {target_node}{}", actor_suffix(&actor_id)));
     Ok(())
 }
 
@@ -135,7 +135,7 @@ fn actor_suffix(actor_id: &str) -> String {
     if actor_id.is_empty() { String::new() } else { format!(" (actor ID {actor_id})") }
 }
 
-/// Queries all peers of the target node. Fails if any report is unexpected.
+/// Queries all peers of the target node. Fails if a peer does not respond or the reports are inconsistent.
 async fn query_peers(members: &[NamedMember], target_node: &str) -> Result<PeerMembership, String> {
     let mut responses: Vec<(NamedMember, EtcdStatus, MemberIdList)> = Vec::new();
     for (name, member) in members.iter().filter(|(node, _)| node != target_node) {
@@ -157,7 +157,7 @@ async fn query_peers(members: &[NamedMember], target_node: &str) -> Result<PeerM
     responses
         .sort_by_key(|(_, status, _)| (status.leader_id == status.member_id, u64::MAX - status.raft_applied_index));
     Ok(PeerMembership {
-        peers: responses.into_iter().map(|(named, ..)| named).collect(),
+        peers: responses.into_iter().map(|(member, ..)| member).collect(),
         target_id,
         removed_corrupt_ids,
     })
@@ -200,7 +200,7 @@ fn identify_target_member(reports: &[PeerReport<'_>], reported_id: Option<u64>) 
                 return Err(format!("the peers list member {id:x}, but the target does not report that ID"));
             }
             let mut alarms = reports.iter().flat_map(|(_, status, _)| status.corrupt_members()).peekable();
-            if alarms.peek().is_none() || !alarms.all(|named| named == Some(*id)) {
+            if alarms.peek().is_none() || !alarms.all(|corrupt_id| corrupt_id == Some(*id)) {
                 return Err(format!("member {id:x} must be the only member with a CORRUPT alarm"));
             }
             Ok(Some(*id))
@@ -312,7 +312,11 @@ mod tests {
         let corrupt = |id| status(id, &[CORRUPT]);
         assert_eq!(identify(&healthy(1), &healthy(2), &[1, 2], None), Ok(None));
         assert_eq!(identify(&corrupt(1), &corrupt(2), &[1, 2, 3], Some(3)), Ok(Some(3)));
-        assert_eq!(identify(&corrupt(1), &healthy(2), &[1, 2, 3], Some(3)), Ok(Some(3)), "one tells it later");
+        assert_eq!(
+            identify(&corrupt(1), &healthy(2), &[1, 2, 3], Some(3)),
+            Ok(Some(3)),
+            "a peer may report the alarm late"
+        );
     }
 
     #[test]
@@ -339,8 +343,8 @@ mod tests {
             "member 3 must be the only member with a CORRUPT alarm",
         );
         let both = status(1, &[CORRUPT, "memberID:2 alarm:CORRUPT "]);
-        let named = status(2, &["memberID:2 alarm:CORRUPT "]);
-        assert_refused(both, named, &[1, 2, 3], Some(3), "member 3 must be the only member with a CORRUPT alarm");
+        let peer_alarm = status(2, &["memberID:2 alarm:CORRUPT "]);
+        assert_refused(both, peer_alarm, &[1, 2, 3], Some(3), "member 3 must be the only member with a CORRUPT alarm");
         assert_refused(
             status(1, &["memberID:33 alarm:CORRUPT "]),
             healthy(2),

@@ -10,8 +10,8 @@ use tokio::task::JoinSet;
 
 /// Timeout for all attempts together. A client that waits longer concludes that defib is broken.
 pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
-/// A running machine accepts a connection within a round trip. After this time, the next one is tried as well. After a
-/// refused connection, the next one is tried at once.
+/// The delay before the next API server is tried concurrently. A running node accepts within one round trip. After a
+/// refused connection, the next API server is tried immediately.
 const NEXT_ATTEMPT_DELAY: Duration = Duration::from_millis(300);
 
 /// An API server to try: the node's index in the configuration, and its address.

@@ -1,4 +1,4 @@
-//! The metrics of the API fallback.
+//! The metrics of the API fallback, which is called `lifeline` in metric names.
 
 use metrics::{Counter, Gauge, counter, describe_counter, describe_gauge, gauge};
 
@@ -27,7 +27,6 @@ pub fn describe_metrics() {
 /// The metrics of one API fallback.
 pub(super) struct FallbackMetrics {
     cluster: String,
-    /// Open connections.
     pub(super) open_connections: Gauge,
     /// Bytes to the API servers.
     pub(super) sent_bytes: Counter,
@@ -43,7 +42,10 @@ impl std::fmt::Debug for FallbackMetrics {
 
 impl FallbackMetrics {
     pub(super) fn new(cluster: &str) -> FallbackMetrics {
-        let bytes = |direction: &'static str| counter!(BYTES_FORWARDED, "cluster" => cluster.to_owned(), "direction" => direction);
+        let bytes = |direction: &'static str| {
+            // Registered once, because these counters are updated for every chunk.
+            counter!(BYTES_FORWARDED, "cluster" => cluster.to_owned(), "direction" => direction)
+        };
         FallbackMetrics {
             cluster: cluster.to_owned(),
             open_connections: gauge!(OPEN_CONNECTIONS, "cluster" => cluster.to_owned()),

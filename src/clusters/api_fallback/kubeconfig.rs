@@ -75,7 +75,7 @@ pub enum FallbackKubeconfigError {
 /// The server in the written kubeconfig.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum KubeconfigServerChoice {
-    /// The usual server.
+    /// The server of the source kubeconfig, or the VIP if there is no source.
     UsualEndpoint,
     /// This address, with an explanation for the file's header comment.
     Address(SocketAddr, String),
@@ -112,13 +112,13 @@ impl KubeconfigWriter {
 
     /// Keeps the file up to date until the route sender is dropped.
     pub(super) async fn run(self, mut routes: watch::Receiver<ApiRoute>) {
-        let mut target = None;
+        let mut previous_server = None;
         let health = SubsystemHealthReporter::new(SubsystemKind::Kubeconfig, &self.cluster);
         loop {
-            target = Some(self.choose_server(&routes.borrow_and_update(), target));
+            let server = self.choose_server(&routes.borrow_and_update(), previous_server);
+            previous_server = Some(server.clone());
             let writer = self.clone();
-            let current = target.clone().unwrap_or(KubeconfigServerChoice::UsualEndpoint);
-            let result = tokio::task::spawn_blocking(move || writer.write_if_outdated(&current)).await;
+            let result = tokio::task::spawn_blocking(move || writer.write_if_outdated(&server)).await;
             let delay = match result {
                 Ok(Ok(())) => {
                     health.set_failure_reason(None);
@@ -180,8 +180,8 @@ impl KubeconfigWriter {
                 self.ca_source.as_ref(),
             )
         };
-        let Some(from) = &self.kubeconfig.source_file else { return Ok((context_without_user()?, None)) };
-        let source = SourceKubeconfigContext::read(from, self.kubeconfig.source_context.as_deref())?;
+        let Some(source_file) = &self.kubeconfig.source_file else { return Ok((context_without_user()?, None)) };
+        let source = SourceKubeconfigContext::read(source_file, self.kubeconfig.source_context.as_deref())?;
         let address =
             source.server_host().and_then(|host| host.parse::<IpAddr>().ok()).map(|address| address.to_canonical());
         let vip = self.vip.as_ref().and_then(defib_config::VipConfig::socket_addr);
@@ -189,27 +189,26 @@ impl KubeconfigWriter {
         if known_addresses.any(|known| Some(known.ip()) == address) {
             return Ok((source, None));
         }
-        let cluster_cas = context_without_user()
-            .map(|context_without_user| context_without_user.ca_public_keys())
-            .unwrap_or_default();
+        let cluster_cas = context_without_user().map(|context| context.ca_public_keys()).unwrap_or_default();
         let source_cas = source.ca_public_keys();
         if cluster_cas.is_empty() || cluster_cas.iter().any(|key| source_cas.contains(key)) {
             return Ok((source, None));
         }
-        let by_name = address.is_none() || source.has_tls_server_name() || self.kubeconfig.tls_server_name.is_some();
-        if by_name || source_cas.is_empty() {
-            return Ok((source, Some(FallbackKubeconfigError::PossiblyWrongCluster(from.clone()))));
+        let is_verified_by_name =
+            address.is_none() || source.has_tls_server_name() || self.kubeconfig.tls_server_name.is_some();
+        if is_verified_by_name || source_cas.is_empty() {
+            return Ok((source, Some(FallbackKubeconfigError::PossiblyWrongCluster(source_file.clone()))));
         }
-        Err(FallbackKubeconfigError::WrongCluster(from.clone()))
+        Err(FallbackKubeconfigError::WrongCluster(source_file.clone()))
     }
 
     /// Writes the file, unless it is up to date.
-    fn write_if_outdated(&self, target: &KubeconfigServerChoice) -> Result<(), FallbackKubeconfigError> {
+    fn write_if_outdated(&self, server: &KubeconfigServerChoice) -> Result<(), FallbackKubeconfigError> {
         let (mut source, _) = self.load_source()?;
         if let Some(name) = &self.kubeconfig.tls_server_name {
             source.set_tls_server_name(name);
         }
-        let explanation = match target {
+        let explanation = match server {
             KubeconfigServerChoice::UsualEndpoint => "as configured",
             KubeconfigServerChoice::Address(address, explanation) => {
                 if let Some(usual_host) = source.server_host()

@@ -22,8 +22,8 @@ use super::{tcp_relay, wait_for_senders_dropped};
 
 /// The delay before accepting again after running out of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(250);
-/// A TLS client sends the first bytes, immediately. A connection without any for this long is closed before any API
-/// server sees it.
+/// A TLS client sends its first bytes immediately. A connection that stays silent for this long is closed before any
+/// API server sees it.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(10);
 /// An API server counts as dead once it has been out of the route, and has sent nothing to any client, for this long. A
 /// busy API server misses probes only briefly. Without this limit, clients would wait until their own pings fail, which
@@ -32,15 +32,16 @@ const UNROUTED_IDLE_SERVER_TIMEOUT: Duration = Duration::from_secs(10);
 /// An API server that has been out of the route for this long does not work, even if it still sends data: without its
 /// etcd, it responds with errors.
 const UNROUTED_ACTIVE_SERVER_TIMEOUT: Duration = Duration::from_secs(60);
-/// TCP keepalive time, interval and retries. They detect a vanished machine after about two minutes; its connection
-/// would otherwise hold a slot forever.
-const KEEPALIVE: (Duration, Duration, u32) = (Duration::from_secs(60), Duration::from_secs(15), 4);
+/// TCP keepalive detects a vanished peer after about two minutes. Its connection would otherwise hold a slot forever.
+const KEEPALIVE_TIME: Duration = Duration::from_secs(60);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
+const KEEPALIVE_RETRIES: u32 = 4;
 
 /// Everything in the configuration that a listener depends on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct FallbackListenerSettings {
     pub(super) cluster: String,
-    listen: SocketAddr,
+    listen_address: SocketAddr,
     pub(super) max_connections: usize,
     /// The API servers, in the configuration's order.
     pub(super) apiservers: Vec<(NodeName, SocketAddr)>,
@@ -53,7 +54,7 @@ impl FallbackListenerSettings {
         let server = |node: &NodeConfig| (node.name.clone(), SocketAddr::new(node.address, cluster.ports.apiserver));
         Some(FallbackListenerSettings {
             cluster: cluster.name.clone(),
-            listen: fallback.listen_address?,
+            listen_address: fallback.listen_address?,
             max_connections: fallback.max_connections,
             apiservers: cluster.apiserver_nodes().map(server).collect(),
         })
@@ -64,7 +65,7 @@ impl FallbackListenerSettings {
 #[derive(Debug)]
 pub(super) struct FallbackListener {
     cluster: String,
-    listen: SocketAddr,
+    listen_address: SocketAddr,
     max_connections: usize,
     /// The API servers, in the configuration's order.
     servers: Vec<UpstreamServer>,
@@ -93,16 +94,15 @@ enum ConnectionEnd {
 }
 
 impl FallbackListener {
-    pub(super) fn new(
-        FallbackListenerSettings { cluster, listen, max_connections, apiservers: servers }: FallbackListenerSettings,
-    ) -> FallbackListener {
+    pub(super) fn new(settings: FallbackListenerSettings) -> FallbackListener {
+        let FallbackListenerSettings { cluster, listen_address, max_connections, apiservers } = settings;
         FallbackListener {
             metrics: FallbackMetrics::new(&cluster),
             warnings: LogThrottle::new(&cluster),
             cluster,
-            listen,
+            listen_address,
             max_connections,
-            servers: servers
+            servers: apiservers
                 .into_iter()
                 .map(|(node, address)| UpstreamServer { node, address, last_activity: LastServerActivity::now() })
                 .collect(),
@@ -168,14 +168,17 @@ async fn accept_loop(fallback: &Arc<FallbackListener>, routes: &watch::Receiver<
 async fn bind_listener(fallback: &FallbackListener) -> TcpListener {
     let health = SubsystemHealthReporter::new(SubsystemKind::ApiFallback, &fallback.cluster);
     let on_failure = |error: std::io::Error| {
-        health.set_failure_reason(Some(format!("cannot listen on {}: {error}", fallback.listen)));
+        health.set_failure_reason(Some(format!("cannot listen on {}: {error}", fallback.listen_address)));
         fallback.metrics.set_listening(false);
-        tracing::error!(cluster = fallback.cluster, listen = %fallback.listen, %error, "API fallback cannot listen");
+        tracing::error!(
+            cluster = fallback.cluster, listen = %fallback.listen_address, %error,
+            "API fallback cannot listen"
+        );
     };
-    let listener = bind_with_retry(fallback.listen, on_failure).await;
-    if !fallback.listen.ip().is_loopback() {
+    let listener = bind_with_retry(fallback.listen_address, on_failure).await;
+    if !fallback.listen_address.ip().is_loopback() {
         tracing::warn!(
-            cluster = fallback.cluster, listen = %fallback.listen,
+            cluster = fallback.cluster, listen = %fallback.listen_address,
             "the API fallback is reachable from other hosts; TLS is passed through to the API servers"
         );
     }
@@ -203,11 +206,10 @@ async fn forward_connection(fallback: &FallbackListener, mut client: TcpStream, 
     set_socket_options(&server);
     let metrics = &fallback.metrics;
     metrics.open_connections.increment(1);
-    let byte_counters = (&metrics.sent_bytes, &metrics.received_bytes);
     let end = tokio::select! {
         biased;
         () = wait_until_server_dead(&mut routes, node, last_activity) => ConnectionEnd::AbortedByListener,
-        end = tcp_relay::relay_bidirectional(&mut client, &mut server, byte_counters, last_activity) => match end {
+        end = tcp_relay::relay_bidirectional(&mut client, &mut server, metrics, last_activity) => match end {
             Ok(()) => ConnectionEnd::Closed,
             Err(_) => ConnectionEnd::Broken,
         },
@@ -256,8 +258,8 @@ async fn wait_until_server_dead(
 }
 
 fn set_socket_options(stream: &TcpStream) {
-    let (time, interval, retries) = KEEPALIVE;
-    let keepalive = TcpKeepalive::new().with_time(time).with_interval(interval).with_retries(retries);
+    let keepalive =
+        TcpKeepalive::new().with_time(KEEPALIVE_TIME).with_interval(KEEPALIVE_INTERVAL).with_retries(KEEPALIVE_RETRIES);
     // Both options only save time, so errors do not matter.
     let _ = SockRef::from(stream).set_tcp_keepalive(&keepalive);
     let _ = stream.set_nodelay(true);
@@ -282,7 +284,7 @@ mod tests {
         let first_byte_timeout = Duration::from_millis(100);
         let fallback = Arc::new(FallbackListener {
             cluster: "prod".to_owned(),
-            listen: listener.local_addr().unwrap(),
+            listen_address: listener.local_addr().unwrap(),
             max_connections: 8,
             servers: vec![UpstreamServer {
                 node: "cp1".to_owned(),
@@ -296,7 +298,7 @@ mod tests {
         let (_route_sender, routes) = watch::channel(ApiRoute::default());
         let mut clients = Vec::new();
         for greeting in [&b""[..], b"hello"] {
-            let mut client = TcpStream::connect(fallback.listen).await.unwrap();
+            let mut client = TcpStream::connect(fallback.listen_address).await.unwrap();
             client.write_all(greeting).await.unwrap();
             let stream = listener.accept().await.unwrap().0;
             let fallback = Arc::clone(&fallback);
@@ -309,12 +311,13 @@ mod tests {
         let mut received = [0; 5];
         upstream.read_exact(&mut received).await.unwrap();
         assert_eq!(&received, b"hello");
-        let result = timeout(Duration::from_secs(20), clients[0].read_u8()).await.expect("it is ended");
+        let result =
+            timeout(Duration::from_secs(20), clients[0].read_u8()).await.expect("the silent client should be reset");
         assert_eq!(result.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
         tokio::time::sleep(3 * first_byte_timeout).await;
         upstream.write_all(b"news").await.unwrap();
         let mut reply = [0; 4];
         clients[1].read_exact(&mut reply).await.unwrap();
-        assert_eq!(&reply, b"news", "a watch waits for hours");
+        assert_eq!(&reply, b"news", "an idle connection must stay open");
     }
 }

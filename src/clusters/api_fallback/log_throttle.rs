@@ -90,6 +90,6 @@ mod tests {
         .unwrap();
         assert!(lines.to_vec()[1].contains("a client is reset (999 more"), "{:?}", lines.to_vec());
         throttle.warn_throttled("a client is reset");
-        assert_eq!(lines.to_vec().len(), 3, "what comes again later is said again");
+        assert_eq!(lines.to_vec().len(), 3, "the error is logged again after the interval");
     }
 }

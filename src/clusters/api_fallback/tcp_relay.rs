@@ -12,6 +12,8 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 
+use super::fallback_metrics::FallbackMetrics;
+
 /// The maximum number of bytes read at once and buffered until the other side accepts them.
 pub(super) const RELAY_BUFFER_BYTES: usize = 64 * 1024;
 /// After this many consecutive chunks, the task yields to other connections.
@@ -51,14 +53,14 @@ fn to_millis(duration: Duration) -> u64 {
 pub(super) async fn relay_bidirectional(
     client: &mut TcpStream,
     server: &mut TcpStream,
-    (sent, received): (&Counter, &Counter),
+    metrics: &FallbackMetrics,
     last_activity: &LastServerActivity,
 ) -> io::Result<()> {
     let (from_client, to_client) = client.split();
     let (from_server, to_server) = server.split();
     tokio::try_join!(
-        copy_direction(from_client, to_server, sent, || ()),
-        copy_direction(from_server, to_client, received, || last_activity.touch())
+        copy_direction(from_client, to_server, &metrics.sent_bytes, || ()),
+        copy_direction(from_server, to_client, &metrics.received_bytes, || last_activity.touch())
     )?;
     Ok(())
 }

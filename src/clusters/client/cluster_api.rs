@@ -24,7 +24,7 @@ use super::config_file_credential::ConfigFileCredential;
 use super::kubeconfig::KubeconfigServer;
 use super::kubernetes::{self, ApiServerConnection, ApiServerResponse};
 
-/// The versions of `cluster.x-k8s.io` that defib reads. Cluster API serves the first from 1.11 on.
+/// The versions of `cluster.x-k8s.io` that defib reads. v1beta2 requires Cluster API 1.11 or later.
 const CAPI_VERSIONS: [&str; 2] = ["v1beta2", "v1beta1"];
 /// How long a response is cached for the scheduled probes of all nodes: slightly less than their interval.
 const RESPONSE_CACHE_TTL: Duration = Duration::from_secs(9);
@@ -74,7 +74,8 @@ impl ClusterApiClient {
     /// [`ProbeError`] if the request to the management cluster fails.
     pub async fn machine_status(
         &self,
-        node: (&str, IpAddr),
+        node_name: &str,
+        node_address: IpAddr,
         bypass_cache: bool,
         timeout: Duration,
     ) -> Result<ClusterApiState, ProbeError> {
@@ -91,27 +92,27 @@ impl ClusterApiClient {
         let (_, result) = state.last_fetch.insert(last);
         let now = time::SystemTime::now();
         match result {
-            Ok((cluster, machines)) => Ok(objects::machine_status(cluster, machines, node, now)),
+            Ok((cluster, machines)) => Ok(objects::machine_status(cluster, machines, node_name, node_address, now)),
             Err(error) => Err(error.clone()),
         }
     }
 
     async fn fetch(&self, state: &mut CapiClientState, deadline: StallExcludingInstant) -> CapiFetchResult {
-        let ClusterApiClient { namespace, cluster_name: name, .. } = self;
+        let ClusterApiClient { namespace, cluster_name, .. } = self;
         for _ in CAPI_VERSIONS {
             let base_path =
                 format!("/apis/cluster.x-k8s.io/{}/namespaces/{namespace}", CAPI_VERSIONS[state.version_index]);
-            let cluster = self.get(state, &format!("{base_path}/clusters/{name}"), deadline).await?;
+            let cluster = self.get(state, &format!("{base_path}/clusters/{cluster_name}"), deadline).await?;
             if cluster.status == 404 {
                 state.version_index = (state.version_index + 1) % CAPI_VERSIONS.len();
                 continue;
             }
             let cluster = parse_response(cluster)?;
-            let labels = format!("cluster.x-k8s.io%2Fcluster-name%3D{name},cluster.x-k8s.io%2Fcontrol-plane");
+            let labels = format!("cluster.x-k8s.io%2Fcluster-name%3D{cluster_name},cluster.x-k8s.io%2Fcontrol-plane");
             let machines = self.get(state, &format!("{base_path}/machines?labelSelector={labels}"), deadline).await?;
             return Ok((cluster, parse_response(machines)?));
         }
-        let detail = format!("Cluster {name} not found in namespace {namespace} of the management cluster");
+        let detail = format!("Cluster {cluster_name} not found in namespace {namespace} of the management cluster");
         Err(ProbeFailure::ErrorStatus { code: 404, detail }.into())
     }
 

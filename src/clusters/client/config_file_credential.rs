@@ -58,8 +58,12 @@ pub struct ConfigFileCredential {
     cached: Mutex<Option<LoadedContext>>,
 }
 
-/// A loaded credential, with the stamp of the file at that time.
-type LoadedContext = (FileMtimeAndSize, Arc<PemCredentialLoader>, Vec<String>);
+struct LoadedContext {
+    /// The state of the file when it was loaded.
+    file_stamp: FileMtimeAndSize,
+    loader: Arc<PemCredentialLoader>,
+    endpoints: Vec<String>,
+}
 
 impl fmt::Debug for ConfigFileCredential {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -70,7 +74,7 @@ impl fmt::Debug for ConfigFileCredential {
 
 impl ConfigFileCredential {
     /// The credential in a talosconfig. Nothing is opened yet.
-    pub fn new(talos: &TalosCredential) -> ConfigFileCredential {
+    pub fn from_talosconfig(talos: &TalosCredential) -> ConfigFileCredential {
         let file = talos.talosconfig_file.clone();
         let context = talos.context.clone();
         ConfigFileCredential { file, context, load: talos::load_credential, cached: Mutex::default() }
@@ -102,31 +106,31 @@ impl ConfigFileCredential {
     /// Returns all current errors of the credential; empty if it is usable.
     pub fn errors(&self) -> Vec<CredentialError> {
         match self.credential_loader() {
-            Ok(files) => files.validation_errors().into_iter().map(CredentialError::Tls).collect(),
+            Ok(loader) => loader.validation_errors().into_iter().map(CredentialError::Tls).collect(),
             Err(error) => vec![error],
         }
     }
 
     fn credential_loader(&self) -> Result<Arc<PemCredentialLoader>, CredentialError> {
-        let stamp = input_file::file_mtime_and_size(&self.file)
+        let file_stamp = input_file::file_mtime_and_size(&self.file)
             .map_err(|source| CredentialError::Read { file: self.file.clone(), source })?;
         let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((cached_stamp, files, _)) = cached.as_ref()
-            && *cached_stamp == stamp
+        if let Some(loaded) = cached.as_ref()
+            && loaded.file_stamp == file_stamp
         {
-            return Ok(Arc::clone(files));
+            return Ok(Arc::clone(&loaded.loader));
         }
-        let (files, endpoints) = (self.load)(&self.file, self.context.as_deref())?;
-        let files = Arc::new(files);
-        *cached = Some((stamp, Arc::clone(&files), endpoints));
-        Ok(files)
+        let (loader, endpoints) = (self.load)(&self.file, self.context.as_deref())?;
+        let loader = Arc::new(loader);
+        *cached = Some(LoadedContext { file_stamp, loader: Arc::clone(&loader), endpoints });
+        Ok(loader)
     }
 }
 
 /// Returns the in-memory credential cache for API servers. Opens no file, except for the operator's kubeconfig if
 /// [`kubectl::KubectlClient::load`] has not loaded it yet.
-pub fn kubernetes_credential_cache(access: &KubernetesCredential) -> CredentialCache {
-    match access {
+pub fn kubernetes_credential_cache(credential: &KubernetesCredential) -> CredentialCache {
+    match credential {
         KubernetesCredential::Pem(credential) => CredentialCache::new(PemCredentialLoader::new(credential)),
         KubernetesCredential::Kubeconfig(user) => CredentialCache::new(ConfigFileCredential::from_kubeconfig(user)),
         KubernetesCredential::Kubectl(selection) => kubectl::credential_cache(selection),
@@ -140,8 +144,10 @@ impl CredentialSource for ConfigFileCredential {
 
     fn metadata(&self) -> CredentialMetadata {
         let cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some((_, files, endpoints)) = cached.as_ref() else { return CredentialMetadata::default() };
+        let Some(LoadedContext { loader, endpoints, .. }) = cached.as_ref() else {
+            return CredentialMetadata::default();
+        };
         let endpoints = endpoints.iter().take(MAX_ENDPOINTS).cloned().collect();
-        CredentialMetadata { endpoints, ..files.metadata() }
+        CredentialMetadata { endpoints, ..loader.metadata() }
     }
 }

@@ -9,7 +9,7 @@ use rustls::pki_types::UnixTime;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ConnectionExpiry {
-    /// When the first certificate of the server's chain expires.
+    /// The earliest expiry of any certificate in the server's chain.
     expires: Option<SystemTime>,
     replace_at: Option<StallExcludingInstant>,
 }

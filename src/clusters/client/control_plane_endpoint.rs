@@ -1,9 +1,9 @@
 //! The control plane endpoint: connects to it as a client would, and detects whether it is a load balancer.
 //!
 //! Behind a floating address, the API server that answers runs on the node that holds the address. Behind a load
-//! balancer it may run on any node. Unless `vip-provider` says which it is, each of these shows a load balancer:
+//! balancer it may run on any node. Unless `vip-provider` says which it is, each of these indicates a load balancer:
 //!
-//! - The endpoint has another port than the API servers.
+//! - The endpoint has a different port from the API servers.
 //! - Its DNS name has several addresses of one family, or the address of a node.
 //! - Two connections that work at the same time lead to different API servers. If two nodes claim one floating
 //!   address, a connection breaks as soon as the packets go to the other node.
@@ -25,8 +25,8 @@ use tokio::task::JoinSet;
 use super::kubeadm_cluster_info;
 use super::kubernetes::{ApiServerConnection, connect_by_route, connect_to_host};
 
-/// At most this many further connections test for a load balancer. Other clients' connections come in between, so the
-/// first one may lead to the same API server.
+/// The maximum number of extra connections that test for a load balancer. Other clients' connections are interleaved,
+/// so the first extra connection may reach the same API server.
 const MAX_TEST_CONNECTIONS: usize = 2;
 /// The timeout for looking up the port that clients use.
 const PORT_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -63,8 +63,8 @@ impl ControlPlaneEndpoint {
     pub fn new(cluster: &ClusterConfig, credential: Option<Arc<CredentialCache>>) -> Option<ControlPlaneEndpoint> {
         let vip = cluster.vip.clone()?;
         // Talos refuses anonymous requests, and has no such ConfigMap. The operator's kubeconfig has the port already.
-        let has_route = credential.as_ref().is_some_and(|credential| credential.route().is_some());
-        let looks_up_port = vip.has_default_port && cluster.talos_credential.is_none() && !has_route;
+        let uses_operator_kubeconfig = credential.as_ref().is_some_and(|credential| credential.route().is_some());
+        let looks_up_port = vip.has_default_port && cluster.talos_credential.is_none() && !uses_operator_kubeconfig;
         let state = EndpointState {
             port: vip.port(),
             port_lookup_at: if looks_up_port { Some(StallExcludingInstant::now()) } else { None },
@@ -89,8 +89,10 @@ impl ControlPlaneEndpoint {
     /// How a request reaches an API server, as far as that is known.
     pub fn probe_path(&self) -> ProbeAccessRoute {
         let state = self.state();
+        if state.port != self.vip.port() {
+            return ProbeAccessRoute::LoadBalancer(state.port);
+        }
         let is_load_balancer = match self.vip.provider {
-            _ if state.port != self.vip.port() => true,
             Some(provider) => provider == VipProvider::LoadBalancer,
             None => {
                 state.port != self.apiserver_port || state.dns_indicates_load_balancer || state.has_several_backends
@@ -108,7 +110,7 @@ impl ControlPlaneEndpoint {
         if let Some(credential) = &self.credential
             && let Some(route) = credential.route()
         {
-            let address = self.address_unless_server(&route, deadline).await?;
+            let address = self.dial_address_override(&route, deadline).await?;
             return connect_by_route(credential, route, address, deadline).await;
         }
         let addresses = self.addresses(deadline).await?;
@@ -120,7 +122,7 @@ impl ControlPlaneEndpoint {
     }
 
     /// Returns the endpoint's first address, or `None` if the endpoint is the server of the operator's kubeconfig.
-    async fn address_unless_server(
+    async fn dial_address_override(
         &self,
         route: &ServerRoute,
         deadline: StallExcludingInstant,
@@ -136,9 +138,10 @@ impl ControlPlaneEndpoint {
             VipAddress::Socket(address) => vec![*address],
             VipAddress::DnsName(name, _) => {
                 let addresses = self.dns_cache.resolve(name, deadline).await?;
-                let ipv4 = addresses.iter().filter(|address| address.is_ipv4()).count();
+                let ipv4_count = addresses.iter().filter(|address| address.is_ipv4()).count();
                 let resolves_to_node = addresses.iter().any(|address| self.nodes.contains(&address.ip()));
-                self.state().dns_indicates_load_balancer = resolves_to_node || ipv4 > 1 || addresses.len() - ipv4 > 1;
+                self.state().dns_indicates_load_balancer =
+                    resolves_to_node || ipv4_count > 1 || addresses.len() - ipv4_count > 1;
                 addresses
             }
         };
@@ -167,12 +170,12 @@ impl ControlPlaneEndpoint {
         let Ok(addresses) = addresses else { return };
         self.state().port_lookup_at = Some(now + PORT_LOOKUP_INTERVAL);
         let deadline = deadline.min(now + PORT_LOOKUP_TIMEOUT);
-        let Ok(access) = credential.client_auth(deadline).await else { return };
+        let Ok(client_auth) = credential.client_auth(deadline).await else { return };
         let mut requests = JoinSet::new();
         for node in &self.nodes {
             requests.spawn(kubeadm_cluster_info::fetch_control_plane_endpoint(
                 SocketAddr::new(*node, self.apiserver_port),
-                access.clone(),
+                client_auth.clone(),
                 deadline,
             ));
         }
@@ -193,8 +196,8 @@ impl ControlPlaneEndpoint {
         }
     }
 
-    /// Whether a second connection leads to another API server than `connection`. Connects only at the first probe,
-    /// and if another API server answers than before.
+    /// Returns whether a second connection reaches a different API server than `connection`. Connects only at the
+    /// first probe and when the responding API server has changed.
     pub async fn reaches_other_backend(
         &self,
         connection: &ApiServerConnection,

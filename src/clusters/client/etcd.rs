@@ -34,7 +34,7 @@ use tower::util::{BoxCloneSyncService, ServiceExt};
 use super::disconnect_detection::DisconnectCallback;
 use super::grpc_connection::{CachedGrpcConnection, classify_grpc_status};
 
-/// The key that probes read. It need not exist: the response proves the same without it.
+/// The key that probes read. It need not exist, because any response proves that reads work.
 const READ_PROBE_KEY: &str = "defib/probe";
 /// The maximum size of a response. A Node object that lists fifty images takes a quarter of it.
 const MAX_RESPONSE_BYTES: usize = 256 * 1024;
@@ -69,13 +69,12 @@ impl EtcdMemberClient {
     /// Creates a client for the member with this client address. Does not dial yet.
     pub fn new(credential: Arc<CredentialCache>, address: SocketAddr) -> EtcdMemberClient {
         let connection = CachedGrpcConnection::with_client_factory(address, |channel| Box::pin(build_client(channel)));
-        let has_registry = AtomicBool::new(false);
         EtcdMemberClient {
             credential,
             connection,
             node_lease_tracker: Mutex::default(),
             leader_lease_tracker: Mutex::default(),
-            has_registry_keys: has_registry,
+            has_registry_keys: AtomicBool::new(false),
         }
     }
 
@@ -147,8 +146,8 @@ impl EtcdMemberClient {
     /// # Errors
     /// [`ProbeError`]. A lost quorum shows as a timeout or, if `timeout` is longer than etcd's own 7 s, as etcd's
     /// error.
-    pub async fn read_probe_key(&self, read: ReadConsistency, timeout: Duration) -> Result<(), ProbeError> {
-        let options = match read {
+    pub async fn read_probe_key(&self, consistency: ReadConsistency, timeout: Duration) -> Result<(), ProbeError> {
+        let options = match consistency {
             ReadConsistency::Serializable => GetOptions::new().with_serializable(),
             ReadConsistency::Linearizable => GetOptions::new(),
         };

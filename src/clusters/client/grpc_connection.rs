@@ -54,7 +54,7 @@ pub struct CachedGrpcConnection<Client = Channel> {
     address: SocketAddr,
     on_disconnect: DisconnectCallback,
     make_client: fn(Channel) -> ClientFuture<Client>,
-    open: Arc<Mutex<Option<OpenConnection<Client>>>>,
+    connection: Arc<Mutex<Option<OpenConnection<Client>>>>,
     shared_dial: SharedDial<(Client, DisconnectNotifier)>,
 }
 
@@ -65,7 +65,7 @@ pub type ClientFuture<Client> = Pin<Box<dyn Future<Output = Result<Client, Statu
 struct OpenConnection<Client> {
     client: Client,
     notifier: DisconnectNotifier,
-    age: ConnectionExpiry,
+    expiry: ConnectionExpiry,
 }
 
 impl<Client> Drop for OpenConnection<Client> {
@@ -100,7 +100,7 @@ impl<Client: Clone + Send + Sync + 'static> CachedGrpcConnection<Client> {
             address,
             on_disconnect: DisconnectCallback::default(),
             make_client,
-            open: Arc::default(),
+            connection: Arc::default(),
             shared_dial: SharedDial::default(),
         }
     }
@@ -110,7 +110,7 @@ impl<Client: Clone + Send + Sync + 'static> CachedGrpcConnection<Client> {
         CachedGrpcConnection { on_disconnect, ..self }
     }
 
-    /// Sends a request over the cached connection, or over a new one with the configuration from `config`. All callers
+    /// Sends a request over the cached connection, or over a new one with a config from `load_tls_config`. All callers
     /// share the connection or, if there is none, the dial.
     ///
     /// # Errors
@@ -121,24 +121,24 @@ impl<Client: Clone + Send + Sync + 'static> CachedGrpcConnection<Client> {
         C: Future<Output = Result<Arc<ClientConfig>, ProbeError>>,
     >(
         &self,
-        config: impl Fn(StallExcludingInstant) -> C,
+        load_tls_config: impl Fn(StallExcludingInstant) -> C,
         timeout: Duration,
         request: impl Fn(Client) -> F,
     ) -> Result<T, ProbeError> {
         let deadline = StallExcludingInstant::now() + timeout;
-        self.lock_open().take_if(|open| !open.age.is_reusable());
-        let cached = self.lock_open().as_ref().map(|open| open.client.clone());
+        self.lock_connection().take_if(|connection| !connection.expiry.is_reusable());
+        let cached = self.lock_connection().as_ref().map(|connection| connection.client.clone());
         if let Some(client) = cached {
-            let lead = MAX_REDIAL_LEAD_TIME.min(timeout * 2 / 3);
-            match self.await_with_redial(self.await_response(deadline, request(client)), deadline, lead).await {
+            let lead_time = MAX_REDIAL_LEAD_TIME.min(timeout * 2 / 3);
+            match self.await_with_redial(self.await_response(deadline, request(client)), deadline, lead_time).await {
                 Err(ProbeError::ServerFailed(ProbeFailure::ConnectionReset)) => {}
                 response => return response,
             }
         }
-        let config = config(deadline).await?;
-        let client = self.shared_dial.join_or_start(deadline, |report| {
+        let config = load_tls_config(deadline).await?;
+        let client = self.shared_dial.join_or_start(deadline, |progress_tx| {
             let dial_deadline = StallExcludingInstant::now() + DIAL_TIMEOUT;
-            self.connect_future(config, dial_deadline, move |progress| drop(report.send_replace(progress)))
+            self.connect_future(config, dial_deadline, move |progress| drop(progress_tx.send_replace(progress)))
         });
         let (client, notifier) = client.await?;
         self.await_response(deadline, request(client))
@@ -151,17 +151,17 @@ impl<Client: Clone + Send + Sync + 'static> CachedGrpcConnection<Client> {
         self.address.ip().to_string()
     }
 
-    /// Waits for a response over a cached connection. If it is late, dials the address concurrently, `lead` before the
-    /// deadline. If that fails too, its failure is reported, because then not even the machine's kernel responds.
+    /// Waits for a response over a cached connection. If the response is late, redials `lead_time` before the deadline.
+    /// A failed redial replaces the timeout, because it shows that not even the machine's kernel responds.
     async fn await_with_redial<T>(
         &self,
         response: impl Future<Output = Result<T, ProbeError>>,
         deadline: StallExcludingInstant,
-        lead: Duration,
+        lead_time: Duration,
     ) -> Result<T, ProbeError> {
         let mut dial_error = None;
         let redial = async {
-            sleep_until(deadline.checked_sub(lead).unwrap_or(deadline)).await;
+            sleep_until(deadline.checked_sub(lead_time).unwrap_or(deadline)).await;
             dial_error = io_errors::dial(self.address, deadline).await.err();
             pending::<Infallible>().await
         };
@@ -190,29 +190,30 @@ impl<Client: Clone + Send + Sync + 'static> CachedGrpcConnection<Client> {
         self.connect_future(config, deadline, |_| ()).await.map(|(client, _)| client)
     }
 
-    /// Like [`Self::connect_and_cache`], as a detached future that reports its progress through `report`.
+    /// Like [`Self::connect_and_cache`], as a future that does not borrow `self`.
     fn connect_future<C: Fn(DialState<(Client, DisconnectNotifier)>) + Send + 'static>(
         &self,
         config: Arc<ClientConfig>,
         deadline: StallExcludingInstant,
-        report: C,
+        report_progress: C,
     ) -> impl Future<Output = Result<(Client, DisconnectNotifier), ProbeError>> + Send + use<Client, C> {
         let address = self.address;
         let make_client = self.make_client;
-        let open = Arc::clone(&self.open);
+        let connection = Arc::clone(&self.connection);
         let notifier = self.on_disconnect.new_notifier();
         async move {
             let connecting = async {
-                let (channel, certificate) = dial(address, &config, deadline, notifier.clone(), report).await?;
+                let (channel, certificate) =
+                    dial(address, &config, deadline, notifier.clone(), report_progress).await?;
                 let built = timeout_at(deadline, make_client(channel)).await;
                 let client = built
                     .map_err(|_| ProbeFailure::Timeout(TimeoutStage::Handshake))?
                     .map_err(|status| classify_grpc_status(&status))?;
                 Ok((client, ConnectionExpiry::new(&[certificate], None)))
             };
-            let (client, age) = connecting.await.map_err(|error| prefer_certificate_rejection(error, &notifier))?;
-            *open.lock().unwrap_or_else(PoisonError::into_inner) =
-                Some(OpenConnection { client: client.clone(), notifier: notifier.clone(), age });
+            let (client, expiry) = connecting.await.map_err(|error| prefer_certificate_rejection(error, &notifier))?;
+            *connection.lock().unwrap_or_else(PoisonError::into_inner) =
+                Some(OpenConnection { client: client.clone(), notifier: notifier.clone(), expiry });
             Ok((client, notifier))
         }
     }
@@ -243,23 +244,23 @@ impl<Client: Clone + Send + Sync + 'static> CachedGrpcConnection<Client> {
             Ok(Err(status)) => status,
             Err(_) => {
                 // The next request redials, which distinguishes a hung process from a dead machine.
-                *self.lock_open() = None;
+                *self.lock_connection() = None;
                 return Err(ProbeFailure::Timeout(TimeoutStage::Response).into());
             }
         };
         if status.source().is_some() {
-            *self.lock_open() = None;
+            *self.lock_connection() = None;
         }
         Err(classify_grpc_status(&status))
     }
 
     /// Returns the cached connection, if any.
     pub(crate) fn cached_client(&self) -> Option<(Client, DisconnectNotifier)> {
-        self.lock_open().as_ref().map(|open| (open.client.clone(), open.notifier.clone()))
+        self.lock_connection().as_ref().map(|connection| (connection.client.clone(), connection.notifier.clone()))
     }
 
-    fn lock_open(&self) -> std::sync::MutexGuard<'_, Option<OpenConnection<Client>>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_connection(&self) -> std::sync::MutexGuard<'_, Option<OpenConnection<Client>>> {
+        self.connection.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -273,22 +274,23 @@ fn prefer_certificate_rejection(error: ProbeError, notifier: &DisconnectNotifier
     }
 }
 
-/// TCP, then TLS with the address as the name, then HTTP/2. Returns the server's certificate, too.
+/// Connects over TCP, TLS (with the IP address as the server name) and HTTP/2. Also returns the server's certificate.
 async fn dial<Client>(
     address: SocketAddr,
     config: &ClientConfig,
     deadline: StallExcludingInstant,
     notifier: DisconnectNotifier,
-    report: impl Fn(DialState<Client>),
+    report_progress: impl Fn(DialState<Client>),
 ) -> Result<(Channel, Vec<u8>), ProbeError> {
     let tcp = io_errors::dial(address, deadline).await?;
-    report(DialState::HandshakeQueued);
+    report_progress(DialState::HandshakeQueued);
     let mut config = config.clone();
     config.alpn_protocols = vec![b"h2".to_vec()];
     let name = ServerName::from(address.ip());
     let handshake = TlsConnector::from(Arc::new(config)).connect(name, tcp);
     let stream =
-        handshake_queue::run_queued_handshake(deadline, handshake, move || report(DialState::Handshaking)).await?;
+        handshake_queue::run_queued_handshake(deadline, handshake, move || report_progress(DialState::Handshaking))
+            .await?;
     let server_cert = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
     let server_cert = server_cert.map(|certificate| certificate.to_vec()).unwrap_or_default();
     let origin = http::Uri::try_from(format!("https://{address}")).map_err(ProbeError::from_local_error)?;
@@ -335,7 +337,7 @@ impl MonitoredStream {
         }
     }
 
-    /// When writing fails, the server may have sent a reason before it closed. So that is read first.
+    /// After a failed write, reads the TLS alert that the server may have sent before it closed the connection.
     fn after_write<T>(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if let Poll::Ready(Err(_)) = &written {
             let result = ready!(Pin::new(&mut self.stream).poll_read(cx, &mut ReadBuf::new(&mut [0; 1])));

@@ -32,10 +32,10 @@ impl ResolvesClientCert for NoClientCertificate {
 /// Returns the host and the port of the published endpoint; `None` if the cluster publishes none.
 pub(super) async fn fetch_control_plane_endpoint(
     apiserver: SocketAddr,
-    access: TlsConfigAndAuthHeader,
+    auth: TlsConfigAndAuthHeader,
     deadline: StallExcludingInstant,
 ) -> Result<Option<(String, u16)>, ProbeError> {
-    let mut tls = (*access.tls_config).clone();
+    let mut tls = (*auth.tls_config).clone();
     tls.client_auth_cert_resolver = Arc::new(NoClientCertificate);
     tls.resumption = Resumption::disabled();
     let mut connection =

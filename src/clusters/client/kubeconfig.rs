@@ -23,7 +23,7 @@ const UNSUPPORTED_AUTH_KEYS: [&str; 5] = ["exec", "auth-provider", "token", "tok
 /// Cluster keys for indirect connections, which defib does not support.
 const UNSUPPORTED_CLUSTER_KEYS: [&str; 2] = ["proxy-url", "tls-server-name"];
 
-/// A longer value is taken for the content of a file.
+/// A longer value is assumed to be file content that was pasted in place of a path.
 const MAX_PATH_BYTES: usize = 1024;
 
 /// The host and port of a kubeconfig's `server` URL.
@@ -69,8 +69,8 @@ pub(super) fn load_credential_with_server(
 }
 
 fn server_endpoints(reader: &YamlReader<'_>, context: &KubeconfigContext<'_>) -> Option<Vec<String>> {
-    let name = yaml::quote_value(context.cluster.0);
-    let cluster = context.cluster.1;
+    let (name, cluster) = context.cluster;
+    let name = yaml::quote_value(name);
     if let Some((key, node)) = UNSUPPORTED_CLUSTER_KEYS.iter().find_map(|key| Some((key, cluster.get(key)?))) {
         reader.report_error(
             node.position,
@@ -143,18 +143,16 @@ fn key_pair_sources(
     };
     let certificate = pem_source(reader, file, user, "client-certificate");
     let key = pem_source(reader, file, user, "client-key");
-    match (certificate, key) {
-        (Some(certificate), Some(key)) => Some((certificate?, key?)),
-        _ => {
-            let name = yaml::quote_value(name);
-            let text = match UNSUPPORTED_AUTH_KEYS.iter().find(|method| user.get(method).is_some()) {
-                Some(method) => format!("user {name} authenticates with `{method}`, which is not supported; {hint}"),
-                None => format!("user {name} is missing `client-certificate` or `client-key`; {hint}"),
-            };
-            reader.report_error(user.position, text);
-            None
-        }
+    if let (Some(certificate), Some(key)) = (certificate, key) {
+        return Some((certificate?, key?));
     }
+    let name = yaml::quote_value(name);
+    let text = match UNSUPPORTED_AUTH_KEYS.iter().find(|method| user.get(method).is_some()) {
+        Some(method) => format!("user {name} authenticates with `{method}`, which is not supported; {hint}"),
+        None => format!("user {name} is missing `client-certificate` or `client-key`; {hint}"),
+    };
+    reader.report_error(user.position, text);
+    None
 }
 
 /// Returns the value of `KEY-data`, or else the file that `KEY` names, relative to the kubeconfig's directory. Returns
@@ -191,9 +189,8 @@ mod tests {
     use crate::client::config_file_credential::ConfigFileCredential;
 
     fn load_errors(directory: &Path, text: &str) -> Vec<String> {
-        let kubeconfig = write_file(directory, "admin.conf", text);
-        let credential =
-            ConfigFileCredential::from_kubeconfig(&KubeconfigUser { kubeconfig_file: kubeconfig, context: None });
+        let kubeconfig_file = write_file(directory, "admin.conf", text);
+        let credential = ConfigFileCredential::from_kubeconfig(&KubeconfigUser { kubeconfig_file, context: None });
         credential.errors().iter().map(ToString::to_string).collect()
     }
 

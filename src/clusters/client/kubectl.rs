@@ -3,6 +3,8 @@
 //! `settings` interprets the selected cluster and user, `exec_plugin` runs a credential plugin, and `credential` keeps
 //! the result current. A process loads each context only once: the kubeconfig may be a pipe, and a plugin may ask the
 //! operator to log in.
+//!
+//! In *endpoint-only* mode, every request goes to the kubeconfig's server, and no node is contacted directly.
 
 mod credential;
 mod exec_plugin;
@@ -133,7 +135,7 @@ impl LoadedContext {
 
     fn load(selection: &KubectlSelection) -> Result<LoadedContext, KubectlError> {
         let mut files = Vec::new();
-        // A file that may not be inspected is not skipped, so that its error is reported.
+        // An inaccessible file is not skipped, so that its error is reported.
         for file in selection.files.iter().filter(|file| file.try_exists().unwrap_or(true)) {
             files.push(KubeconfigFile::read(file)?);
         }
@@ -160,7 +162,7 @@ impl LoadedContext {
             name: context.name.to_owned(),
             user_name: context.user.map(|user| user.name.to_owned()),
             route,
-            credential: Arc::new(UserCredential::log_in(user, verifier, (cluster.ca_file.clone(), ca_not_after))?),
+            credential: Arc::new(UserCredential::log_in(user, verifier, cluster.ca_file.clone(), ca_not_after)?),
             cluster,
         })
     }
@@ -297,7 +299,7 @@ impl KubectlClient {
     /// Sends any request to a node, or to the kubeconfig's server if `node` is `None`.
     ///
     /// # Errors
-    /// [`ProbeError`] if there is no response. No status is an error, except a reverse proxy's own 5xx.
+    /// [`ProbeError`] if there is no response. Any HTTP status is returned as `Ok`, except a reverse proxy's own 5xx.
     pub async fn send(
         &self,
         node: Option<SocketAddr>,

@@ -57,7 +57,7 @@ pub(crate) const FORBIDDEN_REASON: &str = "status 403";
 /// Maximum size of a response body. A verbose `/readyz` returns 2 KiB.
 pub const BODY_BYTES_MAX: usize = 64 * 1024;
 
-/// An unresponsive server is dialled again at most this long before the deadline. Slightly longer than the connect
+/// An unresponsive server is dialed again at most this long before the deadline. Slightly longer than the connect
 /// timeout, so that the dial finishes first.
 const MAX_REDIAL_TIME_BEFORE_DEADLINE: Duration = CONNECT_TIMEOUT.saturating_add(Duration::from_millis(100));
 
@@ -85,7 +85,7 @@ impl ApiRequest<'_> {
     }
 }
 
-/// An API server's response, with a status other than 401 and 403.
+/// An API server's response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ApiServerResponse {
     pub status: u16,
@@ -218,16 +218,17 @@ impl ApiServerClient {
         &self,
         auth: TlsConfigAndAuthHeader,
         deadline: StallExcludingInstant,
-        disconnect_handle: DisconnectNotifier,
+        disconnect_notifier: DisconnectNotifier,
     ) -> Result<ApiServerConnection, ProbeError> {
         if let Some(route) = self.credential.route() {
             let routing = ConnectionRouting::new(&self.credential, route, Some(self.address));
-            return routing.connect(auth, deadline, disconnect_handle).await;
+            return routing.connect(auth, deadline, disconnect_notifier).await;
         }
         let started_at = StallExcludingInstant::now();
         let stream = Box::new(dial(self.address, deadline).await?);
-        let names = (ServerName::from(self.address.ip()), self.address.to_string());
-        establish_connection(stream, names, auth, (started_at, deadline), disconnect_handle).await
+        let tls_name = ServerName::from(self.address.ip());
+        let host = self.address.to_string();
+        establish_connection(stream, tls_name, host, auth, started_at, deadline, disconnect_notifier).await
     }
 
     fn lock_connection(&self) -> std::sync::MutexGuard<'_, Option<ApiServerConnection>> {
@@ -245,9 +246,9 @@ impl ApiServerClient {
         let has_proxy = route.as_ref().is_some_and(|route| route.proxy().is_some());
         let mut dial_error = None;
         let redial = async {
-            let lead = MAX_REDIAL_TIME_BEFORE_DEADLINE
+            let lead_time = MAX_REDIAL_TIME_BEFORE_DEADLINE
                 .min(deadline.saturating_duration_since(StallExcludingInstant::now()) * 2 / 3);
-            sleep_until(deadline.checked_sub(lead).unwrap_or(deadline)).await;
+            sleep_until(deadline.checked_sub(lead_time).unwrap_or(deadline)).await;
             dial_error = dial_address(self.address, route.as_deref(), deadline).await.err();
             pending::<Infallible>().await
         };
@@ -280,7 +281,7 @@ pub struct ApiServerConnection {
     sender: SendRequest<Full<Bytes>>,
     driver: AbortHandle,
     disconnect_notifier: DisconnectNotifier,
-    age: ConnectionExpiry,
+    expiry: ConnectionExpiry,
     /// Whether a request is awaiting its response.
     in_flight: Arc<AtomicBool>,
     /// Maximum size of a response body.
@@ -311,18 +312,20 @@ pub(super) async fn connect_to_host(
     deadline: StallExcludingInstant,
 ) -> Result<ApiServerConnection, ProbeError> {
     let started_at = StallExcludingInstant::now();
-    let name = ServerName::try_from(host.to_owned()).map_err(ProbeError::from_local_error)?;
+    let tls_name = ServerName::try_from(host.to_owned()).map_err(ProbeError::from_local_error)?;
     let stream = dns::dial_first_reachable(addresses, deadline).await?;
     let address = stream.peer_addr().map_err(|error| classify_io_error(&error, TimeoutStage::Connect))?;
-    let host = match name {
+    let host = match tls_name {
         ServerName::DnsName(_) => format!("{host}:{}", address.port()),
         _ => address.to_string(),
     };
     establish_connection(
         Box::new(stream),
-        (name, host),
+        tls_name,
+        host,
         auth,
-        (started_at, deadline),
+        started_at,
+        deadline,
         DisconnectCallback::default().new_notifier(),
     )
     .await
@@ -331,19 +334,21 @@ pub(super) async fn connect_to_host(
 /// Performs the TLS and HTTP handshakes on a stream whose dial began at `started_at`. `host` is the `Host` header.
 async fn establish_connection(
     stream: BoxedStream,
-    (name, host): (ServerName<'static>, String),
+    tls_name: ServerName<'static>,
+    host: String,
     auth: TlsConfigAndAuthHeader,
-    (started_at, deadline): (StallExcludingInstant, StallExcludingInstant),
-    disconnect_handle: DisconnectNotifier,
+    started_at: StallExcludingInstant,
+    deadline: StallExcludingInstant,
+    disconnect_notifier: DisconnectNotifier,
 ) -> Result<ApiServerConnection, ProbeError> {
     let connected_at = StallExcludingInstant::now();
-    let handshake = TlsConnector::from(Arc::clone(&auth.tls_config)).connect(name, stream);
+    let handshake = TlsConnector::from(Arc::clone(&auth.tls_config)).connect(tls_name, stream);
     let mut handshake_start = connected_at;
     let stream =
         handshake_queue::run_queued_handshake(deadline, handshake, || handshake_start = StallExcludingInstant::now())
             .await?;
     let handshake_end = StallExcludingInstant::now();
-    let age =
+    let expiry =
         ConnectionExpiry::new(stream.get_ref().1.peer_certificates().unwrap_or_default(), Some(CONNECTION_AGE_MAX));
     let certificate =
         stream.get_ref().1.peer_certificates().and_then(<[_]>::first).map(|leaf| PresentedCertificate::from_der(leaf));
@@ -353,7 +358,7 @@ async fn establish_connection(
         .await
         .map_err(|error| classify_hyper_error(&error))?;
     let in_flight = Arc::new(AtomicBool::new(false));
-    let driver_disconnect = disconnect_handle.clone();
+    let driver_notifier = disconnect_notifier.clone();
     let driver_in_flight = Arc::clone(&in_flight);
     let address = host.clone();
     let driver = tokio::spawn(async move {
@@ -362,7 +367,7 @@ async fn establish_connection(
         }
         // If a request is in flight, its failure reports the disconnect.
         if !driver_in_flight.load(Ordering::Relaxed) {
-            driver_disconnect.notify_disconnect();
+            driver_notifier.notify_disconnect();
         }
     });
     Ok(ApiServerConnection {
@@ -371,8 +376,8 @@ async fn establish_connection(
         routing: None,
         sender,
         driver: driver.abort_handle(),
-        disconnect_notifier: disconnect_handle,
-        age,
+        disconnect_notifier,
+        expiry,
         in_flight,
         body_bytes_max: BODY_BYTES_MAX,
         tcp_connect_duration: connected_at.saturating_duration_since(started_at),
@@ -388,7 +393,7 @@ impl ApiServerConnection {
 
     /// Returns whether the connection is open, uses this credential, and still reflects what a new client would get.
     pub(super) fn is_reusable(&self, auth: &TlsConfigAndAuthHeader) -> bool {
-        self.is_open() && self.auth.is_same_as(auth) && self.age.is_reusable()
+        self.is_open() && self.auth.is_same_as(auth) && self.expiry.is_reusable()
     }
 
     /// Sets the maximum size of a response body.
@@ -400,7 +405,7 @@ impl ApiServerConnection {
     /// Requests `path`, which must start with `/`, and reads the whole response.
     ///
     /// # Errors
-    /// As [`ApiServerClient::get`], except that no status is an error.
+    /// As [`ApiServerClient::get`], except that any HTTP status is returned as `Ok`.
     pub async fn get(&mut self, path: &str, deadline: StallExcludingInstant) -> Result<ApiServerResponse, ProbeError> {
         self.send(ApiRequest::get(path), deadline).await
     }

@@ -48,25 +48,25 @@ impl EtcdMetricsClient {
     /// Every status except 200 is a failure; 401 and 403 are [`UnknownStateCause::Unauthorized`].
     pub async fn scrape(
         &self,
-        names: &[&str],
+        metric_names: &[&str],
         deadline: StallExcludingInstant,
         on_sample: impl FnMut(PrometheusSample<'_>),
     ) -> Result<(), ProbeError> {
         let Some(credential) = &self.credential else {
             let stream = dial(self.address, deadline).await?;
-            return self.request_metrics(stream, names, deadline, on_sample).await;
+            return self.request_metrics(stream, metric_names, deadline, on_sample).await;
         };
         let config = credential.client_config(deadline).await?;
         let stream = dial(self.address, deadline).await?;
         let handshake = TlsConnector::from(config).connect(ServerName::from(self.address.ip()), stream);
         let stream = handshake_queue::run_queued_handshake(deadline, handshake, || ()).await?;
-        self.request_metrics(stream, names, deadline, on_sample).await
+        self.request_metrics(stream, metric_names, deadline, on_sample).await
     }
 
     async fn request_metrics(
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin,
-        names: &[&str],
+        metric_names: &[&str],
         deadline: StallExcludingInstant,
         on_sample: impl FnMut(PrometheusSample<'_>),
     ) -> Result<(), ProbeError> {
@@ -78,7 +78,7 @@ impl EtcdMetricsClient {
             .map_err(ProbeError::from_local_error)?;
         let result = timeout_at(
             deadline,
-            send_single_request(stream, request, |response| scan_response(response, names, on_sample)),
+            send_single_request(stream, request, |response| scan_response(response, metric_names, on_sample)),
         )
         .await;
         let (status, error_body) = result.unwrap_or(Err(ProbeFailure::Timeout(TimeoutStage::Response).into()))?;
@@ -99,12 +99,12 @@ impl EtcdMetricsClient {
 /// Returns the status, and the beginning of the body if the status is not 200.
 async fn scan_response(
     response: Response<Incoming>,
-    names: &[&str],
+    metric_names: &[&str],
     mut on_sample: impl FnMut(PrometheusSample<'_>),
 ) -> Result<(u16, Vec<u8>), ProbeError> {
     let status = response.status().as_u16();
     let mut body = response.into_body();
-    let mut scanner = MetricsScanner::new(names);
+    let mut scanner = MetricsScanner::new(metric_names);
     let mut total_bytes = 0;
     let mut error_body = Vec::new();
     while let Some(frame) = body.frame().await {

@@ -117,16 +117,11 @@ mod tests {
             {"name":"Age"},{"name":"Version"},{"name":"Internal-IP"}],"rows":[
             {"cells":["cp1","Ready","control-plane,etcd","9d","v1.34.4","192.0.2.1"],"object":null},
             {"cells":["w1","NotReady,SchedulingDisabled","<none>","9d","","<none>"],"object":null}]}"#;
-        let address = Some([192, 0, 2, 1].into());
-        let version = Some("v1.34.4".to_owned());
-        let first = KubernetesNodeDetails {
-            internal_ip: address,
-            kubelet_version: version,
-            is_cordoned: false,
-            is_control_plane: true,
-        };
+        let internal_ip = Some([192, 0, 2, 1].into());
+        let kubelet_version = Some("v1.34.4".to_owned());
+        let first = KubernetesNodeDetails { internal_ip, kubelet_version, is_cordoned: false, is_control_plane: true };
         let second = KubernetesNodeDetails { is_cordoned: true, ..KubernetesNodeDetails::default() };
-        let listed = |name: &str, ready, details| ListedNode { name: name.to_owned(), is_ready: ready, details };
+        let listed = |name: &str, is_ready, details| ListedNode { name: name.to_owned(), is_ready, details };
         assert_eq!(parse_node_table(table), Some(vec![listed("cp1", true, first), listed("w1", false, second)]));
         let rows = vec![r#"{"cells":["w","NotReady"]}"#; 7_000].join(",");
         let large = format!(r#"{{"columnDefinitions":[{{"name":"Name"}},{{"name":"Status"}}],"rows":[{rows}]}}"#);

@@ -57,9 +57,9 @@ pub(super) async fn read_certificate_chain(
     let handshake = TlsConnector::from(config).connect(name, stream);
     let result = handshake_queue::run_queued_handshake(deadline, handshake, || ()).await;
     let chain = std::mem::take(&mut *captured.lock().unwrap_or_else(PoisonError::into_inner));
-    match result {
-        _ if !chain.is_empty() => Ok(chain),
-        Err(error) => Err(error),
-        Ok(_) => Err(ProbeFailure::Timeout(TimeoutStage::Handshake).into()),
+    if !chain.is_empty() {
+        return Ok(chain);
     }
+    result?;
+    Err(ProbeFailure::Timeout(TimeoutStage::Handshake).into())
 }

@@ -93,7 +93,7 @@ pub struct TalosClient {
     vip: Option<IpAddr>,
     proxy_target: ProxyTarget,
     hung_call_limiter: Arc<HungCallLimiter>,
-    version: TtlCache<wire::VersionResponse>,
+    version_cache: TtlCache<wire::VersionResponse>,
     infrequent_metrics_cache: machine_metrics::InfrequentMetricsCache,
 }
 
@@ -149,7 +149,7 @@ impl TalosClient {
             vip: None,
             proxy_target: ProxyTarget::default(),
             hung_call_limiter: HungCallLimiter::shared_for_address(address),
-            version: TtlCache::default(),
+            version_cache: TtlCache::default(),
             infrequent_metrics_cache: machine_metrics::InfrequentMetricsCache::default(),
         }
     }
@@ -160,9 +160,8 @@ impl TalosClient {
     }
 
     /// Also allows mutating calls to a machine with this hostname, which the journal recorded for the node.
-    pub fn set_previously_reported_hostname(&self, host_name: Option<&str>) {
-        *self.previously_reported_hostname.lock().unwrap_or_else(PoisonError::into_inner) =
-            host_name.map(str::to_owned);
+    pub fn set_previously_reported_hostname(&self, hostname: Option<&str>) {
+        *self.previously_reported_hostname.lock().unwrap_or_else(PoisonError::into_inner) = hostname.map(str::to_owned);
     }
 
     /// Makes the client also check whether the machine holds this VIP.
@@ -172,7 +171,7 @@ impl TalosClient {
 
     /// Makes the next requests also fetch the slowly changing values: version, load and clock.
     pub fn invalidate_caches(&self) {
-        self.version.clear();
+        self.version_cache.clear();
         self.infrequent_metrics_cache.clear();
     }
 
@@ -184,14 +183,17 @@ impl TalosClient {
         let request = |mut machine: MachineServiceClient<TalosTransport>| async move {
             let mut list_client = machine.clone().max_decoding_message_size(LIST_RESPONSE_BYTES_MAX);
             let version = async { Ok(machine.version(wire::Empty {}).await?.into_inner()) };
-            tokio::try_join!(list_client.service_list(wire::Empty {}), self.version.get_or_fetch(VERSION_TTL, version))
+            tokio::try_join!(
+                list_client.service_list(wire::Empty {}),
+                self.version_cache.get_or_fetch(VERSION_TTL, version)
+            )
         };
         let (list, version) = self.query_machine_service(timeout, request).await?;
         let list = single_reply_message(list.into_inner().messages, |list| list.metadata.as_ref())?;
         let version = single_reply_message(version.messages, |version| version.metadata.as_ref())?;
-        let version = sanitize_server_text(&version.version.unwrap_or_default().tag);
+        let os_version = sanitize_server_text(&version.version.unwrap_or_default().tag);
         Ok(NodeServices {
-            os_version: version,
+            os_version,
             services: list.services.into_iter().take(MAX_SERVICES_OR_CONTAINERS).map(parse_service).collect(),
         })
     }
@@ -269,7 +271,7 @@ impl TalosClient {
 
     /// Restarts a service and returns Talos's response. The request is sent at most once, on a dedicated connection. It
     /// is not sent unless the connection is up by `send_before`, because a slow handshake must not outlast the
-    /// permission. Talos responds when the start has begun, not when the service is healthy.
+    /// step's permit. Talos responds when the start has begun, not when the service is healthy.
     ///
     /// Talos stops the service and starts it again only if the caller is still waiting. So this waits at least
     /// [`BLOCKING_CALL_TIMEOUT`], regardless of `timeout`, and the call continues if this future is dropped.
@@ -375,7 +377,7 @@ impl TalosClient {
     /// [`TalosActionError`] says whether the partitions may have been erased.
     pub async fn wipe_ephemeral_and_reboot(
         &self,
-        etcd: EtcdDataLocation,
+        etcd_location: EtcdDataLocation,
         send_before: Instant,
         timeout: Duration,
     ) -> Result<String, TalosActionError> {
@@ -383,7 +385,7 @@ impl TalosClient {
             .send_action(send_before, timeout, |mut machine| async move {
                 // If no partition is named, Talos erases all of them.
                 let wipe_spec = |label: &&str| wire::ResetPartitionSpec { label: (*label).to_owned(), wipe: true };
-                let system_partitions_to_wipe = etcd.partitions_to_wipe().iter().map(wipe_spec).collect();
+                let system_partitions_to_wipe = etcd_location.partitions_to_wipe().iter().map(wipe_spec).collect();
                 let request = wire::ResetRequest { graceful: false, reboot: true, system_partitions_to_wipe };
                 Ok(machine.reset(request).await?.into_inner().messages)
             })
@@ -411,7 +413,7 @@ impl TalosClient {
             self.connection.connect_and_cache(config, connect_by).await.map_err(TalosActionError::NotSent)?,
         );
         self.verify_hostname(&transport, connect_by).await?;
-        // Deadlines are extended while defib itself is suspended, but the permission is not.
+        // Deadlines are extended while defib itself is suspended, but `send_before` is not.
         if Instant::now() > send_before {
             return Err(TalosActionError::NotSent(ProbeFailure::Timeout(TimeoutStage::Handshake).into()));
         }
@@ -447,7 +449,7 @@ impl TalosClient {
     ) -> Result<T, ProbeError> {
         self.connection
             .call(
-                |until| self.credential.client_config(until),
+                |deadline| self.credential.client_config(deadline),
                 timeout,
                 |channel| request(self.transport_for_channel(channel)),
             )
@@ -533,7 +535,7 @@ fn classify_action_error(error: ProbeError) -> TalosActionError {
 }
 
 fn parse_service(info: wire::ServiceInfo) -> NodeService {
-    let healthy = match info.health {
+    let is_healthy = match info.health {
         Some(health) if !health.unknown => Some(health.healthy),
         _ => None,
     };
@@ -546,16 +548,16 @@ fn parse_service(info: wire::ServiceInfo) -> NodeService {
     let started_at = event_times(true).max();
     let stopped_at = event_times(false).filter(|at| started_at.is_some_and(|started_at| *at >= started_at)).min();
     let newest = events.iter().max_by_key(|event| event.ts.and_then(timestamp_to_unix_ms));
-    let last_event = newest.map(|event| sanitize_server_text(&event.msg)).unwrap_or_default();
+    let last_event_message = newest.map(|event| sanitize_server_text(&event.msg)).unwrap_or_default();
     let mut this_run = events.iter().rev().take_while(|event| event.state == "Running");
-    let was_healthy = this_run.any(|event| event.msg == "Health check successful");
+    let was_healthy_since_start = this_run.any(|event| event.msg == "Health check successful");
     talos::with_derived_role_and_state(NodeService {
-        was_healthy_since_start: was_healthy,
+        was_healthy_since_start,
         id: sanitize_server_text(&info.id),
         state_name: sanitize_server_text(&info.state),
-        is_healthy: healthy,
+        is_healthy,
         started_or_exited_at: stopped_at.or(started_at).map(UnixMs),
-        last_event_message: last_event,
+        last_event_message,
         ..NodeService::default()
     })
 }

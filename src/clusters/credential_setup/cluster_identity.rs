@@ -25,8 +25,8 @@ pub fn have_common_ca(left: &PemSource, right: &PemSource) -> Result<bool, TlsCr
     Ok(right.read_certificates()?.iter().filter_map(|ca| public_key(ca)).any(|key| left_keys.contains(&key)))
 }
 
-/// Returns whether the first of these API servers that responds belongs to another cluster than the kubeconfig's
-/// server. This tells clusters apart that share a root CA. False if that cannot be determined.
+/// Returns whether the first of these API servers that responds belongs to a different cluster than the kubeconfig's
+/// server. This distinguishes clusters that share a root CA. Returns `false` if the answer is unknown.
 ///
 /// # Errors
 /// [`SetupError`] if the kubeconfig's server fails.

@@ -21,8 +21,9 @@ use crate::client::kubectl::KubectlClient;
 pub const SIGNER_NAME: &str = "kubernetes.io/kube-apiserver-client";
 
 const COLLECTION_PATH: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
-/// The wait between two reads of the request doubles from the first value to the second.
-const POLL_INTERVAL_RANGE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+/// The wait between two reads of the request doubles from the minimum to the maximum.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const HTTP_CONFLICT: u16 = 409;
 
 /// What to ask the signer for.
@@ -80,7 +81,7 @@ async fn approve_and_wait(
     let path = format!("{COLLECTION_PATH}/{name}");
     let read_action = format!("read the CertificateSigningRequest {name}");
     let started_at = StallExcludingInstant::now();
-    let mut interval = POLL_INTERVAL_RANGE.0;
+    let mut interval = MIN_POLL_INTERVAL;
     let mut request = created.clone();
     loop {
         if let Some(condition) = find_condition(&request, &["Denied", "Failed"]) {
@@ -98,7 +99,7 @@ async fn approve_and_wait(
             approve(client, name, request).await?;
         }
         sleep(interval).await;
-        interval = POLL_INTERVAL_RANGE.1.min(interval * 2);
+        interval = MAX_POLL_INTERVAL.min(interval * 2);
         request = request_object(client, Method::GET, &path, None, &read_action).await?;
         // Never approve a request that someone else has created under the same name.
         if request["spec"]["request"] != created["spec"]["request"] {

@@ -24,7 +24,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const RBAC_PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// What the API servers said to a certificate.
+/// Which API servers accepted a certificate.
 #[derive(Debug, Default)]
 pub struct VerificationReport {
     pub accepted_count: usize,

@@ -2,7 +2,7 @@
 //!
 //! File names contain the time (`CLUSTER-2026-11-24T03-54-18Z.db`), so no state is lost on restart. Files with other
 //! names are never touched, and an old snapshot is deleted only after a new one is complete. Clusters may share a
-//! directory. Scheduling is in `daemon`, and downloading is in `snapshot`.
+//! directory. Scheduling is in `daemon`, and downloading is in `etcd_snapshot`.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -26,9 +26,9 @@ pub struct SnapshotDirectory {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct SnapshotFile {
-    at: UnixMs,
+    taken_at: UnixMs,
     path: PathBuf,
-    complete: bool,
+    is_complete: bool,
 }
 
 impl SnapshotDirectory {
@@ -51,12 +51,12 @@ impl SnapshotDirectory {
     /// # Errors
     /// The directory exists but cannot be read. A missing directory counts as empty.
     pub fn read_status(&self) -> io::Result<SnapshotStatus> {
-        let newest = match self.list_files()?.into_iter().rfind(|file| file.complete) {
-            Some(file) => Some(SnapshotInfo { taken_at: file.at, size_bytes: file.path.metadata()?.len() }),
+        let newest_snapshot = match self.list_files()?.into_iter().rfind(|file| file.is_complete) {
+            Some(file) => Some(SnapshotInfo { taken_at: file.taken_at, size_bytes: file.path.metadata()?.len() }),
             None => None,
         };
         let last_error = self.last_error.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        Ok(SnapshotStatus { interval: self.schedule.interval, newest_snapshot: newest, last_error })
+        Ok(SnapshotStatus { interval: self.schedule.interval, newest_snapshot, last_error })
     }
 
     /// Records the error of the last attempt, or `None` if it succeeded.
@@ -70,7 +70,7 @@ impl SnapshotDirectory {
     /// Any I/O error.
     pub fn prepare_next_snapshot_path(&self, now: UnixMs) -> io::Result<PathBuf> {
         defib_system::private_files::create_private_dir_all(&self.schedule.dir)?;
-        for partial in self.list_files()?.iter().filter(|file| !file.complete) {
+        for partial in self.list_files()?.iter().filter(|file| !file.is_complete) {
             std::fs::remove_file(&partial.path)?;
         }
         Ok(self.schedule.dir.join(snapshot_file_name(&self.cluster, now)))
@@ -81,7 +81,7 @@ impl SnapshotDirectory {
     /// # Errors
     /// Any I/O error.
     pub fn prune_old_snapshots(&self) -> io::Result<usize> {
-        let mut expired: Vec<SnapshotFile> = self.list_files()?.into_iter().filter(|file| file.complete).collect();
+        let mut expired: Vec<SnapshotFile> = self.list_files()?.into_iter().filter(|file| file.is_complete).collect();
         expired.truncate(expired.len().saturating_sub(self.schedule.retention_count));
         expired.iter().try_for_each(|file| std::fs::remove_file(&file.path))?;
         Ok(expired.len())
@@ -106,8 +106,8 @@ impl SnapshotDirectory {
 }
 
 /// Returns a snapshot's file name, such as `prod-2026-11-24T03-54-18Z.db`.
-pub fn snapshot_file_name(cluster: &str, at: UnixMs) -> String {
-    let since_epoch = Duration::from_millis(u64::try_from(at.0).unwrap_or(0));
+pub fn snapshot_file_name(cluster: &str, taken_at: UnixMs) -> String {
+    let since_epoch = Duration::from_millis(u64::try_from(taken_at.0).unwrap_or(0));
     let timestamp = humantime::format_rfc3339_seconds(UNIX_EPOCH + since_epoch).to_string();
     format!("{cluster}-{}.db", timestamp.replace(':', "-"))
 }
@@ -115,23 +115,23 @@ pub fn snapshot_file_name(cluster: &str, at: UnixMs) -> String {
 /// Returns `None` unless `path` is one of the cluster's snapshot files.
 fn parse_snapshot_path(cluster: &str, path: PathBuf) -> Option<SnapshotFile> {
     let suffix = path.file_name()?.to_str()?.strip_prefix(cluster)?.strip_prefix('-')?;
-    let (timestamp, complete) = match suffix.strip_suffix(".db") {
+    let (timestamp, is_complete) = match suffix.strip_suffix(".db") {
         Some(timestamp) => (timestamp, true),
         None => (suffix.strip_suffix(".db.partial")?, false),
     };
-    Some(SnapshotFile { at: parse_timestamp(timestamp)?, complete, path })
+    Some(SnapshotFile { taken_at: parse_timestamp(timestamp)?, is_complete, path })
 }
 
 /// Parses exactly the format `2026-11-24T03-54-18Z`.
 fn parse_timestamp(timestamp: &str) -> Option<UnixMs> {
     let (date, time) = timestamp.split_once('T')?;
-    let at = humantime::parse_rfc3339(&format!("{date}T{}", time.replace('-', ":"))).ok()?;
-    let at = at
+    let taken_at = humantime::parse_rfc3339(&format!("{date}T{}", time.replace('-', ":"))).ok()?;
+    let taken_at = taken_at
         .duration_since(SystemTime::UNIX_EPOCH)
         .ok()
         .and_then(|since_epoch| i64::try_from(since_epoch.as_millis()).ok())?;
-    let at = UnixMs(at);
-    if snapshot_file_name("", at) == format!("-{timestamp}.db") { Some(at) } else { None }
+    let taken_at = UnixMs(taken_at);
+    if snapshot_file_name("", taken_at) == format!("-{timestamp}.db") { Some(taken_at) } else { None }
 }
 
 impl AsRef<Path> for SnapshotDirectory {
@@ -146,10 +146,10 @@ mod tests {
 
     const NOW: UnixMs = UnixMs(1_795_492_761_000);
 
-    fn snapshot_dir(dir: &Path, cluster: &str, keep: usize) -> SnapshotDirectory {
+    fn snapshot_dir(dir: &Path, cluster: &str, retention_count: usize) -> SnapshotDirectory {
         SnapshotDirectory::new(
             cluster,
-            &SnapshotSchedule { interval: Duration::from_secs(3_600), retention_count: keep, dir: dir.to_owned() },
+            &SnapshotSchedule { interval: Duration::from_secs(3_600), retention_count, dir: dir.to_owned() },
         )
     }
 
@@ -164,7 +164,7 @@ mod tests {
     fn parses_only_own_timestamped_file_names() {
         assert_eq!(snapshot_file_name("prod", NOW), "prod-2026-11-24T03-59-21Z.db");
         let parse = |cluster, name: &str| {
-            parse_snapshot_path(cluster, PathBuf::from(name)).map(|file| (file.at, file.complete))
+            parse_snapshot_path(cluster, PathBuf::from(name)).map(|file| (file.taken_at, file.is_complete))
         };
         assert_eq!(parse("prod", "/x/prod-2026-11-24T03-59-21Z.db"), Some((NOW, true)));
         assert_eq!(parse("prod", "/x/prod-2026-11-24T03-59-21Z.db.partial"), Some((NOW, false)));
@@ -185,7 +185,7 @@ mod tests {
     fn prune_keeps_newest_snapshots_and_foreign_files() {
         let dir = tempfile::tempdir().unwrap();
         let snapshots = snapshot_dir(&dir.path().join("made"), "prod", 2);
-        assert_eq!(snapshots.read_status().unwrap().newest_snapshot, None, "a folder that is not there holds nothing");
+        assert_eq!(snapshots.read_status().unwrap().newest_snapshot, None, "a missing directory counts as empty");
         let created_dir = dir.path().join("made");
         let foreign_names = ["prod-2-2026-11-24T03-59-21Z.db", "prod-2020-01-01T00-00-00Z.db.sha256", "prod-mine.db"];
         for age_s in [300, 100, 200] {

@@ -1,9 +1,9 @@
 //! The driver for Proxmox VE.
 //!
-//! A Proxmox cluster is polled in rounds. The first node that needs a round starts it, and the result serves every node
-//! of every cluster on that Proxmox cluster. A single VM is queried in detail if a caller is waiting for the result, if
-//! the VM is not simply running, and every 30 s. In between, its state comes from the rounds. Proxmox metrics have no
-//! timestamp, so a value counts only while the uptime of its host or VM increases.
+//! The *inventory* lists all guests and hosts of a Proxmox cluster. The first probe that needs it fetches it, and the
+//! result serves all nodes on that Proxmox cluster. A single VM is queried in detail if a caller is waiting for the
+//! result, if the VM is not running normally, and every 30 s. In between, its state comes from the inventory. Proxmox
+//! metrics have no timestamp, so a value counts only while the uptime of its host or VM increases.
 //!
 //! `api` talks to Proxmox, and the engine interprets the results.
 
@@ -49,7 +49,7 @@ pub(super) struct ProxmoxDriver {
     /// The hypervisor's name in the configuration.
     name: String,
     client: ProxmoxClient,
-    /// Locked during a round, so that all waiting callers get the same result.
+    /// Locked during a fetch, so that all waiting callers get the same result.
     last_inventory: AsyncMutex<Option<CachedProxmoxInventory>>,
     /// Locked while the VM configurations are read.
     vm_identities: AsyncMutex<VmIdentitiesById>,
@@ -84,8 +84,8 @@ impl ProxmoxDriver {
 }
 
 impl HypervisorDriver for ProxmoxDriver {
-    fn node_vm_handle(self: Arc<Self>, node: NodeVmSearchCriteria) -> Arc<dyn VmHandle> {
-        Arc::new(ProxmoxVmHandle { driver: self, vm_search_criteria: node, cache: Mutex::default() })
+    fn node_vm_handle(self: Arc<Self>, vm_search_criteria: NodeVmSearchCriteria) -> Arc<dyn VmHandle> {
+        Arc::new(ProxmoxVmHandle { driver: self, vm_search_criteria, cache: Mutex::default() })
     }
 
     fn probe_worker_vm<'a>(
@@ -155,11 +155,8 @@ impl VmHandle for ProxmoxVmHandle {
         Box::pin(self.probe_host_state(bypass_cache, deadline))
     }
 
-    fn perform_operation<'a>(
-        &'a self,
-        VmOperationRequest { operation, location, send_before, timeout }: VmOperationRequest<'a>,
-    ) -> DriverFuture<'a, StepOutcome> {
-        Box::pin(vm_operations::perform_vm_operation(&self.driver.client, (operation, location), send_before, timeout))
+    fn perform_operation<'a>(&'a self, request: VmOperationRequest<'a>) -> DriverFuture<'a, StepOutcome> {
+        Box::pin(vm_operations::perform_vm_operation(&self.driver.client, request))
     }
 }
 

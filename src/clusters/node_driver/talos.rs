@@ -1,4 +1,4 @@
-//! The [`NodeDriver`] driver for Talos.
+//! The [`NodeDriver`] for Talos.
 //!
 //! Talos responds when a start or a reboot has begun, not when it has finished. The engine verifies the result through
 //! later observations.
@@ -26,8 +26,8 @@ pub(crate) const QUORUM_READ_TIMEOUT: Duration = Duration::from_secs(3);
 const LIST_TIMEOUT: Duration = Duration::from_millis(1_200);
 
 impl NodeDriver for TalosClient {
-    fn probe(&self, kind: ProbeKind, bypass_cache: bool, deadline: Duration) -> DriverFuture<'_, ProbeOutcome> {
-        Box::pin(probes::run_talos_probe(self, kind, bypass_cache, deadline))
+    fn probe(&self, kind: ProbeKind, bypass_cache: bool, timeout: Duration) -> DriverFuture<'_, ProbeOutcome> {
+        Box::pin(probes::run_talos_probe(self, kind, bypass_cache, timeout))
     }
 
     fn collect_evidence(&self) -> DriverFuture<'_, String> {
@@ -54,8 +54,10 @@ async fn send_request(talos: &TalosClient, request: NodeOperationRequest) -> Res
         }
         NodeOperation::Reboot(mode) => talos.reboot(mode, send_before, timeout).await?,
     };
+    if response.is_empty() {
+        return Ok(StepOutcome::Done("Talos accepted the request".to_owned()));
+    }
     Ok(StepOutcome::Done(match operation {
-        _ if response.is_empty() => "Talos accepted the request".to_owned(),
         NodeOperation::Reboot(_) => format!("Talos accepted the request (actor ID {response})"),
         _ => format!("Talos responded {response:?}"),
     }))

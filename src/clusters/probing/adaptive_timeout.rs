@@ -21,7 +21,7 @@ const MIN_BACKOFF: Duration = Duration::from_secs(1);
 /// The maximum number of doublings. After that the probe kind's deadline applies.
 const MAX_DOUBLINGS: u32 = 4;
 
-/// The deadlines of one probe.
+/// The timeouts of one probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProbeTimeouts {
     /// For the first response that shows that the server is alive.
@@ -31,7 +31,7 @@ pub struct ProbeTimeouts {
 }
 
 impl ProbeTimeouts {
-    /// The same deadline for both.
+    /// The same timeout for both.
     pub fn from_total(total: Duration) -> ProbeTimeouts {
         ProbeTimeouts { first_response: total, total }
     }
@@ -50,7 +50,7 @@ pub struct AdaptiveTimeout {
 }
 
 impl AdaptiveTimeout {
-    /// Returns the deadlines of the next probe. They are short for kinds that must detect a dead process or machine. A
+    /// Returns the timeouts of the next probe. They are short for kinds that must detect a dead process or machine. A
     /// linearizable read may wait for an election, and metrics probes are not urgent.
     pub fn next_timeouts(&self, kind: ProbeKind) -> ProbeTimeouts {
         let total = kind.timeout();
@@ -118,7 +118,7 @@ mod tests {
         assert_eq!(timeout.first_response_timeout(BOUND), BOUND);
         timeout.record_response_latency(ms(2));
         assert_eq!(timeout.first_response_timeout(BOUND), MIN_TIMEOUT);
-        assert_eq!(timeout.first_response_timeout(ms(300)), ms(300), "the kind's own bound counts");
+        assert_eq!(timeout.first_response_timeout(ms(300)), ms(300), "the probe kind's timeout is the upper bound");
     }
 
     #[test]

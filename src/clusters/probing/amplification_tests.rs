@@ -19,6 +19,7 @@ use super::*;
 use crate::client::kubernetes::tests::TlsFixture;
 
 const CHILD_TEST_PATH: &str = concat!(module_path!(), "::child_probes_under_memory_limit");
+const CERTIFICATE_EXPIRY_YEAR: i32 = 2100;
 const MEMORY_KIB: u32 = 512 * 1024;
 /// The default gRPC message size limit.
 const RESPONSE_BYTES: usize = 4 * 1024 * 1024 - 16;
@@ -39,7 +40,7 @@ fn amplified_response() -> Bytes {
 }
 
 async fn serve(listener: TcpListener, ca: TestCa) {
-    let acceptor = ca.mtls_acceptor(LOOPBACK, 2100);
+    let acceptor = ca.mtls_acceptor(LOOPBACK, CERTIFICATE_EXPIRY_YEAR);
     let payload = amplified_response();
     while let Ok((stream, _)) = listener.accept().await {
         let acceptor = acceptor.clone();
@@ -86,31 +87,30 @@ async fn decoded_response_size_is_bounded() {
 
 /// Runs all probes concurrently, three times.
 #[tokio::test]
-#[ignore = "the test above runs it, with little memory"]
+#[ignore = "run by decoded_response_size_is_bounded under a memory limit"]
 async fn child_probes_under_memory_limit() {
     let port = std::env::var("PORT").unwrap().parse().unwrap();
     let dir = std::path::PathBuf::from(std::env::var("FOLDER").unwrap());
-    let [ca, certificate, key] = ["ca.crt", "client.crt", "client.key"].map(|name| dir.join(name));
-    let talosconfig = dir.join("talosconfig");
+    let [ca_file, certificate_file, key_file] = ["ca.crt", "client.crt", "client.key"].map(|name| dir.join(name));
+    let talosconfig_file = dir.join("talosconfig");
     let cluster = ClusterConfig {
         kubernetes_credential: None,
-        etcd_credential: Some(PemFilePaths { ca_file: ca, certificate_file: certificate, key_file: key }),
+        etcd_credential: Some(PemFilePaths { ca_file, certificate_file, key_file }),
         etcd_metrics: None,
-        talos_credential: Some(defib_config::TalosCredential { talosconfig_file: talosconfig, context: None }),
+        talos_credential: Some(defib_config::TalosCredential { talosconfig_file, context: None }),
         ..tests::cluster_config(&TlsFixture::new(), port)
     };
     let observer = Arc::new(ClusterObserver::new(&[cluster], &[], Clock::start()));
     for _ in 0..3 {
         let mut probes = tokio::task::JoinSet::new();
-        for (target, path, kind) in observer.configured_probes() {
-            if path == ProbeAccessRoute::LocalDisk {
+        for (target, access_route, kind) in observer.configured_probes() {
+            if access_route == ProbeAccessRoute::LocalDisk {
                 continue;
             }
             let observer = Arc::clone(&observer);
-            probes
-                .spawn(async move { (path, kind, observer.probe_bypassing_result_cache(&target, kind).await.outcome) });
+            probes.spawn(async move { (kind, observer.probe_bypassing_result_cache(&target, kind).await.outcome) });
         }
-        for (_, kind, outcome) in probes.join_all().await {
+        for (kind, outcome) in probes.join_all().await {
             // Log chunks contain no lists: an empty chunk is an empty log.
             let is_log = matches!(kind, ProbeKind::KubeletLog | ProbeKind::KernelLog);
             // No gRPC request is sent for these: without a lease, no worker is known.

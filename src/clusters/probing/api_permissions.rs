@@ -16,7 +16,7 @@ pub struct ApiPermission {
     pub api_group: &'static str,
     pub resource: &'static str,
     pub verbs: &'static [&'static str],
-    /// What defib finds out with it.
+    /// What defib uses the permission for.
     pub purpose: &'static str,
 }
 

@@ -21,7 +21,7 @@ pub(super) struct ApiServerStartupTracker {
 }
 
 impl ApiServerStartupTracker {
-    /// Reinterprets an outcome in the light of the earlier ones.
+    /// Converts a 403 that closely follows a failed probe to "not ready". Returns other outcomes unchanged.
     pub(super) fn reclassify_startup_403(
         &mut self,
         kind: ProbeKind,

@@ -26,16 +26,23 @@ use crate::client::kubernetes::ApiServerClient;
 use crate::client::object_reads::ObjectReader;
 use crate::fleet_clients::ClusterClients;
 
-/// An older result of the `apiserver` probe is from an earlier pass of a one-shot check, or its successor hangs.
+/// An older `apiserver` probe result is stale: it is from an earlier pass of a one-shot check, or the next probe hangs.
 const READINESS_MAX_AGE: Duration = Duration::from_secs(2);
 
 /// The newest result of the `apiserver` probe for each node: when it arrived, and its outcome unless it was ready.
 type ReadinessByNode = BTreeMap<NodeName, (Instant, Option<ProbeOutcome>)>;
 
+#[derive(Debug)]
+struct ApiServerNode {
+    name: NodeName,
+    address: IpAddr,
+    client: Arc<ApiServerClient>,
+}
+
 /// Probes one cluster.
 #[derive(Debug)]
 pub(super) struct ControlPlaneObjectsProbe {
-    apiservers: Vec<(NodeName, IpAddr, Arc<ApiServerClient>)>,
+    apiservers: Vec<ApiServerNode>,
     readiness: watch::Sender<ReadinessByNode>,
     /// The source, and the index of the API server to try first.
     state: Mutex<(ObjectSource, usize)>,
@@ -44,7 +51,8 @@ pub(super) struct ControlPlaneObjectsProbe {
 impl ControlPlaneObjectsProbe {
     pub(super) fn new(cluster: &ClusterClients) -> ControlPlaneObjectsProbe {
         let with_client = |node: &defib_config::NodeConfig| {
-            Some((node.name.clone(), node.address, cluster.nodes.get(&node.name)?.apiserver.clone()?))
+            let client = cluster.nodes.get(&node.name)?.apiserver.clone()?;
+            Some(ApiServerNode { name: node.name.clone(), address: node.address, client })
         };
         ControlPlaneObjectsProbe {
             apiservers: cluster.config.nodes.iter().filter_map(with_client).collect(),
@@ -77,14 +85,18 @@ impl ControlPlaneObjectsProbe {
         let readiness = self.wait_for_readiness(started, timeout).await;
         let is_ready = |name: &NodeName| readiness.get(name).is_some_and(|(_, failure)| failure.is_none());
         let mut rotated = self.apiservers.iter().enumerate().cycle().skip(*first_index).take(self.apiservers.len());
-        let Some((index, (_, _, client))) = rotated.find(|(_, (name, ..))| is_ready(name)) else {
+        let Some((index, ApiServerNode { client, .. })) = rotated.find(|(_, node)| is_ready(&node.name)) else {
             let failure = readiness.values().find_map(|(_, failure)| failure.clone());
             return failure.unwrap_or(ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
         };
         let nodes: Vec<ConfiguredNode<'_>> = self
             .apiservers
             .iter()
-            .map(|(name, address, _)| ConfiguredNode { name, address: *address, is_apiserver_ready: is_ready(name) })
+            .map(|ApiServerNode { name, address, .. }| ConfiguredNode {
+                name,
+                address: *address,
+                is_apiserver_ready: is_ready(name),
+            })
             .collect();
         let result = source.read_objects(&mut ObjectReader::new(client, started + timeout), &nodes).await;
         *first_index = if result.is_ok() { index } else { index + 1 };

@@ -25,6 +25,8 @@ const SCHEDULING_DELAY_TOLERANCE: Duration = Duration::from_secs(2);
 
 /// On a busy machine the deadline may pass before the server misbehaves. The test then retries.
 const MAX_ATTEMPTS: usize = 4;
+const FUTURE_EXPIRY_YEAR: i32 = 2100;
+const PAST_EXPIRY_YEAR: i32 = 2021;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum HostileBehavior {
@@ -61,7 +63,7 @@ const ALL_BEHAVIORS: [HostileBehavior; 9] = [
 ];
 
 impl HostileBehavior {
-    /// Returns the acceptable failure names for this behaviour, for any protocol.
+    /// Returns the acceptable failure names for this behavior, for any protocol.
     fn expected_failures(self) -> &'static [&'static str] {
         match self {
             HostileBehavior::Unresponsive => &["handshake-timeout"],
@@ -111,8 +113,7 @@ impl HostileBehavior {
             }
             _ => {
                 let _ = stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await;
-                // Mostly comments, so that the size limit ends this answer, and not the time that a busy machine needs
-                // to read so many samples.
+                // Mostly comments, which are cheap to parse, so that the size limit is reached before the timeout.
                 let text = format!("etcd_server_has_leader 1\n# {}\n", "x".repeat(32 * 1024));
                 while stream.write_all(text.as_bytes()).await.is_ok() {
                     sent.fetch_add(text.len() as u64, Ordering::Relaxed);
@@ -129,10 +130,10 @@ async fn start_hostile_server(behavior: HostileBehavior, ca: &TestCa, max_sent: 
     let acceptor = match behavior {
         HostileBehavior::UntrustedCertificate => {
             let other_ca = TestCa::new();
-            other_ca.mtls_acceptor(LOOPBACK, 2100)
+            other_ca.mtls_acceptor(LOOPBACK, FUTURE_EXPIRY_YEAR)
         }
-        HostileBehavior::ExpiredCertificate => ca.mtls_acceptor(LOOPBACK, 2021),
-        _ => ca.mtls_acceptor(LOOPBACK, 2100),
+        HostileBehavior::ExpiredCertificate => ca.mtls_acceptor(LOOPBACK, PAST_EXPIRY_YEAR),
+        _ => ca.mtls_acceptor(LOOPBACK, FUTURE_EXPIRY_YEAR),
     };
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
@@ -153,7 +154,7 @@ fn cluster_config(
     behavior: HostileBehavior,
     port: u16,
     credential: &defib_config::PemFilePaths,
-    talosconfig: std::path::PathBuf,
+    talosconfig_file: std::path::PathBuf,
 ) -> ClusterConfig {
     ClusterConfig {
         name: format!("{behavior:?}"),
@@ -165,7 +166,7 @@ fn cluster_config(
         kubernetes_credential: Some(credential.clone().into()),
         etcd_credential: Some(credential.clone()),
         etcd_metrics: Some(EtcdMetricsConfig { uses_tls: true, port }),
-        talos_credential: Some(TalosCredential { talosconfig_file: talosconfig, context: None }),
+        talos_credential: Some(TalosCredential { talosconfig_file, context: None }),
         hypervisor: None,
         allowed_playbooks: Vec::new(),
         allowed_simulation_only_playbooks: Vec::new(),
@@ -220,7 +221,7 @@ async fn all_probes_fail_within_deadline_without_affecting_others() {
         clusters.push(cluster_config(behavior, port, &credential, talosconfig.clone()));
     }
     let mut healthy_cluster = cluster_config(HostileBehavior::Unresponsive, 1, &credential, talosconfig);
-    healthy_cluster.name = "well".to_owned();
+    healthy_cluster.name = "healthy".to_owned();
     healthy_cluster.etcd_metrics = Some(EtcdMetricsConfig { uses_tls: false, port: start_healthy_server().await });
     clusters.push(healthy_cluster);
     // With one node and one VIP each kind has one target.
@@ -228,9 +229,9 @@ async fn all_probes_fail_within_deadline_without_affecting_others() {
     assert!(kinds >= 14, "{kinds}");
     let observer = Arc::new(ClusterObserver::new(&clusters, &[], Clock::start()));
 
-    let healthy_node = ProbeTarget::Node("well".to_owned(), "cp1".to_owned());
+    let healthy_node = ProbeTarget::Node("healthy".to_owned(), "cp1".to_owned());
     let mut errors = Vec::new();
-    // Run the slow behaviours concurrently and the others sequentially, because each needs thirteen handshakes.
+    // Run the slow behaviors concurrently and the others sequentially, because each needs thirteen handshakes.
     let (slow, fast): (Vec<_>, Vec<_>) = ALL_BEHAVIORS
         .into_iter()
         .partition(|behavior| matches!(behavior, HostileBehavior::Unresponsive | HostileBehavior::SlowResponse));
@@ -239,8 +240,8 @@ async fn all_probes_fail_within_deadline_without_affecting_others() {
         for behavior in behaviors {
             let name = format!("{behavior:?}");
             let in_cluster = |target: &ProbeTarget| target.cluster() == Some(&name);
-            for (target, path, kind) in observer.configured_probes() {
-                if in_cluster(&target) && path != ProbeAccessRoute::LocalDisk {
+            for (target, access_route, kind) in observer.configured_probes() {
+                if in_cluster(&target) && access_route != ProbeAccessRoute::LocalDisk {
                     probes.spawn(expect_failure(Arc::clone(&observer), *behavior, target, kind));
                 }
             }
@@ -261,7 +262,7 @@ async fn all_probes_fail_within_deadline_without_affecting_others() {
     assert!(max_sent > 0 && max_sent <= bound, "{max_sent} bytes of one endless answer");
 }
 
-/// Probes until the server's behaviour shows. Returns the observation as an error if the failure is unexpected.
+/// Probes until the server's behavior shows. Returns the observation as an error if the failure is unexpected.
 async fn expect_failure(
     observer: Arc<ClusterObserver>,
     behavior: HostileBehavior,
@@ -275,8 +276,10 @@ async fn expect_failure(
         let outcome = observer.probe_bypassing_result_cache(&target, kind).await.outcome;
         let elapsed = started.elapsed();
         message = format!("{behavior:?} {}: {outcome:?} after {elapsed:?}", kind.name());
+        if elapsed > kind.timeout() + DEADLINE_GRACE_PERIOD + SCHEDULING_DELAY_TOLERANCE {
+            break;
+        }
         match outcome {
-            _ if elapsed > kind.timeout() + DEADLINE_GRACE_PERIOD + SCHEDULING_DELAY_TOLERANCE => break,
             // The server presented its certificate before it misbehaved.
             ProbeOutcome::Healthy(ProbeData::Certificates(_)) => return Ok(()),
             ProbeOutcome::Unhealthy(failure) if behavior.expected_failures().contains(&failure.name()) => return Ok(()),

@@ -2,7 +2,7 @@
 //! outcome.
 //!
 //! A probe converts the client's response into an outcome. It never returns an error: remote failures and local
-//! failures are both observations. Scheduling is in `probe_schedule`, and diagnosis is in the engine.
+//! failures are both observations. Scheduling is in `scheduler`, and diagnosis is in the engine.
 
 pub mod apiserver;
 pub mod client_credentials;

@@ -10,7 +10,7 @@ use super::{FallbackKubeconfigError, MAX_KUBECONFIG_BYTES};
 /// The beginning of every file that defib writes.
 pub(super) const WRITTEN_BY_DEFIB_HEADER: &str = "# Written by defib";
 
-/// Writes this text to the file, unless the file has it already.
+/// Writes `text` unless the file already contains it. Refuses to overwrite a file that defib did not write.
 pub(super) fn write_if_changed(file: &Path, text: &str) -> Result<(), FallbackKubeconfigError> {
     match read_existing(file)? {
         Some(existing) if existing == text.as_bytes() => return Ok(()),

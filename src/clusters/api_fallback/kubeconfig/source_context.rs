@@ -184,10 +184,10 @@ fn parse_source_context(
     Some(SourceKubeconfigContext {
         server: direct_server_url(reader, server)?,
         context: context.name.to_owned(),
-        context_fields: clean_map(context.fields),
+        context_fields: to_output_map(context.fields),
         cluster: cluster.to_owned(),
-        cluster_fields: clean_map(settings).into_iter().filter(|(key, _)| key != "server").collect(),
-        user: context.user.map(|(name, user)| (name.to_owned(), clean_map(user))),
+        cluster_fields: to_output_map(settings).into_iter().filter(|(key, _)| key != "server").collect(),
+        user: context.user.map(|(name, user)| (name.to_owned(), to_output_map(user))),
     })
 }
 
@@ -214,7 +214,7 @@ fn direct_server_url(reader: &YamlReader<'_>, server: &YamlNode) -> Option<Strin
 }
 
 /// Converts a map, dropping empty values and the extensions of other tools.
-fn clean_map(node: &YamlNode) -> YamlOutputMap {
+fn to_output_map(node: &YamlNode) -> YamlOutputMap {
     let is_meaningful = |(key, item): &(String, YamlOutputValue)| {
         key != "extensions" && *item != YamlOutputValue::Null && *item != YamlOutputValue::Text(String::new())
     };

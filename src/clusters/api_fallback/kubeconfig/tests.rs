@@ -101,18 +101,19 @@ impl KubeconfigFixture {
     }
 }
 
-fn route(direct: bool, ready: &[&str]) -> ApiRoute {
-    ApiRoute {
-        bypasses_vip: direct,
-        ready_apiserver_nodes: ready.iter().map(ToString::to_string).collect(),
-        ..ApiRoute::default()
-    }
+fn route_via_vip(ready_nodes: &[&str]) -> ApiRoute {
+    ApiRoute { bypasses_vip: false, ..route_bypassing_vip(ready_nodes) }
+}
+
+fn route_bypassing_vip(ready_nodes: &[&str]) -> ApiRoute {
+    let ready_apiserver_nodes = ready_nodes.iter().map(ToString::to_string).collect();
+    ApiRoute { bypasses_vip: true, ready_apiserver_nodes, ..ApiRoute::default() }
 }
 
 #[test]
 fn direct_route_replaces_only_the_server() {
     let fixture = KubeconfigFixture::new();
-    let text = fixture.write(&route(true, &["cp2", "cp1"])).unwrap();
+    let text = fixture.write(&route_bypassing_vip(&["cp2", "cp1"])).unwrap();
     let expected = format!(
         "# Written by defib for cluster prod. Connects directly to cp2 because the VIP is down. \
          Manual changes will be overwritten.
@@ -158,7 +159,7 @@ users:
 #[test]
 fn keeps_configured_server_while_vip_is_healthy() {
     let fixture = KubeconfigFixture::new();
-    let text = fixture.write(&route(false, &["cp2"])).unwrap();
+    let text = fixture.write(&route_via_vip(&["cp2"])).unwrap();
     assert!(text.contains("server: \"https://192.0.2.100:6443\"") && !text.contains("tls-server-name"), "{text}");
 }
 
@@ -166,12 +167,12 @@ fn keeps_configured_server_while_vip_is_healthy() {
 fn points_to_api_fallback_for_any_route() {
     let mut fixture = KubeconfigFixture::new();
     fixture.cluster.api_fallback.as_mut().unwrap().listen_address = Some("127.0.0.1:16443".parse().unwrap());
-    let via_vip = fixture.write(&route(false, &["cp2"])).unwrap();
-    let direct = fixture.write(&route(true, &["cp1"])).unwrap();
+    let via_vip = fixture.write(&route_via_vip(&["cp2"])).unwrap();
+    let direct = fixture.write(&route_bypassing_vip(&["cp1"])).unwrap();
     assert_eq!(via_vip, direct);
     assert!(via_vip.contains("server: \"https://127.0.0.1:16443\"\n    tls-server-name: \"192.0.2.100\""), "{via_vip}");
     fixture.kubeconfig().tls_server_name = Some("prod.example".to_owned());
-    let named = fixture.write(&route(false, &[])).unwrap();
+    let named = fixture.write(&route_via_vip(&[])).unwrap();
     assert!(named.contains("tls-server-name: \"prod.example\"") && !named.contains("name: \"192"), "{named}");
 }
 
@@ -179,34 +180,34 @@ fn points_to_api_fallback_for_any_route() {
 fn has_no_user_without_source_kubeconfig() {
     let mut fixture = KubeconfigFixture::new();
     fixture.kubeconfig().source_file = None;
-    let text = fixture.write(&route(true, &["cp1"])).unwrap();
+    let text = fixture.write(&route_bypassing_vip(&["cp1"])).unwrap();
     assert!(text.contains("users: []") && text.contains("cluster: prod") && !text.contains("user: "), "{text}");
     assert!(text.contains("server: \"https://192.0.2.1:6443\"\n    tls-server-name: \"192.0.2.100\""), "{text}");
     assert!(text.contains("certificate-authority-data: \"dGhlIGF1dGhvcml0eQ==\""), "{text}");
     fixture.cluster.vip = None;
-    let text = fixture.write(&route(false, &["cp2"])).unwrap();
-    assert!(text.contains("server: \"https://192.0.2.2:6443\""), "without an address to lose, the best: {text}");
+    let text = fixture.write(&route_via_vip(&["cp2"])).unwrap();
+    assert!(text.contains("server: \"https://192.0.2.2:6443\""), "without a VIP, a ready node is used: {text}");
 }
 
 #[test]
 fn keeps_previous_server_while_none_is_ready() {
     let fixture = KubeconfigFixture::new();
     let writer = KubeconfigWriter::new(&fixture.cluster).unwrap();
-    let to_cp2 = writer.choose_server(&route(true, &["cp2"]), None);
-    assert_eq!(writer.choose_server(&route(true, &[]), Some(to_cp2.clone())), to_cp2);
+    let to_cp2 = writer.choose_server(&route_bypassing_vip(&["cp2"]), None);
+    assert_eq!(writer.choose_server(&route_bypassing_vip(&[]), Some(to_cp2.clone())), to_cp2);
 }
 
 #[test]
 fn writes_atomically_with_owner_only_permissions() {
     let fixture = KubeconfigFixture::new();
     std::fs::write(fixture.path(".out.new"), "left by a crash").unwrap();
-    fixture.write(&route(true, &["cp1"])).unwrap();
+    fixture.write(&route_bypassing_vip(&["cp1"])).unwrap();
     let before = std::fs::metadata(fixture.path("out")).unwrap();
     assert_eq!(before.permissions().mode() & 0o777, 0o600);
-    fixture.write(&route(true, &["cp1"])).unwrap();
+    fixture.write(&route_bypassing_vip(&["cp1"])).unwrap();
     let after = std::fs::metadata(fixture.path("out")).unwrap();
-    assert_eq!(before.modified().unwrap(), after.modified().unwrap(), "written only where it differs");
-    fixture.write(&route(true, &["cp2"])).unwrap();
+    assert_eq!(before.modified().unwrap(), after.modified().unwrap(), "an unchanged file must not be rewritten");
+    fixture.write(&route_bypassing_vip(&["cp2"])).unwrap();
     assert!(!fixture.path(".out.new").exists());
 }
 
@@ -216,13 +217,13 @@ fn drops_proxy_for_loopback_server() {
     let proxied =
         ADMIN_KUBECONFIG.replace("    extensions: [", "    proxy-url: socks5://127.0.0.1:1080\n    extensions: [");
     std::fs::write(fixture.path("admin.conf"), proxied).unwrap();
-    let straight = fixture.write(&route(true, &["cp1"])).unwrap();
+    let direct = fixture.write(&route_bypassing_vip(&["cp1"])).unwrap();
     assert!(
-        straight.contains("proxy-url: \"socks5://127.0.0.1:1080\""),
-        "a node is reached as the address was: {straight}"
+        direct.contains("proxy-url: \"socks5://127.0.0.1:1080\""),
+        "a node is reached through the same proxy as the VIP: {direct}"
     );
     fixture.cluster.api_fallback.as_mut().unwrap().listen_address = Some("127.0.0.1:16443".parse().unwrap());
-    let text = fixture.write(&route(false, &[])).unwrap();
+    let text = fixture.write(&route_via_vip(&[])).unwrap();
     assert!(text.contains("https://127.0.0.1:16443") && !text.contains("proxy-url"), "{text}");
 }
 
@@ -232,16 +233,16 @@ fn rejects_server_with_path_or_without_tls() {
     let error_for = |server: &str| {
         std::fs::write(fixture.path("admin.conf"), ADMIN_KUBECONFIG.replace("https://192.0.2.100:6443", server))
             .unwrap();
-        fixture.write(&route(true, &["cp1"])).map(drop).unwrap_err()
+        fixture.write(&route_bypassing_vip(&["cp1"])).map(drop).unwrap_err()
     };
     let rancher = error_for("https://rancher.example.org/k8s/clusters/c-m-abcd1234");
     assert!(rancher.contains("a proxy (such as Rancher), not to an API server; use a kubeconfig that"), "{rancher}");
     for server in ["http://192.0.2.100:8080", "192.0.2.100:6443"] {
         assert!(error_for(server).contains("does not use TLS; expected an https:// URL"));
     }
-    assert!(!fixture.path("out").exists(), "nobody's login is sent there");
+    assert!(!fixture.path("out").exists(), "no credential may be copied for such a server");
     std::fs::write(fixture.path("admin.conf"), ADMIN_KUBECONFIG.replace(":6443", ":6443/")).unwrap();
-    fixture.write(&route(true, &["cp1"])).unwrap();
+    fixture.write(&route_bypassing_vip(&["cp1"])).unwrap();
 }
 
 #[test]
@@ -252,7 +253,7 @@ fn interprets_scalars_like_kubectl() {
         .replace("user: admin,", "user: \"\",")
         .replace("users:\n", "users: null\nwas:\n");
     std::fs::write(fixture.path("admin.conf"), text).unwrap();
-    let text = fixture.write(&route(true, &["cp1"])).unwrap();
+    let text = fixture.write(&route_bypassing_vip(&["cp1"])).unwrap();
     assert!(text.contains("insecure-skip-tls-verify: true") && text.contains("users: []"), "{text}");
     assert!(!text.contains("user: "), "{text}");
 }
@@ -261,7 +262,7 @@ fn interprets_scalars_like_kubectl() {
 fn never_overwrites_foreign_file() {
     let fixture = KubeconfigFixture::new();
     std::fs::write(fixture.path("out"), ADMIN_KUBECONFIG).unwrap();
-    let error = fixture.write(&route(true, &["cp1"])).unwrap_err();
+    let error = fixture.write(&route_bypassing_vip(&["cp1"])).unwrap_err();
     assert!(
         error.contains("out because defib did not create it; move the file or change `lifeline.kubeconfig.file`"),
         "{error}"
@@ -274,7 +275,7 @@ fn errors_give_position_and_omit_keys() {
     let mut fixture = KubeconfigFixture::new();
     let error_for = |text: &str| {
         std::fs::write(fixture.path("admin.conf"), text).unwrap();
-        fixture.write(&route(true, &["cp1"])).unwrap_err()
+        fixture.write(&route_bypassing_vip(&["cp1"])).unwrap_err()
     };
     assert!(
         error_for(&ADMIN_KUBECONFIG.replace("current-context: admin@prod", "current-context: prod"))
@@ -291,9 +292,9 @@ fn errors_give_position_and_omit_keys() {
     assert!(error_for("").contains("is empty"));
     std::fs::remove_file(fixture.path("pki/ca.crt")).unwrap();
     std::fs::write(fixture.path("admin.conf"), ADMIN_KUBECONFIG).unwrap();
-    assert!(fixture.write(&route(true, &[])).unwrap_err().contains("ca.crt: cannot read the file"));
+    assert!(fixture.write(&route_bypassing_vip(&[])).unwrap_err().contains("ca.crt: cannot read the file"));
     fixture.kubeconfig().source_file = Some("absent".into());
-    assert!(fixture.write(&route(true, &[])).unwrap_err().contains("absent: cannot read the file"));
+    assert!(fixture.write(&route_bypassing_vip(&[])).unwrap_err().contains("absent: cannot read the file"));
     let mut fixture = KubeconfigFixture::new();
     fixture.kubeconfig().output_file = Path::new("/proc/none/out").into();
     let writer = KubeconfigWriter::new(&fixture.cluster).unwrap();
@@ -314,7 +315,7 @@ fn does_not_copy_user_of_another_cluster() {
         .unwrap();
         (
             source_kubeconfig_error(&fixture.cluster).map(|problem| problem.to_string()),
-            fixture.write(&route(true, &["cp1"])).is_ok(),
+            fixture.write(&route_bypassing_vip(&["cp1"])).is_ok(),
         )
     };
     let (problem, written) = check("192.0.2.77", "other.crt");

@@ -1,7 +1,7 @@
 //! Derives a node's status from a Cluster and its Machines, for both v1beta1 and v1beta2.
 //!
 //! The names are those of `api/core/v1beta1` and `api/core/v1beta2` in sigs.k8s.io/cluster-api 1.13. v1beta1 has the
-//! conditions of v1beta2 under `status.v1beta2`, from Cluster API 1.9 on.
+//! conditions of v1beta2 under `status.v1beta2`, since Cluster API 1.9.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -18,7 +18,7 @@ const REMEDIATE_ANNOTATION: &str = "cluster.x-k8s.io/remediate-machine";
 
 /// A MachineHealthCheck sets one of these conditions to false when it requests a remediation.
 const REMEDIATION_CONDITIONS: [&str; 2] = ["OwnerRemediated", "ExternallyRemediated"];
-/// A request that no deletion follows within this time is ignored. Talos's provider neither acts on it nor clears it.
+/// A remediation request is ignored if no deletion follows within this time. Talos's provider never clears requests.
 const REMEDIATION_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 #[derive(Debug, Deserialize)]
@@ -154,7 +154,8 @@ impl CapiMachine {
 pub(super) fn machine_status(
     cluster: &CapiCluster,
     machines: &CapiMachineList,
-    (node, address): (&str, IpAddr),
+    node: &str,
+    address: IpAddr,
     now: SystemTime,
 ) -> ClusterApiState {
     let by_name = machines.items.iter().any(|machine| machine.matches_name(node));
@@ -164,15 +165,16 @@ pub(super) fn machine_status(
             .iter()
             .filter(|machine| if by_name { machine.matches_name(node) } else { machine.has_address(address) })
     };
-    let paused = if cluster.spec.paused == Some(true) || cluster.metadata.annotations.contains_key(PAUSED_ANNOTATION) {
-        Some("the cluster".to_owned())
-    } else if matching().any(|machine| machine.has_annotation(PAUSED_ANNOTATION)) {
-        Some("the machine".to_owned())
-    } else {
-        None
-    };
+    let paused_object =
+        if cluster.spec.paused == Some(true) || cluster.metadata.annotations.contains_key(PAUSED_ANNOTATION) {
+            Some("the cluster".to_owned())
+        } else if matching().any(|machine| machine.has_annotation(PAUSED_ANNOTATION)) {
+            Some("the machine".to_owned())
+        } else {
+            None
+        };
     ClusterApiState {
-        paused_object: paused,
+        paused_object,
         is_remediation_requested: matching().any(|machine| machine.is_being_remediated(now)),
         replacement_reason: matching().find_map(CapiMachine::replacement_reason),
         has_no_matching_machine: matching().next().is_none(),

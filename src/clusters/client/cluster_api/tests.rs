@@ -1,4 +1,5 @@
-//! Tests the client against a loopback server that replays the responses of a real one (`tests/cluster-api`).
+//! Tests the Cluster API (CAPI) client against a loopback server that replays recorded responses (`tests/cluster-api`).
+//! Each recorded node is named after its Machine's state: `well` is healthy, `asked` has the remediation annotation.
 
 use std::sync::Arc;
 
@@ -11,7 +12,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::*;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
+const BYPASS_CACHE: bool = true;
+const USE_CACHE: bool = false;
 const UNRELATED_IP: [u8; 4] = [198, 51, 100, 1];
+const CERTIFICATE_EXPIRY_YEAR: i32 = 2100;
 
 /// Returns a recorded response whose conditions have just changed.
 fn recorded_response(name: &str) -> String {
@@ -37,10 +41,10 @@ impl CapiFixture {
         let ca = TestCa::new();
         let dir = tempfile::tempdir().unwrap();
         let respond = Arc::new(respond);
-        let paths = Arc::<std::sync::Mutex<Vec<String>>>::default();
-        let log = Arc::clone(&paths);
+        let requested_paths = Arc::<std::sync::Mutex<Vec<String>>>::default();
+        let log = Arc::clone(&requested_paths);
         let server = testing::LoopbackServer::start_tls(
-            tls_acceptor(&ca.issue_for_address(LOOPBACK, 2100)),
+            tls_acceptor(&ca.issue_for_address(LOOPBACK, CERTIFICATE_EXPIRY_YEAR)),
             move |mut stream| {
                 let respond = Arc::clone(&respond);
                 let log = Arc::clone(&log);
@@ -70,13 +74,14 @@ impl CapiFixture {
              users: [{{ name: u, user: {{ client-certificate: client.crt, client-key: client.key }} }}]\n",
             server.address
         );
-        let management = KubeconfigUser { kubeconfig_file: write_file(dir.path(), "kubeconfig", &text), context: None };
+        let management_cluster_user =
+            KubeconfigUser { kubeconfig_file: write_file(dir.path(), "kubeconfig", &text), context: None };
         let config = defib_config::ClusterApiConfig {
-            management_cluster_user: management,
+            management_cluster_user,
             namespace: "default".to_owned(),
             name: "prod".to_owned(),
         };
-        CapiFixture { client: ClusterApiClient::new(&config), requested_paths: paths, _server: server, _dir: dir }
+        CapiFixture { client: ClusterApiClient::new(&config), requested_paths, _server: server, _dir: dir }
     }
 
     /// Serves only this version; `cluster` names the recorded Cluster response.
@@ -95,7 +100,7 @@ impl CapiFixture {
     }
 
     async fn machine_status(&self, node: &str) -> Result<ClusterApiState, ProbeError> {
-        self.client.machine_status((node, UNRELATED_IP.into()), false, TIMEOUT).await
+        self.client.machine_status(node, UNRELATED_IP.into(), USE_CACHE, TIMEOUT).await
     }
 
     /// Sets the age of the cached response.
@@ -110,16 +115,16 @@ impl CapiFixture {
 
 #[tokio::test]
 async fn parses_every_machine_status_in_both_versions() {
-    let none = ClusterApiState::default;
-    let paused = |scope: &str| ClusterApiState { paused_object: Some(scope.to_owned()), ..none() };
-    let replaced = |reason| ClusterApiState { replacement_reason: Some(reason), ..none() };
-    let remediated = || ClusterApiState { is_remediation_requested: true, ..none() };
-    let unlisted = || ClusterApiState { has_no_matching_machine: true, ..none() };
+    let untouched = ClusterApiState::default;
+    let paused = |scope: &str| ClusterApiState { paused_object: Some(scope.to_owned()), ..untouched() };
+    let replaced = |reason| ClusterApiState { replacement_reason: Some(reason), ..untouched() };
+    let remediated = || ClusterApiState { is_remediation_requested: true, ..untouched() };
+    let unlisted = || ClusterApiState { has_no_matching_machine: true, ..untouched() };
     for version in CAPI_VERSIONS {
         let fixture = CapiFixture::serving_api_version(version, "cluster").await;
         for (node, expected) in [
-            ("well", none()),
-            ("unhealthy", none()),
+            ("well", untouched()),
+            ("unhealthy", untouched()),
             ("paused", paused("the machine")),
             ("prod-2", paused("the machine")),
             ("remediated", remediated()),
@@ -134,9 +139,9 @@ async fn parses_every_machine_status_in_both_versions() {
         ] {
             assert_eq!(fixture.machine_status(node).await, Ok(expected), "{version} {node}");
         }
-        let status_at = |node| fixture.client.machine_status((node, [192, 0, 2, 11].into()), false, TIMEOUT);
-        assert_eq!(status_at("cp9").await, Ok(paused("the machine")), "by its address");
-        assert_eq!(status_at("well").await, Ok(none()), "the name comes first");
+        let status_at = |node| fixture.client.machine_status(node, [192, 0, 2, 11].into(), USE_CACHE, TIMEOUT);
+        assert_eq!(status_at("cp9").await, Ok(paused("the machine")), "matched by address");
+        assert_eq!(status_at("well").await, Ok(untouched()), "the name takes precedence");
         assert_eq!(
             CapiFixture::serving_api_version(version, "paused").await.machine_status("well").await,
             Ok(paused("the cluster"))
@@ -155,7 +160,7 @@ fn a_remediation_counts_only_while_it_is_expected() {
         let list = serde_json::json!({ "items": [{ "metadata": { "name": "cp1" }, "status": status }] });
         let cluster = serde_json::from_str(&recorded_response("v1beta2/cluster.json")).unwrap();
         let machines = serde_json::from_value(list).unwrap();
-        objects::machine_status(&cluster, &machines, ("cp1", UNRELATED_IP.into()), time::SystemTime::now())
+        objects::machine_status(&cluster, &machines, "cp1", UNRELATED_IP.into(), time::SystemTime::now())
             .is_remediation_requested
     };
     let check = |status, minutes| condition("HealthCheckSucceeded", status, "", minutes);
@@ -164,7 +169,7 @@ fn a_remediation_counts_only_while_it_is_expected() {
         assert!(is_remediated(&[check("False", 5), request(5)], &[]));
         assert!(!is_remediated(&[check("True", 1), request(5)], &[]), "the machine has recovered");
         assert!(!is_remediated(&[check("False", 16), request(16)], &[]), "no deletion followed");
-        assert!(is_remediated(&[check("False", 1), request(600)], &[]), "it has failed again");
+        assert!(is_remediated(&[check("False", 1), request(600)], &[]), "the machine has failed again");
         assert!(is_remediated(&[check("False", 600), request(1)], &[]), "the request came late");
         let refused = condition(name, "False", "CannotBeRemediated", 1);
         assert!(!is_remediated(&[check("False", 1), request(1)], &[refused]));
@@ -180,12 +185,12 @@ async fn machine_list_cached_unless_bypassed() {
         fixture.machine_status("marked")
     );
     assert!(results.0.is_ok() && results.1.is_ok() && results.2.is_ok(), "{results:?}");
-    assert_eq!(fixture.request_count(), 3, "one for the version that is not served");
+    assert_eq!(fixture.request_count(), 3, "includes one request for the version that is not served");
     fixture.set_cached_response_age(RESPONSE_CACHE_TTL).await;
     fixture.machine_status("well").await.unwrap();
     assert_eq!(fixture.request_count(), 5, "the version is remembered");
     fixture.set_cached_response_age(PRE_ACTION_CACHE_TTL).await;
-    fixture.client.machine_status(("well", UNRELATED_IP.into()), true, TIMEOUT).await.unwrap();
+    fixture.client.machine_status("well", UNRELATED_IP.into(), BYPASS_CACHE, TIMEOUT).await.unwrap();
     assert_eq!(fixture.request_count(), 7);
 }
 

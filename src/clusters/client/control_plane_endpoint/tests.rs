@@ -13,6 +13,8 @@ use super::*;
 use crate::probing::adaptive_timeout::ProbeTimeouts;
 use crate::probing::protocol_probes;
 
+const UNUSED_PUBLISHED_PORT: u16 = 1;
+
 struct EndpointFixture {
     ca: TestCa,
     dir: TempDir,
@@ -26,7 +28,7 @@ impl EndpointFixture {
 
     /// A port at which `backends` API servers answer in turn. `cluster-info` names `published_port`. With
     /// `split_brain`, each new connection breaks the earlier ones, as if two nodes claimed one address.
-    async fn serve(&self, backends: usize, published_port: u16, split_brain: bool) -> LoopbackServer {
+    async fn start_backends(&self, backends: usize, published_port: u16, split_brain: bool) -> LoopbackServer {
         let certificates =
             (0..backends).map(|_| tls_acceptor(&self.ca.issue_for_names(&["127.0.0.1", "localhost"], None)));
         let acceptors = Vec::from_iter(certificates);
@@ -39,7 +41,9 @@ impl EndpointFixture {
                 let mut stream = BufReader::new(acceptor.accept(stream).await.ok()?);
                 let mut request = String::new();
                 stream.read_line(&mut request).await.ok()?;
-                (!split_brain || connections.load(Ordering::SeqCst) == number + 1).then_some(())?;
+                if split_brain && connections.load(Ordering::SeqCst) != number + 1 {
+                    return None;
+                }
                 let kubeconfig = format!("clusters:\n- cluster:\n    server: https://127.0.0.1:{published_port}\n");
                 let body = serde_json::json!({ "data": { "kubeconfig": kubeconfig } }).to_string();
                 let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
@@ -51,10 +55,10 @@ impl EndpointFixture {
         .await
     }
 
-    fn cluster(keys: &str, apiserver_port: u16) -> ClusterConfig {
+    fn cluster(extra_yaml: &str, apiserver_port: u16) -> ClusterConfig {
         let text = format!(
             "clusters:\n  - {{ name: a, nodes: [{{ name: n, address: 127.0.0.2 }}], \
-             ports: {{ apiserver: {apiserver_port} }}, {keys} }}\n"
+             ports: {{ apiserver: {apiserver_port} }}, {extra_yaml} }}\n"
         );
         UnvalidatedConfig::new(std::path::Path::new("defib.yaml"), &text).into_validated().unwrap().clusters.remove(0)
     }
@@ -83,29 +87,32 @@ fn is_ready(outcome: &ProbeOutcome) -> bool {
 #[tokio::test]
 async fn round_robin_is_detected_at_the_first_probe_and_then_costs_one_connection_a_probe() {
     let fixture = EndpointFixture::new();
-    let server = fixture.serve(3, 1, false).await;
+    let server = fixture.start_backends(3, UNUSED_PUBLISHED_PORT, false).await;
     let port = server.address.port();
     let endpoint = fixture.endpoint(&EndpointFixture::cluster(&format!("vip: \"127.0.0.1:{port}\""), port));
     for connections in [2, 3, 4] {
-        let (outcome, path) = probe(&endpoint).await;
+        let (outcome, route) = probe(&endpoint).await;
         assert!(is_ready(&outcome), "{outcome:?}");
         assert_eq!(
-            (path, fixture.connections.load(Ordering::SeqCst)),
+            (route, fixture.connections.load(Ordering::SeqCst)),
             (ProbeAccessRoute::LoadBalancer(port), connections)
         );
     }
 }
 
 #[tokio::test]
-async fn a_floating_address_is_no_load_balancer_even_if_two_nodes_claim_it() {
+async fn floating_address_claimed_by_two_nodes_is_not_a_load_balancer() {
     for (backends, split_brain) in [(1, false), (2, true)] {
         let fixture = EndpointFixture::new();
-        let server = fixture.serve(backends, 1, split_brain).await;
+        let server = fixture.start_backends(backends, UNUSED_PUBLISHED_PORT, split_brain).await;
         let port = server.address.port();
         let endpoint = fixture.endpoint(&EndpointFixture::cluster(&format!("vip: \"127.0.0.1:{port}\""), port));
         for _ in 0..4 {
-            let (outcome, path) = probe(&endpoint).await;
-            assert!(is_ready(&outcome) && path == ProbeAccessRoute::Vip, "{backends} backends: {outcome:?}, {path:?}");
+            let (outcome, route) = probe(&endpoint).await;
+            assert!(
+                is_ready(&outcome) && route == ProbeAccessRoute::Vip,
+                "{backends} backends: {outcome:?}, {route:?}"
+            );
         }
     }
 }
@@ -114,7 +121,7 @@ async fn a_floating_address_is_no_load_balancer_even_if_two_nodes_claim_it() {
 async fn another_port_shows_a_load_balancer_and_the_provider_overrides_the_detection() {
     let fixture = EndpointFixture::new();
     let port = defib_harness::reserve_port();
-    for (provider, apiserver_port, path) in [
+    for (provider, apiserver_port, route) in [
         ("", 6_443, ProbeAccessRoute::LoadBalancer(port)),
         ("", port, ProbeAccessRoute::Vip),
         (", vip-provider: keepalived", 6_443, ProbeAccessRoute::Vip),
@@ -123,7 +130,7 @@ async fn another_port_shows_a_load_balancer_and_the_provider_overrides_the_detec
         let cluster = EndpointFixture::cluster(&format!("vip: \"127.0.0.1:{port}\"{provider}"), apiserver_port);
         assert_eq!(
             probe(&fixture.endpoint(&cluster)).await,
-            (ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused), path),
+            (ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused), route),
             "{provider}"
         );
     }
@@ -133,7 +140,7 @@ async fn another_port_shows_a_load_balancer_and_the_provider_overrides_the_detec
 async fn without_a_configured_port_the_probe_goes_to_the_port_that_kubeadm_publishes() {
     let fixture = EndpointFixture::new();
     let dead_port = defib_harness::reserve_port();
-    let apiserver = fixture.serve(1, dead_port, false).await;
+    let apiserver = fixture.start_backends(1, dead_port, false).await;
     let mut cluster = EndpointFixture::cluster("arm: []", apiserver.address.port());
     cluster.nodes[0].address = apiserver.address.ip();
     cluster.vip = Some(VipConfig { has_default_port: true, ..apiserver.address.into() });
@@ -150,14 +157,14 @@ async fn without_a_configured_port_the_probe_goes_to_the_port_that_kubeadm_publi
 }
 
 #[tokio::test]
-async fn a_dns_name_is_resolved_and_a_name_of_a_node_has_no_holder() {
+async fn dns_name_that_resolves_to_a_node_counts_as_load_balancer() {
     let fixture = EndpointFixture::new();
-    let server = fixture.serve(1, 1, false).await;
+    let server = fixture.start_backends(1, UNUSED_PUBLISHED_PORT, false).await;
     let port = server.address.port();
     let mut cluster = EndpointFixture::cluster(&format!("vip: \"localhost:{port}\""), port);
     cluster.nodes[0].address = server.address.ip();
-    let (outcome, path) = probe(&fixture.endpoint(&cluster)).await;
-    assert!(is_ready(&outcome) && path == ProbeAccessRoute::LoadBalancer(port), "{outcome:?}, {path:?}");
+    let (outcome, route) = probe(&fixture.endpoint(&cluster)).await;
+    assert!(is_ready(&outcome) && route == ProbeAccessRoute::LoadBalancer(port), "{outcome:?}, {route:?}");
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Whether Kubernetes keeps its keys below `/registry`, the default of the API server's `--etcd-prefix`.
 //!
 //! With another prefix every range is empty, which must not be taken for "nothing is wrong". Every cluster has
-//! namespaces, so an empty answer is confirmed by counting them. After the first key below the prefix, that stops.
+//! namespaces, so an empty answer is confirmed by counting them. The check is skipped once any key has been found.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

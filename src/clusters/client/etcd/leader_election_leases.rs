@@ -52,7 +52,7 @@ struct LeaderLease {
     name: String,
     revision: i64,
     /// Unix seconds by the clock of the component that renewed it. None if the lease has no time.
-    renewed_s: Option<i64>,
+    renewed_unix_s: Option<i64>,
 }
 
 /// Tracks each lease between polls: its revision, and when it was renewed.
@@ -66,21 +66,21 @@ impl LeaderLeaseTracker {
         let is_control_plane = |name: &str| {
             APISERVER_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) || LEADER_LEASES.contains(&name)
         };
-        let newest =
-            leases.iter().filter(|lease| is_control_plane(&lease.name)).filter_map(|lease| lease.renewed_s).max();
+        let newest_unix_s =
+            leases.iter().filter(|lease| is_control_plane(&lease.name)).filter_map(|lease| lease.renewed_unix_s).max();
         LeaderElectionLeases {
-            scheduler_renewal_age: self.record_lease(SCHEDULER_POD_NAME, leases, newest, now),
-            controller_manager_renewal_age: self.record_lease(CONTROLLER_MANAGER_POD_NAME, leases, newest, now),
+            scheduler_renewal_age: self.record_lease(SCHEDULER_POD_NAME, leases, newest_unix_s, now),
+            controller_manager_renewal_age: self.record_lease(CONTROLLER_MANAGER_POD_NAME, leases, newest_unix_s, now),
         }
     }
 
-    /// Records the lease with this name, and returns the time since its renewal. `newest` is the latest renewal of any
-    /// control plane lease, in Unix seconds.
+    /// Records the lease with this name, and returns the time since its renewal. `newest_unix_s` is the latest renewal
+    /// of any control plane lease.
     fn record_lease(
         &mut self,
         name: &'static str,
         leases: &[LeaderLease],
-        newest: Option<i64>,
+        newest_unix_s: Option<i64>,
         now: Instant,
     ) -> Option<Duration> {
         let Some(lease) = leases.iter().find(|lease| lease.name == name) else {
@@ -88,7 +88,7 @@ impl LeaderLeaseTracker {
             return None;
         };
         let estimate_renewal = || {
-            let lag_s = newest?.checked_sub(lease.renewed_s?)?;
+            let lag_s = newest_unix_s?.checked_sub(lease.renewed_unix_s?)?;
             now.checked_sub(Duration::from_secs(u64::try_from(lag_s).ok()?))
         };
         let renewed = match self.0.get(name) {
@@ -118,7 +118,7 @@ impl EtcdMemberClient {
                 Some(LeaderLease {
                     name: kv.key_str().ok()?.strip_prefix(PREFIX)?.to_owned(),
                     revision: kv.mod_revision(),
-                    renewed_s: spec.and_then(|spec| spec.renew_time).map(|time| time.seconds),
+                    renewed_unix_s: spec.and_then(|spec| spec.renew_time).map(|time| time.seconds),
                 })
             };
             Ok(response.kvs().iter().filter_map(lease).collect::<Vec<_>>())
@@ -135,10 +135,10 @@ mod tests {
     use super::*;
 
     fn make_leases(leases: &[(&str, i64, Option<i64>)]) -> Vec<LeaderLease> {
-        let lease = |(name, revision, renewed_s): &(&str, i64, Option<i64>)| LeaderLease {
+        let lease = |(name, revision, renewed_unix_s): &(&str, i64, Option<i64>)| LeaderLease {
             name: (*name).to_owned(),
             revision: *revision,
-            renewed_s: *renewed_s,
+            renewed_unix_s: *renewed_unix_s,
         };
         leases.iter().map(lease).collect()
     }
@@ -149,8 +149,8 @@ mod tests {
 
     #[test]
     fn first_poll_compares_timestamps_and_later_polls_revisions() {
-        // Late enough that earlier instants exist.
         let mut tracker = LeaderLeaseTracker::default();
+        // Late enough that earlier instants exist.
         let start = Instant::now() + Duration::from_secs(3_600);
         let mut poll = |after_s: u64, leases: &[(&str, i64, Option<i64>)]| {
             ages(&tracker.observe(&make_leases(leases), start + Duration::from_secs(after_s)))

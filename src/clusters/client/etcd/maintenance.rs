@@ -1,6 +1,6 @@
 //! Calls that modify etcd's store or leader: compaction, defragmentation, disarming an alarm, and moving the leader.
 //! Each is idempotent, except that a second leader move fails because the member that gets the call no longer leads.
-//! `execute` decides when they are called.
+//! `action_execution` decides when they are called.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ impl EtcdMemberClient {
             let options = CompactionOptions::new().with_physical();
             match kv.compact(revision, Some(options)).await.map_err(to_grpc_status) {
                 Ok(_) => Ok(revision),
-                Err(status) if is_compacted(&status) => Ok(revision),
+                Err(status) if is_already_compacted(&status) => Ok(revision),
                 Err(status) => Err(status),
             }
         })
@@ -55,7 +55,7 @@ impl EtcdMemberClient {
         .await
     }
 
-    /// Removes the member with this id from the cluster. The request must go to another member. It is no error if the
+    /// Removes the member with this id from the cluster. The request must go to another member. Succeeds if the
     /// member was already removed.
     ///
     /// # Errors
@@ -115,7 +115,7 @@ impl EtcdMemberClient {
 }
 
 /// Nothing is left to compact, because the API server compacted at this very revision.
-fn is_compacted(status: &Status) -> bool {
+fn is_already_compacted(status: &Status) -> bool {
     status.code() == Code::OutOfRange && status.message().contains("compacted")
 }
 

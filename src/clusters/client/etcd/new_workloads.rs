@@ -53,8 +53,8 @@ struct WorkloadTrackerState {
 /// The tracked state of one kind.
 #[derive(Clone, Copy, Debug)]
 struct WorkloadKindState {
-    /// The key count at the last poll, and that poll's revision.
-    last_count_and_revision: (i64, RevisionCheckpoint),
+    last_key_count: i64,
+    last_poll: RevisionCheckpoint,
     /// Every key up to this revision was reported, or existed before the first poll.
     reported_up_to: RevisionCheckpoint,
     /// When the last listing began, even if it failed.
@@ -70,8 +70,8 @@ struct RevisionCheckpoint {
 
 impl WorkloadTracker {
     /// Does not dial yet.
-    pub fn new(members: Vec<Arc<EtcdMemberClient>>) -> WorkloadTracker {
-        WorkloadTracker { etcd_clients: members, state: Mutex::default() }
+    pub fn new(etcd_clients: Vec<Arc<EtcdMemberClient>>) -> WorkloadTracker {
+        WorkloadTracker { etcd_clients, state: Mutex::default() }
     }
 
     /// Returns the workloads that were created since the last call.
@@ -87,11 +87,11 @@ impl WorkloadTracker {
         let no_member =
             || ProbeError::ServerStateUnknown(UnknownStateCause::LocalError("the cluster has no nodes".to_owned()));
         let member = self.etcd_clients.get(*member_index).ok_or_else(no_member)?;
-        let mut new = Vec::new();
+        let mut new_objects = Vec::new();
         let mut failure = None;
-        for (kind, kind_state) in WORKLOAD_KEY_PREFIXES.into_iter().zip(&mut *kinds) {
-            match member.created_objects(kind, kind_state, now, deadline).await {
-                Ok(found) => new.extend(found),
+        for ((kind, key_prefix), kind_state) in WORKLOAD_KEY_PREFIXES.into_iter().zip(&mut *kinds) {
+            match member.created_objects(kind, key_prefix, kind_state, now, deadline).await {
+                Ok(found) => new_objects.extend(found),
                 Err(error) => {
                     *member_index = (*member_index + 1) % self.etcd_clients.len();
                     failure = Some(error);
@@ -101,21 +101,21 @@ impl WorkloadTracker {
         }
         // Workloads found before a failure would not be found again, so they are reported instead of the error.
         if let Some(failure) = failure
-            && new.is_empty()
+            && new_objects.is_empty()
         {
             return Err(failure);
         }
-        if kinds.iter().flatten().all(|kind| kind.last_count_and_revision.0 == 0) {
+        if kinds.iter().flatten().all(|kind| kind.last_key_count == 0) {
             return Err(kubernetes_key_prefix::missing_registry_prefix_error());
         }
         Ok(NewWorkloads {
-            created_within: new
+            created_within: new_objects
                 .iter()
                 .map(|(_, since)| now.saturating_duration_since(*since))
                 .max()
                 .unwrap_or_default(),
-            omitted_name_count: new.len().saturating_sub(MAX_NAMED_WORKLOADS) as u64,
-            names: new.into_iter().take(MAX_NAMED_WORKLOADS).map(|(name, _)| name).collect(),
+            omitted_name_count: new_objects.len().saturating_sub(MAX_NAMED_WORKLOADS) as u64,
+            names: new_objects.into_iter().take(MAX_NAMED_WORKLOADS).map(|(name, _)| name).collect(),
         })
     }
 }
@@ -124,37 +124,34 @@ impl EtcdMemberClient {
     /// The new objects of one kind, each with a time at which it did not exist yet.
     async fn created_objects(
         &self,
-        (kind, base): (&str, &str),
+        kind: &str,
+        key_prefix: &str,
         state: &mut Option<WorkloadKindState>,
         now: Instant,
         deadline: Instant,
     ) -> Result<Vec<(String, Instant)>, ProbeError> {
-        let prefix = format!("{base}/");
-        let end = format!("{base}0");
+        let prefix = format!("{key_prefix}/");
+        let end = format!("{key_prefix}0");
         let range = GetOptions::new().with_range(end);
         let counted = self.get_range(prefix.as_bytes(), range.clone().with_count_only(), deadline).await?;
         let checkpoint = RevisionCheckpoint { revision: counted.revision, at: now };
         let fresh = WorkloadKindState {
-            last_count_and_revision: (counted.count, checkpoint),
+            last_key_count: counted.count,
+            last_poll: checkpoint,
             reported_up_to: checkpoint,
             last_listing_started_at: now,
         };
         // The revision goes back when etcd is restored from a snapshot.
-        let before = match *state {
-            Some(before)
-                if before.last_count_and_revision.1.revision <= checkpoint.revision
-                    && counted.count <= MAX_KEYS_PER_KIND =>
-            {
-                before
-            }
-            _ => {
-                *state = Some(fresh);
-                return Ok(Vec::new());
-            }
+        let is_comparable = |before: &WorkloadKindState| {
+            before.last_poll.revision <= checkpoint.revision && counted.count <= MAX_KEYS_PER_KIND
         };
-        let failed = before.last_listing_started_at > before.reported_up_to.at;
-        let due = now.saturating_duration_since(before.last_listing_started_at) >= RELIST_INTERVAL;
-        let should_list = due || before.last_count_and_revision.0 != counted.count && !failed;
+        let Some(before) = state.filter(is_comparable) else {
+            *state = Some(fresh);
+            return Ok(Vec::new());
+        };
+        let last_listing_failed = before.last_listing_started_at > before.reported_up_to.at;
+        let is_relist_due = now.saturating_duration_since(before.last_listing_started_at) >= RELIST_INTERVAL;
+        let should_list = is_relist_due || before.last_key_count != counted.count && !last_listing_failed;
         *state = Some(WorkloadKindState {
             reported_up_to: before.reported_up_to,
             last_listing_started_at: if should_list { now } else { before.last_listing_started_at },
@@ -164,19 +161,18 @@ impl EtcdMemberClient {
             return Ok(Vec::new());
         }
         let page = range.with_keys_only().with_limit(PAGE_SIZE).with_revision(checkpoint.revision);
-        let mut new = Vec::new();
+        let mut new_objects = Vec::new();
         let mut start_key = prefix.clone().into_bytes();
         for _ in 0..MAX_KEYS_PER_KIND / PAGE_SIZE {
             let KeyRangePage { keys, more, .. } = self.get_range(&start_key, page.clone(), deadline).await?;
-            for (key, created) in keys.iter().filter(|(_, created)| *created > before.reported_up_to.revision) {
-                let since = if *created > before.last_count_and_revision.1.revision {
-                    before.last_count_and_revision.1
-                } else {
-                    before.reported_up_to
-                };
+            for (key, create_revision) in
+                keys.iter().filter(|(_, create_revision)| *create_revision > before.reported_up_to.revision)
+            {
+                let since =
+                    if *create_revision > before.last_poll.revision { before.last_poll } else { before.reported_up_to };
                 let Some(relative_key) = key.strip_prefix(prefix.as_bytes()) else { continue };
                 if let Some(name) = display_name(kind, &String::from_utf8_lossy(relative_key)) {
-                    new.push((name, since.at));
+                    new_objects.push((name, since.at));
                 }
             }
             if !more {
@@ -186,7 +182,7 @@ impl EtcdMemberClient {
             start_key = [last.as_slice(), &[0]].concat();
         }
         *state = Some(fresh);
-        Ok(new)
+        Ok(new_objects)
     }
 
     /// A linearizable read, because a partitioned member would hide every change.

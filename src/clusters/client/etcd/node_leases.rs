@@ -80,7 +80,7 @@ impl EtcdMemberClient {
         let mut start_key = PREFIX.as_bytes().to_vec();
         while listed.len() < NODES_MAX {
             let (page, more) = self.fetch_page(&start_key, timeout.saturating_sub(start.elapsed())).await?;
-            // A server that answers with other keys than requested would keep this loop running for ever.
+            // A server that returns keys outside the requested range would keep this loop running forever.
             let Some((last, _)) = page.last() else { break };
             if *last < start_key {
                 break;

@@ -12,7 +12,8 @@ use super::*;
 use crate::client::etcd::EtcdMemberClient;
 
 /// A TLS handshake takes about a hundredth of this.
-const DEADLINE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
+const CERTIFICATE_EXPIRY_YEAR: i32 = 2100;
 
 /// A test CA and a directory for the credential with which an etcd member is probed.
 struct ChannelFixture {
@@ -26,7 +27,11 @@ impl ChannelFixture {
     }
 
     fn acceptor(&self) -> TlsAcceptor {
-        self.ca.mtls_acceptor(LOOPBACK, 2100)
+        self.ca.mtls_acceptor(LOOPBACK, CERTIFICATE_EXPIRY_YEAR)
+    }
+
+    fn client_config(&self) -> Arc<ClientConfig> {
+        PemCredentialLoader::new(&self.ca.write_client_credential(self.dir.path())).client_config().unwrap()
     }
 
     fn member(&self, address: SocketAddr) -> EtcdMemberClient {
@@ -37,7 +42,7 @@ impl ChannelFixture {
     }
 
     async fn status_error(&self, server: &LoopbackServer) -> ProbeError {
-        self.member(server.address).status(DEADLINE).await.unwrap_err()
+        self.member(server.address).status(TIMEOUT).await.unwrap_err()
     }
 }
 
@@ -47,7 +52,7 @@ async fn hang<T>(_stream: T) {
 
 fn tls_error_detail(error: ProbeError) -> String {
     match error {
-        ProbeError::ServerFailed(ProbeFailure::Tls { detail: text, .. }) => text,
+        ProbeError::ServerFailed(ProbeFailure::Tls { detail, .. }) => detail,
         unexpected => panic!("{unexpected:?}"),
     }
 }
@@ -56,7 +61,7 @@ fn tls_error_detail(error: ProbeError) -> String {
 async fn a_closed_port_is_refused() {
     let fixture = ChannelFixture::new();
     let address = defib_harness::reserve_address();
-    assert_eq!(fixture.member(address).status(DEADLINE).await, Err(ProbeFailure::ConnectionRefused.into()));
+    assert_eq!(fixture.member(address).status(TIMEOUT).await, Err(ProbeFailure::ConnectionRefused.into()));
 }
 
 #[tokio::test]
@@ -124,8 +129,8 @@ async fn endless_bytes_end_at_the_deadline_or_before() {
     })
     .await;
     let start = StallExcludingInstant::now();
-    assert!(fixture.member(server.address).status(DEADLINE).await.is_err());
-    defib_harness::assert_time_limit_if_enabled(start.elapsed(), DEADLINE + Duration::from_millis(400));
+    assert!(fixture.member(server.address).status(TIMEOUT).await.is_err());
+    defib_harness::assert_time_limit_if_enabled(start.elapsed(), TIMEOUT + Duration::from_millis(400));
 }
 
 #[tokio::test]
@@ -149,13 +154,13 @@ async fn distinguishes_invalid_server_certificates() {
     assert_eq!(message, "the server certificate expired at 2021-12-31T00:00:00Z");
 
     let other_ip = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
-    let server = LoopbackServer::start_tls(fixture.ca.mtls_acceptor(other_ip, 2100), hang).await;
+    let server = LoopbackServer::start_tls(fixture.ca.mtls_acceptor(other_ip, CERTIFICATE_EXPIRY_YEAR), hang).await;
     assert_eq!(
         tls_error_detail(fixture.status_error(&server).await),
         "the server certificate is not valid for this address"
     );
 
-    let server = LoopbackServer::start_tls(TestCa::new().mtls_acceptor(LOOPBACK, 2100), hang).await;
+    let server = LoopbackServer::start_tls(TestCa::new().mtls_acceptor(LOOPBACK, CERTIFICATE_EXPIRY_YEAR), hang).await;
     assert_eq!(
         tls_error_detail(fixture.status_error(&server).await),
         "the server certificate is signed by unknown CA rcgen self signed cert"
@@ -172,7 +177,7 @@ async fn rejected_client_certificate_leaves_state_unknown() {
     std::fs::write(&credential.ca_file, &fixture.ca.certificate_pem).unwrap();
     let member =
         EtcdMemberClient::new(Arc::new(CredentialCache::new(PemCredentialLoader::new(&credential))), server.address);
-    let error = member.status(DEADLINE).await.unwrap_err();
+    let error = member.status(TIMEOUT).await.unwrap_err();
     assert!(matches!(error, ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(_))), "{error:?}");
 }
 
@@ -185,9 +190,12 @@ async fn unreadable_credential_is_local_error() {
         Arc::new(CredentialCache::new(PemCredentialLoader::new(&credential))),
         (LOOPBACK, 9).into(),
     );
-    let error = member.status(DEADLINE).await.unwrap_err();
+    let error = member.status(TIMEOUT).await.unwrap_err();
     assert!(
-        matches!(&error, ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(text)) if text.contains("client.key")),
+        matches!(
+            &error,
+            ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(text)) if text.contains("client.key")
+        ),
         "{error:?}"
     );
 }
@@ -196,10 +204,9 @@ async fn unreadable_credential_is_local_error() {
 async fn redials_closed_cached_connection() {
     let fixture = ChannelFixture::new();
     let server = LoopbackServer::start_tls(fixture.acceptor(), async |stream| drop(stream)).await;
-    let config =
-        PemCredentialLoader::new(&fixture.ca.write_client_credential(fixture.dir.path())).client_config().unwrap();
+    let config = fixture.client_config();
     let connection = CachedGrpcConnection::new(server.address);
-    connection.connect_and_cache(Arc::clone(&config), StallExcludingInstant::now() + DEADLINE).await.unwrap();
+    connection.connect_and_cache(Arc::clone(&config), StallExcludingInstant::now() + TIMEOUT).await.unwrap();
     let address = server.address;
     let deadline = StallExcludingInstant::now() + Duration::from_secs(10);
     drop(server);
@@ -208,7 +215,7 @@ async fn redials_closed_cached_connection() {
         assert!(StallExcludingInstant::now() < deadline);
     }
     let response =
-        connection.call(|_| ready(Ok(Arc::clone(&config))), DEADLINE, |channel| async { etcd_status(channel).await });
+        connection.call(|_| ready(Ok(Arc::clone(&config))), TIMEOUT, |channel| async { etcd_status(channel).await });
     assert_eq!(response.await, Err(ProbeFailure::ConnectionRefused.into()));
 }
 
@@ -223,15 +230,14 @@ async fn callers_share_one_dial_that_outlives_their_deadlines() {
         let acceptor = acceptor.clone();
         async move {
             // Longer than any deadline below.
-            tokio::time::sleep(DEADLINE * 2).await;
+            tokio::time::sleep(TIMEOUT * 2).await;
             tokio::spawn(async move { hang(acceptor.accept(stream).await).await });
         }
     })
     .await;
-    let config =
-        PemCredentialLoader::new(&fixture.ca.write_client_credential(fixture.dir.path())).client_config().unwrap();
+    let config = fixture.client_config();
     let connection = CachedGrpcConnection::new(server.address);
-    let call = || connection.call(|_| ready(Ok(Arc::clone(&config))), DEADLINE, |_| ready(Ok(())));
+    let call = || connection.call(|_| ready(Ok(Arc::clone(&config))), TIMEOUT, |_| ready(Ok(())));
     let timed_out = Err(ProbeFailure::Timeout(TimeoutStage::Handshake).into());
     assert_eq!(tokio::join!(call(), call(), call()), (timed_out.clone(), timed_out.clone(), timed_out));
     let deadline = StallExcludingInstant::now() + Duration::from_secs(10);
@@ -252,12 +258,11 @@ async fn hung_cached_connection_does_not_hide_closed_port() {
         drop(listener);
         hang(acceptor.accept(stream).await).await;
     });
-    let config =
-        PemCredentialLoader::new(&fixture.ca.write_client_credential(fixture.dir.path())).client_config().unwrap();
+    let config = fixture.client_config();
     let connection = CachedGrpcConnection::new(address);
-    connection.connect_and_cache(Arc::clone(&config), StallExcludingInstant::now() + DEADLINE).await.unwrap();
+    connection.connect_and_cache(Arc::clone(&config), StallExcludingInstant::now() + TIMEOUT).await.unwrap();
     let response =
-        connection.call(|_| ready(Ok(Arc::clone(&config))), DEADLINE, |channel| async { etcd_status(channel).await });
+        connection.call(|_| ready(Ok(Arc::clone(&config))), TIMEOUT, |channel| async { etcd_status(channel).await });
     assert_eq!(response.await, Err(ProbeFailure::ConnectionRefused.into()));
     serve.abort();
 }
@@ -294,15 +299,14 @@ async fn idle_disconnect_is_reported_immediately_and_once() {
         }
     })
     .await;
-    let config =
-        PemCredentialLoader::new(&fixture.ca.write_client_credential(fixture.dir.path())).client_config().unwrap();
+    let config = fixture.client_config();
     let (connection, mut disconnects) = with_disconnect_receiver(server.address);
     connection.connect_and_cache(config, StallExcludingInstant::now() + Duration::from_secs(5)).await.unwrap();
     assert!(disconnects.try_recv().is_err());
     end.send(true).unwrap();
     tokio::time::timeout(Duration::from_secs(5), disconnects.recv()).await.unwrap().unwrap();
     drop(connection);
-    assert!(disconnects.recv().await.is_none(), "told twice");
+    assert!(disconnects.recv().await.is_none(), "the disconnect was reported twice");
 }
 
 #[tokio::test]
@@ -313,13 +317,12 @@ async fn dropped_connection_reports_no_disconnect() {
         while stream.read(&mut [0; 64]).await.is_ok_and(|read| read > 0) {}
     })
     .await;
-    let config =
-        PemCredentialLoader::new(&fixture.ca.write_client_credential(fixture.dir.path())).client_config().unwrap();
+    let config = fixture.client_config();
     let (connection, mut disconnects) = with_disconnect_receiver(server.address);
     connection.connect_and_cache(config, StallExcludingInstant::now() + Duration::from_secs(5)).await.unwrap();
     drop(connection);
     let disconnects = tokio::time::timeout(Duration::from_secs(5), disconnects.recv()).await;
-    assert!(disconnects.unwrap().is_none(), "the function is dropped with the connection, uncalled");
+    assert!(disconnects.unwrap().is_none(), "the callback must be dropped without being called");
 }
 
 #[tokio::test]
@@ -328,9 +331,8 @@ async fn cached_connection_does_not_hide_expired_certificate() {
     let not_after = std::time::SystemTime::now() + Duration::from_secs(4);
     let acceptor = defib_transport::testing::tls_acceptor(&fixture.ca.issue_for_names(&["127.0.0.1"], Some(not_after)));
     let server = LoopbackServer::start_tls(acceptor, async |stream| drop(tokio::spawn(hang(stream)))).await;
-    let config =
-        PemCredentialLoader::new(&fixture.ca.write_client_credential(fixture.dir.path())).client_config().unwrap();
+    let config = fixture.client_config();
     let connection = CachedGrpcConnection::new(server.address);
-    let call = async || connection.call(|_| ready(Ok(Arc::clone(&config))), DEADLINE, |_| ready(Ok(()))).await.err();
+    let call = async || connection.call(|_| ready(Ok(Arc::clone(&config))), TIMEOUT, |_| ready(Ok(()))).await.err();
     crate::client::connection_age::tests::wait_for_certificate_expiry(call).await;
 }

@@ -1,7 +1,7 @@
 //! Keeps the credential of a kubeconfig's user current, for all clients of a process.
 //!
-//! Files are read again, as client-go does it. A credential plugin runs again only when its credential is about to
-//! expire or was rejected, and less and less often while that does not help.
+//! Files are reread, as client-go does. A credential plugin runs again only when its credential is about to expire or
+//! was rejected, with exponential backoff while it keeps failing.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -26,7 +26,7 @@ use super::settings::UserSettings;
 
 /// A plugin's credential is renewed this long before it expires. Longer than the time for which clients cache it.
 const RENEW_BEFORE_EXPIRY: Duration = Duration::from_secs(20);
-/// The minimum time between two runs of a plugin. It doubles after each run that did not help.
+/// The minimum time between two runs of a plugin. It doubles after each unsuccessful run.
 const MIN_RUN_INTERVAL: Duration = Duration::from_secs(10);
 /// This makes the longest interval about 10 minutes.
 const MAX_DOUBLINGS: u32 = 6;
@@ -35,7 +35,7 @@ const MAX_TOKEN_BYTES: u64 = 256 * 1024;
 
 /// The credential of one user.
 pub(super) struct UserCredential {
-    user: UserSettings,
+    settings: UserSettings,
     verifier: Arc<dyn ServerCertVerifier>,
     ca_file: PathBuf,
     ca_not_after: Option<SystemTime>,
@@ -65,12 +65,13 @@ struct ClientTls {
 impl UserCredential {
     /// Runs the plugin in the foreground, if there is one, and checks that the credential can be read.
     pub(super) fn log_in(
-        user: UserSettings,
+        settings: UserSettings,
         verifier: Arc<dyn ServerCertVerifier>,
-        (ca_file, ca_not_after): (PathBuf, Option<SystemTime>),
+        ca_file: PathBuf,
+        ca_not_after: Option<SystemTime>,
     ) -> Result<UserCredential, KubectlError> {
         let credential = UserCredential {
-            user,
+            settings,
             verifier,
             ca_file,
             ca_not_after,
@@ -86,14 +87,14 @@ impl UserCredential {
 
     /// Returns the credential that is current at `now`. Blocks while the plugin runs.
     pub(super) fn read_at(&self, now: SystemTime) -> Result<TlsConfigAndAuthHeader, KubectlError> {
-        let (authorization, key_pair) = match &self.user.exec_plugin {
+        let (authorization, key_pair) = match &self.settings.exec_plugin {
             Some(plugin) => {
                 let ExecCredential { token, key_pair, .. } = self.plugin_credential(plugin, now)?;
                 let inline = |pem: String| PemSource::Inline(plugin.command.clone(), pem.into_bytes());
                 let key_pair = key_pair.map(|(certificate, key)| (inline(certificate), inline(key)));
                 (token.map(|token| format!("Bearer {}", token.trim())), key_pair)
             }
-            None => (self.static_authorization()?, self.user.key_pair.clone()),
+            None => (self.static_authorization()?, self.settings.key_pair.clone()),
         };
         let (tls_config, not_after) = self.tls_config(key_pair.as_ref())?;
         // An API server that gets a valid token ignores an expired certificate.
@@ -114,7 +115,7 @@ impl UserCredential {
 
     /// `tokenFile` takes precedence over `token` if it can be read.
     fn static_authorization(&self) -> Result<Option<String>, KubectlError> {
-        match (self.user.token_file.as_deref().map(read_token_file), &self.user.authorization) {
+        match (self.settings.token_file.as_deref().map(read_token_file), &self.settings.authorization) {
             (Some(Ok(token)), _) => Ok(Some(format!("Bearer {token}"))),
             (Some(Err(error)), None) => Err(error),
             (_, authorization) => Ok(authorization.clone()),
@@ -233,7 +234,7 @@ impl CredentialSource for RoutedCredential {
     fn metadata(&self) -> CredentialMetadata {
         let metadata = match lock(&self.user.tls).as_ref() {
             // A plugin's certificate is meant to expire soon, so its expiry is no risk.
-            Some(tls) if self.user.user.exec_plugin.is_none() => tls.metadata.clone(),
+            Some(tls) if self.user.settings.exec_plugin.is_none() => tls.metadata.clone(),
             _ => CredentialMetadata::default(),
         };
         CredentialMetadata { ca_not_after: self.user.ca_not_after, ..metadata }
@@ -248,7 +249,7 @@ impl CredentialSource for RoutedCredential {
     }
 
     fn blocking_dependency(&self) -> &'static str {
-        if self.user.user.exec_plugin.is_some() { "the credential plugin" } else { "the disk" }
+        if self.user.settings.exec_plugin.is_some() { "the credential plugin" } else { "the disk" }
     }
 }
 

@@ -105,11 +105,10 @@ impl From<std::io::Error> for ExecPluginError {
 impl ExecPlugin {
     /// Runs the plugin, and blocks until it exits or is killed.
     pub(super) fn run(&self, options: ExecRunOptions) -> Result<ExecCredential, ExecPluginError> {
-        let is_interactive = match self.interactive_mode {
-            InteractiveMode::Never => false,
-            InteractiveMode::Always if !options.has_terminal_input => return Err(ExecPluginError::NeedsTerminal),
-            _ => options.has_terminal_input,
-        };
+        if self.interactive_mode == InteractiveMode::Always && !options.has_terminal_input {
+            return Err(ExecPluginError::NeedsTerminal);
+        }
+        let is_interactive = self.interactive_mode != InteractiveMode::Never && options.has_terminal_input;
         let mut input = json!({ "kind": "ExecCredential", "apiVersion": self.api_version });
         input["spec"]["interactive"] = is_interactive.into();
         if let Some(cluster) = &self.cluster_info {

@@ -54,7 +54,7 @@ impl KubeconfigFixture {
     }
 
     /// Returns the keys of a user whose plugin prints `plugin.json`, and appends its input to `runs`.
-    fn plugin_user(&self, version: &str, keys: &str, status: &Value) -> String {
+    fn install_plugin(&self, version: &str, keys: &str, status: &Value) -> String {
         let api_version = format!("client.authentication.k8s.io/{version}");
         let output = json!({ "apiVersion": api_version, "kind": "ExecCredential", "status": status });
         self.write("plugin.json", &output.to_string());
@@ -78,11 +78,11 @@ impl KubeconfigFixture {
     }
 }
 
-fn direct(server: &RecordingServer) -> String {
+fn direct_cluster_yaml(server: &RecordingServer) -> String {
     format!("server: 'https://{}', certificate-authority: ca.crt", server.address)
 }
 
-fn proxied(proxy_url: &str, port: u16) -> String {
+fn proxied_cluster_yaml(proxy_url: &str, port: u16) -> String {
     format!("server: 'https://{PROXIED_HOST}:{port}', certificate-authority: ca.crt, proxy-url: '{proxy_url}'")
 }
 
@@ -90,7 +90,7 @@ fn deadline() -> StallExcludingInstant {
     StallExcludingInstant::now() + Duration::from_secs(30)
 }
 
-async fn get(client: &KubectlClient) -> Result<u16, ProbeError> {
+async fn get_version_status(client: &KubectlClient) -> Result<u16, ProbeError> {
     Ok(client.request(Method::GET, "/version", None, deadline()).await?.status)
 }
 
@@ -102,7 +102,8 @@ fn local_error_text(result: Result<u16, ProbeError>) -> String {
 fn cluster_config(selection: KubectlSelection, port: u16) -> ClusterConfig {
     let vip = if selection.is_endpoint_only { String::new() } else { format!("vip: '{PROXIED_HOST}:{port}', ") };
     let text = format!(
-        "clusters: [{{ name: a, {vip}nodes: [{{ name: n, address: {NODE_ADDRESS} }}], ports: {{ apiserver: {port} }} }}]"
+        "clusters: [{{ name: a, {vip}nodes: [{{ name: n, address: {NODE_ADDRESS} }}], \
+         ports: {{ apiserver: {port} }} }}]"
     );
     let mut config = UnvalidatedConfig::new(Path::new("defib.yaml"), &text).into_validated().unwrap();
     ClusterConfig { kubernetes_credential: Some(KubernetesCredential::Kubectl(selection)), ..config.clusters.remove(0) }
@@ -147,16 +148,19 @@ async fn merges_files_and_resolves_paths_by_the_defining_file() {
     let first = "contexts: [{ name: other, context: { cluster: prod, user: admin } }]\n\
                  users: [{ name: admin, user: { tokenFile: token } }]";
     let missing = other_dir.path().join("missing");
-    let mut selection = fixture.selection(&direct(&server), "token: from-second");
+    let mut selection = fixture.selection(&direct_cluster_yaml(&server), "token: from-second");
     selection.files.splice(..0, [missing.clone(), write_file(other_dir.path(), "config", first)]);
     let client = KubectlClient::load(&selection).unwrap();
-    assert_eq!((client.context_name(), client.cluster_name(), get(&client).await), ("c", "prod", Ok(200)));
-    assert!(server.last_record().contains("authorization: Bearer from-first\r\n"));
+    assert_eq!(
+        (client.context_name(), client.cluster_name(), get_version_status(&client).await),
+        ("c", "prod", Ok(200))
+    );
+    assert!(server.last_request().contains("authorization: Bearer from-first\r\n"));
     assert_eq!(client.ca_pem(), Some(fixture.ca.certificate_pem.as_bytes()));
 
     write_file(other_dir.path(), "token", "rotated");
-    get(&client).await.unwrap();
-    assert!(server.last_record().contains("authorization: Bearer rotated\r\n"));
+    get_version_status(&client).await.unwrap();
+    assert!(server.last_request().contains("authorization: Bearer rotated\r\n"));
     selection.context = Some("other".to_owned());
     assert_eq!(KubectlClient::load(&selection).unwrap().context_name(), "other");
     selection.files = vec![missing];
@@ -177,15 +181,15 @@ async fn sends_each_kind_of_static_credential() {
         ("as: b, as-user-extra: { a/b: [c] }", "impersonate-extra-a%2fb: c"),
         ("", "certificate=false"),
     ] {
-        assert_eq!(get(&fixture.client(&direct(&server), user)).await, Ok(200), "{user}");
-        assert!(server.last_record().contains(expected), "{user}: {}", server.last_record());
+        assert_eq!(get_version_status(&fixture.client(&direct_cluster_yaml(&server), user)).await, Ok(200), "{user}");
+        assert!(server.last_request().contains(expected), "{user}: {}", server.last_request());
     }
-    let client = fixture.client(&direct(&server), "token: status-409");
+    let client = fixture.client(&direct_cluster_yaml(&server), "token: status-409");
     let response = client.request(Method::POST, "/apis", Some(&json!({ "a": 1 })), deadline()).await.unwrap();
-    let record = server.last_record();
+    let request = server.last_request();
     assert_eq!(response.status, 409);
-    assert!(record.contains("POST /apis ") && record.contains("content-type: application/json"), "{record}");
-    assert!(record.ends_with(r#"{"a":1}"#), "{record}");
+    assert!(request.contains("POST /apis ") && request.contains("content-type: application/json"), "{request}");
+    assert!(request.ends_with(r#"{"a":1}"#), "{request}");
 }
 
 #[test]
@@ -221,11 +225,12 @@ async fn rejected_or_expired_credential_is_unknown() {
     fixture.write("old.crt", &certificate);
     fixture.write("old.key", &key);
     let expired = "client-certificate: old.crt, client-key: old.key";
-    let client = fixture.client(&direct(&server), expired);
-    assert!(local_error_text(get(&client).await).contains("old.crt expired at 2021-12-31"));
+    let client = fixture.client(&direct_cluster_yaml(&server), expired);
+    assert!(local_error_text(get_version_status(&client).await).contains("old.crt expired at 2021-12-31"));
     assert_eq!(client.certificate_chain(None, deadline()).await.unwrap().len(), 1);
     for user in [expired, "token: status-401", "token: status-403"] {
-        let selection = KubectlSelection { is_endpoint_only: true, ..fixture.selection(&direct(&server), user) };
+        let selection =
+            KubectlSelection { is_endpoint_only: true, ..fixture.selection(&direct_cluster_yaml(&server), user) };
         let observer = ClusterObserver::new(&[cluster_config(selection, server.address.port())], &[], Clock::start());
         let outcome = probe(&observer, ProbeKind::Apiserver).await;
         assert!(matches!(outcome, ProbeOutcome::Unknown(_)), "{user}: {outcome:?}");
@@ -242,12 +247,17 @@ async fn verifies_the_server_by_its_name_and_a_node_by_any_known_name() {
         [("cp.example", true, true), ("127.0.0.1", false, true), ("kubernetes", false, true), ("other", false, false)]
     {
         let server = start_apiserver(&fixture.ca, &[name]).await;
-        let client = fixture.client(&format!("{}, tls-server-name: cp.example", direct(&server)), "token: a");
+        let client =
+            fixture.client(&format!("{}, tls-server-name: cp.example", direct_cluster_yaml(&server)), "token: a");
         let from_node = client.request_node(server.address, Method::GET, "/version", None, deadline()).await;
         let expected = |is_valid| if is_valid { Ok(()) } else { Err(true) };
         assert_eq!(from_node.map(drop).map_err(is_name_mismatch), expected(is_valid_node), "{name}");
-        assert_eq!(get(&client).await.map(drop).map_err(is_name_mismatch), expected(is_valid_server), "{name}");
-        assert!(server.records().iter().all(|record| record.starts_with("sni=cp.example ")));
+        assert_eq!(
+            get_version_status(&client).await.map(drop).map_err(is_name_mismatch),
+            expected(is_valid_server),
+            "{name}"
+        );
+        assert!(server.requests().iter().all(|request| request.starts_with("sni=cp.example ")));
     }
 }
 
@@ -255,17 +265,17 @@ async fn verifies_the_server_by_its_name_and_a_node_by_any_known_name() {
 async fn accepts_an_unknown_ca_only_with_insecure_skip_tls_verify() {
     let fixture = KubeconfigFixture::new();
     let server = start_apiserver(&TestCa::new(), &["127.0.0.1", "kubernetes"]).await;
-    let client = fixture.client(&direct(&server), "token: a");
-    assert!(get(&client).await.is_err() && !client.skips_tls_verification());
+    let client = fixture.client(&direct_cluster_yaml(&server), "token: a");
+    assert!(get_version_status(&client).await.is_err() && !client.skips_tls_verification());
     assert!(client.request_node(server.address, Method::GET, "/", None, deadline()).await.is_err());
     let without_ca = format!("server: 'https://{}'", server.address);
     match KubectlClient::load(&fixture.selection(&without_ca, "token: a")) {
-        Ok(client) => assert!(get(&client).await.is_err(), "the system's CAs do not include the test's"),
+        Ok(client) => assert!(get_version_status(&client).await.is_err(), "the system's CAs do not include the test's"),
         Err(error) => assert!(matches!(error, KubectlError::NoSystemCas), "{error}"),
     }
-    assert_eq!(server.records(), Vec::<String>::new());
+    assert_eq!(server.requests(), Vec::<String>::new());
     let client = fixture.client(&format!("{without_ca}, insecure-skip-tls-verify: true"), "token: a");
-    assert_eq!((get(&client).await, client.skips_tls_verification()), (Ok(200), true));
+    assert_eq!((get_version_status(&client).await, client.skips_tls_verification()), (Ok(200), true));
 }
 
 #[tokio::test]
@@ -274,12 +284,12 @@ async fn plugin_gets_its_input_and_runs_once_for_all_clients() {
     let server = start_apiserver(&fixture.ca, &["127.0.0.1"]).await;
     let extension = "extensions: [{ name: client.authentication.k8s.io/exec, extension: { a: [1, '1', true, b] } }]";
     let keys = "interactiveMode: Never, provideClusterInfo: true";
-    let user = fixture.plugin_user("v1", keys, &json!({ "token": "from-plugin" }));
-    let selection = fixture.selection(&format!("{}, {extension}", direct(&server)), &user);
-    assert_eq!(get(&KubectlClient::load(&selection).unwrap()).await, Ok(200));
+    let user = fixture.install_plugin("v1", keys, &json!({ "token": "from-plugin" }));
+    let selection = fixture.selection(&format!("{}, {extension}", direct_cluster_yaml(&server)), &user);
+    assert_eq!(get_version_status(&KubectlClient::load(&selection).unwrap()).await, Ok(200));
     let selection = KubectlSelection { context: Some("c".to_owned()), is_endpoint_only: true, ..selection };
     assert_probes_are_healthy(cluster_config(selection, server.address.port()), &[]).await;
-    assert!(server.records().iter().all(|record| record.contains("authorization: Bearer from-plugin\r\n")));
+    assert!(server.requests().iter().all(|request| request.contains("authorization: Bearer from-plugin\r\n")));
     let cluster = json!({
         "server": format!("https://{}", server.address),
         "certificate-authority-data": STANDARD.encode(&fixture.ca.certificate_pem),
@@ -296,9 +306,9 @@ async fn plugin_may_return_a_client_certificate() {
     let server = start_apiserver(&fixture.ca, &["127.0.0.1"]).await;
     let (certificate, key) = fixture.ca.issue_for_address(LOOPBACK, 2100);
     let user =
-        fixture.plugin_user("v1beta1", "", &json!({ "clientCertificateData": certificate, "clientKeyData": key }));
-    assert_eq!(get(&fixture.client(&direct(&server), &user)).await, Ok(200));
-    assert!(server.last_record().contains("certificate=true") && !server.last_record().contains("authorization"));
+        fixture.install_plugin("v1beta1", "", &json!({ "clientCertificateData": certificate, "clientKeyData": key }));
+    assert_eq!(get_version_status(&fixture.client(&direct_cluster_yaml(&server), &user)).await, Ok(200));
+    assert!(server.last_request().contains("certificate=true") && !server.last_request().contains("authorization"));
     assert_eq!(fixture.plugin_inputs()[0]["spec"].get("cluster"), None);
 }
 
@@ -308,22 +318,22 @@ async fn plugin_runs_again_after_expiry_or_rejection_with_backoff() {
     let server = start_apiserver(&fixture.ca, &["127.0.0.1"]).await;
     let start = SystemTime::now();
     let expiry = humantime::format_rfc3339(start + Duration::from_secs(3_600)).to_string();
-    let user = fixture.plugin_user("v1beta1", "", &json!({ "token": "first", "expirationTimestamp": expiry }));
-    let client = fixture.client(&direct(&server), &user);
+    let user = fixture.install_plugin("v1beta1", "", &json!({ "token": "first", "expirationTimestamp": expiry }));
+    let client = fixture.client(&direct_cluster_yaml(&server), &user);
     let read_at = |seconds| {
         let auth = client.context.credential.read_at(start + Duration::from_secs(seconds));
         (auth.ok().and_then(|auth| auth.authorization_header), fixture.plugin_inputs().len())
     };
     let bearer = |token: &str| Some(format!("Bearer {token}").try_into().unwrap());
-    fixture.plugin_user("v1beta1", "", &json!({ "token": "status-401" }));
+    fixture.install_plugin("v1beta1", "", &json!({ "token": "status-401" }));
     assert_eq!(read_at(3_500), (bearer("first"), 1));
     assert_eq!(read_at(3_590), (bearer("status-401"), 2));
     assert_eq!(read_at(9_000), (bearer("status-401"), 2), "a token without an expiry is kept");
 
-    assert_eq!(get(&client).await, Ok(401));
+    assert_eq!(get_version_status(&client).await, Ok(401));
     fixture.write("plugin.json", "");
     assert_eq!([9_000, 9_019, 9_020, 9_059].map(read_at), [(None, 3), (None, 3), (None, 4), (None, 4)]);
-    fixture.plugin_user("v1beta1", "", &json!({ "token": "third" }));
+    fixture.install_plugin("v1beta1", "", &json!({ "token": "third" }));
     assert_eq!(read_at(9_060), (bearer("third"), 5));
 }
 
@@ -334,13 +344,15 @@ async fn every_probe_goes_through_each_kind_of_proxy() {
     let port = server.address.port();
     for scheme in ["http", "https", "socks5"] {
         let proxy = start_proxy(scheme, &fixture.ca, server.address).await;
-        let selection =
-            fixture.selection(&proxied(&format!("{scheme}://{PROXY_USER_INFO}@{}", proxy.address), port), "token: a");
-        assert_eq!(get(&KubectlClient::load(&selection).unwrap()).await, Ok(200), "{scheme}");
-        assert_eq!(proxy.records(), [format!("{PROXIED_HOST}:{port}")]);
+        let selection = fixture.selection(
+            &proxied_cluster_yaml(&format!("{scheme}://{PROXY_USER_INFO}@{}", proxy.address), port),
+            "token: a",
+        );
+        assert_eq!(get_version_status(&KubectlClient::load(&selection).unwrap()).await, Ok(200), "{scheme}");
+        assert_eq!(proxy.requests(), [format!("{PROXIED_HOST}:{port}")]);
         let cluster = cluster_config(selection, port);
         assert_probes_are_healthy(cluster.clone(), &[ProbeKind::Vip, ProbeKind::Certificates]).await;
-        assert!(proxy.records().contains(&format!("{NODE_ADDRESS}:{port}")), "{scheme}");
+        assert!(proxy.requests().contains(&format!("{NODE_ADDRESS}:{port}")), "{scheme}");
         // An HTTP proxy responds with 503 for the closed port, but reaches the kubeconfig's server.
         let etcd_port = probe(&ClusterObserver::new(&[cluster], &[], Clock::start()), ProbeKind::EtcdStatus).await;
         assert_eq!(etcd_port, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused), "{scheme}");
@@ -361,8 +373,8 @@ async fn failing_proxy_is_never_the_clusters_failure() {
         (format!("socks5://user:s3cret@{}", socks.address), "proxy authentication failed"),
         (format!("https://{PROXY_USER_INFO}@{}", untrusted.address), "unknown CA"),
     ] {
-        let selection = fixture.selection(&proxied(&url, 1), "token: a");
-        let text = local_error_text(get(&KubectlClient::load(&selection).unwrap()).await);
+        let selection = fixture.selection(&proxied_cluster_yaml(&url, 1), "token: a");
+        let text = local_error_text(get_version_status(&KubectlClient::load(&selection).unwrap()).await);
         assert!(text.contains("through proxy") && text.contains(expected) && !text.contains("s3cret"), "{text}");
         let observer = ClusterObserver::new(&[cluster_config(selection, 1)], &[], Clock::start());
         for kind in [ProbeKind::Apiserver, ProbeKind::Vip, ProbeKind::Certificates, ProbeKind::EtcdStatus] {
@@ -371,7 +383,7 @@ async fn failing_proxy_is_never_the_clusters_failure() {
         }
     }
     let silent = LoopbackServer::start_tcp(async |_stream| std::future::pending::<()>().await).await;
-    let client = fixture.client(&proxied(&format!("http://{}", silent.address), 1), "token: a");
+    let client = fixture.client(&proxied_cluster_yaml(&format!("http://{}", silent.address), 1), "token: a");
     let result = client.certificate_chain(None, StallExcludingInstant::now() + Duration::from_millis(100)).await;
     assert!(local_error_text(result.map(|_| 0)).contains("through proxy"));
 }
@@ -398,7 +410,11 @@ async fn server_with_a_path_gets_every_request_and_its_failure_is_unknown() {
         KubectlSelection { is_endpoint_only: true, ..fixture.selection(&cluster, user) }
     };
     assert_probes_are_healthy(cluster_config(select(server.address, "token: a"), 1), &[]).await;
-    assert!(server.records().iter().all(|record| record.contains("GET /k8s/clusters/c-1/")), "{:?}", server.records());
+    assert!(
+        server.requests().iter().all(|request| request.contains("GET /k8s/clusters/c-1/")),
+        "{:?}",
+        server.requests()
+    );
     for selection in [select(server.address, "token: status-503"), select(defib_harness::reserve_address(), "")] {
         let observer = ClusterObserver::new(&[cluster_config(selection, 1)], &[], Clock::start());
         let outcome = probe(&observer, ProbeKind::Apiserver).await;

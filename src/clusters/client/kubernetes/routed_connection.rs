@@ -53,18 +53,21 @@ impl ConnectionRouting {
         notifier: DisconnectNotifier,
     ) -> Result<ApiServerConnection, ProbeError> {
         let route = &self.route;
-        let times = (StallExcludingInstant::now(), deadline);
+        let started_at = StallExcludingInstant::now();
         let mut connection = match self.node {
             Some(address) => {
                 let stream = dial_address(address, Some(route), deadline).await?;
-                let names = (route.server_name_indication(address.ip()), address.to_string());
+                let tls_name = route.server_name_indication(address.ip());
+                let host = address.to_string();
                 let tls_config = route.node_tls_config(&auth.tls_config, address.ip());
-                establish_connection(stream, names, tls_config.into(), times, notifier).await?
+                establish_connection(stream, tls_name, host, tls_config.into(), started_at, deadline, notifier).await?
             }
             None => {
                 let stream = route.dial_server(deadline).await?;
-                let names = (route.tls_name.clone(), route.server.authority());
-                let established = establish_connection(stream, names, auth.clone(), times, notifier).await;
+                let tls_name = route.tls_name.clone();
+                let host = route.server.authority();
+                let established =
+                    establish_connection(stream, tls_name, host, auth.clone(), started_at, deadline, notifier).await;
                 established.map_err(|error| route.attribute_server_error(error))?
             }
         };

@@ -19,7 +19,8 @@ use tokio_rustls::server::TlsStream;
 use super::*;
 use crate::client::control_plane_endpoint::ControlPlaneEndpoint;
 use crate::probing::adaptive_timeout::ProbeTimeouts;
-use crate::probing::protocol_probes;
+use crate::probing::protocol_probes::apiserver::probe_apiserver;
+use crate::probing::protocol_probes::vip::probe_control_plane_endpoint;
 
 /// A timeout that tests wait out. A TLS handshake takes about 1 % of it.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -106,6 +107,10 @@ impl TlsFixture {
     }
 }
 
+fn long_deadline() -> StallExcludingInstant {
+    StallExcludingInstant::now() + LONG_TIMEOUT
+}
+
 fn loopback_params() -> CertificateParams {
     CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap()
 }
@@ -121,8 +126,8 @@ async fn serve_tls<F: Future<Output = ()> + Send>(
     handler: impl Fn(TlsStream<TcpStream>) -> F + Send + Copy + 'static,
 ) -> (SocketAddr, Arc<AtomicUsize>) {
     let (listener, address) = bind_loopback().await;
-    let count = Arc::new(AtomicUsize::new(0));
-    let counter = Arc::clone(&count);
+    let connections = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&connections);
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             counter.fetch_add(1, Ordering::SeqCst);
@@ -134,7 +139,7 @@ async fn serve_tls<F: Future<Output = ()> + Send>(
             });
         }
     });
-    (address, count)
+    (address, connections)
 }
 
 /// Reads until the end of a request's head.
@@ -174,8 +179,8 @@ struct BearerTokenSource(PemCredentialLoader);
 
 impl CredentialSource for BearerTokenSource {
     fn read(&self) -> Result<TlsConfigAndAuthHeader, ProbeError> {
-        let authorization = Some(HeaderValue::from_static("Bearer secret"));
-        Ok(TlsConfigAndAuthHeader { authorization_header: authorization, ..self.0.read()? })
+        let authorization_header = Some(HeaderValue::from_static("Bearer secret"));
+        Ok(TlsConfigAndAuthHeader { authorization_header, ..self.0.read()? })
     }
 
     fn metadata(&self) -> CredentialMetadata {
@@ -195,16 +200,16 @@ async fn sends_token_with_every_request() {
             }
         }
     };
-    let (address, count) = fixture.serve(require_token).await;
+    let (address, connections) = fixture.serve(require_token).await;
     let client = ApiServerClient::new(
         address,
         Arc::new(CredentialCache::new(BearerTokenSource(PemCredentialLoader::new(&fixture.client_pem_paths())))),
     );
     for _ in 0..2 {
-        assert_eq!(client.get("/readyz", StallExcludingInstant::now() + LONG_TIMEOUT).await.unwrap().status, 200);
+        assert_eq!(client.get("/readyz", long_deadline()).await.unwrap().status, 200);
     }
-    assert_eq!(count.load(Ordering::SeqCst), 1, "the connection is held");
-    let without_token = fixture.client(address).get("/readyz", StallExcludingInstant::now() + LONG_TIMEOUT).await;
+    assert_eq!(connections.load(Ordering::SeqCst), 1, "the connection is reused");
+    let without_token = fixture.client(address).get("/readyz", long_deadline()).await;
     assert!(
         matches!(without_token, Err(ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(_)))),
         "{without_token:?}"
@@ -320,7 +325,7 @@ async fn distinguishes_certificate_errors() {
     for (acceptor, expected) in cases {
         let (address, _) = serve_tls(acceptor, async |stream| respond_to_all(stream, OK_RESPONSE).await).await;
         match expect_failure(&fixture.client(address), LONG_TIMEOUT).await {
-            ProbeFailure::Tls { detail: text, .. } => assert!(text.starts_with(expected), "{text}"),
+            ProbeFailure::Tls { detail, .. } => assert!(detail.starts_with(expected), "{detail}"),
             unexpected => panic!("{expected}: {unexpected}"),
         }
     }
@@ -333,14 +338,14 @@ async fn rejected_credential_leaves_server_state_unknown() {
     let (address, _) = fixture.serve(async |stream| respond_to_all(stream, refused).await).await;
     let is_unauthorized =
         |result| matches!(result, Err(ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(_))));
-    assert!(is_unauthorized(fixture.client(address).get("/livez", StallExcludingInstant::now() + LONG_TIMEOUT).await));
+    assert!(is_unauthorized(fixture.client(address).get("/livez", long_deadline()).await));
 
     // Only clients of another CA are accepted. With TLS 1.3 the refusal comes after the handshake.
     let (address, _) = serve_tls(fixture.acceptor(loopback_params(), Some(&TlsFixture::new())), async |stream| {
         respond_to_all(stream, OK_RESPONSE).await
     })
     .await;
-    let response = fixture.client(address).get("/livez", StallExcludingInstant::now() + LONG_TIMEOUT).await;
+    let response = fixture.client(address).get("/livez", long_deadline()).await;
     assert!(is_unauthorized(response.clone()), "{response:?}");
 }
 
@@ -352,16 +357,19 @@ async fn unreadable_credential_is_local_error_until_fixed() {
     let key = fixture.directory.path().join("key.pem");
     let moved_key = fixture.directory.path().join("away.pem");
     std::fs::rename(&key, &moved_key).unwrap();
-    let response = client.get("/livez", StallExcludingInstant::now() + LONG_TIMEOUT).await;
+    let response = client.get("/livez", long_deadline()).await;
     assert!(
-        matches!(&response, Err(ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(text))) if text.contains("key.pem")),
+        matches!(
+            &response,
+            Err(ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(text))) if text.contains("key.pem")
+        ),
         "{response:?}"
     );
     std::fs::rename(&moved_key, &key).unwrap();
     // The failed read stays cached briefly.
-    let deadline = StallExcludingInstant::now() + LONG_TIMEOUT;
+    let deadline = long_deadline();
     let response = loop {
-        match client.get("/livez", StallExcludingInstant::now() + LONG_TIMEOUT).await {
+        match client.get("/livez", long_deadline()).await {
             Err(ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(_)))
                 if StallExcludingInstant::now() < deadline =>
             {
@@ -376,24 +384,24 @@ async fn unreadable_credential_is_local_error_until_fixed() {
 #[tokio::test]
 async fn reuses_connection_and_reconnects_after_close() {
     let fixture = TlsFixture::new();
-    let (address, count) = fixture.serve(async |stream| respond_to_all(stream, OK_RESPONSE).await).await;
+    let (address, connections) = fixture.serve(async |stream| respond_to_all(stream, OK_RESPONSE).await).await;
     let client = fixture.client(address);
     for _ in 0..3 {
-        let response = client.get("/livez", StallExcludingInstant::now() + LONG_TIMEOUT).await.unwrap();
+        let response = client.get("/livez", long_deadline()).await.unwrap();
         assert_eq!((response.status, response.body.as_str()), (200, "ok"));
     }
-    assert_eq!(count.load(Ordering::SeqCst), 1);
+    assert_eq!(connections.load(Ordering::SeqCst), 1);
 
     let respond_once = async |mut stream: TlsStream<TcpStream>| {
         read_request_head(&mut stream).await;
         let _ = stream.write_all(OK_RESPONSE).await;
         let _ = stream.shutdown().await;
     };
-    let (address, count) = fixture.serve(respond_once).await;
+    let (address, connections) = fixture.serve(respond_once).await;
     let client = fixture.client(address);
     for requests in 1..=3 {
-        assert_eq!(client.get("/livez", StallExcludingInstant::now() + LONG_TIMEOUT).await.unwrap().status, 200);
-        assert_eq!(count.load(Ordering::SeqCst), requests);
+        assert_eq!(client.get("/livez", long_deadline()).await.unwrap().status, 200);
+        assert_eq!(connections.load(Ordering::SeqCst), requests);
         let closed = async {
             while client.lock_connection().as_ref().is_some_and(ApiServerConnection::is_open) {
                 tokio::task::yield_now().await;
@@ -417,7 +425,7 @@ async fn cached_connection_does_not_hide_closed_port() {
         while stream.read_u8().await.is_ok() {}
     });
     let client = fixture.client(address);
-    assert_eq!(client.get("/livez", StallExcludingInstant::now() + LONG_TIMEOUT).await.unwrap().status, 200);
+    assert_eq!(client.get("/livez", long_deadline()).await.unwrap().status, 200);
     assert_eq!(
         expect_failure(&client, CONNECT_TIMEOUT + Duration::from_millis(500)).await,
         ProbeFailure::ConnectionRefused
@@ -437,34 +445,29 @@ async fn reports_live_but_unready_api_server() {
             stream.write_all(response).await.unwrap();
         }
     };
-    let (address, count) = fixture.serve(unready).await;
+    let (address, connections) = fixture.serve(unready).await;
     let client = fixture.client(address);
     for _ in 0..2 {
-        let facts = match protocol_probes::apiserver::probe_apiserver(
-            &client,
-            ProbeKind::Apiserver,
-            ProbeTimeouts::from_total(LONG_TIMEOUT),
-        )
-        .await
+        let health = match probe_apiserver(&client, ProbeKind::Apiserver, ProbeTimeouts::from_total(LONG_TIMEOUT)).await
         {
-            ProbeOutcome::Healthy(ProbeData::Apiserver(facts)) => facts,
+            ProbeOutcome::Healthy(ProbeData::Apiserver(health)) => health,
             unexpected => panic!("{unexpected:?}"),
         };
-        assert_eq!((facts.is_ready, facts.is_live, facts.failing_checks), (false, true, vec!["etcd".to_owned()]));
-        assert!(facts.readyz_latency > Duration::ZERO && facts.readyz_latency < LONG_TIMEOUT);
-        assert_eq!(facts.certificate_sha256.len(), 64);
-        assert!(facts.certificate_not_after.is_some());
+        assert_eq!((health.is_ready, health.is_live, health.failing_checks), (false, true, vec!["etcd".to_owned()]));
+        assert!(health.readyz_latency > Duration::ZERO && health.readyz_latency < LONG_TIMEOUT);
+        assert_eq!(health.certificate_sha256.len(), 64);
+        assert!(health.certificate_not_after.is_some());
     }
-    assert_eq!(count.load(Ordering::SeqCst), 1);
+    assert_eq!(connections.load(Ordering::SeqCst), 1);
 }
 
 #[tokio::test]
 async fn vip_probe_uses_new_connection_and_identifies_server() {
     let fixture = TlsFixture::new();
-    let (address, count) = fixture.serve(async |stream| respond_to_all(stream, OK_RESPONSE).await).await;
+    let (address, connections) = fixture.serve(async |stream| respond_to_all(stream, OK_RESPONSE).await).await;
     let mut fingerprints = Vec::new();
     for _ in 0..2 {
-        match protocol_probes::vip::probe_control_plane_endpoint(
+        match probe_control_plane_endpoint(
             &fixture.endpoint(address),
             ProbeKind::Vip,
             ProbeTimeouts::from_total(LONG_TIMEOUT),
@@ -475,7 +478,7 @@ async fn vip_probe_uses_new_connection_and_identifies_server() {
             unexpected => panic!("{unexpected:?}"),
         }
     }
-    assert_eq!(count.load(Ordering::SeqCst), 2);
+    assert_eq!(connections.load(Ordering::SeqCst), 2);
     assert_eq!(fingerprints[0].len(), 64);
     assert_eq!(fingerprints[0], fingerprints[1]);
 }
@@ -492,26 +495,25 @@ async fn vip_lost_during_request_is_reported_before_deadline() {
         while stream.read_u8().await.is_ok() {}
     });
     let started_at = StallExcludingInstant::now();
-    let deadlines = ProbeTimeouts { first_response: LONG_TIMEOUT, total: ENDLESS_TIMEOUT };
-    let outcome =
-        protocol_probes::vip::probe_control_plane_endpoint(&fixture.endpoint(address), ProbeKind::Vip, deadlines).await;
+    let timeouts = ProbeTimeouts { first_response: LONG_TIMEOUT, total: ENDLESS_TIMEOUT };
+    let outcome = probe_control_plane_endpoint(&fixture.endpoint(address), ProbeKind::Vip, timeouts).await;
     assert_eq!(outcome, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused));
     defib_harness::assert_time_limit_if_enabled(started_at.elapsed(), LONG_TIMEOUT * 5);
 }
 
 /// Returns a client and a counter of the disconnects that it reports.
 fn client_counting_disconnects(fixture: &TlsFixture, address: SocketAddr) -> (ApiServerClient, Arc<AtomicUsize>) {
-    let count = Arc::new(AtomicUsize::new(0));
-    let counter = Arc::clone(&count);
+    let disconnects = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&disconnects);
     let on_disconnect = DisconnectCallback::new(move || {
         counter.fetch_add(1, Ordering::SeqCst);
     });
-    (fixture.client(address).with_disconnect_callback(on_disconnect), count)
+    (fixture.client(address).with_disconnect_callback(on_disconnect), disconnects)
 }
 
-async fn wait_for_disconnect(count: &AtomicUsize) {
+async fn wait_for_disconnect(disconnects: &AtomicUsize) {
     let disconnected = async {
-        while count.load(Ordering::SeqCst) == 0 {
+        while disconnects.load(Ordering::SeqCst) == 0 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
@@ -527,10 +529,10 @@ async fn reports_disconnect_of_idle_connection() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     };
     let (address, _) = fixture.serve(respond_once).await;
-    let (client, count) = client_counting_disconnects(&fixture, address);
-    assert_eq!(client.get("/readyz", StallExcludingInstant::now() + LONG_TIMEOUT).await.unwrap().status, 200);
-    wait_for_disconnect(&count).await;
-    assert_eq!(count.load(Ordering::SeqCst), 1);
+    let (client, disconnects) = client_counting_disconnects(&fixture, address);
+    assert_eq!(client.get("/readyz", long_deadline()).await.unwrap().status, 200);
+    wait_for_disconnect(&disconnects).await;
+    assert_eq!(disconnects.load(Ordering::SeqCst), 1);
 }
 
 #[tokio::test]
@@ -541,22 +543,19 @@ async fn does_not_report_announced_or_local_close() {
         let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 2\r\n\r\nok").await;
     };
     let (address, _) = fixture.serve(announced).await;
-    let (client, count) = client_counting_disconnects(&fixture, address);
+    let (client, disconnects) = client_counting_disconnects(&fixture, address);
     for _ in 0..3 {
-        assert_eq!(client.get("/readyz", StallExcludingInstant::now() + LONG_TIMEOUT).await.unwrap().status, 200);
+        assert_eq!(client.get("/readyz", long_deadline()).await.unwrap().status, 200);
     }
-    assert_eq!(count.load(Ordering::SeqCst), 0);
+    assert_eq!(disconnects.load(Ordering::SeqCst), 0);
 
-    let (address, served) = fixture.serve(async |stream| respond_to_all(stream, OK_RESPONSE).await).await;
-    let (client, count) = client_counting_disconnects(&fixture, address);
-    assert_eq!(client.get("/readyz", StallExcludingInstant::now() + LONG_TIMEOUT).await.unwrap().status, 200);
+    let (address, connections) = fixture.serve(async |stream| respond_to_all(stream, OK_RESPONSE).await).await;
+    let (client, disconnects) = client_counting_disconnects(&fixture, address);
+    assert_eq!(client.get("/readyz", long_deadline()).await.unwrap().status, 200);
     drop(client);
     // The aborted request is gone when the next one is served.
-    assert_eq!(
-        fixture.client(address).get("/readyz", StallExcludingInstant::now() + LONG_TIMEOUT).await.unwrap().status,
-        200
-    );
-    assert_eq!((served.load(Ordering::SeqCst), count.load(Ordering::SeqCst)), (2, 0));
+    assert_eq!(fixture.client(address).get("/readyz", long_deadline()).await.unwrap().status, 200);
+    assert_eq!((connections.load(Ordering::SeqCst), disconnects.load(Ordering::SeqCst)), (2, 0));
 }
 
 #[tokio::test]
@@ -566,7 +565,7 @@ async fn records_retry_after_of_429() {
     let (address, _) = fixture.serve(async |stream| respond_to_all(stream, busy).await).await;
     let client = fixture.client(address);
     assert_eq!(client.last_retry_after(), None);
-    assert_eq!(client.get("/readyz", StallExcludingInstant::now() + LONG_TIMEOUT).await.unwrap().status, 429);
+    assert_eq!(client.get("/readyz", long_deadline()).await.unwrap().status, 429);
     assert_eq!(client.last_retry_after(), Some(Duration::from_secs(3)));
 }
 
@@ -582,18 +581,19 @@ async fn serve_livez_only(mut stream: TlsStream<TcpStream>) {
 #[tokio::test]
 async fn etcd_wait_is_live_and_unresponsive_server_fails_at_first_deadline() {
     let fixture = TlsFixture::new();
-    let deadlines = ProbeTimeouts { first_response: Duration::from_millis(900), total: Duration::from_millis(1_200) };
+    let timeouts = ProbeTimeouts { first_response: Duration::from_millis(900), total: Duration::from_millis(1_200) };
     let (address, _) = fixture.serve(serve_livez_only).await;
-    match protocol_probes::apiserver::probe_apiserver(&fixture.client(address), ProbeKind::Apiserver, deadlines).await {
-        ProbeOutcome::Healthy(ProbeData::Apiserver(facts)) => assert!(facts.is_live && !facts.is_ready, "{facts:?}"),
+    match probe_apiserver(&fixture.client(address), ProbeKind::Apiserver, timeouts).await {
+        ProbeOutcome::Healthy(ProbeData::Apiserver(health)) => {
+            assert!(health.is_live && !health.is_ready, "{health:?}")
+        }
         unexpected => panic!("{unexpected:?}"),
     }
 
     let (address, _) = fixture.serve(async |mut stream| while stream.read_u8().await.is_ok() {}).await;
-    let deadlines = ProbeTimeouts { first_response: Duration::from_millis(600), total: ENDLESS_TIMEOUT };
+    let timeouts = ProbeTimeouts { first_response: Duration::from_millis(600), total: ENDLESS_TIMEOUT };
     let started_at = StallExcludingInstant::now();
-    let outcome =
-        protocol_probes::apiserver::probe_apiserver(&fixture.client(address), ProbeKind::Apiserver, deadlines).await;
+    let outcome = probe_apiserver(&fixture.client(address), ProbeKind::Apiserver, timeouts).await;
     assert_eq!(outcome, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
     defib_harness::assert_time_limit_if_enabled(started_at.elapsed(), LONG_TIMEOUT / 2);
 }
@@ -611,23 +611,24 @@ async fn serve_livez_once(mut stream: TlsStream<TcpStream>) {
 #[tokio::test]
 async fn server_that_hangs_during_etcd_wait_is_reported_before_deadline() {
     let fixture = TlsFixture::new();
-    let liveness = Duration::from_millis(600);
+    let first_response = Duration::from_millis(600);
     let (address, _) = fixture.serve(serve_livez_once).await;
     let started_at = StallExcludingInstant::now();
-    let deadlines = ProbeTimeouts { first_response: liveness, total: ENDLESS_TIMEOUT };
-    let outcome =
-        protocol_probes::apiserver::probe_apiserver(&fixture.client(address), ProbeKind::Apiserver, deadlines).await;
+    let timeouts = ProbeTimeouts { first_response, total: ENDLESS_TIMEOUT };
+    let outcome = probe_apiserver(&fixture.client(address), ProbeKind::Apiserver, timeouts).await;
     assert_eq!(outcome, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
     defib_harness::assert_time_limit_if_enabled(started_at.elapsed(), LONG_TIMEOUT * 5);
 
     let (address, _) = fixture.serve(serve_livez_counted).await;
-    let deadlines = ProbeTimeouts { first_response: liveness, total: liveness * 5 };
-    match protocol_probes::apiserver::probe_apiserver(&fixture.client(address), ProbeKind::Apiserver, deadlines).await {
-        ProbeOutcome::Healthy(ProbeData::Apiserver(facts)) => assert!(facts.is_live && !facts.is_ready, "{facts:?}"),
+    let timeouts = ProbeTimeouts { first_response, total: first_response * 5 };
+    match probe_apiserver(&fixture.client(address), ProbeKind::Apiserver, timeouts).await {
+        ProbeOutcome::Healthy(ProbeData::Apiserver(health)) => {
+            assert!(health.is_live && !health.is_ready, "{health:?}")
+        }
         unexpected => panic!("{unexpected:?}"),
     }
-    assert!(LIVEZ_RESPONSES.load(Ordering::SeqCst) > 2, "it was asked on and on");
-    assert_eq!(HANDSHAKES.load(Ordering::SeqCst), 2, "over one connection beside the one that waits");
+    assert!(LIVEZ_RESPONSES.load(Ordering::SeqCst) > 2, "/livez is polled repeatedly");
+    assert_eq!(HANDSHAKES.load(Ordering::SeqCst), 2, "one connection for /livez and one for /readyz");
 }
 
 /// How many connections [`serve_livez_counted`] served, and how often it answered `/livez`.
@@ -659,14 +660,7 @@ async fn retries_closed_cached_connection_but_reports_timeout() {
     let client = fixture.client(address);
     let mut cached = None;
     for _ in 0..2 {
-        assert_eq!(
-            client
-                .get_with_connection(&mut cached, "/livez", StallExcludingInstant::now() + LONG_TIMEOUT)
-                .await
-                .unwrap()
-                .status,
-            200
-        );
+        assert_eq!(client.get_with_connection(&mut cached, "/livez", long_deadline()).await.unwrap().status, 200);
     }
     assert!(cached.is_some());
     assert_eq!(connections.load(Ordering::SeqCst), 2);
@@ -690,7 +684,7 @@ async fn cached_connection_does_not_hide_expired_certificate() {
         serve_tls(fixture.acceptor(params, None), async |stream| respond_to_all(stream, OK_RESPONSE).await).await;
     let client = fixture.client(address);
     crate::client::connection_age::tests::wait_for_certificate_expiry(async || {
-        client.get("/readyz", StallExcludingInstant::now() + LONG_TIMEOUT).await.err()
+        client.get("/readyz", long_deadline()).await.err()
     })
     .await;
 }

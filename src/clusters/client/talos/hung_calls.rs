@@ -59,13 +59,13 @@ struct CallBackoff {
 }
 
 impl HungCallLimiter {
-    /// Returns the shared guard for the machine at `address`.
+    /// Returns the shared limiter for the machine at `address`.
     pub(super) fn shared_for_address(address: SocketAddr) -> Arc<HungCallLimiter> {
-        let mut guards = lock_ignoring_poison(&LIMITERS_BY_ADDRESS);
-        guards.retain(|_, guard| guard.strong_count() > 0);
-        let guard = guards.get(&address).and_then(Weak::upgrade).unwrap_or_default();
-        guards.insert(address, Arc::downgrade(&guard));
-        guard
+        let mut limiters = lock_ignoring_poison(&LIMITERS_BY_ADDRESS);
+        limiters.retain(|_, limiter| limiter.strong_count() > 0);
+        let limiter = limiters.get(&address).and_then(Weak::upgrade).unwrap_or_default();
+        limiters.insert(address, Arc::downgrade(&limiter));
+        limiter
     }
 
     /// Sends the call if it is allowed, and waits up to `time_limit` for the response. A slower call stays open.
@@ -76,12 +76,12 @@ impl HungCallLimiter {
         time_limit: Duration,
         request: impl Future<Output = Result<T, Status>> + Send + 'static,
     ) -> Option<Result<T, Status>> {
-        let gate = Arc::clone(lock_ignoring_poison(&self.backoff_lock_by_call).entry(call).or_default());
+        let backoff_lock = Arc::clone(lock_ignoring_poison(&self.backoff_lock_by_call).entry(call).or_default());
         let attempt = async {
             let backoff = match call {
-                HangProneCall::Mounts => gate.try_lock_owned().ok()?,
+                HangProneCall::Mounts => backoff_lock.try_lock_owned().ok()?,
                 // A probe and a run's evidence collection may request a log at the same time.
-                HangProneCall::ContainerLog => gate.lock_owned().await,
+                HangProneCall::ContainerLog => backoff_lock.lock_owned().await,
             };
             if backoff.not_before.is_some_and(|not_before| Instant::now() < not_before) {
                 return None;
@@ -152,16 +152,16 @@ mod tests {
     const SHORT_TIMEOUT: Duration = Duration::from_millis(10);
     const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 
-    async fn gets_response(guard: &HungCallLimiter, call: HangProneCall, response: Result<(), Status>) -> bool {
-        guard.call_if_allowed(call, LONG_TIMEOUT, ready(response)).await.is_some()
+    async fn gets_response(limiter: &HungCallLimiter, call: HangProneCall, response: Result<(), Status>) -> bool {
+        limiter.call_if_allowed(call, LONG_TIMEOUT, ready(response)).await.is_some()
     }
 
     #[tokio::test]
     async fn only_mounts_are_delayed_after_a_response() {
-        let guard = HungCallLimiter::default();
+        let limiter = HungCallLimiter::default();
         for (call, allowed_again) in [(HangProneCall::Mounts, false), (HangProneCall::ContainerLog, true)] {
-            assert!(gets_response(&guard, call, Ok(())).await);
-            assert_eq!(gets_response(&guard, call, Ok(())).await, allowed_again);
+            assert!(gets_response(&limiter, call, Ok(())).await);
+            assert_eq!(gets_response(&limiter, call, Ok(())).await, allowed_again);
         }
         assert_eq!(CallBackoff::default().next_delay(HangProneCall::Mounts, true).as_secs(), 300);
     }
@@ -170,10 +170,10 @@ mod tests {
     async fn open_call_blocks_others_across_reload_until_reboot() {
         for (call, last_octet) in [(HangProneCall::Mounts, 76), (HangProneCall::ContainerLog, 77)] {
             let address = ([192, 0, 2, last_octet], 50_000).into();
-            let guard = HungCallLimiter::shared_for_address(address);
-            guard.record_boot_time(1);
-            assert!(guard.call_if_allowed(call, SHORT_TIMEOUT, pending::<Result<(), Status>>()).await.is_none());
-            guard.record_boot_time(2);
+            let limiter = HungCallLimiter::shared_for_address(address);
+            limiter.record_boot_time(1);
+            assert!(limiter.call_if_allowed(call, SHORT_TIMEOUT, pending::<Result<(), Status>>()).await.is_none());
+            limiter.record_boot_time(2);
             assert!(
                 HungCallLimiter::shared_for_address(address)
                     .call_if_allowed(call, SHORT_TIMEOUT, ready(Ok(())))
@@ -184,8 +184,8 @@ mod tests {
                 gets_response(&HungCallLimiter::shared_for_address(([192, 0, 2, 78], 50_000).into()), call, Ok(()))
                     .await
             );
-            guard.record_boot_time(60);
-            assert!(gets_response(&guard, call, Ok(())).await);
+            limiter.record_boot_time(60);
+            assert!(gets_response(&limiter, call, Ok(())).await);
         }
     }
 
@@ -202,11 +202,11 @@ mod tests {
 
     #[tokio::test]
     async fn rejection_counts_as_response_but_broken_connection_does_not() {
-        let guard = HungCallLimiter::default();
+        let limiter = HungCallLimiter::default();
         let call = HangProneCall::ContainerLog;
-        assert!(gets_response(&guard, call, Err(Status::permission_denied("not authorized"))).await);
-        assert!(gets_response(&guard, call, Err(Status::unknown("stat /mnt: stale file handle"))).await);
-        assert!(gets_response(&guard, call, Err(Status::unavailable("error reading from server: EOF"))).await);
-        assert!(!gets_response(&guard, call, Ok(())).await, "nobody knows whether it ended");
+        assert!(gets_response(&limiter, call, Err(Status::permission_denied("not authorized"))).await);
+        assert!(gets_response(&limiter, call, Err(Status::unknown("stat /mnt: stale file handle"))).await);
+        assert!(gets_response(&limiter, call, Err(Status::unavailable("error reading from server: EOF"))).await);
+        assert!(!gets_response(&limiter, call, Ok(())).await, "a call that lost its connection may still be running");
     }
 }

@@ -41,23 +41,24 @@ impl TalosClient {
         };
         let (host, member, system, holds_vip) = timeout_at(deadline, query).await.map_err(|_| response_timeout())?;
         let host: HostnameStatus = decode_resource_spec(host)?;
-        let member_id = match decode_resource_spec::<LocalMember>(member) {
+        // `LocalMember` is Talos's resource for this machine's own etcd member.
+        let etcd_member_id = match decode_resource_spec::<LocalMember>(member) {
             Ok(member) => u64::from_str_radix(&member.member_id, 16).ok(),
             // Talos has no such resource while it finds its etcd unhealthy, and had none before version 1.3.
             Err(CosiReadError::NotFound(_) | CosiReadError::DeniedOrUnknownType(_)) => None,
             Err(error) => return Err(error),
         };
-        let certificate_name = certificate::common_name(&server_certificate).unwrap_or_default();
+        let certificate_common_name = certificate::common_name(&server_certificate).unwrap_or_default();
         // Talos in a container has no firmware.
         let system = decode_resource_spec::<SystemInformation>(system).unwrap_or_default();
-        let uuid = sanitize_server_text(&system.uuid).to_ascii_lowercase();
-        let uuid = if uuid.is_empty() { None } else { Some(uuid) };
+        let firmware_uuid = sanitize_server_text(&system.uuid).to_ascii_lowercase();
+        let firmware_uuid = if firmware_uuid.is_empty() { None } else { Some(firmware_uuid) };
         Ok(MachineIdentity {
             host_name: sanitize_server_text(&host.hostname),
-            certificate_common_name: certificate_name,
-            etcd_member_id: member_id,
+            certificate_common_name,
+            etcd_member_id,
             holds_vip,
-            firmware_uuid: uuid,
+            firmware_uuid,
         })
     }
 
@@ -119,12 +120,15 @@ mod tests {
     use super::*;
 
     const TIMEOUT: Duration = Duration::from_secs(10);
+    const CERTIFICATE_EXPIRY_YEAR: i32 = 2100;
+    const GRPC_OK: i32 = 0;
+    const GRPC_UNIMPLEMENTED: i32 = 12;
 
-    /// Starts a fake machine `start_cp1` that serves its identity and records every other request.
+    /// Starts a fake machine named cp1 that serves its identity and records every other request.
     async fn start_cp1(ca: &TestCa) -> (LoopbackServer, Arc<Mutex<Vec<String>>>) {
         let other_calls = Arc::new(Mutex::new(Vec::new()));
         let recorder = Arc::clone(&other_calls);
-        let server = LoopbackServer::start_tls(ca.mtls_acceptor(LOOPBACK, 2100), move |stream| {
+        let server = LoopbackServer::start_tls(ca.mtls_acceptor(LOOPBACK, CERTIFICATE_EXPIRY_YEAR), move |stream| {
             let recorder = Arc::clone(&recorder);
             let service = service_fn(move |request| respond(request, Arc::clone(&recorder)));
             // Each connection gets its own task, because one stays open while the next is made.
@@ -144,12 +148,14 @@ mod tests {
         let get_request = GetRequest::decode(body.get(5..).unwrap_or_default()).unwrap_or_default();
         // The bytes as Talos encodes them.
         let (code, content) = match (path.as_str(), get_request.id.as_str()) {
-            ("/cosi.resource.State/Get", HOSTNAME_ID) => (0, &b"\x0a\x03cp1"[..]),
-            ("/cosi.resource.State/Get", "local") => (0, &b"\x0a\x100000000052c0d3c9"[..]),
-            ("/cosi.resource.State/Get", SYSTEM_INFO_ID) => (0, &b"\x2a\x2400000000-0000-4000-8000-0000000001AB"[..]),
+            ("/cosi.resource.State/Get", HOSTNAME_ID) => (GRPC_OK, &b"\x0a\x03cp1"[..]),
+            ("/cosi.resource.State/Get", "local") => (GRPC_OK, &b"\x0a\x100000000052c0d3c9"[..]),
+            ("/cosi.resource.State/Get", SYSTEM_INFO_ID) => {
+                (GRPC_OK, &b"\x2a\x2400000000-0000-4000-8000-0000000001AB"[..])
+            }
             _ => {
                 other_calls.lock().unwrap().push(path);
-                (12, &[][..])
+                (GRPC_UNIMPLEMENTED, &[][..])
             }
         };
         let spec = Some(Spec { proto_spec: content.to_vec(), yaml_spec: String::new() });
@@ -163,8 +169,8 @@ mod tests {
 
     fn talos_client(ca: &TestCa, server: &LoopbackServer) -> (TalosClient, tempfile::TempDir) {
         let directory = tempfile::tempdir().unwrap();
-        let files = PemCredentialLoader::new(&ca.write_client_credential(directory.path()));
-        (TalosClient::new(Arc::new(CredentialCache::new(files)), server.address), directory)
+        let loader = PemCredentialLoader::new(&ca.write_client_credential(directory.path()));
+        (TalosClient::new(Arc::new(CredentialCache::new(loader)), server.address), directory)
     }
 
     #[tokio::test]
@@ -175,7 +181,7 @@ mod tests {
         let identity = talos.machine_identity(TIMEOUT).await.unwrap();
         assert_eq!((identity.host_name.as_str(), identity.etcd_member_id), ("cp1", Some(0x52c0_d3c9)));
         assert_eq!(identity.firmware_uuid.as_deref(), Some("00000000-0000-4000-8000-0000000001ab"));
-        assert!(!identity.certificate_common_name.is_empty(), "the certificate is the one of this connection");
+        assert!(!identity.certificate_common_name.is_empty(), "the server certificate should be read");
     }
 
     #[tokio::test]

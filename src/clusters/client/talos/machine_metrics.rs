@@ -42,23 +42,23 @@ const DISK_STATS_TTL: Duration = Duration::from_secs(5 * 60);
 pub(super) struct InfrequentMetricsCache {
     load: TtlCache<wire::LoadAvgResponse>,
     disks: TtlCache<wire::DiskStatsResponse>,
-    bootstrap: TtlCache<WatchBootstrap>,
+    watchdog_and_clock: TtlCache<WatchdogAndClock>,
 }
 
 impl InfrequentMetricsCache {
     pub(super) fn clear(&self) {
         self.load.clear();
         self.disks.clear();
-        self.bootstrap.clear();
+        self.watchdog_and_clock.clear();
     }
 }
 
 /// The information in the bootstrap events of a watchdog watch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct WatchBootstrap {
+struct WatchdogAndClock {
     /// Whether Talos feeds a watchdog. `None` if unknown.
-    watchdog: Option<bool>,
-    /// The machine's clock minus the local clock, and the uncertainty, in ms.
+    has_watchdog: Option<bool>,
+    /// The machine's clock minus the local clock, and the uncertainty of that offset, both in ms.
     clock_offset: Option<(i64, u64)>,
 }
 
@@ -68,7 +68,8 @@ impl TalosClient {
     /// # Errors
     /// [`ProbeError`].
     pub async fn machine_metrics(&self, time_limit: Duration) -> Result<MachineMetrics, ProbeError> {
-        let optional_limit = time_limit * 2 / 3;
+        let optional_timeout = time_limit * 2 / 3;
+        let cache = &self.infrequent_metrics_cache;
         let query = |transport: TalosTransport| async move {
             let mut memory_client = machine_service_client(transport.clone());
             let mut stat_client = machine_service_client(transport.clone());
@@ -80,24 +81,25 @@ impl TalosClient {
             };
             let disks =
                 async { Ok(machine_service_client(transport.clone()).disk_stats(wire::Empty {}).await?.into_inner()) };
-            let (memory, stat, load, disks, filesystems, bootstrap) = tokio::join!(
+            let (memory, stat, load, disks, filesystems, watchdog_and_clock) = tokio::join!(
                 memory_client.memory(wire::Empty {}),
                 stat_client.system_stat(wire::Empty {}),
-                self.infrequent_metrics_cache.load.get_or_fetch(INFREQUENT_METRICS_TTL, load),
-                timeout(optional_limit, self.infrequent_metrics_cache.disks.get_or_fetch(DISK_STATS_TTL, disks)),
-                self.filesystem_usage(transport.clone(), optional_limit),
+                cache.load.get_or_fetch(INFREQUENT_METRICS_TTL, load),
+                timeout(optional_timeout, cache.disks.get_or_fetch(DISK_STATS_TTL, disks)),
+                self.filesystem_usage(transport.clone(), optional_timeout),
                 timeout(
-                    optional_limit,
-                    self.infrequent_metrics_cache
-                        .bootstrap
-                        .get_or_fetch(INFREQUENT_METRICS_TTL, read_watch_bootstrap(transport.clone()))
+                    optional_timeout,
+                    cache
+                        .watchdog_and_clock
+                        .get_or_fetch(INFREQUENT_METRICS_TTL, read_watchdog_and_clock(transport.clone()))
                 ),
             );
             let disks = optional_response(disks)?;
-            let bootstrap = optional_response(bootstrap)?.unwrap_or_default();
-            Ok((memory?.into_inner(), stat?.into_inner(), load?, disks, filesystems, bootstrap))
+            let watchdog_and_clock = optional_response(watchdog_and_clock)?.unwrap_or_default();
+            Ok((memory?.into_inner(), stat?.into_inner(), load?, disks, filesystems, watchdog_and_clock))
         };
-        let (memory, stat, load, disks, filesystems, bootstrap) = self.query_with_transport(time_limit, query).await?;
+        let (memory, stat, load, disks, filesystems, watchdog_and_clock) =
+            self.query_with_transport(time_limit, query).await?;
         let memory =
             single_reply_message(memory.messages, |memory| memory.metadata.as_ref())?.meminfo.unwrap_or_default();
         let stat = single_reply_message(stat.messages, |stat| stat.metadata.as_ref())?;
@@ -116,37 +118,37 @@ impl TalosClient {
             processes_blocked: stat.process_blocked,
             disks: disks.and_then(Result::ok).map_or_else(Vec::new, |disks| parse_disks(disks.devices)),
             filesystems,
-            has_hardware_watchdog: bootstrap.watchdog,
-            clock_offset_ms: bootstrap.clock_offset.map(|(offset_ms, _)| offset_ms),
-            clock_uncertainty_ms: bootstrap.clock_offset.map_or(0, |(_, uncertainty_ms)| uncertainty_ms),
+            has_hardware_watchdog: watchdog_and_clock.has_watchdog,
+            clock_offset_ms: watchdog_and_clock.clock_offset.map(|(offset_ms, _)| offset_ms),
+            clock_uncertainty_ms: watchdog_and_clock.clock_offset.map_or(0, |(_, uncertainty_ms)| uncertainty_ms),
         })
     }
 }
 
 /// Starts a watch of the machine's watchdogs. Talos first sends the watchdogs that it feeds, then a marker event with
 /// the machine's time.
-async fn read_watch_bootstrap(transport: TalosTransport) -> Result<WatchBootstrap, Status> {
+async fn read_watchdog_and_clock(transport: TalosTransport) -> Result<WatchdogAndClock, Status> {
     let mut client = StateClient::new(transport).max_decoding_message_size(RESPONSE_BYTES_MAX);
     let request = watch::resource_watch_request("runtime", "WatchdogTimerStatuses.runtime.talos.dev", true);
     let sent_at = std::time::Instant::now();
     let mut messages = client.watch(request).await?.into_inner();
-    let mut watchdog = false;
+    let mut has_watchdog = false;
     for _ in 0..BOOTSTRAP_MESSAGES_MAX {
         let Some(message) = messages.message().await? else { break };
         for event in message.event {
             match event.event_type() {
-                EventType::Created => watchdog = true,
+                EventType::Created => has_watchdog = true,
                 EventType::Bootstrapped => {
                     let created = event.resource.and_then(|marker| marker.metadata?.created);
                     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-                    let clock = created.and_then(|created| clock_offset(created, now, sent_at.elapsed()));
-                    return Ok(WatchBootstrap { watchdog: Some(watchdog), clock_offset: clock });
+                    let clock_offset = created.and_then(|created| clock_offset(created, now, sent_at.elapsed()));
+                    return Ok(WatchdogAndClock { has_watchdog: Some(has_watchdog), clock_offset });
                 }
                 _ => {}
             }
         }
     }
-    Ok(WatchBootstrap::default())
+    Ok(WatchdogAndClock::default())
 }
 
 /// Returns the machine's clock minus the local clock, and the uncertainty, in ms. The machine read its clock at some

@@ -23,7 +23,7 @@ impl TalosClient {
     /// Returns the most recently listed filesystems on the machine's own disks, or none if that list has expired.
     /// Refreshes the list when it is due, waiting up to `timeout`.
     pub(super) async fn filesystem_usage(&self, transport: TalosTransport, timeout: Duration) -> Vec<FilesystemUsage> {
-        let hung_calls = Arc::clone(&self.hung_call_limiter);
+        let limiter = Arc::clone(&self.hung_call_limiter);
         // A late response is cached too.
         let request = async move {
             let response = machine_service_client(transport)
@@ -32,7 +32,7 @@ impl TalosClient {
                 .await?;
             if let Ok(mounts) = single_reply_message(response.into_inner().messages, |mounts| mounts.metadata.as_ref())
             {
-                hung_calls.filesystems_cache.insert(Instant::now(), disk_filesystems(mounts.stats));
+                limiter.filesystems_cache.insert(Instant::now(), disk_filesystems(mounts.stats));
             }
             Ok(())
         };
@@ -88,8 +88,8 @@ mod tests {
             mount("/dev/sr0", "/mnt", 0),
         ];
         let filesystems = disk_filesystems(mounts.to_vec());
-        let expected = |mounted_on: &str, size_bytes| FilesystemUsage {
-            mount_point: mounted_on.to_owned(),
+        let expected = |mount_point: &str, size_bytes| FilesystemUsage {
+            mount_point: mount_point.to_owned(),
             size_bytes,
             available_bytes: 7,
         };

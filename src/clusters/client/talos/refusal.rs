@@ -64,7 +64,7 @@ mod tests {
         assert!(is_refusal(&classify_grpc_code(Code::FailedPrecondition, "method is not supported in container mode")));
         assert!(
             !is_refusal(&classify_grpc_code(Code::Unavailable, "service \"kubelet\" not defined")),
-            "somebody on the way spoke"
+            "Unavailable comes from a proxy and proves nothing"
         );
     }
 }

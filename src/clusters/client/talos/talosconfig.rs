@@ -197,8 +197,10 @@ mod tests {
     use super::*;
     use crate::client::config_file_credential::ConfigFileCredential;
 
+    const CERTIFICATE_EXPIRY_YEAR: i32 = 2100;
+
     fn valid_talosconfig(ca: &TestCa) -> String {
-        let (certificate, key) = ca.issue_for_address(LOOPBACK, 2100);
+        let (certificate, key) = ca.issue_for_address(LOOPBACK, CERTIFICATE_EXPIRY_YEAR);
         talosconfig_yaml(ca, &certificate, &key)
     }
 
@@ -220,11 +222,9 @@ mod tests {
 
     fn try_load(text: &str, context: Option<&str>) -> Result<(), String> {
         let directory = tempfile::tempdir().unwrap();
-        let talosconfig = write_file(directory.path(), "talosconfig", text);
-        let credential = ConfigFileCredential::new(&TalosCredential {
-            talosconfig_file: talosconfig,
-            context: context.map(ToOwned::to_owned),
-        });
+        let talosconfig_file = write_file(directory.path(), "talosconfig", text);
+        let credential =
+            ConfigFileCredential::new(&TalosCredential { talosconfig_file, context: context.map(ToOwned::to_owned) });
         credential.tls_client_config().map(drop).map_err(|error| error.to_string())
     }
 
@@ -241,7 +241,7 @@ mod tests {
     #[test]
     fn reads_talos_ed25519_key_label() {
         let ca = TestCa::new();
-        let (certificate, key) = ca.issue_with_algorithm(LOOPBACK, 2100, &rcgen::PKCS_ED25519);
+        let (certificate, key) = ca.issue_with_algorithm(LOOPBACK, CERTIFICATE_EXPIRY_YEAR, &rcgen::PKCS_ED25519);
         let key = key.replace("PRIVATE KEY", "ED25519 PRIVATE KEY");
         let text = talosconfig_yaml(&ca, &certificate, &key);
         assert_eq!(try_load(&text, None), Ok(()));
@@ -250,8 +250,8 @@ mod tests {
     #[test]
     fn metadata_is_available_after_first_read() {
         let directory = tempfile::tempdir().unwrap();
-        let talosconfig = write_file(directory.path(), "talosconfig", &valid_talosconfig(&TestCa::new()));
-        let credential = ConfigFileCredential::new(&TalosCredential { talosconfig_file: talosconfig, context: None });
+        let talosconfig_file = write_file(directory.path(), "talosconfig", &valid_talosconfig(&TestCa::new()));
+        let credential = ConfigFileCredential::new(&TalosCredential { talosconfig_file, context: None });
         assert_eq!(credential.metadata(), CredentialMetadata::default());
         credential.tls_client_config().unwrap();
         assert_eq!(credential.metadata().endpoints, ["192.0.2.1"]);

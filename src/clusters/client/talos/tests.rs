@@ -11,7 +11,7 @@ fn len_field(number: u8, content: &[u8]) -> Vec<u8> {
 }
 
 /// Encodes a one-byte varint field.
-fn number(number: u8, value: u8) -> Vec<u8> {
+fn varint_field(number: u8, value: u8) -> Vec<u8> {
     vec![number << 3, value]
 }
 
@@ -24,7 +24,7 @@ fn requests_use_expected_field_numbers() {
     let restart = wire::ServiceRestartRequest { id: "kubelet".to_owned() };
     assert_eq!(restart.encode_to_vec(), len_field(1, b"kubelet"));
     let containers = wire::ContainersRequest { namespace: "k8s.io".to_owned(), driver: 1 };
-    assert_eq!(containers.encode_to_vec(), [len_field(1, b"k8s.io"), number(2, 1)].concat());
+    assert_eq!(containers.encode_to_vec(), [len_field(1, b"k8s.io"), varint_field(2, 1)].concat());
     let logs = wire::LogsRequest {
         namespace: "system".to_owned(),
         id: "kubelet".to_owned(),
@@ -32,22 +32,22 @@ fn requests_use_expected_field_numbers() {
         follow: false,
         tail_lines: 40,
     };
-    assert_eq!(logs.encode_to_vec(), [len_field(1, b"system"), len_field(2, b"kubelet"), number(5, 40)].concat());
-    assert_eq!(wire::EtcdMemberListRequest { query_local: true }.encode_to_vec(), number(1, 1));
+    assert_eq!(logs.encode_to_vec(), [len_field(1, b"system"), len_field(2, b"kubelet"), varint_field(5, 40)].concat());
+    assert_eq!(wire::EtcdMemberListRequest { query_local: true }.encode_to_vec(), varint_field(1, 1));
     assert_eq!(wire::ServiceStartRequest { id: "x".to_owned() }.encode_to_vec(), len_field(1, b"x"));
     assert_eq!(wire::ServiceStopRequest { id: "x".to_owned() }.encode_to_vec(), len_field(1, b"x"));
-    assert_eq!(wire::RebootRequest { mode: 1 }.encode_to_vec(), number(1, 1));
+    assert_eq!(wire::RebootRequest { mode: 1 }.encode_to_vec(), varint_field(1, 1));
     assert!(wire::Empty {}.encode_to_vec().is_empty());
 }
 
 #[test]
 fn services_and_version_are_read() {
-    let health = [number(2, 1), len_field(3, b"fine"), len_field(4, &number(1, 9))].concat();
+    let health = [varint_field(2, 1), len_field(3, b"fine"), len_field(4, &varint_field(1, 9))].concat();
     let events =
-        len_field(1, &[len_field(1, b"Started"), len_field(2, b"Running"), len_field(3, &number(1, 9))].concat());
+        len_field(1, &[len_field(1, b"Started"), len_field(2, b"Running"), len_field(3, &varint_field(1, 9))].concat());
     let kubelet =
         [len_field(1, b"kubelet"), len_field(2, b"Running"), len_field(3, &events), len_field(4, &health)].concat();
-    let etcd = [len_field(1, b"etcd"), len_field(2, b"Preparing"), len_field(4, &number(1, 1))].concat();
+    let etcd = [len_field(1, b"etcd"), len_field(2, b"Preparing"), len_field(4, &varint_field(1, 1))].concat();
     // Field 15 is unknown to defib and is skipped.
     let list =
         [len_field(1, &len_field(1, b"cp1")), len_field(2, &kubelet), len_field(2, &etcd), len_field(15, b"later")]
@@ -90,7 +90,7 @@ fn containers_take_pod_uid_from_sandbox() {
             len_field(1, b"k8s.io"),
             len_field(2, id),
             len_field(3, b"image"),
-            number(4, 42),
+            varint_field(4, 42),
             len_field(5, status),
             len_field(6, pod),
             len_field(7, name),
@@ -139,15 +139,15 @@ fn containers_take_pod_uid_from_sandbox() {
 fn decodes_etcd_log_and_restart_replies() {
     let status = [
         len_field(1, b"3.6.16"),
-        number(2, 20),
-        number(3, 10),
-        number(4, 7),
-        number(5, 100),
-        number(6, 3),
-        number(7, 99),
+        varint_field(2, 20),
+        varint_field(3, 10),
+        varint_field(4, 7),
+        varint_field(5, 100),
+        varint_field(6, 3),
+        varint_field(7, 99),
         len_field(8, b"etcdserver: no leader"),
-        number(9, 1),
-        number(10, 5),
+        varint_field(9, 1),
+        varint_field(10, 5),
         len_field(11, b"3.6.0"),
     ];
     let reply: wire::EtcdStatusResponse = decode(&len_field(1, &len_field(2, &status.concat())));
@@ -166,7 +166,8 @@ fn decodes_etcd_log_and_restart_replies() {
     };
     assert_eq!(reply.messages[0].member_status, Some(expected));
     let member =
-        [number(2, 5), len_field(3, b"cp1"), len_field(4, b"peer"), len_field(5, b"client"), number(6, 1)].concat();
+        [varint_field(2, 5), len_field(3, b"cp1"), len_field(4, b"peer"), len_field(5, b"client"), varint_field(6, 1)]
+            .concat();
     let reply: wire::EtcdMemberListResponse =
         decode(&len_field(1, &[len_field(2, b"old"), len_field(3, &member)].concat()));
     let member = &reply.messages[0].members[0];
@@ -185,13 +186,14 @@ fn double_field(number: u8, value: f64) -> Vec<u8> {
 
 #[test]
 fn decodes_machine_metrics() {
-    let meminfo = [number(1, 100), number(2, 30), number(3, 60), vec![0xd0, 0x01, 1]].concat();
+    let meminfo = [varint_field(1, 100), varint_field(2, 30), varint_field(3, 60), vec![0xd0, 0x01, 1]].concat();
     let reply: wire::MemoryResponse =
         decode(&len_field(1, &[len_field(1, &len_field(1, b"cp1")), len_field(2, &meminfo)].concat()));
     assert_eq!(reply.messages[0].meminfo, Some(wire::MemInfo { memtotal: 100, memfree: 30, memavailable: 60 }));
 
     let times: Vec<u8> = (1..=10).flat_map(|tag| double_field(tag, f64::from(tag) + 0.5)).collect();
-    let stat = [number(2, 99), len_field(3, &times), number(7, 5), number(9, 3), number(10, 2)].concat();
+    let stat = [varint_field(2, 99), len_field(3, &times), varint_field(7, 5), varint_field(9, 3), varint_field(10, 2)]
+        .concat();
     let reply: wire::SystemStatResponse = decode(&len_field(1, &stat));
     let stat = &reply.messages[0];
     let expected = wire::CpuStat {
@@ -214,7 +216,7 @@ fn decodes_machine_metrics() {
     let load = &reply.messages[0];
     assert_eq!((load.load1, load.load5, load.load15), (0.5, 0.25, 4.0));
 
-    let counters: Vec<u8> = (2..=12).flat_map(|tag| number(tag, tag * 2)).collect();
+    let counters: Vec<u8> = (2..=12).flat_map(|tag| varint_field(tag, tag * 2)).collect();
     let disk = [len_field(1, b"sda"), counters].concat();
     let reply: wire::DiskStatsResponse = decode(&len_field(1, &[len_field(2, b""), len_field(3, &disk)].concat()));
     let expected = wire::DiskStat {
@@ -226,7 +228,7 @@ fn decodes_machine_metrics() {
     };
     assert_eq!(reply.messages[0].devices, [expected]);
 
-    let mount = [len_field(1, b"/dev/sda6"), number(2, 100), number(3, 7), len_field(4, b"/var")].concat();
+    let mount = [len_field(1, b"/dev/sda6"), varint_field(2, 100), varint_field(3, 7), len_field(4, b"/var")].concat();
     let reply: wire::MountsResponse = decode(&len_field(1, &[len_field(1, b""), len_field(2, &mount)].concat()));
     let filesystem = "/dev/sda6".to_owned();
     let mounted_on = "/var".to_owned();
@@ -253,7 +255,8 @@ fn watch_bootstrap_carries_machine_time() {
         options: Some(wire::state::WatchOptions { bootstrap_contents: true }),
         api_version: 1,
     };
-    let expected = [len_field(1, b"runtime"), len_field(2, b"T"), len_field(4, &number(1, 1)), number(5, 1)].concat();
+    let expected =
+        [len_field(1, b"runtime"), len_field(2, b"T"), len_field(4, &varint_field(1, 1)), varint_field(5, 1)].concat();
     assert_eq!(request.encode_to_vec(), expected);
 }
 
@@ -269,12 +272,13 @@ fn a_failure_inside_an_ok_reply_is_a_failure() {
         Err(ProbeError::ServerFailed(ProbeFailure::ErrorStatus { code: 2, detail: "no such node".to_owned() }))
     );
     let denied =
-        [len_field(2, b"rpc error"), len_field(3, &[number(1, 7), len_field(2, b"not authorized")].concat())].concat();
+        [len_field(2, b"rpc error"), len_field(3, &[varint_field(1, 7), len_field(2, b"not authorized")].concat())]
+            .concat();
     assert_eq!(
         check_metadata(denied),
         Err(ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized("rpc error".to_owned())))
     );
-    let status_alone = len_field(3, &[number(1, 14), len_field(2, b"connection refused")].concat());
+    let status_alone = len_field(3, &[varint_field(1, 14), len_field(2, b"connection refused")].concat());
     assert_eq!(
         check_metadata(status_alone),
         Err(ProbeError::ServerFailed(ProbeFailure::ErrorStatus { code: 14, detail: "connection refused".to_owned() }))

@@ -50,15 +50,15 @@ pub(crate) enum TalosWatchEvent<'a> {
 }
 
 impl TalosClient {
-    /// Returns the cached connection's disconnect handle, and a future that follows `source` until the stream ends.
+    /// Returns the cached connection's disconnect notifier, and a future that follows `source` until the stream ends.
     /// Returns `None` if there is no connection.
     pub(crate) fn watch<H: FnMut(TalosWatchEvent<'_>) + Send>(
         &self,
         source: TalosWatchSource,
         on_event: H,
     ) -> Option<(DisconnectNotifier, impl Future<Output = Result<(), Status>> + Send + use<H>)> {
-        let (channel, disconnect_handle) = self.connection.cached_client()?;
-        Some((disconnect_handle, follow_source(self.transport_for_channel(channel), source, on_event)))
+        let (channel, disconnect_notifier) = self.connection.cached_client()?;
+        Some((disconnect_notifier, follow_source(self.transport_for_channel(channel), source, on_event)))
     }
 }
 

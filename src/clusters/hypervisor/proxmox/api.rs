@@ -3,7 +3,7 @@
 //! Any host of the cluster answers for all of them, so a request goes to one endpoint. It fails over to the next if
 //! that endpoint does not respond or reports that the target host is unreachable. An error status counts as a response.
 //! The endpoint that responded last is tried first, an endpoint on the target host later, and one that recently did not
-//! respond last. Each request uses its own connection, because Proxmox closes idle ones after 5 s and a round comes
+//! respond last. Each request uses its own connection, because Proxmox closes idle ones after 5 s and defib polls
 //! every 10 s.
 //!
 //! One deadline covers the whole call, bytes and rows are limited, and a command is sent at most once (`command`). The
@@ -53,8 +53,8 @@ pub struct ProxmoxClient {
     preferred_endpoint: AtomicUsize,
 }
 
-/// The permissions of the watch token, and those of the act token or the error from reading them. `None` if there is no
-/// act token.
+/// The permissions of the read token, and those of the write token or the error from reading them (`None` without a
+/// write token).
 pub type ReadAndWriteTokenPermissions = (ProxmoxPermissions, Option<Result<ProxmoxPermissions, ProbeError>>);
 
 /// A virtual machine and its host.
@@ -102,10 +102,10 @@ impl ProxmoxClient {
         self.get("version", None, deadline).await
     }
 
-    /// Returns the permissions of the watch token, and of the act token if there is one.
+    /// Returns the permissions of the read token, and of the write token if there is one.
     ///
     /// # Errors
-    /// [`ProbeError`] for the watch token. An error for the act token is part of the result.
+    /// [`ProbeError`] for the read token. An error for the write token is part of the result.
     pub async fn token_permissions(
         &self,
         deadline: StallExcludingInstant,
@@ -114,10 +114,9 @@ impl ProxmoxClient {
         let read_permissions = self.get(path, None, deadline).await?;
         let Some(write_credential) = &self.write_credential else { return Ok((read_permissions, None)) };
         let write_permissions = async {
-            self.get_with_failover(&write_credential.client_auth(deadline).await?, path, None, deadline)
-                .await?
-                .1
-                .parse_data()
+            let auth = write_credential.client_auth(deadline).await?;
+            let (_, response) = self.get_with_failover(&auth, path, None, deadline).await?;
+            response.parse_data()
         };
         Ok((read_permissions, Some(write_permissions.await)))
     }
@@ -208,10 +207,10 @@ impl ProxmoxClient {
     pub async fn recent_tasks(
         &self,
         host: &str,
-        guest: Option<u64>,
+        guest_id: Option<u64>,
         deadline: StallExcludingInstant,
     ) -> Result<Vec<ProxmoxTask>, ProbeError> {
-        self.get(&tasks_api_path(host, guest), Some(host), deadline).await.map(|wire::ProxmoxTaskList(tasks)| tasks)
+        self.get(&tasks_api_path(host, guest_id), Some(host), deadline).await.map(|wire::ProxmoxTaskList(tasks)| tasks)
     }
 
     /// Returns the guests whose disks a host is currently replicating to another host.

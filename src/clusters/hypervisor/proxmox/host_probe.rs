@@ -22,11 +22,11 @@ use super::api::{self, ProxmoxGuestKind, ProxmoxHostStatus, ReadAndWriteTokenPer
 use super::inventory::ProxmoxClusterInventory;
 use super::{DETAILED_QUERY_CACHE_TTL, ProxmoxDriver, ProxmoxVmHandle, defib_location, unknown_state_error};
 
-/// The port of every host's API. The configured endpoints may have another one.
+/// The port of every host's API. The configured endpoints may use a different port.
 const API_PORT: u16 = 8006;
 /// Cache lifetime with `bypass_cache`, so that concurrent callers for several nodes on one host share one query.
 const BYPASS_CACHE_TTL: Duration = Duration::from_secs(2);
-/// Tasks that take much of a host's time. Others, such as the start of a guest, end within moments.
+/// Tasks that put a heavy load on a host. Others, such as the start of a guest, end within moments.
 const HEAVY_TASKS: [&str; 10] = [
     "vzdump",
     "qmigrate",
@@ -48,7 +48,7 @@ const BUSY_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Default)]
 pub(super) struct DetailedHostStatus {
     status: ProxmoxHostStatus,
-    tasks: Vec<HostTask>,
+    running_tasks: Vec<HostTask>,
     scrubbing_zfs_pool: Option<String>,
     recent_tasks: Vec<StartedHostTask>,
     /// The permissions of defib's tokens. `None` if unknown.
@@ -66,7 +66,7 @@ impl ProxmoxVmHandle {
         deadline: StallExcludingInstant,
     ) -> Result<HypervisorHost, ProbeError> {
         let now = StallExcludingInstant::now();
-        // Reserve the last quarter of the time for dialling the host's own address.
+        // Reserve the last quarter of the time for dialing the host's own address.
         let dial_deadline = deadline;
         let deadline = now + deadline.saturating_duration_since(now) * 3 / 4;
         let inventory = self
@@ -74,8 +74,8 @@ impl ProxmoxVmHandle {
             .current_inventory(bypass_cache, deadline)
             .await
             .map_err(|error| self.attribute_endpoint_error(error))?;
-        let id = self.resolve_vm_id(&inventory, false, deadline).await?;
-        let name = inventory.find_vm(id).map(|guest| guest.host.clone()).unwrap_or_default();
+        let vm_id = self.resolve_vm_id(&inventory, false, deadline).await?;
+        let name = inventory.find_vm(vm_id).map(|guest| guest.host.clone()).unwrap_or_default();
         let online = inventory.find_host(&name).is_none_or(|host| host.is_online);
         let detail = if online {
             self.host_detail(&inventory, &name, bypass_cache, deadline).await
@@ -83,13 +83,10 @@ impl ProxmoxVmHandle {
             Err(ProbeFailure::Unreachable.into())
         };
         match detail {
-            Ok(detail) => {
-                let permissions = vm_permissions(detail.permissions.as_ref(), id);
-                Ok(HypervisorHost {
-                    vm_permissions: permissions,
-                    ..build_host_facts(&inventory, &name, &detail, &self.driver.lock_cluster_by_vm_id())
-                })
-            }
+            Ok(detail) => Ok(HypervisorHost {
+                vm_permissions: vm_permissions(detail.permissions.as_ref(), vm_id),
+                ..build_host_observation(&inventory, &name, &detail, &self.driver.lock_cluster_by_vm_id())
+            }),
             // No endpoint reaches the host. Only its own address shows whether it is down.
             Err(ProbeError::ServerFailed(failure))
                 if !online || is_reported_unreachable_by_peer(&failure) || !failure.proves_machine_up() =>
@@ -149,7 +146,7 @@ impl ProxmoxVmHandle {
             let deadline = deadline.min(StallExcludingInstant::now() + BUSY_QUERY_TIMEOUT);
             tokio::join!(driver.guest_cpu_pressure(inventory, name, deadline), driver.background_tasks(name, deadline))
         };
-        let (status, tasks, permissions, (pressure, (background, scanned_pool))) = tokio::join!(
+        let (status, tasks, permissions, (cpu_pressure, (background, scrubbing_zfs_pool))) = tokio::join!(
             client.host_status(name, deadline),
             client.recent_tasks(name, None, deadline),
             client.token_permissions(deadline),
@@ -159,19 +156,19 @@ impl ProxmoxVmHandle {
         let identities = driver.load_vm_identities(inventory, deadline).await.unwrap_or_default();
         let is_heavy =
             |task: &api::ProxmoxTask| task.exit_status.is_none() && HEAVY_TASKS.contains(&task.upid.task_type.as_str());
-        let recent = recent_tasks(tasks.as_deref().unwrap_or_default());
+        let recent_tasks = recent_tasks(tasks.as_deref().unwrap_or_default());
         let running = tasks.unwrap_or_default().into_iter().filter(is_heavy);
         let detail = DetailedHostStatus {
             status,
-            recent_tasks: recent,
-            tasks: running
+            recent_tasks,
+            running_tasks: running
                 .map(|task| HostTask { kind: task.upid.task_type, guest_id: task.upid.guest_id })
                 .chain(background)
                 .take(HypervisorHost::MAX_TASKS)
                 .collect(),
-            scrubbing_zfs_pool: scanned_pool,
+            scrubbing_zfs_pool,
             permissions: permissions.ok(),
-            cpu_pressure: pressure,
+            cpu_pressure,
             defib_location: defib_location::locate_defib_on_host(inventory, name, &identities),
         };
         hosts().insert(name.to_owned(), (StallExcludingInstant::now(), detail.clone()));
@@ -241,24 +238,22 @@ fn vm_permissions(permissions: Option<&ReadAndWriteTokenPermissions>, id: u64) -
         Some((_, Some(Ok(write_token_permissions)))) => {
             let needed = "VM.PowerMgmt";
             let path = format!("/vms/{id}");
-            match (
-                write_token_permissions.has_privilege(needed, &path),
-                write_token_permissions.has_privilege("VM.Config.CPU", &path),
-            ) {
-                (true, true) => VmPermissions::Full,
-                (true, false) => VmPermissions::StartAndStopOnly,
-                (false, _) => VmPermissions::TokenRejected(format!("missing privilege {needed} on {path}")),
+            if !write_token_permissions.has_privilege(needed, &path) {
+                VmPermissions::TokenRejected(format!("missing privilege {needed} on {path}"))
+            } else if write_token_permissions.has_privilege("VM.Config.CPU", &path) {
+                VmPermissions::Full
+            } else {
+                VmPermissions::StartAndStopOnly
             }
         }
     }
 }
 
-/// Builds the observation of a host. `nodes` holds the VMs that are nodes of any cluster.
-fn build_host_facts(
+fn build_host_observation(
     inventory: &ProxmoxClusterInventory,
     name: &str,
     detail: &DetailedHostStatus,
-    nodes: &BTreeMap<u64, String>,
+    cluster_by_node_vm_id: &BTreeMap<u64, String>,
 ) -> HypervisorHost {
     let host = inventory.find_host(name).map(|host| inventory.without_stale_metrics(host));
     let metrics = host.as_ref();
@@ -277,7 +272,7 @@ fn build_host_facts(
         pressure_cpu_percent: detail.cpu_pressure.get(&guest.id).copied(),
         is_container: guest.kind == ProxmoxGuestKind::Container,
         can_be_cpu_limited: guest.kind == ProxmoxGuestKind::Vm
-            && !nodes.contains_key(&guest.id)
+            && !cluster_by_node_vm_id.contains_key(&guest.id)
             && !has_defib(guest.id),
     };
     HypervisorHost {
@@ -291,7 +286,7 @@ fn build_host_facts(
         swap_used_bytes: detail.status.swap_used_bytes,
         ksm_shared_bytes: detail.status.ksm_shared_bytes,
         busiest_guests: busiest_guests(inventory, name).into_iter().map(to_guest_usage).collect(),
-        running_tasks: detail.tasks.clone(),
+        running_tasks: detail.running_tasks.clone(),
         recently_started_tasks: detail.recent_tasks.clone(),
         defib_location_on_host: detail.defib_location.clone(),
         vm_permissions: VmPermissions::Full,

@@ -1,4 +1,4 @@
-//! Polls all guests and hosts of a Proxmox cluster at once, in one round.
+//! Fetches the inventory of a Proxmox cluster: all of its guests and hosts at once.
 //!
 //! Each host broadcasts its metrics every 10 s, without a timestamp. When a host stops sending, the others repeat its
 //! old metrics for five minutes. So a value counts only while the reported uptime of its host or VM increases.
@@ -14,9 +14,9 @@ use defib_transport::ProbeError;
 use super::ProxmoxDriver;
 use super::api::{ProxmoxClusterStatus, ProxmoxGuest, ProxmoxGuestKind, ProxmoxHost, ProxmoxResources};
 
-/// How long a round is cached for scheduled probes: slightly less than the interval between two probes of a kind.
+/// How long the inventory is cached for scheduled probes: slightly less than their interval.
 const INVENTORY_CACHE_TTL: Duration = Duration::from_secs(9);
-/// How long a round is cached with `bypass_cache`, so that concurrent callers for several nodes share it.
+/// How long the inventory is cached with `bypass_cache`, so that concurrent callers for several nodes share it.
 const BYPASS_CACHE_INVENTORY_TTL: Duration = Duration::from_secs(1);
 /// Metrics are stale if the uptime has not increased for this long: slightly more than three times the hosts' reporting
 /// interval.
@@ -25,7 +25,7 @@ const METRICS_STALE_AFTER: Duration = Duration::from_secs(35);
 /// Above this CPU utilization, a host's guests may have to wait. Equal to the threshold of the `host-busy` finding.
 const BUSY_CPU_THRESHOLD: f64 = 0.8;
 
-/// The last round, or why it failed.
+/// The last inventory, or the error from fetching it.
 #[derive(Debug)]
 pub(super) struct CachedProxmoxInventory {
     requested_at: StallExcludingInstant,
@@ -33,7 +33,7 @@ pub(super) struct CachedProxmoxInventory {
     result: Result<Arc<ProxmoxClusterInventory>, ProbeError>,
 }
 
-/// The state of a Proxmox cluster's guests and hosts in one round.
+/// The state of a Proxmox cluster's guests and hosts at one point in time.
 #[derive(Debug)]
 pub(super) struct ProxmoxClusterInventory {
     requested_at: StallExcludingInstant,
@@ -44,7 +44,7 @@ pub(super) struct ProxmoxClusterInventory {
 }
 
 impl ProxmoxDriver {
-    /// Returns the last round if it is recent enough, and otherwise fetches a new one.
+    /// Returns the last inventory if it is recent enough, and otherwise fetches a new one.
     pub(super) async fn current_inventory(
         &self,
         bypass_cache: bool,
@@ -54,7 +54,7 @@ impl ProxmoxDriver {
         let timed_out = |_| ProbeError::from(ProbeFailure::Timeout(TimeoutStage::Response));
         let mut last = timeout_at(deadline, self.last_inventory.lock()).await.map_err(timed_out)?;
         let ttl = if bypass_cache { BYPASS_CACHE_INVENTORY_TTL } else { INVENTORY_CACHE_TTL };
-        // A caller that waited during a failed round gets the same failure, because another attempt would fail as well.
+        // A caller that waited during a failed fetch gets the same failure, because another attempt would fail as well.
         let is_fresh = |last: &CachedProxmoxInventory| match last.result {
             Ok(_) => {
                 !last.requested_at.saturating_duration_since(called_at).is_zero() || last.requested_at.elapsed() <= ttl
@@ -66,17 +66,23 @@ impl ProxmoxDriver {
         {
             return last.result.clone();
         }
-        let previous = last.as_ref().and_then(|last| last.result.as_ref().ok()).map(|round| round.uptimes.clone());
+        let previous_uptimes =
+            last.as_ref().and_then(|last| last.result.as_ref().ok()).map(|inventory| inventory.uptimes.clone());
         let requested_at = StallExcludingInstant::now();
-        let (resources, cluster) =
+        let (resources, cluster_status) =
             tokio::join!(self.client.cluster_resources(deadline), self.client.cluster_status(deadline));
         let result = resources.and_then(|resources| {
-            let cluster = match cluster {
-                // A token without the right to see the cluster still sees its machines.
+            let cluster_status = match cluster_status {
+                // A token that may not read the cluster status can still list the guests.
                 Err(ProbeError::ServerStateUnknown(_)) => ProxmoxClusterStatus::default(),
-                cluster => cluster?,
+                cluster_status => cluster_status?,
             };
-            Ok(Arc::new(ProxmoxClusterInventory::new(resources, cluster, requested_at, &previous.unwrap_or_default())))
+            Ok(Arc::new(ProxmoxClusterInventory::new(
+                resources,
+                cluster_status,
+                requested_at,
+                &previous_uptimes.unwrap_or_default(),
+            )))
         });
         *last = Some(CachedProxmoxInventory {
             requested_at,
@@ -88,25 +94,24 @@ impl ProxmoxDriver {
 }
 
 impl ProxmoxClusterInventory {
-    /// `previous` holds the uptimes of the previous round.
     pub(super) fn new(
         resources: ProxmoxResources,
-        cluster: ProxmoxClusterStatus,
+        cluster_status: ProxmoxClusterStatus,
         requested_at: StallExcludingInstant,
-        previous: &BTreeMap<String, (Duration, StallExcludingInstant)>,
+        previous_uptimes: &BTreeMap<String, (Duration, StallExcludingInstant)>,
     ) -> ProxmoxClusterInventory {
         let hosts = resources.hosts.iter().map(|host| (host_key(&host.name), host.uptime));
         let guests = resources.guests.iter().map(|guest| (guest.id.to_string(), guest.uptime));
         let uptime_entry = |(key, uptime): (String, Option<Duration>)| {
             let uptime = uptime?;
-            let since = match previous.get(&key) {
+            let since = match previous_uptimes.get(&key) {
                 Some((reported, since)) if *reported == uptime => *since,
                 _ => requested_at,
             };
             Some((key, (uptime, since)))
         };
         let uptimes = hosts.chain(guests).filter_map(uptime_entry).collect();
-        ProxmoxClusterInventory { requested_at, resources, cluster_status: cluster, uptimes }
+        ProxmoxClusterInventory { requested_at, resources, cluster_status, uptimes }
     }
 
     fn is_stale(&self, key: &str) -> bool {

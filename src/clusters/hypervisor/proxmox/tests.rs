@@ -17,14 +17,16 @@ use super::*;
 use crate::hypervisor::run_hypervisor_probe;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
+const BYPASS_CACHE: bool = true;
+const USE_CACHE: bool = false;
 
 /// Returns all guests and hosts of the sample, with `overrides` applied to the node's VM.
 fn sample_resources(overrides: &Value) -> Value {
     let [mut guests, hosts] = ["vm", "node"].map(|kind| {
         load_sample_response(&format!("9/cluster_resources_{kind}.json"))["data"].as_array().unwrap().clone()
     });
-    let machine = guests[0].as_object_mut().unwrap();
-    machine.extend(overrides.as_object().unwrap().clone());
+    let vm = guests[0].as_object_mut().unwrap();
+    vm.extend(overrides.as_object().unwrap().clone());
     guests.into_iter().chain(hosts).collect()
 }
 
@@ -82,40 +84,40 @@ async fn stub_with_permissions(
     ProxmoxStub::new(respond).await
 }
 
-fn vm_handle(pve: &ProxmoxStub, vm_id: Option<u64>, uuid: Option<&str>) -> ProxmoxVmHandle {
-    let datacenter = Arc::new(ProxmoxDriver::new("rack1".to_owned(), pve.client()));
-    let node = NodeVmSearchCriteria {
+fn vm_handle(stub: &ProxmoxStub, vm_id: Option<u64>, uuid: Option<&str>) -> ProxmoxVmHandle {
+    let driver = Arc::new(ProxmoxDriver::new("rack1".to_owned(), stub.client()));
+    let vm_search_criteria = NodeVmSearchCriteria {
         cluster: "prod".to_owned(),
         node_name: "cp1".to_owned(),
         vm_id,
         talos_client: None,
         etcd_clients: Vec::new(),
     };
-    let guest = ProxmoxVmHandle { driver: datacenter, vm_search_criteria: node, cache: Mutex::default() };
-    guest.lock_cache().last_known_node_uuid = uuid.map(|uuid| (StallExcludingInstant::now(), uuid.to_owned()));
-    guest
+    let handle = ProxmoxVmHandle { driver, vm_search_criteria, cache: Mutex::default() };
+    handle.lock_cache().last_known_node_uuid = uuid.map(|uuid| (StallExcludingInstant::now(), uuid.to_owned()));
+    handle
 }
 
 /// The node's UUID, as its Talos reported it earlier.
 const NODE_UUID: Option<&str> = Some("00000000-0000-4000-8000-000000000101");
 
-async fn probe_vm(guest: &ProxmoxVmHandle, bypass_cache: bool) -> Result<VirtualMachine, String> {
-    match run_hypervisor_probe(guest, ProbeKind::HypervisorVm, bypass_cache, TIMEOUT).await {
-        ProbeOutcome::Healthy(ProbeData::HypervisorVm(machine)) => Ok(*machine),
+async fn probe_vm(handle: &ProxmoxVmHandle, bypass_cache: bool) -> Result<VirtualMachine, String> {
+    match run_hypervisor_probe(handle, ProbeKind::HypervisorVm, bypass_cache, TIMEOUT).await {
+        ProbeOutcome::Healthy(ProbeData::HypervisorVm(vm)) => Ok(*vm),
         ProbeOutcome::Unknown(reason) => Err(reason.to_string()),
         unexpected => panic!("{unexpected:?}"),
     }
 }
 
-fn vm_status_request_count(pve: &ProxmoxStub) -> usize {
-    pve.received_requests().iter().filter(|request| request.ends_with("status/current")).count()
+fn vm_status_request_count(stub: &ProxmoxStub) -> usize {
+    stub.received_requests().iter().filter(|request| request.ends_with("status/current")).count()
 }
 
 #[tokio::test]
 async fn queries_vm_in_detail_only_first_and_when_bypassing_cache() {
-    let pve = start_stub(json!({"status": "running", "cpu": 0.4})).await;
-    let guest = vm_handle(&pve, None, NODE_UUID);
-    let detailed = probe_vm(&guest, false).await.unwrap();
+    let stub = start_stub(json!({"status": "running", "cpu": 0.4})).await;
+    let handle = vm_handle(&stub, None, NODE_UUID);
+    let detailed = probe_vm(&handle, USE_CACHE).await.unwrap();
     assert_eq!((detailed.id, detailed.host.as_str(), &detailed.state), (101, "pve1", &VmState::Running));
     assert_eq!(detailed.uuid.as_deref(), NODE_UUID);
     assert_eq!(
@@ -123,27 +125,31 @@ async fn queries_vm_in_detail_only_first_and_when_bypassing_cache() {
         (Some(true), Some(100), Some(100))
     );
     assert_eq!((detailed.max_neighbour_cpu_units, detailed.pressure_cpu_percent), (Some(100), Some(71.2)));
-    assert_eq!((vm_status_request_count(&pve), detailed.cpu_percent), (1, Some(48.0)), "the first look is a close one");
-    let from_inventory = probe_vm(&guest, false).await.unwrap();
-    assert_eq!((vm_status_request_count(&pve), from_inventory.cpu_percent), (1, Some(40.0)), "the round tells");
-    assert_eq!(probe_vm(&guest, true).await.unwrap(), detailed);
-    assert_eq!(vm_status_request_count(&pve), 2);
+    assert_eq!((vm_status_request_count(&stub), detailed.cpu_percent), (1, Some(48.0)), "the first probe is detailed");
+    let from_inventory = probe_vm(&handle, USE_CACHE).await.unwrap();
     assert_eq!(
-        pve.received_requests().iter().filter(|request| request.contains("qemu/102/config")).count(),
+        (vm_status_request_count(&stub), from_inventory.cpu_percent),
+        (1, Some(40.0)),
+        "served from the inventory"
+    );
+    assert_eq!(probe_vm(&handle, BYPASS_CACHE).await.unwrap(), detailed);
+    assert_eq!(vm_status_request_count(&stub), 2);
+    assert_eq!(
+        stub.received_requests().iter().filter(|request| request.contains("qemu/102/config")).count(),
         1,
         "{:?}",
-        pve.received_requests()
+        stub.received_requests()
     );
 }
 
 #[tokio::test]
 async fn queries_paused_or_locked_vm_in_detail_every_time() {
     for overrides in [json!({"status": "paused"}), json!({"status": "running", "lock": "backup"})] {
-        let pve = start_stub(overrides).await;
-        let guest = vm_handle(&pve, Some(101), None);
+        let stub = start_stub(overrides).await;
+        let handle = vm_handle(&stub, Some(101), None);
         for expected in 1..3 {
-            probe_vm(&guest, false).await.unwrap();
-            assert_eq!(vm_status_request_count(&pve), expected);
+            probe_vm(&handle, USE_CACHE).await.unwrap();
+            assert_eq!(vm_status_request_count(&stub), expected);
         }
     }
 }
@@ -152,16 +158,16 @@ async fn queries_paused_or_locked_vm_in_detail_every_time() {
 #[tokio::test]
 async fn stale_guest_list_does_not_hide_paused_vm() {
     let members = load_sample_response("9/cluster_status.json")["data"].clone();
-    let pve = stub_with_qemu_state(sample_resources(&json!({"status": "running"})), members, "paused").await;
-    let guest = vm_handle(&pve, None, NODE_UUID);
+    let stub = stub_with_qemu_state(sample_resources(&json!({"status": "running"})), members, "paused").await;
+    let handle = vm_handle(&stub, None, NODE_UUID);
     for bypass_cache in [true, false, false] {
-        assert_eq!(probe_vm(&guest, bypass_cache).await.unwrap().state, VmState::Paused);
+        assert_eq!(probe_vm(&handle, bypass_cache).await.unwrap().state, VmState::Paused);
     }
 }
 
 #[tokio::test]
 async fn ambiguous_vm_identity_is_unknown() {
-    let pve = start_stub(json!({"status": "running"})).await;
+    let stub = start_stub(json!({"status": "running"})).await;
     let cases = [
         (None, None, "cannot identify cp1's VM because neither Talos nor etcd"),
         (None, Some("00000000-0000-4000-8000-000000000999"), "have the same UUID. Set `vm` for cp1"),
@@ -174,7 +180,7 @@ async fn ambiguous_vm_identity_is_unknown() {
         (Some(999), NODE_UUID, "rack1 has no VM 999"),
     ];
     for (vm_id, uuid, expected) in cases {
-        let reason = probe_vm(&vm_handle(&pve, vm_id, uuid), true).await.unwrap_err();
+        let reason = probe_vm(&vm_handle(&stub, vm_id, uuid), BYPASS_CACHE).await.unwrap_err();
         assert!(reason.contains(expected), "{reason}");
     }
 }
@@ -186,32 +192,26 @@ async fn vm_is_unlisted_only_if_token_sees_every_vm() {
     for (permissions, state) in [(sees_all, Some(VmState::NoLongerListed)), (sees_one, None)] {
         let members = load_sample_response("9/cluster_status.json")["data"].clone();
         let others = sample_resources(&json!({})).as_array().unwrap()[1..].into();
-        let pve = stub_with_permissions(others, members, "running", permissions).await;
-        let guest = vm_handle(&pve, Some(101), None);
-        assert!(probe_vm(&guest, true).await.is_err(), "a machine that defib never saw is not gone");
-        guest.lock_cache().last_detailed_status =
+        let stub = stub_with_permissions(others, members, "running", permissions).await;
+        let handle = vm_handle(&stub, Some(101), None);
+        assert!(probe_vm(&handle, BYPASS_CACHE).await.is_err(), "a VM that was never seen is unknown, not unlisted");
+        handle.lock_cache().last_detailed_status =
             Some((StallExcludingInstant::now(), VirtualMachine { id: 101, ..VirtualMachine::default() }));
-        assert_eq!(probe_vm(&guest, true).await.ok().map(|machine| machine.state), state);
+        assert_eq!(probe_vm(&handle, BYPASS_CACHE).await.ok().map(|vm| vm.state), state);
     }
 }
 
 #[tokio::test]
 async fn reports_host_capacity_and_busiest_guests() {
-    let pve = start_stub(json!({"status": "running", "cpu": 0.5})).await;
+    let stub = start_stub(json!({"status": "running", "cpu": 0.5})).await;
     let outcome =
-        run_hypervisor_probe(&vm_handle(&pve, Some(101), None), ProbeKind::HypervisorHost, true, TIMEOUT).await;
+        run_hypervisor_probe(&vm_handle(&stub, Some(101), None), ProbeKind::HypervisorHost, BYPASS_CACHE, TIMEOUT)
+            .await;
     let ProbeOutcome::Healthy(ProbeData::HypervisorHost(host)) = outcome else { panic!("{outcome:?}") };
-    let HypervisorHost {
-        name,
-        cpu_percent,
-        cpu_thread_count: cpus,
-        memory_allocated_bytes: memory_promised_bytes,
-        busiest_guests: guests,
-        ..
-    } = *host;
-    assert_eq!((name.as_str(), cpu_percent, cpus), ("pve1", Some(37.0), Some(16)));
-    assert_eq!((guests[0].id, guests[0].cpus_used), (101, 2.0));
-    assert_eq!(memory_promised_bytes, None, "Proxmox knows nothing of two guests, so there is no sum");
+    let HypervisorHost { name, cpu_percent, cpu_thread_count, memory_allocated_bytes, busiest_guests, .. } = *host;
+    assert_eq!((name.as_str(), cpu_percent, cpu_thread_count), ("pve1", Some(37.0), Some(16)));
+    assert_eq!((busiest_guests[0].id, busiest_guests[0].cpus_used), (101, 2.0));
+    assert_eq!(memory_allocated_bytes, None, "two guests have no metrics, so the sum is unknown");
 }
 
 #[tokio::test]
@@ -247,8 +247,8 @@ async fn allocated_memory_counts_running_guests_and_needs_full_visibility() {
             VmPermissions::TokenRejected("missing privilege VM.PowerMgmt on /vms/101".to_owned()),
         ),
     ] {
-        let pve = stub_with_permissions(resources.clone(), json!([]), "running", permissions).await;
-        let host = probe_host(&pve, DefibMachineIdentity::default()).await;
+        let stub = stub_with_permissions(resources.clone(), json!([]), "running", permissions).await;
+        let host = probe_host(&stub, DefibMachineIdentity::default()).await;
         assert_eq!((host.memory_allocated_bytes, host.vm_permissions), (allocated, vm_permissions));
     }
 }
@@ -267,10 +267,10 @@ fn parses_every_qemu_state() {
     assert_eq!(super::vm_probe::parse_vm_state("new-in-qemu-99"), VmState::Unknown("new-in-qemu-99".to_owned()));
 }
 
-async fn probe_host(pve: &ProxmoxStub, local: DefibMachineIdentity) -> HypervisorHost {
-    let guest = vm_handle(pve, Some(101), None);
-    guest.driver.defib_machine.set(local).unwrap();
-    match run_hypervisor_probe(&guest, ProbeKind::HypervisorHost, true, TIMEOUT).await {
+async fn probe_host(stub: &ProxmoxStub, defib_machine: DefibMachineIdentity) -> HypervisorHost {
+    let handle = vm_handle(stub, Some(101), None);
+    handle.driver.defib_machine.set(defib_machine).unwrap();
+    match run_hypervisor_probe(&handle, ProbeKind::HypervisorHost, BYPASS_CACHE, TIMEOUT).await {
         ProbeOutcome::Healthy(ProbeData::HypervisorHost(host)) => *host,
         unexpected => panic!("{unexpected:?}"),
     }
@@ -278,18 +278,18 @@ async fn probe_host(pve: &ProxmoxStub, local: DefibMachineIdentity) -> Hyperviso
 
 #[tokio::test]
 async fn busy_host_reports_cpu_pressure_and_background_tasks() {
-    let task = |kind: &str, guest| HostTask { kind: kind.to_owned(), guest_id: guest };
+    let task = |kind: &str, guest_id| HostTask { kind: kind.to_owned(), guest_id };
     let tasks = vec![task(HostTask::REPLICATION_KIND, Some(101)), task(HostTask::SCRUB_KIND, None)];
     for (cpu, queries, pressure, tasks) in [(0.37, 0, None, vec![]), (0.95, 1, Some(71.2), tasks)] {
         let mut resources = sample_resources(&json!({"status": "running", "cpu": 0.5}));
         let hosts = resources.as_array_mut().unwrap().iter_mut().filter(|row| row["type"] == "node");
         hosts.for_each(|host| host["cpu"] = cpu.into());
-        let pve = stub_with_resources(resources, json!([])).await;
-        let host = probe_host(&pve, DefibMachineIdentity::default()).await;
+        let stub = stub_with_resources(resources, json!([])).await;
+        let host = probe_host(&stub, DefibMachineIdentity::default()).await;
         assert_eq!(host.scrubbing_pool.is_some(), queries == 1);
         assert!(!host.other_online_hosts.contains(&host.name), "{:?}", host.other_online_hosts);
         assert_eq!(
-            (vm_status_request_count(&pve), host.busiest_guests[0].pressure_cpu_percent, host.running_tasks),
+            (vm_status_request_count(&stub), host.busiest_guests[0].pressure_cpu_percent, host.running_tasks),
             (queries, pressure, tasks)
         );
     }
@@ -302,18 +302,26 @@ async fn dials_offline_host_at_its_own_address() {
     rows.for_each(|host| host["status"] = "offline".into());
     let member = |address: Value| json!([{"type": "node", "name": "pve1", "online": 0, "ip": address}]);
     let without_address = stub_with_resources(resources.clone(), member(Value::Null)).await;
-    let outcome =
-        run_hypervisor_probe(&vm_handle(&without_address, Some(101), None), ProbeKind::HypervisorHost, true, TIMEOUT)
-            .await;
+    let outcome = run_hypervisor_probe(
+        &vm_handle(&without_address, Some(101), None),
+        ProbeKind::HypervisorHost,
+        BYPASS_CACHE,
+        TIMEOUT,
+    )
+    .await;
     assert!(
         matches!(&outcome, ProbeOutcome::Unknown(reason) if reason.to_string().contains("host pve1 is unreachable")),
         "{outcome:?}"
     );
     // No Proxmox runs on this machine, and its kernel refuses the connection. So the host is up.
     let with_address = stub_with_resources(resources, member("127.0.0.1".into())).await;
-    let outcome =
-        run_hypervisor_probe(&vm_handle(&with_address, Some(101), None), ProbeKind::HypervisorHost, true, TIMEOUT)
-            .await;
+    let outcome = run_hypervisor_probe(
+        &vm_handle(&with_address, Some(101), None),
+        ProbeKind::HypervisorHost,
+        BYPASS_CACHE,
+        TIMEOUT,
+    )
+    .await;
     assert_eq!(outcome, ProbeOutcome::Unhealthy(defib_engine::observation::ProbeFailure::ConnectionRefused));
 }
 
@@ -335,13 +343,13 @@ async fn a_machine_is_found_on_a_host_that_was_renamed() {
             _ => error_response("9/error_500_gone_from_host.json"),
         })
     };
-    let pve = ProxmoxStub::new(respond).await;
-    let guest = vm_handle(&pve, Some(101), None);
-    assert_eq!(probe_vm(&guest, true).await.unwrap().host, "pve1");
+    let stub = ProxmoxStub::new(respond).await;
+    let handle = vm_handle(&stub, Some(101), None);
+    assert_eq!(probe_vm(&handle, BYPASS_CACHE).await.unwrap().host, "pve1");
     renamed.store(true, std::sync::atomic::Ordering::Relaxed);
-    let host = async || probe_vm(&guest, true).await.map(|machine| machine.host);
+    let host = async || probe_vm(&handle, BYPASS_CACHE).await.map(|vm| vm.host);
     let deadline = StallExcludingInstant::now() + TIMEOUT;
-    // A round is cached briefly.
+    // The inventory is cached briefly.
     while host().await != Ok("rack-a".to_owned()) {
         assert!(StallExcludingInstant::now() < deadline, "{:?}", host().await);
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -350,7 +358,8 @@ async fn a_machine_is_found_on_a_host_that_was_renamed() {
 
 #[tokio::test]
 async fn detects_where_defib_runs() {
-    let container = json!({"type": "lxc", "vmid": 301, "node": "pve1", "name": "tools.example", "status": "running", "template": 0});
+    let container = json!({"type": "lxc", "vmid": 301, "node": "pve1", "name": "tools.example",
+        "status": "running", "template": 0});
     let identity = |name: &str, uuid: Option<&str>, mac: &str| DefibMachineIdentity {
         hostname: Some(name.to_owned()),
         uuid: uuid.map(str::to_owned),
@@ -359,7 +368,7 @@ async fn detects_where_defib_runs() {
     let other_mac = "02:00:00:00:09:09";
     let vm = DefibLocation::Vm { id: 101, name: "cp1".to_owned() };
     let in_container = DefibLocation::Container { id: 301, name: "tools.example".to_owned() };
-    for (local, address, expected) in [
+    for (defib_machine, address, expected) in [
         (identity("x", None, "02:00:00:00:01:01"), "192.0.2.11", Some(vm.clone())),
         (identity("x", NODE_UUID, other_mac), "192.0.2.11", Some(vm)),
         (identity("tools", None, "02:00:00:00:03:01"), "192.0.2.11", Some(in_container)),
@@ -369,12 +378,13 @@ async fn detects_where_defib_runs() {
     ] {
         let mut resources = sample_resources(&json!({"status": "running", "cpu": 0.5}));
         resources.as_array_mut().unwrap().push(container.clone());
-        let pve =
+        let stub =
             stub_with_resources(resources, json!([{"type": "node", "name": "pve1", "online": 1, "ip": address}])).await;
-        let hostname = local.hostname.clone();
-        assert_eq!(probe_host(&pve, local).await.defib_location_on_host, expected, "{hostname:?} {address}");
-        let request = pve.received_requests().iter().filter(|request| request.contains("lxc/301/config")).count();
-        assert_eq!(request, usize::from(hostname.as_deref() == Some("tools")), "no other container is read");
+        let hostname = defib_machine.hostname.clone();
+        assert_eq!(probe_host(&stub, defib_machine).await.defib_location_on_host, expected, "{hostname:?} {address}");
+        let request_count =
+            stub.received_requests().iter().filter(|request| request.contains("lxc/301/config")).count();
+        assert_eq!(request_count, usize::from(hostname.as_deref() == Some("tools")), "no other container is read");
     }
 }
 

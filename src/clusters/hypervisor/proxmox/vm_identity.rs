@@ -22,7 +22,7 @@ use super::{DETAILED_QUERY_CACHE_TTL, ProxmoxDriver, ProxmoxVmHandle, unknown_st
 /// other requests.
 const UUID_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// An operator may change a CPU weight at any time, so each round rereads one configuration that is at least this old.
+/// An operator may change a CPU weight at any time, so each call rereads one configuration that is at least this old.
 const CONFIG_REFRESH_AFTER: Duration = Duration::from_secs(10 * 60);
 
 /// The parts of a VM's configuration that defib uses.
@@ -40,10 +40,10 @@ pub(super) struct VmIdentity {
 pub(super) type VmIdentitiesById = BTreeMap<u64, VmIdentity>;
 
 impl VmIdentity {
-    fn from_config(config: &ProxmoxVmConfig, own_vm: &DefibMachineIdentity) -> VmIdentity {
+    fn from_config(config: &ProxmoxVmConfig, defib_machine: &DefibMachineIdentity) -> VmIdentity {
         let uuid = config.firmware_uuid.clone();
         let cpu_units = config.cpu_units;
-        let runs_defib = own_vm.matches_guest_config(config);
+        let runs_defib = defib_machine.matches_guest_config(config);
         VmIdentity { read_at: StallExcludingInstant::now(), uuid, cpu_units, runs_defib }
     }
 }
@@ -57,9 +57,9 @@ impl ProxmoxDriver {
     ) -> Result<VmIdentitiesById, ProbeError> {
         let timed_out = |_| ProbeError::from(ProbeFailure::Timeout(TimeoutStage::Response));
         let mut identities = timeout_at(deadline, self.vm_identities.lock()).await.map_err(timed_out)?;
-        let own_vm = self.defib_machine.get_or_init(DefibMachineIdentity::detect);
+        let defib_machine = self.defib_machine.get_or_init(DefibMachineIdentity::detect);
         let is_relevant = |guest: &&ProxmoxGuest| {
-            guest.kind == ProxmoxGuestKind::Vm && !guest.is_template || own_vm.may_be_defib_container(guest)
+            guest.kind == ProxmoxGuestKind::Vm && !guest.is_template || defib_machine.may_be_defib_container(guest)
         };
         let guests: Vec<&ProxmoxGuest> = inventory.resources.guests.iter().filter(is_relevant).collect();
         identities.retain(|id, _| guests.iter().any(|guest| guest.id == *id));
@@ -81,7 +81,7 @@ impl ProxmoxDriver {
             };
             match config {
                 Ok(Some(config)) => {
-                    identities.insert(id, VmIdentity::from_config(&config, own_vm));
+                    identities.insert(id, VmIdentity::from_config(&config, defib_machine));
                 }
                 // The VM is migrating.
                 Ok(None) => {}
@@ -150,7 +150,7 @@ impl ProxmoxVmHandle {
             .map(|(id, _)| *id)
             .collect();
         let node = &self.vm_search_criteria.node_name;
-        let unread = inventory.vms().filter(|machine| !identities.contains_key(&machine.id)).count();
+        let unread_count = inventory.vms().filter(|vm| !identities.contains_key(&vm.id)).count();
         match found.as_slice() {
             [_, _, ..] => {
                 let found: Vec<String> = found.iter().map(ToString::to_string).collect();
@@ -158,16 +158,16 @@ impl ProxmoxVmHandle {
                 Err(unknown_state_error(format!("VMs {found} have the same UUID. Set `vm` for {node} in defib.yaml")))
             }
             // A stopped VM may be a clone of a VM whose configuration has not been read yet.
-            [id] if unread == 0
-                || inventory.find_vm(*id).is_some_and(|machine| machine.state == "running")
+            [id] if unread_count == 0
+                || inventory.find_vm(*id).is_some_and(|vm| vm.state == "running")
                 || self.lock_cache().matched_uuid_and_vm_id.as_ref() == Some(&(uuid.to_owned(), *id)) =>
             {
                 self.lock_cache().matched_uuid_and_vm_id = Some((uuid.to_owned(), *id));
                 Ok(*id)
             }
-            _ if unread > 0 => Err(unknown_state_error(format!(
-                "cannot identify {node}'s VM until all VM configurations are read ({unread} remaining). Set `vm` for \
-                 {node} in defib.yaml"
+            _ if unread_count > 0 => Err(unknown_state_error(format!(
+                "cannot identify {node}'s VM until all VM configurations are read ({unread_count} remaining). Set \
+                 `vm` for {node} in defib.yaml"
             ))),
             _ => Err(self.not_found_error(&format!("no VM with {node}'s UUID ({uuid})"), deadline).await),
         }
@@ -200,11 +200,11 @@ impl ProxmoxVmHandle {
             return Some(uuid.clone());
         }
         let timeout = (deadline.saturating_duration_since(StallExcludingInstant::now()) / 4).min(UUID_TIMEOUT);
-        let talos = match &self.vm_search_criteria.talos_client {
+        let uuid_from_talos = match &self.vm_search_criteria.talos_client {
             Some(talos) => talos.system_uuid(timeout).await.ok(),
             None => None,
         };
-        let current = match talos {
+        let current = match uuid_from_talos {
             Some(uuid) => Some(uuid),
             None => self.uuid_from_etcd(timeout).await,
         };

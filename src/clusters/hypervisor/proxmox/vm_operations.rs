@@ -1,16 +1,17 @@
 //! Starts, resumes or resets a node's VM, or raises its CPU weight.
 //!
-//! The permission names one VM on one host. A VM that has moved since, or whose state no longer fits the step, is not
+//! The request names one VM on one host. A VM that has moved since, or whose state no longer fits the step, is not
 //! changed. Verification checks separately whether the node comes back.
 
 use std::time::{Duration, Instant};
 
-use defib_engine::action::{CONTROL_PLANE_CPU_WEIGHT, VmLocation, VmOperation};
+use defib_engine::action::{CONTROL_PLANE_CPU_WEIGHT, VmOperation};
 use defib_engine::interface::record::StepOutcome;
-use defib_system::stall_free_time;
+use defib_system::stall_free_time::StallExcludingInstant;
 use defib_transport::ProbeError;
 
 use super::api::{ProxmoxClient, ProxmoxVmStatus, VmCommand, VmCommandError, VmCommandStatus, VmRef};
+use crate::hypervisor::VmOperationRequest;
 
 /// QEMU's state name for a running VM.
 const RUNNING: &str = "running";
@@ -23,12 +24,8 @@ fn error_outcome(error: VmCommandError) -> StepOutcome {
     }
 }
 
-pub(super) async fn perform_vm_operation(
-    client: &ProxmoxClient,
-    (operation, location): (VmOperation, &VmLocation),
-    send_before: Instant,
-    timeout: Duration,
-) -> StepOutcome {
+pub(super) async fn perform_vm_operation(client: &ProxmoxClient, request: VmOperationRequest<'_>) -> StepOutcome {
+    let VmOperationRequest { operation, location, send_before, timeout } = request;
     let target =
         VmCommandTarget { client, vm: VmRef { host: &location.host, id: location.vm_id }, send_before, timeout };
     let result = match operation {
@@ -79,9 +76,7 @@ impl VmCommandTarget<'_> {
     }
 
     async fn status(&self) -> Result<ProxmoxVmStatus, StepOutcome> {
-        self.require_present(
-            self.client.vm_status(self.vm, stall_free_time::StallExcludingInstant::now() + self.timeout).await,
-        )
+        self.require_present(self.client.vm_status(self.vm, StallExcludingInstant::now() + self.timeout).await)
     }
 
     /// Resets only a running VM, because a paused one would stay paused afterwards.
@@ -105,7 +100,7 @@ impl VmCommandTarget<'_> {
 
     /// Raises the VM's CPU weight. The result includes the old value and the command that restores it.
     async fn raise_cpu_weight(&self) -> Result<String, StepOutcome> {
-        let config = self.client.vm_config(self.vm, stall_free_time::StallExcludingInstant::now() + self.timeout).await;
+        let config = self.client.vm_config(self.vm, StallExcludingInstant::now() + self.timeout).await;
         let id = self.vm.id;
         let config = self.require_present(config)?;
         if config.cpu_units.is_some_and(|units| units >= CONTROL_PLANE_CPU_WEIGHT) {
@@ -130,11 +125,20 @@ impl VmCommandTarget<'_> {
 mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
+    use defib_engine::action::VmLocation;
+
     use super::*;
     use crate::hypervisor::proxmox::api::tests::{ProxmoxStub, error_response, load_sample_response, ok_response};
 
     const TIMEOUT: Duration = Duration::from_secs(30);
     const UPID: &str = "UPID:pve1:000046C5:0002BBA8:6B0EEAB9:qmreset:101:defib@pve!act:";
+
+    async fn perform_on_vm_101(stub: &ProxmoxStub, operation: VmOperation) -> StepOutcome {
+        let location = &VmLocation { host: "pve1".to_owned(), vm_id: 101 };
+        let request =
+            VmOperationRequest { operation, location, send_before: Instant::now() + TIMEOUT, timeout: TIMEOUT };
+        perform_vm_operation(&stub.client(), request).await
+    }
 
     #[tokio::test]
     async fn reports_vm_left_paused_after_reset() {
@@ -156,34 +160,29 @@ mod tests {
                 _ => ok_response(&format!(r#"{{"upid":"{UPID}","status":"stopped","exitstatus":"OK"}}"#)),
             })
         };
-        let pve = ProxmoxStub::new(respond).await;
-        let location = VmLocation { host: "pve1".to_owned(), vm_id: 101 };
-        let outcome =
-            perform_vm_operation(&pve.client(), (VmOperation::Reset, &location), Instant::now() + TIMEOUT, TIMEOUT)
-                .await;
+        let stub = ProxmoxStub::new(respond).await;
+        let outcome = perform_on_vm_101(&stub, VmOperation::Reset).await;
         let expected = "reset, but the VM is not running (prelaunch); resume it with `qm resume 101`";
         assert_eq!(outcome, StepOutcome::Done(expected.to_owned()));
     }
 
     #[tokio::test]
     async fn does_not_touch_vm_that_moved() {
-        let location = VmLocation { host: "pve1".to_owned(), vm_id: 101 };
         for operation in [VmOperation::Start, VmOperation::Resume, VmOperation::Reset, VmOperation::RaiseCpuWeight] {
             let gone = |request: &str| match request.contains("/tasks?") {
                 true => Some(ok_response("[]")),
                 false => Some(error_response("9/error_500_gone_from_host.json")),
             };
-            let pve = ProxmoxStub::new(gone).await;
-            let outcome =
-                perform_vm_operation(&pve.client(), (operation, &location), Instant::now() + TIMEOUT, TIMEOUT).await;
+            let stub = ProxmoxStub::new(gone).await;
+            let outcome = perform_on_vm_101(&stub, operation).await;
             assert!(
                 matches!(&outcome, StepOutcome::Failed(reason) if reason.contains("no longer on pve1")),
                 "{outcome:?}"
             );
             assert!(
-                pve.received_requests().iter().all(|request| request.starts_with("GET ")),
+                stub.received_requests().iter().all(|request| request.starts_with("GET ")),
                 "{:?}",
-                pve.received_requests()
+                stub.received_requests()
             );
         }
     }

@@ -70,9 +70,9 @@ impl ProxmoxVmHandle {
         Some(VirtualMachine { id, host, stopped_by, state: VmState::NoLongerListed, ..VirtualMachine::default() })
     }
 
-    /// Returns the state from the round, merged with the last detailed query, or `None` if a new detailed query is due.
-    /// On a busy host it is always due, because only a detailed query shows whether the VM waits for a CPU. The same
-    /// holds for a VM that was not running at the last detailed query, because the round's state may be older.
+    /// Returns the state from the inventory, merged with the last detailed query, or `None` if a new query is due.
+    /// A query is always due on a busy host, because only a detailed query shows whether the VM waits for a CPU. It is
+    /// also due if the VM was not running at the last query, because the inventory may be older than that query.
     fn vm_state_from_inventory(
         &self,
         inventory: &ProxmoxClusterInventory,
@@ -92,8 +92,9 @@ impl ProxmoxVmHandle {
         let is_unchanged = fetched_at.elapsed() < DETAILED_QUERY_CACHE_TTL
             && guest.host == detail.host
             && vm.active_operations().next().is_none();
-        let is_calm = !inventory.is_host_cpu_busy(&guest.host) && !inventory.has_stale_guest_metrics(guest);
-        if is_healthy && is_unchanged && is_calm { Some(vm) } else { None }
+        let is_inventory_sufficient =
+            !inventory.is_host_cpu_busy(&guest.host) && !inventory.has_stale_guest_metrics(guest);
+        if is_healthy && is_unchanged && is_inventory_sufficient { Some(vm) } else { None }
     }
 
     async fn detailed_state(
@@ -106,7 +107,7 @@ impl ProxmoxVmHandle {
         let Some(host) = host_in(inventory) else { return Err(self.no_host_error(id)) };
         let (detail, host) = match self.fetch_detail(id, &host, deadline).await? {
             Some(detail) => (detail, host),
-            // The VM has migrated since the round.
+            // The VM has migrated since the inventory was fetched.
             None => {
                 let inventory = self.driver.current_inventory(true, deadline).await?;
                 let host = host_in(&inventory).ok_or_else(|| self.no_host_error(id))?;
@@ -115,24 +116,25 @@ impl ProxmoxVmHandle {
             }
         };
         self.verify_uuid(id, &detail.config)?;
-        let unverified = detail.config.firmware_uuid.is_some() && self.lock_cache().last_known_node_uuid.is_none();
-        let uuid = if unverified { None } else { detail.config.firmware_uuid.clone() };
+        let is_identity_unverified =
+            detail.config.firmware_uuid.is_some() && self.lock_cache().last_known_node_uuid.is_none();
+        let uuid = if is_identity_unverified { None } else { detail.config.firmware_uuid.clone() };
         self.driver.update_vm_identity(id, &detail.config, deadline).await;
         let identities = self.driver.load_vm_identities(inventory, deadline).await.unwrap_or_default();
-        let mut machine = VirtualMachine {
-            is_identity_unverified: unverified,
+        let mut vm = VirtualMachine {
+            is_identity_unverified,
             uuid,
-            ..self.build_virtual_machine(inventory, (id, &host), detail, &identities)
+            ..self.build_virtual_machine(inventory, id, &host, detail, &identities)
         };
-        if machine.state.is_off() && !self.can_know_stop_cause(&machine, deadline).await {
-            machine.stopped_by = None;
+        if vm.state.is_off() && !self.can_know_stop_cause(&vm, deadline).await {
+            vm.stopped_by = None;
         }
         let mut cache = self.lock_cache();
-        if machine.state == VmState::Running {
+        if vm.state == VmState::Running {
             cache.last_running_host = Some(host);
         }
-        cache.last_detailed_status = Some((StallExcludingInstant::now(), machine.clone()));
-        Ok(machine)
+        cache.last_detailed_status = Some((StallExcludingInstant::now(), vm.clone()));
+        Ok(vm)
     }
 
     /// Checks that the VM still has the node's UUID, because Proxmox may reuse the ID for another VM.
@@ -149,14 +151,14 @@ impl ProxmoxVmHandle {
 
     /// Returns whether defib can know what stopped the VM, which requires that its token may see all tasks of the host.
     /// A missing task is conclusive only on the host where the VM last ran.
-    async fn can_know_stop_cause(&self, machine: &VirtualMachine, deadline: StallExcludingInstant) -> bool {
-        let ran_here = self.lock_cache().last_running_host.as_ref() == Some(&machine.host);
-        if machine.stopped_by == Some(VmStopInitiator::Guest) && !ran_here {
+    async fn can_know_stop_cause(&self, vm: &VirtualMachine, deadline: StallExcludingInstant) -> bool {
+        let ran_here = self.lock_cache().last_running_host.as_ref() == Some(&vm.host);
+        if vm.stopped_by == Some(VmStopInitiator::Guest) && !ran_here {
             return false;
         }
         let permissions = self.driver.client.token_permissions(deadline).await;
         permissions.is_ok_and(|(read_token_permissions, _)| {
-            read_token_permissions.has_privilege("Sys.Audit", &format!("/nodes/{}", machine.host))
+            read_token_permissions.has_privilege("Sys.Audit", &format!("/nodes/{}", vm.host))
         })
     }
 
@@ -193,7 +195,8 @@ impl ProxmoxVmHandle {
     fn build_virtual_machine(
         &self,
         inventory: &ProxmoxClusterInventory,
-        (id, host): (u64, &str),
+        id: u64,
+        host: &str,
         detail: VmDetail,
         identities: &VmIdentitiesById,
     ) -> VirtualMachine {
@@ -209,7 +212,7 @@ impl ProxmoxVmHandle {
         };
         let task = running_task(&vm_tasks, &|upid| !CONSOLE_TASKS.contains(&upid.task_type.as_str()));
         let is_host_wide = |upid: &Upid| upid.guest_id.is_none() && HOST_WIDE_TASKS.contains(&upid.task_type.as_str());
-        let stop_initiator = match &vm_tasks {
+        let stopped_by = match &vm_tasks {
             Some(vm_tasks) if state.is_off() => Some(find_stop_initiator(
                 vm_tasks,
                 host_tasks.as_deref().unwrap_or_default(),
@@ -217,7 +220,7 @@ impl ProxmoxVmHandle {
             )),
             _ => None,
         };
-        let memory_reclaimed_bytes = match (status.memory_total_bytes, status.balloon_actual_bytes) {
+        let balloon_reclaimed_bytes = match (status.memory_total_bytes, status.balloon_actual_bytes) {
             (Some(total), Some(left)) => Some(total.saturating_sub(left)),
             _ => None,
         };
@@ -225,7 +228,7 @@ impl ProxmoxVmHandle {
             id,
             host: host.to_owned(),
             qmp_responds: status.is_qemu_responding,
-            stopped_by: stop_initiator,
+            stopped_by,
             state,
             starts_with_host: config.starts_on_host_boot,
             config_lock: status.config_lock.or(config.config_lock),
@@ -239,7 +242,7 @@ impl ProxmoxVmHandle {
             cpu_percent: status.cpu_utilization.map(|cpu| cpu * 100.0),
             pressure_cpu_percent: status.pressure_cpu_percent,
             memory_bytes: status.memory_total_bytes,
-            balloon_reclaimed_bytes: memory_reclaimed_bytes,
+            balloon_reclaimed_bytes,
             balloon_min_bytes: config.balloon_min_bytes,
             is_identity_unverified: false,
             uuid: None,
@@ -255,9 +258,9 @@ impl ProxmoxVmHandle {
         default_units: u64,
         identities: &VmIdentitiesById,
     ) -> Option<u64> {
-        let nodes = self.driver.lock_cluster_by_vm_id();
+        let cluster_by_vm_id = self.driver.lock_cluster_by_vm_id();
         let others = inventory.vms().filter(|guest| guest.host == host && guest.state != "stopped");
-        let others = others.filter(|guest| nodes.get(&guest.id) != Some(&self.vm_search_criteria.cluster));
+        let others = others.filter(|guest| cluster_by_vm_id.get(&guest.id) != Some(&self.vm_search_criteria.cluster));
         // Excludes defib's own VM, because its recommended weight is larger.
         let others = others.filter(|guest| identities.get(&guest.id).is_none_or(|identity| !identity.runs_defib));
         let weights: Option<Vec<u64>> =

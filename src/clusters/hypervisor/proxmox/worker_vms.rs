@@ -1,4 +1,4 @@
-//! Finds the virtual machine of a worker. Its host and state come from the round that is fetched anyway.
+//! Finds the virtual machine of a worker. Its host and state come from the cached inventory.
 
 use defib_engine::observation::WorkerVm;
 use defib_system::stall_free_time::StallExcludingInstant;

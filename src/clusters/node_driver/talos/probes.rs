@@ -36,12 +36,12 @@ pub(super) async fn run_talos_probe(
     client: &TalosClient,
     kind: ProbeKind,
     bypass_cache: bool,
-    deadline: Duration,
+    timeout: Duration,
 ) -> ProbeOutcome {
     if bypass_cache {
         client.invalidate_caches();
     }
-    let result = fetch_probe_data(client, kind, deadline).await;
+    let result = fetch_probe_data(client, kind, timeout).await;
     // The machine may be rebooting.
     if result.is_err() && kind == ProbeKind::NodeServices {
         client.invalidate_caches();
@@ -49,26 +49,24 @@ pub(super) async fn run_talos_probe(
     result.map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
 }
 
-async fn fetch_probe_data(client: &TalosClient, kind: ProbeKind, deadline: Duration) -> Result<ProbeData, ProbeError> {
+async fn fetch_probe_data(client: &TalosClient, kind: ProbeKind, timeout: Duration) -> Result<ProbeData, ProbeError> {
     match kind {
-        ProbeKind::NodeContainers => client.kube_system_containers(deadline).await.map(ProbeData::NodeContainers),
-        ProbeKind::KubeletLog => fetch_kubelet_log(client, deadline).await.map(ProbeData::KubeletLog),
-        ProbeKind::KernelLog => fetch_kernel_log(client, deadline).await.map(ProbeData::KernelLog),
-        ProbeKind::EtcdStatus => client.etcd_status(deadline).await.map(ProbeData::EtcdStatus).map_err(to_etcd_error),
+        ProbeKind::NodeContainers => client.kube_system_containers(timeout).await.map(ProbeData::NodeContainers),
+        ProbeKind::KubeletLog => fetch_kubelet_log(client, timeout).await.map(ProbeData::KubeletLog),
+        ProbeKind::KernelLog => fetch_kernel_log(client, timeout).await.map(ProbeData::KernelLog),
+        ProbeKind::EtcdStatus => client.etcd_status(timeout).await.map(ProbeData::EtcdStatus).map_err(to_etcd_error),
         ProbeKind::EtcdReadLinearizable => {
-            let sent = StallExcludingInstant::now();
-            client.check_etcd_quorum(deadline).await.map_err(to_etcd_error)?;
-            Ok(ProbeData::EtcdRead { latency: sent.elapsed() })
+            let sent_at = StallExcludingInstant::now();
+            client.check_etcd_quorum(timeout).await.map_err(to_etcd_error)?;
+            Ok(ProbeData::EtcdRead { latency: sent_at.elapsed() })
         }
-        ProbeKind::BootStage => Ok(ProbeData::BootStage(client.boot_stage(deadline).await?)),
-        ProbeKind::MachineIdentity => Ok(ProbeData::MachineIdentity(client.machine_identity(deadline).await?)),
-        ProbeKind::EtcdMembers => {
-            client.etcd_members(deadline).await.map(ProbeData::EtcdMembers).map_err(to_etcd_error)
-        }
+        ProbeKind::BootStage => Ok(ProbeData::BootStage(client.boot_stage(timeout).await?)),
+        ProbeKind::MachineIdentity => Ok(ProbeData::MachineIdentity(client.machine_identity(timeout).await?)),
+        ProbeKind::EtcdMembers => client.etcd_members(timeout).await.map(ProbeData::EtcdMembers).map_err(to_etcd_error),
         ProbeKind::MachineMetrics => {
-            client.machine_metrics(deadline).await.map(|facts| ProbeData::MachineMetrics(Box::new(facts)))
+            client.machine_metrics(timeout).await.map(|metrics| ProbeData::MachineMetrics(Box::new(metrics)))
         }
-        _ => client.services(deadline).await.map(ProbeData::NodeServices),
+        _ => client.services(timeout).await.map(ProbeData::NodeServices),
     }
 }
 
@@ -78,24 +76,25 @@ fn current_unix_ms() -> i64 {
     i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX)
 }
 
-async fn fetch_kubelet_log(client: &TalosClient, deadline: Duration) -> Result<KubeletLog, ProbeError> {
+async fn fetch_kubelet_log(client: &TalosClient, timeout: Duration) -> Result<KubeletLog, ProbeError> {
     let sent_unix_ms = current_unix_ms();
-    let (text, runtime, last_exit) = tokio::join!(
-        client.kubelet_log(KUBELET_LOG_LINES, deadline),
-        client.container_runtime_log(RUNTIME_LOG_LINES, deadline),
-        last_apiserver_exit(client, sent_unix_ms, deadline),
+    let (text, runtime_log, last_container_exit) = tokio::join!(
+        client.kubelet_log(KUBELET_LOG_LINES, timeout),
+        client.container_runtime_log(RUNTIME_LOG_LINES, timeout),
+        last_apiserver_exit(client, sent_unix_ms, timeout),
     );
     // The kubelet log is required. The other logs are optional.
-    let runtime = runtime.unwrap_or_default();
-    let last_exit = last_exit.map(|(id, exit)| apiserver_exit_reason::correct_cause_by_exit_code(exit, &id, &runtime));
-    let kubelet_log = KubeletLog { last_container_exit: last_exit, ..klog::parse_kubelet_log(&text?, sent_unix_ms) };
-    Ok(image_pull::merge_runtime_log(kubelet_log, &runtime, sent_unix_ms))
+    let runtime_log = runtime_log.unwrap_or_default();
+    let last_container_exit = last_container_exit
+        .map(|(id, exit)| apiserver_exit_reason::correct_cause_by_exit_code(exit, &id, &runtime_log));
+    let kubelet_log = KubeletLog { last_container_exit, ..klog::parse_kubelet_log(&text?, sent_unix_ms) };
+    Ok(image_pull::merge_runtime_log(kubelet_log, &runtime_log, sent_unix_ms))
 }
 
 /// The parsers that receive each line of the kernel log.
 #[derive(Default)]
 struct KernelLogParsers {
-    kills: OomKillCollector,
+    oom_kills: OomKillCollector,
     disks: DiskErrorCollector,
     stalls: KernelStallCollector,
     machine_config_applied_at: Option<UnixMs>,
@@ -105,24 +104,24 @@ impl KernelLogParsers {
     fn push_line(&mut self, line: &str) {
         self.machine_config_applied_at =
             talos_config_apply::parse_config_apply_time(line).or(self.machine_config_applied_at);
-        self.kills.push_line(line);
+        self.oom_kills.push_line(line);
         self.disks.push_line(line);
         self.stalls.push_line(line);
     }
 }
 
-async fn fetch_kernel_log(client: &TalosClient, deadline: Duration) -> Result<KernelLog, ProbeError> {
+async fn fetch_kernel_log(client: &TalosClient, timeout: Duration) -> Result<KernelLog, ProbeError> {
     let sent_unix_ms = current_unix_ms();
-    let until = StallExcludingInstant::now() + deadline;
-    let KernelLogParsers { kills, disks, stalls, machine_config_applied_at: configured_at } =
-        client.fold_kernel_log(KernelLogParsers::push_line, deadline).await?;
+    let deadline = StallExcludingInstant::now() + timeout;
+    let KernelLogParsers { oom_kills, disks, stalls, machine_config_applied_at } =
+        client.fold_kernel_log(KernelLogParsers::push_line, timeout).await?;
     // The names of the killed processes are required: without them, a kill of the API server would go unnoticed.
-    let remaining = until.saturating_duration_since(StallExcludingInstant::now());
+    let remaining = deadline.saturating_duration_since(StallExcludingInstant::now());
     let pods =
-        if kills.has_cgroup_only_victims() { client.kube_system_containers(remaining).await? } else { Vec::new() };
+        if oom_kills.has_cgroup_only_victims() { client.kube_system_containers(remaining).await? } else { Vec::new() };
     let disk_errors = disks.finish(sent_unix_ms);
     let stalls = stalls.finish(sent_unix_ms);
-    Ok(KernelLog { disk_errors, stalls, machine_config_applied_at: configured_at, ..kills.finish(&pods, sent_unix_ms) })
+    Ok(KernelLog { disk_errors, stalls, machine_config_applied_at, ..oom_kills.finish(&pods, sent_unix_ms) })
 }
 
 /// Returns the ID and exit cause of the last exited API server container. Returns `None` if an API server is running
@@ -130,10 +129,10 @@ async fn fetch_kernel_log(client: &TalosClient, deadline: Duration) -> Result<Ke
 async fn last_apiserver_exit(
     client: &TalosClient,
     now_unix_ms: i64,
-    deadline: Duration,
+    timeout: Duration,
 ) -> Option<(String, ContainerExit)> {
-    let until = StallExcludingInstant::now() + deadline;
-    let containers = client.kube_system_containers(deadline).await.ok()?;
+    let deadline = StallExcludingInstant::now() + timeout;
+    let containers = client.kube_system_containers(timeout).await.ok()?;
     if apiserver_runs_without_port_conflict(&containers) {
         return None;
     }
@@ -141,7 +140,7 @@ async fn last_apiserver_exit(
         containers.iter().filter(|container| container.name == APISERVER_POD_NAME && !container.is_running);
     let mut exits = Vec::new();
     for exited in exited_apiservers.take(MAX_EXITED_CONTAINERS) {
-        let remaining = until.saturating_duration_since(StallExcludingInstant::now());
+        let remaining = deadline.saturating_duration_since(StallExcludingInstant::now());
         let log = client.container_log(exited, EXIT_LOG_LINES, remaining).await.ok();
         if let Some(log) = log
             && let Some(exit) = apiserver_exit_reason::parse_container_exit(&log, now_unix_ms)

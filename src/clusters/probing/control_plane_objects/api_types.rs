@@ -1,4 +1,4 @@
-//! The fields that defib reads from Leases, Nodes, Pods and Events, and their conversion to facts.
+//! The fields that defib reads from Leases, Nodes, Pods and Events, and their conversion to the engine's types.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -35,7 +35,7 @@ impl From<Option<String>> for ApiTime {
     }
 }
 
-/// Returns the time from `earlier` to `later`, or zero if their order is the reverse.
+/// Returns the time from `earlier` to `later`, or zero if `later` is before `earlier`.
 pub(super) fn time_between(earlier: SystemTime, later: SystemTime) -> Duration {
     later.duration_since(earlier).unwrap_or_default()
 }
@@ -74,8 +74,8 @@ pub(super) struct LeaseSpec {
 }
 
 impl Lease {
-    /// Whether the lease is renewed from this node. An API server names its host in a label, a kubelet is the holder,
-    /// and a leader is `HOST_UUID`.
+    /// Returns whether this node renews the lease. An API server's lease has the hostname in a label. The holder of a
+    /// kubelet's lease is the hostname, and the holder of a leader lease is `HOSTNAME_UUID`.
     pub(super) fn is_written_by(&self, node: &str) -> bool {
         let holder = self.spec.holder_identity.split('_').next().unwrap_or_default();
         let host = self.metadata.labels.get("kubernetes.io/hostname").map_or(holder, String::as_str);

@@ -172,8 +172,8 @@ impl ObjectSource {
         Ok(())
     }
 
-    /// Summarizes the leases of the control plane nodes. Only if two thirds of them have stopped, a sample of the other
-    /// nodes' leases shows whether those have stopped, too.
+    /// Summarizes the leases of the control plane nodes. If at least two thirds of them are stale, also samples the
+    /// other nodes' leases to see whether those are stale too.
     async fn summarize_node_leases(
         &mut self,
         reader: &mut ObjectReader<'_>,

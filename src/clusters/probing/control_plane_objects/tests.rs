@@ -11,10 +11,12 @@ use super::*;
 use crate::client::kubernetes::tests::TlsFixture;
 use crate::probing::ClusterObserver;
 
+const CERTIFICATE_EXPIRY_YEAR: i32 = 2100;
+
 /// An observer without etcd and Talos credentials. Its first node refuses connections, and its second is the server.
 struct TestCluster {
     observer: ClusterObserver,
-    /// The request targets without `/readyz`.
+    /// The paths of all requests for API objects.
     requests: Arc<std::sync::Mutex<Vec<String>>>,
     _server: LoopbackServer,
     _directory: tempfile::TempDir,
@@ -26,7 +28,7 @@ impl TestCluster {
         let directory = tempfile::tempdir().unwrap();
         let requests = Arc::new(std::sync::Mutex::new(Vec::new()));
         let log = Arc::clone(&requests);
-        let server = LoopbackServer::start_tls(ca.mtls_acceptor(LOOPBACK, 2100), move |stream| {
+        let server = LoopbackServer::start_tls(ca.mtls_acceptor(LOOPBACK, CERTIFICATE_EXPIRY_YEAR), move |stream| {
             // The readiness probe keeps its connection, so connections are served concurrently.
             tokio::spawn(serve_requests(BufReader::new(stream), respond, Arc::clone(&log)));
             std::future::ready(())

@@ -21,7 +21,7 @@ use crate::client::kubernetes::{ApiServerClient, ApiServerConnection, ApiServerR
 use crate::probing::adaptive_timeout::ProbeTimeouts;
 
 const LIVEZ_PATH: &str = "/livez?exclude=etcd";
-/// The plain form is enough: a failure names its checks anyway.
+/// `?verbose` is not needed, because a failed response always lists its checks.
 const READYZ_PATH: &str = "/readyz";
 
 /// Maximum number of failing checks reported. Kubernetes has about forty, and further names add nothing.
@@ -34,16 +34,16 @@ const READYZ_TIMED_OUT: &str = "timed out";
 const LIVEZ_DELAY_DIVISOR: u32 = 3;
 
 /// Probes one API server. For `/readyz` and `/livez`, 200 and 500 are valid results; any other status is a failure.
-pub async fn probe_apiserver(client: &ApiServerClient, kind: ProbeKind, deadlines: ProbeTimeouts) -> ProbeOutcome {
+pub async fn probe_apiserver(client: &ApiServerClient, kind: ProbeKind, timeouts: ProbeTimeouts) -> ProbeOutcome {
     let result = match kind {
-        ProbeKind::ApiserverVersion => fetch_version(client, deadlines).await.map(ProbeData::ApiserverVersion),
-        _ => check_health(client, deadlines).await.map(ProbeData::Apiserver),
+        ProbeKind::ApiserverVersion => fetch_version(client, timeouts).await.map(ProbeData::ApiserverVersion),
+        _ => check_health(client, timeouts).await.map(ProbeData::Apiserver),
     };
     result.map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
 }
 
-async fn fetch_version(client: &ApiServerClient, deadlines: ProbeTimeouts) -> Result<String, ProbeError> {
-    let response = client.get("/version", StallExcludingInstant::now() + deadlines.total).await?;
+async fn fetch_version(client: &ApiServerClient, timeouts: ProbeTimeouts) -> Result<String, ProbeError> {
+    let response = client.get("/version", StallExcludingInstant::now() + timeouts.total).await?;
     if response.status == 200 { parse_version(&response.body) } else { Err(response.into_failure().into()) }
 }
 
@@ -55,65 +55,64 @@ fn parse_version(body: &str) -> Result<String, ProbeError> {
         .ok_or_else(|| ProbeFailure::MalformedResponse("the response has no version".to_owned()).into())
 }
 
-async fn check_health(client: &ApiServerClient, deadlines: ProbeTimeouts) -> Result<ApiserverStatus, ProbeError> {
+async fn check_health(client: &ApiServerClient, timeouts: ProbeTimeouts) -> Result<ApiserverStatus, ProbeError> {
     let started = StallExcludingInstant::now();
-    let first_response_by = started + deadlines.first_response;
-    let until = started + deadlines.total;
-    let ready = client.get(READYZ_PATH, until);
-    tokio::pin!(ready);
+    let first_response_deadline = started + timeouts.first_response;
+    let deadline = started + timeouts.total;
+    let readyz = client.get(READYZ_PATH, deadline);
+    tokio::pin!(readyz);
     let mut second_connection = None;
     let livez = async {
-        sleep_until(started + deadlines.first_response / LIVEZ_DELAY_DIVISOR).await;
-        request_livez(client, &mut second_connection, first_response_by).await
+        sleep_until(started + timeouts.first_response / LIVEZ_DELAY_DIVISOR).await;
+        request_livez(client, &mut second_connection, first_response_deadline).await
     };
     let livez = tokio::select! {
         biased;
-        response = &mut ready => {
-            let mut facts = parse_readyz(response?, started)?;
-            if !facts.is_ready {
-                let livez_by = (StallExcludingInstant::now() + deadlines.first_response).min(until);
-                facts.is_live = match client.get(LIVEZ_PATH, livez_by).await {
+        response = &mut readyz => {
+            let mut status = parse_readyz(response?, started)?;
+            if !status.is_ready {
+                let livez_deadline = (StallExcludingInstant::now() + timeouts.first_response).min(deadline);
+                status.is_live = match client.get(LIVEZ_PATH, livez_deadline).await {
                     Ok(response) => parse_livez(response)?.is_live,
                     // The server answered a moment ago, so it is not dead. But nothing shows that it is healthy.
                     Err(ProbeError::ServerFailed(ProbeFailure::Timeout(_))) => false,
                     Err(error) => return Err(error),
                 };
             }
-            return Ok(facts);
+            return Ok(status);
         }
         live = livez => match live {
-            Ok(facts) => facts,
+            Ok(status) => status,
             Err(failure @ ProbeError::ServerFailed(_)) => return Err(failure),
             // A local error on the second connection says nothing about the first, so wait for the first.
-            Err(ProbeError::ServerStateUnknown(_)) => return parse_readyz(ready.await?, started),
+            Err(ProbeError::ServerStateUnknown(_)) => return parse_readyz(readyz.await?, started),
         },
     };
     // The server may stop answering while defib still waits for `/readyz`. So defib keeps asking `/livez`.
     let livez_failure = async {
         loop {
-            sleep(deadlines.first_response).await;
-            let livez_by = StallExcludingInstant::now() + deadlines.first_response;
-            if livez_by >= until {
+            sleep(timeouts.first_response).await;
+            let livez_deadline = StallExcludingInstant::now() + timeouts.first_response;
+            if livez_deadline >= deadline {
                 return std::future::pending().await;
             }
-            match request_livez(client, &mut second_connection, livez_by).await {
-                // The server answered, even if only with an error status.
-                Ok(_)
-                | Err(ProbeError::ServerStateUnknown(_) | ProbeError::ServerFailed(ProbeFailure::ErrorStatus { .. })) =>
-                    {}
+            match request_livez(client, &mut second_connection, livez_deadline).await {
+                // The server responded, even if only with an error status.
+                Err(ProbeError::ServerFailed(ProbeFailure::ErrorStatus { .. })) => {}
                 Err(ProbeError::ServerFailed(failure)) => return failure,
+                Ok(_) | Err(ProbeError::ServerStateUnknown(_)) => {}
             }
         }
     };
     let response = tokio::select! {
         biased;
-        response = &mut ready => response,
+        response = &mut readyz => response,
         failure = livez_failure => return Err(failure.into()),
     };
     match response {
         Ok(response) => {
-            let facts = parse_readyz(response, started)?;
-            Ok(ApiserverStatus { is_live: facts.is_ready || livez.is_live, ..facts })
+            let status = parse_readyz(response, started)?;
+            Ok(ApiserverStatus { is_live: status.is_ready || livez.is_live, ..status })
         }
         Err(ProbeError::ServerFailed(ProbeFailure::Timeout(TimeoutStage::Response))) => Ok(ApiserverStatus {
             failing_checks: vec![READYZ_TIMED_OUT.to_owned()],
@@ -128,23 +127,23 @@ async fn check_health(client: &ApiServerClient, deadlines: ProbeTimeouts) -> Res
 async fn request_livez(
     client: &ApiServerClient,
     second_connection: &mut Option<ApiServerConnection>,
-    livez_by: StallExcludingInstant,
+    livez_deadline: StallExcludingInstant,
 ) -> Result<ApiserverStatus, ProbeError> {
-    parse_livez(client.get_with_connection(second_connection, LIVEZ_PATH, livez_by).await?)
+    parse_livez(client.get_with_connection(second_connection, LIVEZ_PATH, livez_deadline).await?)
 }
 
-/// Converts a `/readyz` response. Sets `live` only if the server is ready.
+/// Converts a `/readyz` response. Sets `is_live` only if the server is ready.
 fn parse_readyz(response: ApiServerResponse, started: StallExcludingInstant) -> Result<ApiserverStatus, ProbeError> {
-    let latency = started.elapsed();
-    let (ready, response) = health_status(response)?;
+    let readyz_latency = started.elapsed();
+    let (is_ready, response) = health_status(response)?;
     let PresentedCertificate { sha256: certificate_sha256, not_after: certificate_not_after } =
         response.server_certificate;
-    let failing = if ready { Vec::new() } else { failing_checks(&response.body) };
+    let failing_checks = if is_ready { Vec::new() } else { failing_checks(&response.body) };
     Ok(ApiserverStatus {
-        is_ready: ready,
-        is_live: ready,
-        failing_checks: failing,
-        readyz_latency: latency,
+        is_ready,
+        is_live: is_ready,
+        failing_checks,
+        readyz_latency,
         certificate_sha256,
         certificate_not_after,
     })
@@ -152,10 +151,10 @@ fn parse_readyz(response: ApiServerResponse, started: StallExcludingInstant) -> 
 
 /// Converts a `/livez` response. Does not determine readiness.
 fn parse_livez(response: ApiServerResponse) -> Result<ApiserverStatus, ProbeError> {
-    let (live, response) = health_status(response)?;
+    let (is_live, response) = health_status(response)?;
     let PresentedCertificate { sha256: certificate_sha256, not_after: certificate_not_after } =
         response.server_certificate;
-    Ok(ApiserverStatus { is_live: live, certificate_sha256, certificate_not_after, ..ApiserverStatus::default() })
+    Ok(ApiserverStatus { is_live, certificate_sha256, certificate_not_after, ..ApiserverStatus::default() })
 }
 
 fn health_status(response: ApiServerResponse) -> Result<(bool, ApiServerResponse), ProbeError> {

@@ -15,6 +15,9 @@ use prost::Message;
 
 use super::*;
 
+const TIMEOUT: Duration = Duration::from_secs(20);
+const CERTIFICATE_EXPIRY_YEAR: i32 = 2100;
+
 // etcd's `rpc.proto` and `kv.proto`.
 
 #[derive(Clone, PartialEq, Message)]
@@ -54,7 +57,7 @@ struct KeyValueProto {
     #[prost(bytes = "vec", tag = "1")]
     key: Vec<u8>,
     #[prost(int64, tag = "2")]
-    created: i64,
+    create_revision: i64,
     #[prost(bytes = "vec", tag = "5")]
     value: Vec<u8>,
 }
@@ -82,8 +85,11 @@ impl FakeEtcdStore {
         let matching = || self.keys.range(request.key.clone()..end.clone());
         let page = matching().take(if single { 1 } else { usize::try_from(request.limit).unwrap() });
         let value = self.value.clone().unwrap_or_default();
-        let kvs =
-            page.map(|(key, created)| KeyValueProto { key: key.clone(), created: *created, value: value.clone() });
+        let kvs = page.map(|(key, create_revision)| KeyValueProto {
+            key: key.clone(),
+            create_revision: *create_revision,
+            value: value.clone(),
+        });
         let kvs: Vec<KeyValueProto> = kvs.collect();
         let header = Some(ResponseHeaderProto { revision: self.revision });
         let count = matching().count() as u64;
@@ -113,14 +119,14 @@ struct WorkloadsFixture {
 }
 
 impl WorkloadsFixture {
-    /// The first `dead` members have a closed port.
-    async fn new(dead: usize) -> WorkloadsFixture {
+    /// The first `dead_members` members have a closed port.
+    async fn with_dead_members(dead_members: usize) -> WorkloadsFixture {
         let ca = TestCa::new();
         let dir = tempfile::tempdir().unwrap();
         let store = Arc::<std::sync::Mutex<FakeEtcdStore>>::default();
         store.lock().unwrap().put("namespaces/default");
         let shared = Arc::clone(&store);
-        let server = LoopbackServer::start_tls(ca.mtls_acceptor(LOOPBACK, 2100), move |stream| {
+        let server = LoopbackServer::start_tls(ca.mtls_acceptor(LOOPBACK, CERTIFICATE_EXPIRY_YEAR), move |stream| {
             let store = Arc::clone(&shared);
             let service = hyper::service::service_fn(move |request: hyper::Request<Incoming>| {
                 let store = Arc::clone(&store);
@@ -145,7 +151,7 @@ impl WorkloadsFixture {
         let credential =
             Arc::new(CredentialCache::new(PemCredentialLoader::new(&ca.write_client_credential(dir.path()))));
         let closed = defib_harness::reserve_address();
-        let addresses = std::iter::repeat_n(closed, dead).chain([server.address]);
+        let addresses = std::iter::repeat_n(closed, dead_members).chain([server.address]);
         let members =
             addresses.map(|address| Arc::new(EtcdMemberClient::new(Arc::clone(&credential), address))).collect();
         WorkloadsFixture {
@@ -161,77 +167,89 @@ impl WorkloadsFixture {
         self.store.lock().unwrap()
     }
 
-    /// Polls at this minute. Returns the names, how many more there are, and the time window in minutes.
-    async fn poll(&self, minute: u64) -> Result<(String, u64, u64), ProbeError> {
-        let (now, deadline) = (self.start + Duration::from_secs(60 * minute), Instant::now() + Duration::from_secs(20));
-        let NewWorkloads { names: named, omitted_name_count: more, created_within: within } =
-            self.tracker.poll_at(now, deadline).await?;
-        Ok((named.join(", "), more, within.as_secs() / 60))
+    async fn poll_at_minute(&self, minute: u64) -> Result<PollSummary, ProbeError> {
+        let now = self.start + Duration::from_secs(60 * minute);
+        let found = self.tracker.poll_at(now, Instant::now() + TIMEOUT).await?;
+        Ok(summary(&found.names.join(", "), found.omitted_name_count, found.created_within.as_secs() / 60))
     }
 }
 
-fn expected(names: &str, more: u64, minutes: u64) -> (String, u64, u64) {
-    (names.to_owned(), more, minutes)
+#[derive(Debug, Default, PartialEq)]
+struct PollSummary {
+    names: String,
+    omitted_name_count: u64,
+    created_within_minutes: u64,
+}
+
+fn summary(names: &str, omitted_name_count: u64, created_within_minutes: u64) -> PollSummary {
+    PollSummary { names: names.to_owned(), omitted_name_count, created_within_minutes }
 }
 
 #[tokio::test]
 async fn reports_only_created_keys_and_only_counts_idle_cluster() {
-    let fixture = WorkloadsFixture::new(0).await;
+    let fixture = WorkloadsFixture::with_dead_members(0).await;
     (0..250).for_each(|number| fixture.store().put(&format!("deployments/a/old-{number}")));
-    assert_eq!(fixture.poll(0).await.unwrap(), expected("", 0, 0));
+    assert_eq!(fixture.poll_at_minute(0).await.unwrap(), PollSummary::default());
     fixture.store().put("deployments/a/old-7");
-    assert_eq!((fixture.poll(1).await.unwrap(), fixture.store().page_request_count), (expected("", 0, 0), 0));
+    assert_eq!(
+        (fixture.poll_at_minute(1).await.unwrap(), fixture.store().page_request_count),
+        (PollSummary::default(), 0)
+    );
     let keys = ["namespaces/z", "secrets/z/password", "secrets/z/sh.helm.release.v1.s.v8.v1", "deployments/z/ui"];
     keys.into_iter().chain(["daemonsets/z/agent", "statefulsets/z/db"]).for_each(|key| fixture.store().put(key));
-    assert_eq!(fixture.poll(2).await.unwrap(), expected("Helm release z/s.v8, DaemonSet z/agent", 3, 1));
-    assert_eq!((fixture.poll(3).await.unwrap(), fixture.store().page_request_count), (expected("", 0, 0), 7));
+    assert_eq!(fixture.poll_at_minute(2).await.unwrap(), summary("Helm release z/s.v8, DaemonSet z/agent", 3, 1));
+    assert_eq!(
+        (fixture.poll_at_minute(3).await.unwrap(), fixture.store().page_request_count),
+        (PollSummary::default(), 7)
+    );
 }
 
 #[tokio::test]
 async fn a_revision_that_replaces_the_oldest_is_found_later() {
-    let fixture = WorkloadsFixture::new(0).await;
+    let fixture = WorkloadsFixture::with_dead_members(0).await;
     fixture.store().put("secrets/a/sh.helm.release.v1.web.v1");
-    fixture.poll(0).await.unwrap();
+    fixture.poll_at_minute(0).await.unwrap();
     fixture.store().keys.clear();
     fixture.store().put("secrets/a/sh.helm.release.v1.web.v11");
-    assert_eq!(fixture.poll(4).await.unwrap(), expected("", 0, 0));
-    assert_eq!(fixture.poll(5).await.unwrap(), expected("revision 11 of Helm release a/web", 0, 5));
+    assert_eq!(fixture.poll_at_minute(4).await.unwrap(), PollSummary::default());
+    assert_eq!(fixture.poll_at_minute(5).await.unwrap(), summary("revision 11 of Helm release a/web", 0, 5));
 }
 
 #[tokio::test]
 async fn failed_listing_backs_off_and_loses_nothing() {
-    let fixture = WorkloadsFixture::new(0).await;
-    fixture.poll(0).await.unwrap();
+    let fixture = WorkloadsFixture::with_dead_members(0).await;
+    fixture.poll_at_minute(0).await.unwrap();
     fixture.store().put("namespaces/a");
     fixture.store().refuses_pages = true;
-    assert!(fixture.poll(1).await.is_err());
+    assert!(fixture.poll_at_minute(1).await.is_err());
     fixture.store().put("namespaces/b");
     fixture.store().refuses_pages = false;
-    assert_eq!((fixture.poll(2).await.unwrap(), fixture.store().page_request_count), (expected("", 0, 0), 1));
-    assert_eq!(fixture.poll(6).await.unwrap(), expected("namespace a, namespace b", 0, 6));
+    assert_eq!(
+        (fixture.poll_at_minute(2).await.unwrap(), fixture.store().page_request_count),
+        (PollSummary::default(), 1)
+    );
+    assert_eq!(fixture.poll_at_minute(6).await.unwrap(), summary("namespace a, namespace b", 0, 6));
 }
 
 #[tokio::test]
 async fn resets_baseline_after_failover_restore_or_too_many_keys() {
-    let fixture = WorkloadsFixture::new(1).await;
+    let fixture = WorkloadsFixture::with_dead_members(1).await;
     fixture.store().revision = 9_000;
-    assert!(fixture.poll(0).await.is_err());
-    assert_eq!(fixture.poll(1).await.unwrap(), expected("", 0, 0));
+    assert!(fixture.poll_at_minute(0).await.is_err());
+    assert_eq!(fixture.poll_at_minute(1).await.unwrap(), PollSummary::default());
     fixture.store().revision = 10;
-    assert_eq!(fixture.poll(2).await.unwrap(), expected("", 0, 0));
+    assert_eq!(fixture.poll_at_minute(2).await.unwrap(), PollSummary::default());
     fixture.store().put("namespaces/a");
     (0..=MAX_KEYS_PER_KIND).for_each(|number| fixture.store().put(&format!("secrets/a/{number}")));
     assert_eq!(
-        (fixture.poll(3).await.unwrap(), fixture.store().page_request_count),
-        (expected("namespace a", 0, 1), 1)
+        (fixture.poll_at_minute(3).await.unwrap(), fixture.store().page_request_count),
+        (summary("namespace a", 0, 1), 1)
     );
 }
 
-const TIMEOUT: Duration = Duration::from_secs(20);
-
 #[tokio::test]
 async fn another_prefix_is_unreadable_and_an_empty_etcd_only_until_its_first_namespace() {
-    let fixture = WorkloadsFixture::new(0).await;
+    let fixture = WorkloadsFixture::with_dead_members(0).await;
     let member = &fixture.tracker.etcd_clients[0];
     fixture.store().keys = BTreeMap::from([(b"/other/namespaces/default".to_vec(), 1)]);
     fixture.store().value = Some(Vec::new());
@@ -242,7 +260,7 @@ async fn another_prefix_is_unreadable_and_an_empty_etcd_only_until_its_first_nam
             leases.err(),
             leaders.err(),
             member.read_node_object("w1", TIMEOUT).await.err(),
-            fixture.poll(minute).await.err(),
+            fixture.poll_at_minute(minute).await.err(),
         ]
     };
     assert_eq!(errors(0).await, [(); 4].map(|()| Some(kubernetes_key_prefix::missing_registry_prefix_error())));
@@ -260,13 +278,17 @@ async fn another_prefix_is_unreadable_and_an_empty_etcd_only_until_its_first_nam
 
 #[tokio::test]
 async fn an_encrypted_node_is_unreadable_and_not_absent() {
-    let fixture = WorkloadsFixture::new(0).await;
+    let fixture = WorkloadsFixture::with_dead_members(0).await;
     let member = &fixture.tracker.etcd_clients[0];
     fixture.store().put("minions/w1");
     fixture.store().value = Some(b"k8s:enc:aescbc:v1:key1:".to_vec());
     let response = member.read_node_object("w1", TIMEOUT).await;
     assert!(
-        matches!(&response, Err(ProbeError::ServerStateUnknown(UnknownStateCause::UnreadableData(reason))) if reason.contains("encrypted")),
+        matches!(
+            &response,
+            Err(ProbeError::ServerStateUnknown(UnknownStateCause::UnreadableData(reason)))
+                if reason.contains("encrypted")
+        ),
         "{response:?}"
     );
     assert_eq!(member.read_node_object("w2", TIMEOUT).await, Ok(None));

@@ -23,17 +23,17 @@ pub(super) const PROXY_USER_INFO: &str = "user:s3cret%40";
 
 pub(super) struct RecordingServer {
     pub(super) address: SocketAddr,
-    records: Arc<Mutex<Vec<String>>>,
+    requests: Arc<Mutex<Vec<String>>>,
     _server: LoopbackServer,
 }
 
 impl RecordingServer {
-    pub(super) fn records(&self) -> Vec<String> {
-        self.records.lock().unwrap().clone()
+    pub(super) fn requests(&self) -> Vec<String> {
+        self.requests.lock().unwrap().clone()
     }
 
-    pub(super) fn last_record(&self) -> String {
-        self.records().pop().unwrap()
+    pub(super) fn last_request(&self) -> String {
+        self.requests().pop().unwrap()
     }
 }
 
@@ -55,17 +55,17 @@ async fn read_bytes(stream: &mut (impl AsyncRead + Unpin), len: usize) -> Option
 /// each request, after its server name and whether the client presented a certificate.
 pub(super) async fn start_apiserver(ca: &TestCa, names: &[&str]) -> RecordingServer {
     let acceptor = optional_client_auth_acceptor(ca, names);
-    let records = Arc::new(Mutex::new(Vec::new()));
-    let shared_records = Arc::clone(&records);
+    let requests = Arc::new(Mutex::new(Vec::new()));
+    let shared_requests = Arc::clone(&requests);
     let server = LoopbackServer::start_tcp(move |stream| {
-        tokio::spawn(serve_api(acceptor.clone(), stream, Arc::clone(&shared_records)));
+        tokio::spawn(serve_api(acceptor.clone(), stream, Arc::clone(&shared_requests)));
         async {}
     })
     .await;
-    RecordingServer { address: server.address, records, _server: server }
+    RecordingServer { address: server.address, requests, _server: server }
 }
 
-async fn serve_api(acceptor: TlsAcceptor, stream: TcpStream, records: Arc<Mutex<Vec<String>>>) -> Option<()> {
+async fn serve_api(acceptor: TlsAcceptor, stream: TcpStream, requests: Arc<Mutex<Vec<String>>>) -> Option<()> {
     let mut stream = acceptor.accept(stream).await.ok()?;
     let session = stream.get_ref().1;
     let peer = format!(
@@ -77,7 +77,7 @@ async fn serve_api(acceptor: TlsAcceptor, stream: TcpStream, records: Arc<Mutex<
         let head = read_head(&mut stream).await?;
         let header = |prefix: &str| head.lines().find_map(|line| line.strip_prefix(prefix));
         let body = read_bytes(&mut stream, header("content-length: ").map_or(0, |len| len.parse().unwrap())).await?;
-        records.lock().unwrap().push(format!("{peer} {head}{}", String::from_utf8_lossy(&body)));
+        requests.lock().unwrap().push(format!("{peer} {head}{}", String::from_utf8_lossy(&body)));
         let status = header("authorization: Bearer status-").unwrap_or("200");
         let body = if head.contains("/nodes?") { NODE_TABLE } else { r#"{"gitVersion":"v1.34.3"}"# };
         let response = format!("HTTP/1.1 {status} X\r\ncontent-length: {}\r\n\r\n{body}", body.len());
@@ -106,19 +106,20 @@ fn optional_client_auth_acceptor(ca: &TestCa, names: &[&str]) -> TlsAcceptor {
 /// whatever its host is, and refuses all others.
 pub(super) async fn start_proxy(scheme: &'static str, ca: &TestCa, backend: SocketAddr) -> RecordingServer {
     let acceptor = tls_acceptor(&ca.issue_for_names(&["127.0.0.1"], None));
-    let records = Arc::new(Mutex::new(Vec::new()));
-    let shared_records = Arc::clone(&records);
+    let requests = Arc::new(Mutex::new(Vec::new()));
+    let shared_requests = Arc::clone(&requests);
     let server = LoopbackServer::start_tcp(move |stream| {
         let acceptor = acceptor.clone();
-        let records = Arc::clone(&shared_records);
+        let requests = Arc::clone(&shared_requests);
         tokio::spawn(async move {
             let mut stream: BoxedStream =
                 if scheme == "https" { Box::new(acceptor.accept(stream).await.ok()?) } else { Box::new(stream) };
             let is_socks = scheme == "socks5";
             let target = if is_socks { accept_socks5(&mut stream).await? } else { accept_connect(&mut stream).await? };
             let is_open = target.ends_with(&format!(":{}", backend.port()));
-            records.lock().unwrap().push(target);
+            requests.lock().unwrap().push(target);
             let reply: &[u8] = match (is_socks, is_open) {
+                // SOCKS5 replies (RFC 1928): succeeded, connection refused.
                 (true, true) => &[5, 0, 0, 1, 0, 0, 0, 0, 0, 0],
                 (true, false) => &[5, 5, 0, 1, 0, 0, 0, 0, 0, 0],
                 (false, true) => b"HTTP/1.1 200 Connection established\r\n\r\n",
@@ -133,7 +134,7 @@ pub(super) async fn start_proxy(scheme: &'static str, ca: &TestCa, backend: Sock
         async {}
     })
     .await;
-    RecordingServer { address: server.address, records, _server: server }
+    RecordingServer { address: server.address, requests, _server: server }
 }
 
 async fn accept_connect(stream: &mut BoxedStream) -> Option<String> {

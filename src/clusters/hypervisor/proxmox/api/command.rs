@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
 use defib_formats::sanitize::sanitize_server_text;
-use defib_system::stall_free_time;
+use defib_system::stall_free_time::{StallExcludingInstant, sleep_until};
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::TlsConfigAndAuthHeader;
 use hyper::Method;
@@ -27,11 +27,11 @@ const TASK_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A command for a virtual machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VmCommand<'a> {
-    /// Starts the machine.
+    /// Starts the VM.
     Start,
-    /// Resumes a paused machine. A running machine is not changed.
+    /// Resumes a paused VM. A running VM is not changed.
     Resume,
-    /// Presses the reset button. This bypasses the resource manager, and a paused machine stays paused afterwards.
+    /// Presses the reset button. This bypasses the HA resource manager, and a paused VM stays paused afterwards.
     Reset,
     /// Changes the VM's CPU weight, with immediate effect.
     SetCpuUnits {
@@ -77,7 +77,7 @@ const TASK_REFUSALS: [&str; 6] =
 
 impl VmCommand<'_> {
     /// Returns the task types that this command may start. If empty, the response itself is the result.
-    fn task_kinds(self) -> &'static [&'static str] {
+    fn task_types(self) -> &'static [&'static str] {
         match self {
             VmCommand::Start => &["qmstart", HA_START_TASK],
             VmCommand::Resume => &["qmresume"],
@@ -93,9 +93,11 @@ impl VmCommand<'_> {
             VmCommand::Start => post("start"),
             VmCommand::Resume => post("resume"),
             VmCommand::Reset => post("reset"),
-            VmCommand::SetCpuUnits { cpu_units, config_digest: digest } => {
-                (Method::PUT, vm.api_path("config"), format!("cpuunits={cpu_units}&digest={}", percent_encode(digest)))
-            }
+            VmCommand::SetCpuUnits { cpu_units, config_digest } => (
+                Method::PUT,
+                vm.api_path("config"),
+                format!("cpuunits={cpu_units}&digest={}", percent_encode(config_digest)),
+            ),
         }
     }
 }
@@ -115,19 +117,19 @@ impl ProxmoxClient {
         send_before: Instant,
         timeout: Duration,
     ) -> Result<VmCommandStatus, VmCommandError> {
-        let now = stall_free_time::StallExcludingInstant::now();
+        let now = StallExcludingInstant::now();
         let deadline = now + timeout;
-        let awake_send_deadline = deadline.min(now + send_before.saturating_duration_since(Instant::now()));
+        let connect_deadline = deadline.min(now + send_before.saturating_duration_since(Instant::now()));
         let write_credential = self
             .write_credential
             .as_ref()
             .ok_or_else(|| VmCommandError::NotSent(ProbeError::from_local_error(MissingWriteTokenError)))?;
-        let auth = write_credential.client_auth(awake_send_deadline).await.map_err(VmCommandError::NotSent)?;
-        let earlier_tasks = match command.task_kinds() {
+        let auth = write_credential.client_auth(connect_deadline).await.map_err(VmCommandError::NotSent)?;
+        let earlier_tasks = match command.task_types() {
             [] => Vec::new(),
-            _ => self.list_own_tasks(&auth, vm, command, awake_send_deadline).await.map_err(VmCommandError::NotSent)?,
+            _ => self.list_own_tasks(&auth, vm, command, connect_deadline).await.map_err(VmCommandError::NotSent)?,
         };
-        let response = self.send_command(&auth, vm, command, (send_before, awake_send_deadline), deadline).await?;
+        let response = self.send_command(&auth, vm, command, send_before, connect_deadline, deadline).await?;
         match (response, command) {
             (Ok(response), _) if !response.is_success() => {
                 Err(VmCommandError::Refused(response.to_probe_error().to_string()))
@@ -153,8 +155,9 @@ impl ProxmoxClient {
         auth: &TlsConfigAndAuthHeader,
         vm: VmRef<'_>,
         command: VmCommand<'_>,
-        (send_before, awake_send_deadline): (Instant, stall_free_time::StallExcludingInstant),
-        deadline: stall_free_time::StallExcludingInstant,
+        send_before: Instant,
+        connect_deadline: StallExcludingInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<Result<ProxmoxResponse, ProbeError>, VmCommandError> {
         let (method, path, form) = command.request_parts(vm);
         let endpoints = self.endpoints_by_preference(Some(vm.host));
@@ -163,7 +166,7 @@ impl ProxmoxClient {
             let request =
                 endpoint.build_request(auth, method.clone(), &path, &form).map_err(VmCommandError::NotSent)?;
             let stream = match endpoint
-                .connect(auth, failover_attempt_deadline(awake_send_deadline, endpoints.len() - attempt))
+                .connect(auth, failover_attempt_deadline(connect_deadline, endpoints.len() - attempt))
                 .await
             {
                 Ok(stream) => stream,
@@ -172,7 +175,7 @@ impl ProxmoxClient {
                     continue;
                 }
             };
-            // Deadlines are extended while defib itself is suspended, but the permission is not.
+            // Deadlines are extended while defib itself is suspended, but `send_before` is not.
             if Instant::now() > send_before {
                 return Err(VmCommandError::NotSent(ProbeFailure::Timeout(TimeoutStage::Handshake).into()));
             }
@@ -194,13 +197,13 @@ impl ProxmoxClient {
         auth: &TlsConfigAndAuthHeader,
         vm: VmRef<'_>,
         command: VmCommand<'_>,
-        deadline: stall_free_time::StallExcludingInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<Vec<Upid>, ProbeError> {
         let (_, response) =
             self.get_with_failover(auth, &tasks_api_path(vm.host, Some(vm.id)), Some(vm.host), deadline).await?;
         let ProxmoxTaskList(tasks) = response.parse_data()?;
         let is_own =
-            |upid: &Upid| upid.user == self.write_token_id && command.task_kinds().contains(&upid.task_type.as_str());
+            |upid: &Upid| upid.user == self.write_token_id && command.task_types().contains(&upid.task_type.as_str());
         Ok(tasks.into_iter().map(|task| task.upid).filter(is_own).collect())
     }
 
@@ -211,17 +214,14 @@ impl ProxmoxClient {
         vm: VmRef<'_>,
         command: VmCommand<'_>,
         earlier_tasks: &[Upid],
-        deadline: stall_free_time::StallExcludingInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<VmCommandStatus, VmCommandError> {
-        while stall_free_time::StallExcludingInstant::now() < deadline {
+        while StallExcludingInstant::now() < deadline {
             let tasks = self.list_own_tasks(auth, vm, command, deadline).await.unwrap_or_default();
             if let Some(task) = tasks.iter().find(|task| !earlier_tasks.contains(task)) {
                 return self.await_task(auth, task, deadline).await;
             }
-            stall_free_time::sleep_until(
-                deadline.min(stall_free_time::StallExcludingInstant::now() + TASK_POLL_INTERVAL),
-            )
-            .await;
+            wait_for_next_poll(deadline).await;
         }
         Err(VmCommandError::OutcomeUnknown("the response was lost and no matching task was found".to_owned()))
     }
@@ -231,10 +231,10 @@ impl ProxmoxClient {
         &self,
         auth: &TlsConfigAndAuthHeader,
         upid: &Upid,
-        deadline: stall_free_time::StallExcludingInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<VmCommandStatus, VmCommandError> {
         let path = format!("nodes/{}/tasks/{}/status", percent_encode(&upid.host), percent_encode(&upid.to_string()));
-        while stall_free_time::StallExcludingInstant::now() < deadline {
+        while StallExcludingInstant::now() < deadline {
             let response = self.get_with_failover(auth, &path, Some(&upid.host), deadline).await;
             if let Ok(task) = response.and_then(|(_, response)| response.parse_data::<ProxmoxTask>())
                 && let Some(succeeded) = task.succeeded()
@@ -248,10 +248,7 @@ impl ProxmoxClient {
                     VmCommandStatus::Done
                 });
             }
-            stall_free_time::sleep_until(
-                deadline.min(stall_free_time::StallExcludingInstant::now() + TASK_POLL_INTERVAL),
-            )
-            .await;
+            wait_for_next_poll(deadline).await;
         }
         Err(VmCommandError::OutcomeUnknown(format!("task {upid} has not finished")))
     }
@@ -262,22 +259,23 @@ impl ProxmoxClient {
         auth: &TlsConfigAndAuthHeader,
         vm: VmRef<'_>,
         cpu_units: u64,
-        deadline: stall_free_time::StallExcludingInstant,
+        deadline: StallExcludingInstant,
     ) -> Result<VmCommandStatus, VmCommandError> {
-        while stall_free_time::StallExcludingInstant::now() < deadline {
+        while StallExcludingInstant::now() < deadline {
             let response =
                 self.get_with_failover(auth, &vm.api_path("config?current=1"), Some(vm.host), deadline).await;
             let config = response.and_then(|(_, response)| response.parse_data::<ProxmoxVmConfig>());
             if config.is_ok_and(|config| config.cpu_units == Some(cpu_units)) {
                 return Ok(VmCommandStatus::Done);
             }
-            stall_free_time::sleep_until(
-                deadline.min(stall_free_time::StallExcludingInstant::now() + TASK_POLL_INTERVAL),
-            )
-            .await;
+            wait_for_next_poll(deadline).await;
         }
         Err(VmCommandError::OutcomeUnknown("the response was lost and cpuunits does not have the new value".to_owned()))
     }
+}
+
+async fn wait_for_next_poll(deadline: StallExcludingInstant) {
+    sleep_until(deadline.min(StallExcludingInstant::now() + TASK_POLL_INTERVAL)).await;
 }
 
 /// Returns the error for a task that failed with this exit status.

@@ -37,8 +37,8 @@ pub(super) struct ProxmoxCredential {
 impl CredentialSource for ProxmoxCredential {
     fn read(&self) -> Result<TlsConfigAndAuthHeader, ProbeError> {
         let authorization = authorization_header(&self.token).map_err(ProbeError::from_local_error)?;
-        let tls = tls_config_for_trust(&self.certificate_trust).map_err(ProbeError::from_local_error)?;
-        Ok(TlsConfigAndAuthHeader { tls_config: tls, authorization_header: Some(authorization) })
+        let tls_config = tls_config_for_trust(&self.certificate_trust).map_err(ProbeError::from_local_error)?;
+        Ok(TlsConfigAndAuthHeader { tls_config, authorization_header: Some(authorization) })
     }
 
     fn metadata(&self) -> CredentialMetadata {

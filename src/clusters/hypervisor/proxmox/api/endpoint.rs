@@ -70,7 +70,7 @@ impl ProxmoxApiEndpoint {
         }
     }
 
-    /// Whether the endpoint's name has this address.
+    /// Returns whether the endpoint's name last resolved to this address.
     pub(super) fn resolves_to(&self, address: IpAddr) -> bool {
         self.lock_state().addresses.iter().any(|resolved| resolved.ip() == address)
     }

@@ -115,12 +115,12 @@ impl ProxmoxResponse {
 
     /// Converts an error response to a [`ProbeError`].
     pub(super) fn to_probe_error(&self) -> ProbeError {
-        let text = self.error_message();
+        let detail = self.error_message();
         match self.status {
             code @ (401 | 403) => {
-                ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(format!("status {code}: {text}")))
+                ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(format!("status {code}: {detail}")))
             }
-            code => ProbeFailure::ErrorStatus { code, detail: text }.into(),
+            code => ProbeFailure::ErrorStatus { code, detail }.into(),
         }
     }
 

@@ -1,5 +1,5 @@
 //! Tests the client against real Proxmox responses (`tests/proxmox`) and against loopback servers that fail in various
-//! ways.
+//! ways. The samples are in one directory per major Proxmox version (`7`, `8`, `9`).
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -22,6 +22,7 @@ use super::*;
 
 const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
 const LONG_TIMEOUT: Duration = Duration::from_secs(30);
+const CERTIFICATE_EXPIRY_YEAR: i32 = 2100;
 
 fn samples_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/proxmox")
@@ -121,7 +122,7 @@ fn check_guests_and_hosts(covered: &mut BTreeSet<String>) {
         assert_eq!((local.len(), local[0].address), (1, "192.0.2.11".parse().ok()));
         mark_covered(&[name], covered);
     }
-    for (name, threads, load, cpu) in [
+    for (name, threads, load, has_cpu_utilization) in [
         ("7/node_status.json", 8, 0.0, true),
         ("9/node_status.json", 2, 7.29, false),
         ("9/node_status_first_of_worker.json", 2, 7.29, false),
@@ -129,10 +130,10 @@ fn check_guests_and_hosts(covered: &mut BTreeSet<String>) {
         let host: ProxmoxHostStatus = parse_sample(name);
         assert_eq!(
             (host.cpu_count, host.load_average_1m, host.cpu_utilization.is_some(), host.iowait_fraction),
-            (Some(threads), Some(load), cpu, None),
+            (Some(threads), Some(load), has_cpu_utilization, None),
             "{name}"
         );
-        assert_eq!((host.swap_used_bytes, host.ksm_shared_bytes), (Some(0), Some(0)), "these are truly none");
+        assert_eq!((host.swap_used_bytes, host.ksm_shared_bytes), (Some(0), Some(0)), "zero is a measured value here");
         assert!(host.memory_used_bytes < host.memory_total_bytes);
         mark_covered(&[name], covered);
     }
@@ -164,7 +165,7 @@ fn check_vms(covered: &mut BTreeSet<String>) {
         (Some(0.48), Some(71.2), None)
     );
     assert_eq!((full.memory_total_bytes, full.balloon_actual_bytes), (Some(8_589_934_592), Some(8_589_934_592)));
-    assert_eq!(vm("qemu_101_status_current_fresh_worker").cpu_utilization, None, "0 is not idle");
+    assert_eq!(vm("qemu_101_status_current_fresh_worker").cpu_utilization, None, "0 means not measured");
     let managed = |vm: ProxmoxVmStatus| (vm.is_ha_managed, vm.ha_state);
     assert_eq!(managed(vm("qemu_101_status_current_stopped_ha")), (true, Some("started".to_owned())));
     assert_eq!(vm("qemu_103_status_current_ha_null").config_lock.as_deref(), Some("backup"));
@@ -275,14 +276,14 @@ async fn errors_keep_their_message_and_do_not_fail_over() {
     for (name, expected) in ERROR_SAMPLES {
         cases.spawn(async move {
             let response = error_response(name);
-            let pve = ProxmoxStub::new(move |_| Some(response.clone())).await;
+            let stub = ProxmoxStub::new(move |_| Some(response.clone())).await;
             let other = ProxmoxStub::new(|_| None).await;
-            let error = ProxmoxClient::new(&pve.config_with(&other)).version(deadline()).await.unwrap_err();
+            let error = ProxmoxClient::new(&stub.config_with_peer(&other)).version(deadline()).await.unwrap_err();
             assert!(error.to_string().contains(expected), "{name}: {error}");
             let unknown = matches!(error, ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(_)));
             assert_eq!(unknown, name.contains("_401_") || name.contains("_403"), "{name}: {error:?}");
             assert_eq!(
-                (pve.received_requests().len(), other.received_requests().is_empty()),
+                (stub.received_requests().len(), other.received_requests().is_empty()),
                 (1, !name.contains("_595_")),
                 "{name}"
             );
@@ -294,14 +295,14 @@ async fn errors_keep_their_message_and_do_not_fail_over() {
 #[tokio::test]
 async fn moved_vm_is_none_and_reason_may_be_non_ascii() {
     let response = error_response("9/error_500_gone_from_host.json");
-    let pve = ProxmoxStub::new(move |_| Some(response.clone())).await;
+    let stub = ProxmoxStub::new(move |_| Some(response.clone())).await;
     let vm = VmRef { host: "pve1", id: 105 };
-    assert_eq!(pve.client().vm_status(vm, deadline()).await, Ok(None), "it moved");
+    assert_eq!(stub.client().vm_status(vm, deadline()).await, Ok(None), "the VM moved to another host");
     // Text with letters outside ASCII does not get through the status line.
     let body = r#"{"data":null,"message":"gerät fehlt\n"}"#;
     let response = format!("HTTP/1.1 500 gerät fehlt\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-    let pve = ProxmoxStub::new(move |_| Some(response.clone())).await;
-    assert!(pve.client().version(deadline()).await.unwrap_err().to_string().contains("gerät fehlt"));
+    let stub = ProxmoxStub::new(move |_| Some(response.clone())).await;
+    assert!(stub.client().version(deadline()).await.unwrap_err().to_string().contains("gerät fehlt"));
 }
 
 /// Proxmox delays its answer to a wrong token by this time.
@@ -327,7 +328,7 @@ impl ProxmoxStub {
 
     async fn bound_to(ip: IpAddr, handler: impl Fn(&str) -> Option<String> + Send + Sync + 'static) -> ProxmoxStub {
         let ca = TestCa::new();
-        let pair = ca.issue_for_address(ip, 2100);
+        let pair = ca.issue_for_address(ip, CERTIFICATE_EXPIRY_YEAR);
         ProxmoxStub::with_certificate(ip, &pair, ca, handler).await
     }
 
@@ -360,7 +361,7 @@ impl ProxmoxStub {
     }
 
     /// The configuration with another host of the same cluster.
-    fn config_with(&self, other: &ProxmoxStub) -> defib_config::ProxmoxConfig {
+    fn config_with_peer(&self, other: &ProxmoxStub) -> defib_config::ProxmoxConfig {
         let ca_bundle = self.ca.certificate_pem.clone() + &other.ca.certificate_pem;
         defib_config::ProxmoxConfig {
             endpoints: vec![endpoint_at(self.address), endpoint_at(other.address)],
@@ -439,15 +440,15 @@ async fn read_request(stream: &mut TlsStream<TcpStream>) -> Option<String> {
 #[tokio::test]
 async fn misbehaving_server_is_bounded_in_time_and_bytes() {
     let failure = async |response: fn() -> Option<String>| {
-        let pve = ProxmoxStub::new(move |_| response()).await;
-        let error = pve.client().cluster_resources(deadline()).await.unwrap_err();
-        (error, pve.received_requests().len())
+        let stub = ProxmoxStub::new(move |_| response()).await;
+        let error = stub.client().cluster_resources(deadline()).await.unwrap_err();
+        (error, stub.received_requests().len())
     };
     let (closed, requests) = failure(|| None).await;
     assert_eq!(
         (closed, requests),
         (ProbeError::ServerFailed(ProbeFailure::ConnectionReset), 2),
-        "asked again over a fresh connection, once"
+        "the request is retried once on a new connection"
     );
     let (large, _) = failure(|| Some(ok_response(&format!("[\"{}\"]", "x".repeat(16 * 1024 * 1024))))).await;
     assert_eq!(large, ProbeError::ServerFailed(ProbeFailure::ResponseTooLarge));
@@ -463,12 +464,12 @@ async fn misbehaving_server_is_bounded_in_time_and_bytes() {
     let hangs = ProxmoxStub::new(|_| Some(String::new())).await;
     let error = hangs.client().version(StallExcludingInstant::now() + SHORT_TIMEOUT).await.unwrap_err();
     assert_eq!(error, ProbeError::ServerFailed(ProbeFailure::Timeout(TimeoutStage::Response)));
-    // It takes connections, and does not answer.
+    // Accepts connections but never responds.
     let unresponsive = TcpListener::bind((LOOPBACK, 0)).await.unwrap();
-    let pve = ProxmoxStub::new(|_| None).await;
+    let stub = ProxmoxStub::new(|_| None).await;
     let config = defib_config::ProxmoxConfig {
         endpoints: vec![endpoint_at(unresponsive.local_addr().unwrap())],
-        ..pve.config()
+        ..stub.config()
     };
     let error = ProxmoxClient::new(&config).version(StallExcludingInstant::now() + SHORT_TIMEOUT).await.unwrap_err();
     assert_eq!(error, ProbeError::ServerFailed(ProbeFailure::Timeout(TimeoutStage::Handshake)));
@@ -478,23 +479,23 @@ async fn misbehaving_server_is_bounded_in_time_and_bytes() {
 async fn ten_thousand_guests_fit() {
     let row = load_sample_response("9/cluster_resources_vm.json")["data"][0].to_string();
     let rows = ok_response(&format!("[{}{row}]", format!("{row},").repeat(9_999)));
-    let pve = ProxmoxStub::new(move |_| Some(rows.clone())).await;
-    assert_eq!(pve.client().cluster_resources(deadline()).await.unwrap().guests.len(), 10_000);
+    let stub = ProxmoxStub::new(move |_| Some(rows.clone())).await;
+    assert_eq!(stub.client().cluster_resources(deadline()).await.unwrap().guests.len(), 10_000);
 }
 
 #[tokio::test]
 async fn sends_token_only_to_trusted_certificate() {
     let ca = TestCa::new();
-    let pair = ca.issue_for_address(LOOPBACK, 2100);
-    let pve = ProxmoxStub::with_certificate(LOOPBACK, &pair, ca, |_| Some(ok_response(r#"{"release":"9.2"}"#))).await;
+    let pair = ca.issue_for_address(LOOPBACK, CERTIFICATE_EXPIRY_YEAR);
+    let stub = ProxmoxStub::with_certificate(LOOPBACK, &pair, ca, |_| Some(ok_response(r#"{"release":"9.2"}"#))).await;
     let other_ca = TestCa::new();
-    let version = async |trust| {
-        ProxmoxClient::new(&defib_config::ProxmoxConfig { certificate_trust: trust, ..pve.config() })
+    let version = async |certificate_trust| {
+        ProxmoxClient::new(&defib_config::ProxmoxConfig { certificate_trust, ..stub.config() })
             .version(deadline())
             .await
     };
     let unknown = version(ProxmoxCertificateTrust::CaFile(write_file(
-        pve.directory.path(),
+        stub.directory.path(),
         "other.pem",
         &other_ca.certificate_pem,
     )))
@@ -502,20 +503,20 @@ async fn sends_token_only_to_trusted_certificate() {
     .unwrap_err();
     assert!(unknown.to_string().contains("unknown CA"), "{unknown}");
 
-    // The reported fingerprint is the one for the configuration.
+    // The error shows the fingerprint in the format that the configuration expects.
     let unpinned = version(ProxmoxCertificateTrust::Fingerprints(vec![[7; 32]])).await.unwrap_err().to_string();
     let (_, fingerprint) = unpinned.trim_end_matches('"').rsplit_once(' ').unwrap();
     let bytes: Vec<u8> = fingerprint.split(':').map(|pair| u8::from_str_radix(pair, 16).unwrap()).collect();
-    assert_eq!(pve.received_requests(), [""; 0], "neither was asked");
+    assert_eq!(stub.received_requests(), [""; 0], "no request may be sent to an untrusted server");
     let pinned = ProxmoxCertificateTrust::Fingerprints(vec![[7; 32], bytes.try_into().unwrap()]);
     assert_eq!(version(pinned.clone()).await.unwrap().release, "9.2");
 
     // A server with a listed certificate must have its key.
-    let (_, other_key) = other_ca.issue_for_address(LOOPBACK, 2100);
+    let (_, other_key) = other_ca.issue_for_address(LOOPBACK, CERTIFICATE_EXPIRY_YEAR);
     let impostor =
         ProxmoxStub::with_certificate(LOOPBACK, &(pair.0, other_key), other_ca, |_| Some(ok_response("{}"))).await;
-    let trust = defib_config::ProxmoxConfig { certificate_trust: pinned, ..impostor.config() };
-    let error = ProxmoxClient::new(&trust).version(deadline()).await.unwrap_err();
+    let config = defib_config::ProxmoxConfig { certificate_trust: pinned, ..impostor.config() };
+    let error = ProxmoxClient::new(&config).version(deadline()).await.unwrap_err();
     assert!(matches!(error, ProbeError::ServerFailed(ProbeFailure::Tls { .. })), "{error:?}");
     assert_eq!(impostor.received_requests(), [""; 0]);
 }
@@ -526,7 +527,7 @@ async fn fails_over_and_then_prefers_working_endpoint() {
     let host_down = error_response("9/error_595_host_down.json");
     let cut_off = ProxmoxStub::new(move |_| Some(host_down.clone())).await;
     let good = ProxmoxStub::new(|_| Some(ok_response(r#"{"release":"9.2"}"#))).await;
-    let mut config = cut_off.config_with(&good);
+    let mut config = cut_off.config_with_peer(&good);
     config.endpoints.insert(0, endpoint_at(closed));
     let client = ProxmoxClient::new(&config);
     assert_eq!(client.version(deadline()).await.unwrap().release, "9.2");
@@ -535,14 +536,14 @@ async fn fails_over_and_then_prefers_working_endpoint() {
     assert_eq!((cut_off.received_requests().len(), good.received_requests().len()), (1, 2));
     config.endpoints.pop();
     let error = ProxmoxClient::new(&config).host_status("pve2", deadline()).await.unwrap_err();
-    assert!(error.to_string().contains("595 \"No route to host\""), "a peer's word counts: {error}");
+    assert!(error.to_string().contains("595 \"No route to host\""), "another host's report takes precedence: {error}");
 }
 
 #[tokio::test]
 async fn connects_over_ipv6() {
-    let pve =
+    let stub =
         ProxmoxStub::bound_to(IpAddr::from(Ipv6Addr::LOCALHOST), |_| Some(ok_response(r#"{"release":"9.2"}"#))).await;
-    assert_eq!(pve.client().version(deadline()).await.unwrap().release, "9.2");
+    assert_eq!(stub.client().version(deadline()).await.unwrap().release, "9.2");
 }
 
 #[tokio::test]
@@ -555,7 +556,7 @@ async fn tries_target_host_endpoint_last() {
     };
     let first = ProxmoxStub::new(move |_| Some(members("pve1"))).await;
     let second = ProxmoxStub::new(|_| Some(ok_response("{}"))).await;
-    let client = ProxmoxClient::new(&first.config_with(&second));
+    let client = ProxmoxClient::new(&first.config_with_peer(&second));
     // The endpoint reports which host it is.
     assert_eq!(client.cluster_status(deadline()).await.unwrap().members.len(), 2);
     client.host_status("pve1", deadline()).await.unwrap();
@@ -564,7 +565,11 @@ async fn tries_target_host_endpoint_last() {
         (1, vec!["GET nodes/pve1/status".to_owned()])
     );
     client.vm_status(VmRef { host: "pve2", id: 101 }, deadline()).await.unwrap();
-    assert_eq!(second.received_requests()[1], "GET nodes/pve2/qemu/101/status/current", "the last good one goes on");
+    assert_eq!(
+        second.received_requests()[1],
+        "GET nodes/pve2/qemu/101/status/current",
+        "the last working endpoint is reused"
+    );
 }
 
 #[tokio::test]
@@ -577,16 +582,16 @@ async fn tries_recently_unresponsive_endpoint_last() {
     let client = ProxmoxClient::new(&config);
     client.cluster_status(deadline()).await.unwrap();
     let first = || client.endpoints_by_preference(Some("pve1"))[0].0;
-    assert_eq!(first(), 1, "another than the host itself");
+    assert_eq!(first(), 1, "an endpoint on another host is preferred");
     drop(client.host_status("pve1", deadline()).await);
-    assert_eq!(first(), 0, "the other one is dead");
+    assert_eq!(first(), 0, "the unresponsive endpoint is tried last");
 }
 
 #[tokio::test]
 async fn unresolved_name_is_a_local_error() {
-    let pve = ProxmoxStub::new(|_| None).await;
+    let stub = ProxmoxStub::new(|_| None).await;
     let endpoints = vec![defib_config::ProxmoxEndpointConfig { host: "no-such-host.invalid".to_owned(), port: 8_006 }];
-    let error = ProxmoxClient::new(&defib_config::ProxmoxConfig { endpoints, ..pve.config() })
+    let error = ProxmoxClient::new(&defib_config::ProxmoxConfig { endpoints, ..stub.config() })
         .version(deadline())
         .await
         .unwrap_err();
@@ -596,8 +601,8 @@ async fn unresolved_name_is_a_local_error() {
 
 #[tokio::test]
 async fn rereads_changed_secret_and_reports_invalid_one() {
-    let pve = ProxmoxStub::new(|_| None).await;
-    let token = pve.config().read_token;
+    let stub = ProxmoxStub::new(|_| None).await;
+    let token = stub.config().read_token;
     let header = authorization_header(&token).unwrap();
     assert!(header.is_sensitive() && header == "PVEAPIToken=defib@pve!watch=11111111-2222-3333-4444-555555555555");
     std::fs::write(&token.secret_file, "99999999-2222-3333-4444-555555555555").unwrap();
@@ -614,7 +619,7 @@ const OLD_UPID: &str = "UPID:pve1:00000001:0002BBA8:6B0EEAB0:qmreset:101:defib@p
 
 /// Starts a stub that answers each request with the first entry whose prefix matches. Closes the connection if none
 /// matches or the response is empty.
-async fn scripted_stub(script: &'static [(&'static str, String)]) -> ProxmoxStub {
+async fn scripted_stub(script: Vec<(&'static str, String)>) -> ProxmoxStub {
     ProxmoxStub::new(move |request| {
         let response = script.iter().find(|(prefix, _)| request.starts_with(prefix));
         response.map(|(_, response)| response.clone()).filter(|response| !response.is_empty())
@@ -622,21 +627,16 @@ async fn scripted_stub(script: &'static [(&'static str, String)]) -> ProxmoxStub
     .await
 }
 
-/// Leaks a script so that it lives as long as the process.
-fn script(script: Vec<(&'static str, String)>) -> &'static [(&'static str, String)] {
-    script.leak()
-}
-
 async fn send_command(
-    pve: &ProxmoxStub,
+    stub: &ProxmoxStub,
     command: VmCommand<'_>,
     timeout: Duration,
 ) -> Result<VmCommandStatus, VmCommandError> {
-    pve.client().execute_vm_command(TEST_VM, command, tokio::time::Instant::now() + LONG_TIMEOUT, timeout).await
+    stub.client().execute_vm_command(TEST_VM, command, tokio::time::Instant::now() + LONG_TIMEOUT, timeout).await
 }
 
-fn count_writes(pve: &ProxmoxStub) -> usize {
-    pve.received_requests().iter().filter(|request| !request.starts_with("GET")).count()
+fn count_writes(stub: &ProxmoxStub) -> usize {
+    stub.received_requests().iter().filter(|request| !request.starts_with("GET")).count()
 }
 
 fn task_response(upid: &str, status: &str, exit_status: &str) -> String {
@@ -656,28 +656,28 @@ async fn command_result_follows_task_exit_status() {
         ("VM 101 qmp command 'system_reset' failed - got timeout", "Err(OutcomeUnknown("),
         ("interrupted by signal", "Err(OutcomeUnknown("),
     ] {
-        let pve = scripted_stub(script(vec![
+        let stub = scripted_stub(vec![
             ("GET nodes/pve1/tasks?source=all&vmid=101", ok_response("[]")),
             ("POST nodes/pve1/qemu/101/status/reset", ok_response(&format!("\"{UPID}\""))),
             ("GET nodes/pve1/tasks/UPID:pve1:", task_response(UPID, "stopped", exit_status)),
-        ]));
-        let pve = pve.await;
-        let result = format!("{:?}", send_command(&pve, VmCommand::Reset, LONG_TIMEOUT).await);
+        ]);
+        let stub = stub.await;
+        let result = format!("{:?}", send_command(&stub, VmCommand::Reset, LONG_TIMEOUT).await);
         assert!(result.starts_with(expected), "{exit_status}: {result}");
-        assert_eq!(count_writes(&pve), 1);
+        assert_eq!(count_writes(&stub), 1);
     }
     let queued = UPID.replace("qmreset", "hastart");
-    let pve = scripted_stub(script(vec![
+    let stub = scripted_stub(vec![
         ("GET nodes/pve1/tasks?", ok_response("[]")),
         ("POST nodes/pve1/qemu/101/status/start", ok_response(&format!("\"{queued}\""))),
         ("GET nodes/pve1/tasks/", task_response(&queued, "stopped", "OK")),
-    ]));
-    assert!(matches!(send_command(&pve.await, VmCommand::Start, LONG_TIMEOUT).await, Ok(VmCommandStatus::QueuedByHa)));
-    let pve = scripted_stub(script(vec![
+    ]);
+    assert!(matches!(send_command(&stub.await, VmCommand::Start, LONG_TIMEOUT).await, Ok(VmCommandStatus::QueuedByHa)));
+    let stub = scripted_stub(vec![
         ("GET nodes/pve1/tasks?", ok_response("[]")),
         ("POST", error_response("9/error_500_not_running.json")),
-    ]));
-    let refused = send_command(&pve.await, VmCommand::Resume, LONG_TIMEOUT).await.unwrap_err().to_string();
+    ]);
+    let refused = send_command(&stub.await, VmCommand::Resume, LONG_TIMEOUT).await.unwrap_err().to_string();
     assert!(refused.starts_with("request rejected: ") && refused.ends_with("\"VM 101 not running\""), "{refused}");
 }
 
@@ -690,7 +690,7 @@ async fn lost_response_looks_up_task_and_never_resends() {
         let before = ok_response(&format!("[{other_tasks}]"));
         let after = ok_response(&format!("[{other_tasks}{new}]"));
         let posted = std::sync::atomic::AtomicBool::new(false);
-        let pve = ProxmoxStub::new(move |request| match request {
+        let stub = ProxmoxStub::new(move |request| match request {
             request if request.starts_with("POST") => {
                 posted.store(true, Ordering::SeqCst);
                 None
@@ -698,42 +698,42 @@ async fn lost_response_looks_up_task_and_never_resends() {
             request if request.contains("/status") => Some(task_response(UPID, "stopped", "OK")),
             _ => Some(if posted.load(Ordering::SeqCst) { after.clone() } else { before.clone() }),
         });
-        let pve = pve.await;
+        let stub = stub.await;
         let timeout = if new.is_empty() { SHORT_TIMEOUT * 4 } else { LONG_TIMEOUT };
-        let result = format!("{:?}", send_command(&pve, VmCommand::Reset, timeout).await);
+        let result = format!("{:?}", send_command(&stub, VmCommand::Reset, timeout).await);
         assert!(result.starts_with(expected), "{result}");
-        assert_eq!(count_writes(&pve), 1, "{:?}", pve.received_requests());
+        assert_eq!(count_writes(&stub), 1, "{:?}", stub.received_requests());
     }
 }
 
 #[tokio::test]
 async fn sets_cpu_units_with_config_digest() {
     let command = VmCommand::SetCpuUnits { cpu_units: 1_024, config_digest: "fa0d" };
-    let pve = scripted_stub(script(vec![("PUT", ok_response("null"))])).await;
-    assert!(matches!(send_command(&pve, command, LONG_TIMEOUT).await, Ok(VmCommandStatus::Done)));
-    assert_eq!(pve.received_requests(), ["PUT nodes/pve1/qemu/101/config cpuunits=1024&digest=fa0d"]);
-    let pve = scripted_stub(script(vec![("PUT", error_response("9/error_500_digest.json"))])).await;
-    assert!(matches!(send_command(&pve, command, LONG_TIMEOUT).await, Err(VmCommandError::Refused(_))));
+    let stub = scripted_stub(vec![("PUT", ok_response("null"))]).await;
+    assert!(matches!(send_command(&stub, command, LONG_TIMEOUT).await, Ok(VmCommandStatus::Done)));
+    assert_eq!(stub.received_requests(), ["PUT nodes/pve1/qemu/101/config cpuunits=1024&digest=fa0d"]);
+    let stub = scripted_stub(vec![("PUT", error_response("9/error_500_digest.json"))]).await;
+    assert!(matches!(send_command(&stub, command, LONG_TIMEOUT).await, Err(VmCommandError::Refused(_))));
     // The response is lost: the configuration shows the result.
     for (units, expected) in [(1_024, "Ok(Done)"), (100, "Err(OutcomeUnknown(")] {
         let config = ok_response(&format!(r#"{{"cpuunits":"{units}"}}"#));
-        let pve = scripted_stub(script(vec![("PUT", String::new()), ("GET nodes/pve1/qemu/101/config", config)])).await;
-        let result = format!("{:?}", send_command(&pve, command, SHORT_TIMEOUT * 4).await);
-        assert!(result.starts_with(expected) && count_writes(&pve) == 1, "{result}");
+        let stub = scripted_stub(vec![("PUT", String::new()), ("GET nodes/pve1/qemu/101/config", config)]).await;
+        let result = format!("{:?}", send_command(&stub, command, SHORT_TIMEOUT * 4).await);
+        assert!(result.starts_with(expected) && count_writes(&stub) == 1, "{result}");
     }
 }
 
 #[tokio::test]
 async fn sends_nothing_after_send_before_or_without_act_token() {
-    let pve = scripted_stub(script(vec![("PUT", ok_response("null"))])).await;
+    let stub = scripted_stub(vec![("PUT", ok_response("null"))]).await;
     let command = VmCommand::SetCpuUnits { cpu_units: 1_024, config_digest: "fa0d" };
-    let late = pve.client().execute_vm_command(TEST_VM, command, tokio::time::Instant::now(), LONG_TIMEOUT).await;
+    let late = stub.client().execute_vm_command(TEST_VM, command, tokio::time::Instant::now(), LONG_TIMEOUT).await;
     assert!(matches!(late, Err(VmCommandError::NotSent(_))), "{late:?}");
-    let client = ProxmoxClient::new(&defib_config::ProxmoxConfig { write_token: None, ..pve.config() });
+    let client = ProxmoxClient::new(&defib_config::ProxmoxConfig { write_token: None, ..stub.config() });
     let no_token = client
         .execute_vm_command(TEST_VM, command, tokio::time::Instant::now() + LONG_TIMEOUT, LONG_TIMEOUT)
         .await
         .unwrap_err();
     assert!(no_token.to_string().contains("no Proxmox token for actions"), "{no_token}");
-    assert_eq!(pve.received_requests(), [""; 0]);
+    assert_eq!(stub.received_requests(), [""; 0]);
 }

@@ -1,7 +1,7 @@
 //! Types for Proxmox responses. Each has only the fields that defib uses, and ignores the others.
 //!
 //! Values that Proxmox has not measured are 0 in the response and `None` here. A Proxmox process that samples a VM for
-//! the first time reports 0 for all of its metrics, whatever the VM is doing. `probing` interprets the values.
+//! the first time reports 0 for all of its metrics, whatever the VM is doing. The driver interprets the values.
 
 mod cluster;
 mod disk_activity;

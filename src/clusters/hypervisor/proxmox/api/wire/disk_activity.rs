@@ -52,7 +52,6 @@ impl<'de> Deserialize<'de> for ZfsPoolNames {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(from = "RawZfsPoolStatus")]
 pub(in crate::hypervisor::proxmox::api) struct ZfsPoolStatus {
-    #[serde(rename = "scans")]
     pub(in crate::hypervisor::proxmox::api) is_scanning: bool,
 }
 

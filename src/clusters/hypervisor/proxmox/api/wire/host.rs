@@ -11,25 +11,19 @@ use super::lenient_deserialize::{LenientF64, LenientU64, deserialize_each_row};
 #[serde(from = "RawHostStatus")]
 pub struct ProxmoxHostStatus {
     /// The number of hardware threads.
-    #[serde(rename = "cpus")]
     pub cpu_count: Option<u64>,
     /// CPU utilization, from 0 to 1.
-    #[serde(rename = "cpu")]
     pub cpu_utilization: Option<f64>,
     /// The fraction of CPU time spent waiting for disks, from 0 to 1.
-    #[serde(rename = "wait")]
     pub iowait_fraction: Option<f64>,
     /// The load average of the last minute.
-    #[serde(rename = "load")]
     pub load_average_1m: Option<f64>,
-    #[serde(rename = "memory_bytes")]
     pub memory_total_bytes: Option<u64>,
     /// The memory in use. ZFS's cache counts as used.
     pub memory_used_bytes: Option<u64>,
     /// Memory that was swapped out.
     pub swap_used_bytes: Option<u64>,
     /// Memory that guests share (KSM). They need it again when they write.
-    #[serde(rename = "memory_shared_bytes")]
     pub ksm_shared_bytes: Option<u64>,
     pub uptime: Option<Duration>,
 }

@@ -17,10 +17,10 @@ pub struct ProxmoxRole {
     pub privileges: &'static [&'static str],
 }
 
-/// The role of the watch token, on `/`: Proxmox reports the cluster's state only with privileges on `/`.
+/// The role of the read token, on `/`: Proxmox reports the cluster's state only with privileges on `/`.
 pub const READ_TOKEN_ROLE: ProxmoxRole = ProxmoxRole { name: "DefibWatch", privileges: &["VM.Audit", "Sys.Audit"] };
 
-/// The role of the act token, on `/vms/ID` of each node.
+/// The role of the write token, on `/vms/ID` of each node.
 pub const WRITE_TOKEN_ROLE: ProxmoxRole =
     ProxmoxRole { name: "DefibAct", privileges: &["VM.Audit", "VM.PowerMgmt", "VM.Config.CPU"] };
 
@@ -61,7 +61,8 @@ mod tests {
     #[test]
     fn reports_missing_privileges_by_path() {
         let permissions: ProxmoxPermissions = serde_json::from_str(
-            r#"{"/": {"Sys.Audit": 1, "VM.Audit": 1, "VM.PowerMgmt": 0}, "/vms/101": {"VM.Audit": 1, "VM.PowerMgmt": 1}}"#,
+            r#"{"/": {"Sys.Audit": 1, "VM.Audit": 1, "VM.PowerMgmt": 0},
+                "/vms/101": {"VM.Audit": 1, "VM.PowerMgmt": 1}}"#,
         )
         .unwrap();
         assert_eq!(permissions.missing_privileges(READ_TOKEN_ROLE, "/"), [""; 0]);
@@ -69,7 +70,7 @@ mod tests {
         assert_eq!(
             permissions.missing_privileges(WRITE_TOKEN_ROLE, "/vms/102"),
             ["VM.PowerMgmt", "VM.Config.CPU"],
-            "what is not passed on"
+            "a privilege without the propagate flag is not inherited"
         );
         assert_eq!(ProxmoxPermissions::default().missing_privileges(READ_TOKEN_ROLE, "/"), READ_TOKEN_ROLE.privileges);
     }

@@ -47,7 +47,7 @@ impl FromStr for Upid {
 
     fn from_str(text: &str) -> Result<Upid, ParseUpidError> {
         let parts: Vec<&str> = text.split(':').take(10).collect();
-        let &["UPID", host, pid, ticks, started, kind, guest, user, ""] = parts.as_slice() else {
+        let &["UPID", host, pid, ticks, started, task_type, guest, user, ""] = parts.as_slice() else {
             return Err(ParseUpidError);
         };
         let hex = |digits: &str| i64::from_str_radix(digits, 16).map_err(|_| ParseUpidError);
@@ -55,14 +55,14 @@ impl FromStr for Upid {
         hex(ticks)?;
         let started_s = hex(started)?;
         let is_printable = text.chars().all(|character| character.is_ascii_graphic());
-        if host.is_empty() || kind.is_empty() || !is_printable || text.len() > UPID_BYTES_MAX {
+        if host.is_empty() || task_type.is_empty() || !is_printable || text.len() > UPID_BYTES_MAX {
             return Err(ParseUpidError);
         }
         Ok(Upid {
             text: text.to_owned(),
             host: host.to_owned(),
             started_at: UnixMs(started_s.saturating_mul(1_000)),
-            task_type: kind.to_owned(),
+            task_type: task_type.to_owned(),
             guest_id: guest.parse().ok(),
             user: user.to_owned(),
         })
@@ -75,7 +75,6 @@ impl FromStr for Upid {
 pub struct ProxmoxTask {
     pub upid: Upid,
     /// `OK`, or an error message. `None` while the task is running.
-    #[serde(rename = "end")]
     pub exit_status: Option<String>,
 }
 

@@ -16,24 +16,18 @@ pub struct ProxmoxVmStatus {
     /// The QEMU state, such as `running`, `paused` or `prelaunch`; or `stopped`.
     pub state: String,
     /// `None` if the VM is off.
-    #[serde(rename = "answers")]
     pub is_qemu_responding: Option<bool>,
     /// Whether the VM is a template, which never runs.
-    #[serde(rename = "template")]
     pub is_template: bool,
     /// The lock on its configuration, such as `backup`.
-    #[serde(rename = "lock")]
     pub config_lock: Option<String>,
     /// Whether the HA resource manager manages the VM.
-    #[serde(rename = "ha_managed")]
     pub is_ha_managed: bool,
     /// The HA state. Also `None` if HA has not seen the VM yet.
-    #[serde(rename = "ha")]
     pub ha_state: Option<String>,
     /// The number of virtual CPUs.
     pub cpus: Option<u64>,
     /// CPU utilization, from 0 to slightly over 1.
-    #[serde(rename = "cpu")]
     pub cpu_utilization: Option<f64>,
     /// The percentage of the last 10 s in which part of the VM waited for a CPU.
     pub pressure_cpu_percent: Option<f64>,
@@ -41,10 +35,8 @@ pub struct ProxmoxVmStatus {
     pub pressure_io_percent: Option<f64>,
     /// The same for memory.
     pub pressure_memory_percent: Option<f64>,
-    #[serde(rename = "memory_bytes")]
     pub memory_total_bytes: Option<u64>,
     /// The memory that the host's balloon currently leaves to the VM.
-    #[serde(rename = "memory_left_bytes")]
     pub balloon_actual_bytes: Option<u64>,
     pub uptime: Option<Duration>,
 }
@@ -117,30 +109,25 @@ impl From<RawVmStatus> for ProxmoxVmStatus {
     }
 }
 
-/// `nodes/HOST/qemu/ID/config`, the current configuration. A container's configuration has a part of these fields.
+/// `nodes/HOST/qemu/ID/config`, the current configuration. A container's configuration has a subset of these fields.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(from = "RawVmConfig")]
 pub struct ProxmoxVmConfig {
     /// The digest of the configuration. A command with this digest changes only this version of it.
     pub digest: Option<String>,
     /// The VM's firmware UUID, in lower case.
-    #[serde(rename = "uuid")]
     pub firmware_uuid: Option<String>,
     /// The CPU weight. `None` for the default.
     pub cpu_units: Option<u64>,
     /// The maximum number of CPUs that the VM may use. `None` for no limit.
     pub cpu_limit: Option<f64>,
     /// The host may reclaim memory until this much is left (`balloon`). `None` if ballooning is off.
-    #[serde(rename = "memory_least_bytes")]
     pub balloon_min_bytes: Option<u64>,
     /// The MAC addresses of its network cards, in lower case.
-    #[serde(rename = "macs")]
     pub mac_addresses: Vec<String>,
     /// Whether the VM starts when its host boots. `None` if not configured.
-    #[serde(rename = "starts_with_host")]
     pub starts_on_host_boot: Option<bool>,
     /// The configuration lock, such as `backup`.
-    #[serde(rename = "lock")]
     pub config_lock: Option<String>,
     /// Whether the VM is a template, which never runs.
     pub template: bool,
