@@ -10,7 +10,7 @@
 //!
 //! ```text
 //! 0123456789abcdef {"format":1,"program":"0.1.0","model":false,"cluster":"prod", …}  the header
-//! …                {"turn":{"now":{…},"events":[…]}}                                 its input, with the time
+//! …                {"turn":{"now":{…},"events":[…]}}                                 the input, with the time
 //! …                {"wrote":{"now":{…},"records":[…],"steps":[…]}}                   what the engine wrote
 //! …                {"end":"quiet for 1m"}                                            why it ends
 //! ```
@@ -51,9 +51,9 @@ pub const RECORDINGS_DIR: &str = "recordings";
 pub const RECORDING_EXTENSION: &str = "recording";
 /// The key of a line's number.
 const LINE_NUMBER_KEY: &str = "~";
-/// The longest line: a turn has up to 256 events, of a few kilobytes each.
+/// The maximum line length. One iteration of the engine's loop has up to 256 events, of a few kilobytes each.
 const MAX_LINE_BYTES: usize = 8 * 1024 * 1024;
-/// The largest file: hours of a cluster with three nodes.
+/// The maximum file size, enough for several hours of a cluster with three nodes.
 const MAX_FILE_BYTES: u64 = 64 * 1024 * 1024;
 
 /// Why a recording cannot be read.
@@ -77,7 +77,7 @@ pub enum RecordingError {
         line: usize,
         reason: String,
     },
-    /// It is longer than any recording that defib writes.
+    /// The file is larger than any recording that defib writes.
     #[error("{} is larger than {} MiB, the maximum size of a recording", .0.display(), MAX_FILE_BYTES / 1024 / 1024)]
     FileTooLarge(PathBuf),
 }
@@ -85,7 +85,6 @@ pub enum RecordingError {
 /// The beginning of a recording: everything that a fresh engine needs to start.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RecordingHeader {
-    /// defib's version.
     pub defib_version: String,
     /// The cluster was simulated by `defib rehearse`.
     pub simulated: bool,
@@ -94,18 +93,18 @@ pub struct RecordingHeader {
     pub incident: String,
     /// When the incident opened.
     pub incident_opened_at: ClockReading,
-    /// The time of the first turn.
+    /// The time of the first recorded iteration of the engine's loop.
     pub first_iteration_at: ClockReading,
     /// The process started at that time too, so nothing is missing before it.
     pub begins_at_process_start: bool,
-    /// The mode: whether defib may act.
+    /// Whether defib may act.
     pub mode: OperatingMode,
     pub settings: RecordedSettings,
-    /// The network check addresses.
+    /// Addresses outside the clusters that test defib's own connectivity.
     pub network_check_addresses: Vec<String>,
-    /// The text of each playbook with its name, in order.
+    /// The name and YAML source of each playbook, in order.
     pub playbook_sources: Vec<(String, String)>,
-    /// The reservations, pauses and routes at the beginning.
+    /// The rate limit reservations, pauses and API routes at the beginning.
     pub initial_state: RecordedState,
 }
 
@@ -134,7 +133,7 @@ impl PartialEq for RecordedState {
     }
 }
 
-/// The engine's input in one turn.
+/// The engine's input in one iteration of its loop.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RecordedEngineInput {
     /// The monotonic and the wall-clock time.
@@ -143,16 +142,16 @@ pub struct RecordedEngineInput {
     pub events: Vec<EngineEvent>,
 }
 
-/// A batch that the engine wrote in the turn before.
+/// A journal batch that the engine wrote in response to the preceding input.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RecordedBatch {
     /// The monotonic and the wall-clock time.
     pub now: ClockReading,
     /// The batch's number, which the journal's response repeats.
     pub batch_number: u64,
-    /// Its records, as the journal stores them.
+    /// The records, as the journal stores them.
     pub records: Vec<RecordedRow>,
-    /// Its intents.
+    /// The playbook steps that the engine was about to run.
     pub intents: Vec<RecordedAction>,
 }
 
@@ -170,7 +169,7 @@ impl From<&RecordBody> for RecordedRow {
     }
 }
 
-/// One step that was reserved.
+/// A playbook step that the engine was about to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordedAction {
     pub step_id: String,
@@ -181,7 +180,7 @@ pub struct RecordedAction {
     pub action: String,
 }
 
-/// One line.
+/// A line of a recording file.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RecordingLine {
     /// The first line.
@@ -277,7 +276,7 @@ impl RecordingLine {
                 }
                 value
             }
-            RecordingLine::EngineInput(turn) => single_key_object("turn", turn.encode()),
+            RecordingLine::EngineInput(input) => single_key_object("turn", input.encode()),
             RecordingLine::Batch(batch) => single_key_object("wrote", batch.encode()),
             RecordingLine::End(reason) => single_key_object("end", reason.encode()),
         }
@@ -297,7 +296,7 @@ impl RecordingLine {
     }
 }
 
-/// Serialises a value as a line with its checksum and line feed. The buffer has no spare capacity, because thousands of
+/// Serializes a value as a line with its checksum and line feed. The buffer has no spare capacity, because thousands of
 /// lines stay in memory.
 fn checksummed_line(value: &Value) -> Vec<u8> {
     let text = value.to_string();

@@ -1,7 +1,10 @@
 //! Builds the engine's saved state from the journal's rows at startup, and updates it with each new row.
 //!
 //! Skips a row that is damaged or has a finding that this version does not know. The readable part of a damaged command
-//! or harm still applies.
+//! or regression record still applies.
+//!
+//! An *intent* is the row written before a playbook step runs. It is restored as a *reservation*, which counts against
+//! the rate limits.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -31,41 +34,45 @@ use super::store::OpenedJournal;
 use super::{engine_output_to_rows, state_transfer_on_rename};
 
 /// Builds the state that the engine needs from earlier processes: every reservation that may count against a limit, the
-/// IDs in use, and the commands that may be in force. `boot` is the machine's current uptime.
-pub fn load_saved_state(opened: &OpenedJournal, boot: Option<&BootRelativeTime>) -> SavedState {
-    let OpenedJournal { startup_state: loaded, opened_at: at, .. } = opened;
+/// IDs in use, and the commands that may be in force.
+pub fn load_saved_state(opened: &OpenedJournal, current_uptime: Option<&BootRelativeTime>) -> SavedState {
+    let OpenedJournal { startup_state, opened_at, .. } = opened;
     // Without an uptime, a reservation's age comes from the wall clock. It is compared with the newest reservation,
     // too, so that a clock that is ahead does not hide any.
-    let newest = loaded.intents.iter().map(|intent| UnixMs(intent.reserved_at_ms)).max();
-    let oldest = newest.map_or(*at, |newest| newest.min(*at)).earlier_by(MAX_RATE_LIMIT_WINDOW);
+    let newest = startup_state.intents.iter().map(|intent| UnixMs(intent.reserved_at_ms)).max();
+    let window_start = newest.map_or(*opened_at, |newest| newest.min(*opened_at)).earlier_by(MAX_RATE_LIMIT_WINDOW);
     let still_counts = |intent: &&StepIntentRow| {
-        let age = age_between(intent.reserved_at_uptime.as_ref(), boot);
-        let is_recent = age.map_or(UnixMs(intent.reserved_at_ms) >= oldest, |age| age <= MAX_RATE_LIMIT_WINDOW);
+        let age = age_between(intent.reserved_at_uptime.as_ref(), current_uptime);
+        let is_recent = age.map_or(UnixMs(intent.reserved_at_ms) >= window_start, |age| age <= MAX_RATE_LIMIT_WINDOW);
         intent.action_class != "harmless" && (is_recent || action_ledger::is_reservation_never_pruned(&intent.action))
     };
     let restore = |intent: &StepIntentRow| {
-        let run_finished = loaded.finished_runs.contains(&(intent.cluster.clone(), intent.run_id.clone()));
-        restore_reservation(intent, run_finished, boot)
+        let run_finished = startup_state.finished_runs.contains(&(intent.cluster.clone(), intent.run_id.clone()));
+        restore_reservation(intent, run_finished, current_uptime)
     };
     let mut saved = SavedState {
-        rate_limit_reservations: loaded.intents.iter().filter(still_counts).map(restore).collect(),
-        last_incident_number: loaded.last_incident_numbers.clone(),
-        last_run_number: loaded.last_run_numbers.clone(),
-        api_routes: loaded
+        rate_limit_reservations: startup_state.intents.iter().filter(still_counts).map(restore).collect(),
+        last_incident_number: startup_state.last_incident_numbers.clone(),
+        last_run_number: startup_state.last_run_numbers.clone(),
+        api_routes: startup_state
             .latest_api_routes
             .iter()
             .map(|(cluster, body)| (cluster.clone(), parse_route(body)))
             .collect(),
         ..SavedState::default()
     };
-    for record in &loaded.records_to_replay {
-        apply_record(&mut saved, record, boot);
+    for record in &startup_state.records_to_replay {
+        apply_record(&mut saved, record, current_uptime);
     }
     saved
 }
 
 /// Rebuilds a reservation from its row. `run_finished` is whether the journal has the end of its run.
-fn restore_reservation(intent: &StepIntentRow, run_finished: bool, boot: Option<&BootRelativeTime>) -> StepReservation {
+fn restore_reservation(
+    intent: &StepIntentRow,
+    run_finished: bool,
+    current_uptime: Option<&BootRelativeTime>,
+) -> StepReservation {
     let unconfirmed_restart = match intent.outcome {
         None | Some(StepIntentOutcome::Unknown) => parse_restart(&intent.action),
         Some(_) => None,
@@ -78,7 +85,7 @@ fn restore_reservation(intent: &StepIntentRow, run_finished: bool, boot: Option<
         // An unknown class counts as the most severe one.
         action_class: ActionRiskLevel::from_name(&intent.action_class).unwrap_or(ActionRiskLevel::InterruptsMachine),
         reserved_at: UnixMs(intent.reserved_at_ms),
-        age_at_journal_load: age_between(intent.reserved_at_uptime.as_ref(), boot),
+        age_at_journal_load: age_between(intent.reserved_at_uptime.as_ref(), current_uptime),
         run_effect: if run_finished {
             RunEffectOnFinding::EndedWithoutEscalation
         } else {
@@ -93,7 +100,7 @@ fn restore_reservation(intent: &StepIntentRow, run_finished: bool, boot: Option<
     }
 }
 
-/// An intent as a reservation with this age.
+/// Converts an intent to a reservation of the given age.
 pub fn to_reservation(intent: &StepIntent, age: Option<Duration>) -> StepReservation {
     StepReservation {
         cluster: intent.cluster.clone(),
@@ -125,25 +132,25 @@ pub fn apply_batch(saved: &mut SavedState, batch: &JournalBatch, elapsed: Durati
     advance_ages(saved, elapsed);
     let number = |id: &str| id.split_once('-').and_then(|(_, number)| number.parse::<u64>().ok());
     let cluster = &batch.cluster;
-    let note_id = |last: &mut BTreeMap<ClusterId, u64>, id: &str| {
+    let track_highest_number = |last: &mut BTreeMap<ClusterId, u64>, id: &str| {
         let last = last.entry(cluster.clone()).or_default();
         *last = number(id).map_or(*last, |number| number.max(*last));
     };
     for record in &batch.records {
         match record {
-            JournalRecord::IncidentChanged { incident_id: incident, .. } => {
-                note_id(&mut saved.last_incident_number, incident)
+            JournalRecord::IncidentChanged { incident_id, .. } => {
+                track_highest_number(&mut saved.last_incident_number, incident_id)
             }
-            JournalRecord::RunAnnounced { run_id: run, .. }
-            | JournalRecord::RunSelected { run_id: run, .. }
-            | JournalRecord::RunEnded { run_id: run, .. } => {
-                note_id(&mut saved.last_run_number, run);
+            JournalRecord::RunAnnounced { run_id, .. }
+            | JournalRecord::RunSelected { run_id, .. }
+            | JournalRecord::RunEnded { run_id, .. } => {
+                track_highest_number(&mut saved.last_run_number, run_id);
             }
             _ => {}
         }
     }
     for intent in batch.step_intents.iter().filter(|intent| intent.action_class > ActionRiskLevel::ReadOnly) {
-        note_id(&mut saved.last_run_number, &intent.run_id);
+        track_highest_number(&mut saved.last_run_number, &intent.run_id);
         saved.rate_limit_reservations.push(to_reservation(intent, Some(Duration::ZERO)));
     }
     apply_outcomes(saved, batch);
@@ -151,10 +158,14 @@ pub fn apply_batch(saved: &mut SavedState, batch: &JournalBatch, elapsed: Durati
         reservation.age_at_journal_load.is_none_or(|age| age <= MAX_RATE_LIMIT_WINDOW)
             || action_ledger::is_reservation_never_pruned(&reservation.action_text)
     });
-    // The record was written just now, so its age is zero. The boot's name does not matter.
-    let boot = BootRelativeTime { boot_id: String::new(), uptime: Duration::ZERO };
+    // The record was written just now, so its age is zero. The boot ID does not matter.
+    let uptime = BootRelativeTime { boot_id: String::new(), uptime: Duration::ZERO };
     for record in &batch.records {
-        apply_record(saved, &engine_output_to_rows::to_row(record, cluster, batch.timestamp, Some(&boot)), Some(&boot));
+        apply_record(
+            saved,
+            &engine_output_to_rows::to_row(record, cluster, batch.timestamp, Some(&uptime)),
+            Some(&uptime),
+        );
         if let JournalRecord::RouteChanged { route, .. } = record {
             saved.api_routes.insert(cluster.clone(), route.clone());
         }
@@ -163,13 +174,14 @@ pub fn apply_batch(saved: &mut SavedState, batch: &JournalBatch, elapsed: Durati
 
 /// Applies the outcomes of steps. After a known outcome, a restart is no longer incomplete.
 pub fn apply_outcomes(saved: &mut SavedState, batch: &JournalBatch) {
-    for (step, outcome) in batch.step_outcomes.iter().filter(|(_, outcome)| !matches!(outcome, StepOutcome::Unknown(_)))
+    for (step_id, outcome) in
+        batch.step_outcomes.iter().filter(|(_, outcome)| !matches!(outcome, StepOutcome::Unknown(_)))
     {
-        let run = step.0.rsplit('/').nth(1);
-        let of_run = |reservation: &&mut StepReservation| {
-            reservation.cluster == batch.cluster && run == Some(&*reservation.run_id)
+        let run_id = step_id.0.rsplit('/').nth(1);
+        let belongs_to_run = |reservation: &&mut StepReservation| {
+            reservation.cluster == batch.cluster && run_id == Some(&*reservation.run_id)
         };
-        for reservation in saved.rate_limit_reservations.iter_mut().filter(of_run) {
+        for reservation in saved.rate_limit_reservations.iter_mut().filter(belongs_to_run) {
             reservation.restart_with_unknown_outcome = None;
             reservation.changed_nothing = outcome.changed_nothing();
         }
@@ -182,7 +194,7 @@ pub fn apply_record(saved: &mut SavedState, record: &UnsavedRecord, now: Option<
     let cluster = &record.cluster;
     match &record.body {
         RecordBody::Incident(incident) => apply_incident(saved, cluster, incident),
-        RecordBody::RunEnd(run) => apply_run(saved, cluster, run),
+        RecordBody::RunEnd(run) => apply_run_end(saved, cluster, run),
         RecordBody::Finding(finding) if finding.change == ConditionChange::Cleared => {
             let cleared = parse_finding_key(&finding.finding, &finding.node_or_cluster);
             let unresolved = saved.findings_unresolved_by_runs.get_mut(cluster);
@@ -193,12 +205,14 @@ pub fn apply_record(saved: &mut SavedState, record: &UnsavedRecord, now: Option<
             unresolved.retain(|entry| !entry.findings.is_empty());
         }
         RecordBody::PostStepRegression(body) => {
-            if let Some(harm) = parse_regression(body) {
-                saved.unacknowledged_regressions.insert(cluster.clone(), harm);
+            if let Some(regression) = parse_regression(body) {
+                saved.unacknowledged_regressions.insert(cluster.clone(), regression);
             }
         }
         RecordBody::OperatorCommand(command) => apply_command(saved, cluster, UnixMs(record.at_ms), command, now),
-        RecordBody::ClusterOrNodeRenames(row) => state_transfer_on_rename::transfer_state_to_successors(saved, row),
+        RecordBody::ClusterOrNodeRenames(renames) => {
+            state_transfer_on_rename::transfer_state_to_successors(saved, renames)
+        }
         _ => {}
     }
 }
@@ -222,23 +236,24 @@ fn apply_incident(saved: &mut SavedState, cluster: &str, incident: &record_body:
 
 /// Parses an incident; `None` if it is closed, or if this version does not know its root or any of its findings.
 fn parse_open_incident(incident: &record_body::IncidentRecordBody) -> Option<OpenIncident> {
-    let root = parse_finding_key(incident.root_finding.as_deref()?, incident.root_scope.as_deref()?)?;
+    let root_cause = parse_finding_key(incident.root_finding.as_deref()?, incident.root_scope.as_deref()?)?;
     let findings = parse_finding_keys(&incident.open_findings);
     if findings.is_empty() {
         return None;
     }
-    Some(OpenIncident { id: incident.incident.clone(), root_cause: root, findings })
+    Some(OpenIncident { id: incident.incident.clone(), root_cause, findings })
 }
 
-fn apply_run(saved: &mut SavedState, cluster: &str, run: &record_body::RunEndBody) {
-    let of_run = |reservation: &&mut StepReservation| reservation.cluster == cluster && reservation.run_id == run.run;
-    for reservation in saved.rate_limit_reservations.iter_mut().filter(of_run) {
-        reservation.run_effect = match run.outcome() {
-            Some(outcome) => RunEffectOnFinding::from_run_end(outcome, run.unresolved_findings.is_some()),
+fn apply_run_end(saved: &mut SavedState, cluster: &str, run_end: &record_body::RunEndBody) {
+    let belongs_to_run =
+        |reservation: &&mut StepReservation| reservation.cluster == cluster && reservation.run_id == run_end.run;
+    for reservation in saved.rate_limit_reservations.iter_mut().filter(belongs_to_run) {
+        reservation.run_effect = match run_end.outcome() {
+            Some(outcome) => RunEffectOnFinding::from_run_end(outcome, run_end.unresolved_findings.is_some()),
             None => RunEffectOnFinding::EndedWithoutEscalation,
         };
     }
-    let Some(record_body::UnresolvedFindingsEntry { playbook, node, findings }) = &run.unresolved_findings else {
+    let Some(record_body::UnresolvedFindingsEntry { playbook, node, findings }) = &run_end.unresolved_findings else {
         return;
     };
     if playbook.is_empty() || node.is_empty() {
@@ -256,34 +271,29 @@ fn apply_run(saved: &mut SavedState, cluster: &str, run: &record_body::RunEndBod
 fn apply_command(
     saved: &mut SavedState,
     cluster: &str,
-    at: UnixMs,
+    written_at: UnixMs,
     command: &record_body::OperatorCommandRecordBody,
     now: Option<&BootRelativeTime>,
 ) {
     let age = age_between(command.issued_at_uptime().as_ref(), now);
     match (&command.command_kind, &command.playbook, &command.node) {
         (OperatorCommandKind::Pause, ..) => {
-            let until = command.pause_until_ms.map(UnixMs);
-            let by = command.operator.clone();
-            let reason = command.reason.clone().unwrap_or_default();
-            let kind = PauseKind::OperatorCommand;
-            let blocks_from = ActionRiskLevel::ReadOnly;
             let value = ClusterPause {
-                kind,
-                paused_by: by,
-                reason,
-                started_at: at,
-                expires_at: until,
-                min_blocked_action_class: blocks_from,
+                kind: PauseKind::OperatorCommand,
+                paused_by: command.operator.clone(),
+                reason: command.reason.clone().unwrap_or_default(),
+                started_at: written_at,
+                expires_at: command.pause_until_ms.map(UnixMs),
+                min_blocked_action_class: ActionRiskLevel::ReadOnly,
             };
-            let pause = TimestampedRow { value, written_at: at, age };
+            let pause = TimestampedRow { value, written_at, age };
             if command.applies_to_all_clusters != Some(false) {
                 saved.global_pauses.insert(cluster.to_owned(), pause.clone());
             }
             saved.per_cluster_pauses.insert(cluster.to_owned(), pause);
             for reservation in &mut saved.rate_limit_reservations {
                 if reservation.cluster == cluster
-                    && reservation.reserved_at <= at
+                    && reservation.reserved_at <= written_at
                     && let Some(restart) = &mut reservation.restart_with_unknown_outcome
                 {
                     restart.was_cluster_paused_since = true;
@@ -298,11 +308,11 @@ fn apply_command(
             let value =
                 ExhaustedPlaybookAck { cluster: cluster.to_owned(), playbook: playbook.clone(), node: node.clone() };
             saved.exhausted_playbook_acks.retain(|ack| ack.value != value);
-            saved.exhausted_playbook_acks.push(TimestampedRow { value, written_at: at, age });
+            saved.exhausted_playbook_acks.push(TimestampedRow { value, written_at, age });
             if saved
                 .unacknowledged_regressions
                 .get(cluster)
-                .is_some_and(|harm| harm.playbook == *playbook && harm.node == *node)
+                .is_some_and(|regression| regression.playbook == *playbook && regression.node == *node)
             {
                 saved.unacknowledged_regressions.remove(cluster);
             }
@@ -349,19 +359,17 @@ fn parse_finding_keys(list: &[FindingRef]) -> BTreeSet<FindingKey> {
     list.iter().filter_map(|entry| parse_finding_key(&entry.finding, &entry.scope)).collect()
 }
 
-/// Parses a harm from a row. An unknown kind of loss still counts as a loss.
-fn parse_regression(harm: &record_body::PostStepRegressionBody) -> Option<PostRepairRegression> {
-    let record_body::PostStepRegressionBody { run, playbook, node, .. } = harm;
-    let loss = match (harm.voters_before, harm.voters_after) {
-        (Some(before), Some(remaining)) => {
-            RegressionKind::EtcdVotersLost { serving_before: before, serving_now: remaining }
-        }
+/// Parses a regression record. An unknown kind counts as a loss of API availability.
+fn parse_regression(body: &record_body::PostStepRegressionBody) -> Option<PostRepairRegression> {
+    let record_body::PostStepRegressionBody { run, playbook, node, .. } = body;
+    let kind = match (body.voters_before, body.voters_after) {
+        (Some(serving_before), Some(serving_now)) => RegressionKind::EtcdVotersLost { serving_before, serving_now },
         _ => RegressionKind::ApiAvailabilityLost,
     };
     if run.is_empty() || playbook.is_empty() || node.is_empty() {
         return None;
     }
-    Some(PostRepairRegression { run_id: run.clone(), playbook: playbook.clone(), node: node.clone(), kind: loss })
+    Some(PostRepairRegression { run_id: run.clone(), playbook: playbook.clone(), node: node.clone(), kind })
 }
 
 fn parse_route(route: &record_body::ApiRouteRecordBody) -> ApiRoute {

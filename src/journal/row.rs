@@ -55,7 +55,7 @@ impl StepIntentOutcome {
     }
 }
 
-/// One step: intent and reservation in one row. It counts against its limits, whatever its outcome.
+/// A playbook step, written before it runs. It counts against the rate limits, whatever its outcome.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StepIntentRow {
     /// The step's ID, never reused.
@@ -68,10 +68,11 @@ pub struct StepIntentRow {
     /// A description of the action.
     pub action: String,
     pub node: String,
+    /// The name of the action's risk level.
     pub action_class: String,
-    /// When it was reserved, Unix milliseconds.
+    /// When the step was counted against the rate limits, in Unix milliseconds.
     pub reserved_at_ms: i64,
-    /// The same time as the machine's uptime, if that was known.
+    /// The uptime of defib's host at that time, if known.
     pub reserved_at_uptime: Option<BootRelativeTime>,
     /// The outcome; `None` while the step is open.
     pub outcome: Option<StepIntentOutcome>,
@@ -106,13 +107,12 @@ pub struct UnsavedRecord {
 /// A record as it was written. Its JSON shows everything in the journal, even keys that this version does not know.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct RecordRow {
-    /// Its number. Numbers only grow, and are never used twice.
+    /// The sequence number, which increases and is never reused.
     pub seq: i64,
     /// When it happened, Unix milliseconds.
     pub at_ms: i64,
     /// The cluster that it is about; empty if it concerns all of them.
     pub cluster: String,
-    /// The kind of the record.
     pub kind: String,
     /// The version of the body's shape.
     pub version: u32,
@@ -142,14 +142,15 @@ pub struct WriteBatch {
     /// Outcomes of open intents.
     pub outcomes: Vec<StepOutcomeRow>,
     pub records: Vec<UnsavedRecord>,
-    /// The machines monitored from this time on (Unix milliseconds). The journal adds the row with their successors.
+    /// The machines monitored from this time on (Unix milliseconds). The journal records any renames that it detects.
     pub start_time_and_watched_machines: Option<(i64, Vec<EverMonitoredNode>)>,
-    /// Minutes to add to these days.
+    /// Monitored and outage minutes to add to each day's totals.
     pub cluster_availability_increments: Vec<DailyClusterAvailability>,
 }
 
 impl WriteBatch {
-    /// Whether the batch has an entry that binds every later process: an intent, a command or a harm.
+    /// Whether the batch has an entry that still applies after a restart: an intent, an operator command or a
+    /// regression.
     pub fn restricts_later_actions(&self) -> bool {
         !self.action_intents.is_empty()
             || self
@@ -180,11 +181,12 @@ pub(super) fn column_text(row: &Row<'_>, column: usize) -> rusqlite::Result<Stri
     }
 }
 
-/// Reads one intent, and whether it is intact. The readable part of a damaged row is used, and an unrecognised outcome
+/// Reads one intent, and whether it is intact. The readable part of a damaged row is used, and an unrecognized outcome
 /// is read as *unknown*, so every row counts against its limits even if it cannot be understood.
 pub(super) fn read_intent(row: &Row<'_>) -> rusqlite::Result<(StepIntentRow, bool)> {
-    let name: Option<String> = row.get(9)?;
-    let outcome = name.as_deref().map(|name| StepIntentOutcome::from_name(name).ok_or(name));
+    let outcome_name: Option<String> = row.get(9)?;
+    let outcome =
+        outcome_name.as_deref().map(|outcome_name| StepIntentOutcome::from_name(outcome_name).ok_or(outcome_name));
     let intact = !matches!(outcome, Some(Err(_))) && checksum::has_valid_checksum(row, INTENT_CHECKSUM_COLUMNS)?;
     let intent = StepIntentRow {
         step_id: column_text(row, 0)?,
@@ -196,7 +198,7 @@ pub(super) fn read_intent(row: &Row<'_>) -> rusqlite::Result<(StepIntentRow, boo
         node: column_text(row, 6)?,
         action_class: column_text(row, 7)?,
         reserved_at_ms: row.get(8)?,
-        reserved_at_uptime: parse_boot(row.get(12)?, row.get(13)?),
+        reserved_at_uptime: parse_uptime(row.get(12)?, row.get(13)?),
         outcome: outcome.map(|outcome| outcome.unwrap_or(StepIntentOutcome::Unknown)),
         outcome_detail: row.get(10)?,
         ended_at_ms: row.get(11)?,
@@ -204,11 +206,10 @@ pub(super) fn read_intent(row: &Row<'_>) -> rusqlite::Result<(StepIntentRow, boo
     Ok((intent, intact))
 }
 
-fn parse_boot(id: Option<String>, up_ms: Option<i64>) -> Option<BootRelativeTime> {
-    Some(BootRelativeTime { boot_id: id?, uptime: Duration::from_millis(u64::try_from(up_ms?).ok()?) })
+fn parse_uptime(boot_id: Option<String>, uptime_ms: Option<i64>) -> Option<BootRelativeTime> {
+    Some(BootRelativeTime { boot_id: boot_id?, uptime: Duration::from_millis(u64::try_from(uptime_ms?).ok()?) })
 }
 
-/// Whether a record is intact.
 pub(super) fn is_record_intact(row: &Row<'_>) -> rusqlite::Result<bool> {
     checksum::has_valid_checksum(row, RECORD_CHECKSUM_COLUMNS)
 }

@@ -1,7 +1,8 @@
 //! The state of earlier processes that the journal loads once at startup.
 //!
-//! All binding rows (intents, commands, harms, successors) are read, whatever the clocks say: `prune` limits their
-//! number. Of the other rows, only the newest are read.
+//! Rows that restrict later actions are all read, regardless of age, because pruning limits their number. These are
+//! step intents (written before a playbook step runs), operator commands, regressions after a repair (stored as `harm`)
+//! and renames (stored as `heirs`). Of the other rows, only the newest are read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +13,7 @@ use super::record_body::{ApiRouteRecordBody, RecordBody};
 use super::row::{self, INTENT_READ_COLUMNS, RECORD_READ_COLUMNS, StepIntentRow, UnsavedRecord};
 use super::state_transfer_on_rename::{self, EverMonitoredNode};
 
-/// The most rows that are read of each kind, except binding ones.
+/// The row limit of each query. Does not apply to rows that restrict later actions.
 const MAX_ROWS: u32 = 10_000;
 /// Selects every mention of a run, including those before its intent exists.
 const RUN_IDS_QUERY: &str =
@@ -34,7 +35,7 @@ pub struct JournalStartupState {
     pub interrupted_step_intents: Vec<StepIntentRow>,
     /// The runs that the previous process began without recording their end, with their cluster: at most 10,000.
     pub unfinished_runs: Vec<(String, String)>,
-    /// The highest run number that each cluster ever used, whatever its age. So no step's id is used twice.
+    /// The highest run number that each cluster ever used, so that no step ID is reused.
     pub last_run_numbers: BTreeMap<String, u64>,
     /// The newest runs with a written end, with their cluster: at most 10,000.
     pub finished_runs: BTreeSet<(String, String)>,
@@ -42,14 +43,14 @@ pub struct JournalStartupState {
     pub last_incident_numbers: BTreeMap<String, u64>,
     /// The newest route of each cluster.
     pub latest_api_routes: BTreeMap<String, ApiRouteRecordBody>,
-    /// The machines that are watched, or were.
+    /// The nodes that are or were monitored.
     pub known_machines: Vec<EverMonitoredNode>,
-    /// Every harm, command and successors row, and the newest 10,000 other rows that show which incidents are open and
-    /// how far escalations have progressed. Oldest first.
+    /// Every regression, command and rename record, and the newest 10,000 other rows that show which incidents are open
+    /// and how far escalations have progressed. Oldest first.
     pub records_to_replay: Vec<UnsavedRecord>,
-    /// Intents that are damaged or have an unrecognised outcome. They still count against their limits.
+    /// Intents that are damaged or have an unrecognized outcome. They still count against their limits.
     pub damaged_step_intents: UnreadableRows,
-    /// Damaged records. If a command or a harm is damaged, its readable part is in force.
+    /// Damaged records. If a command or a regression is damaged, its readable part is in force.
     pub damaged_records: UnreadableRows,
 }
 
@@ -71,18 +72,18 @@ impl JournalStartupState {
     ) -> rusqlite::Result<JournalStartupState> {
         let finished_runs = load_finished_runs(connection)?;
         let unfinished_runs = load_unfinished_runs(connection, &finished_runs)?;
-        let (intents, damaged_intents) = load_intents(connection)?;
+        let (intents, damaged_step_intents) = load_intents(connection)?;
         Ok(JournalStartupState {
             interrupted_step_intents: add_unreported_interrupted_intents(just_closed, &intents, &unfinished_runs),
             intents,
             unfinished_runs,
-            last_run_numbers: highest_ids(connection, RUN_IDS_QUERY)?,
+            last_run_numbers: highest_id_numbers(connection, RUN_IDS_QUERY)?,
             finished_runs,
-            last_incident_numbers: highest_ids(connection, INCIDENT_IDS_QUERY)?,
+            last_incident_numbers: highest_id_numbers(connection, INCIDENT_IDS_QUERY)?,
             latest_api_routes: load_routes(connection)?,
             known_machines: state_transfer_on_rename::machine_table::load_machines(connection)?,
-            records_to_replay: load_history(connection)?,
-            damaged_step_intents: damaged_intents,
+            records_to_replay: load_records_to_replay(connection)?,
+            damaged_step_intents,
             damaged_records: find_damaged_records(connection)?,
         })
     }
@@ -91,31 +92,31 @@ impl JournalStartupState {
 /// Returns the steps that were closed just now, and those that an earlier open closed without a later `start` row.
 fn add_unreported_interrupted_intents(
     just_closed: Vec<StepIntentRow>,
-    recent: &[StepIntentRow],
+    intents: &[StepIntentRow],
     unfinished_runs: &[(String, String)],
 ) -> Vec<StepIntentRow> {
-    let known: BTreeSet<&str> = just_closed.iter().map(|intent| intent.step_id.as_str()).collect();
+    let just_closed_ids: BTreeSet<&str> = just_closed.iter().map(|intent| intent.step_id.as_str()).collect();
     let is_unreported = |intent: &&StepIntentRow| {
-        let was_started =
+        let is_run_unfinished =
             || unfinished_runs.iter().any(|(cluster, run)| (cluster, run) == (&intent.cluster, &intent.run_id));
         intent.outcome_detail.as_deref() == Some(INTERRUPTED_OUTCOME_DETAIL)
-            && !known.contains(intent.step_id.as_str())
-            && was_started()
+            && !just_closed_ids.contains(intent.step_id.as_str())
+            && is_run_unfinished()
     };
-    let unreported: Vec<_> = recent.iter().filter(is_unreported).cloned().collect();
+    let unreported: Vec<_> = intents.iter().filter(is_unreported).cloned().collect();
     unreported.into_iter().chain(just_closed).collect()
 }
 
 /// The highest number of an id (`R-3`, `I-7`), by cluster.
-fn highest_ids(connection: &Connection, query: &str) -> rusqlite::Result<BTreeMap<String, u64>> {
+fn highest_id_numbers(connection: &Connection, query: &str) -> rusqlite::Result<BTreeMap<String, u64>> {
     let mut highest = BTreeMap::new();
     let mut statement = connection.prepare(query)?;
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
         let id: Option<String> = row.get(1)?;
         let number = id.as_deref().map_or(0, state_transfer_on_rename::numeric_suffix);
-        let known: &mut u64 = highest.entry(row::column_text(row, 0)?).or_default();
-        *known = number.max(*known);
+        let cluster_highest: &mut u64 = highest.entry(row::column_text(row, 0)?).or_default();
+        *cluster_highest = number.max(*cluster_highest);
     }
     Ok(highest)
 }
@@ -151,9 +152,10 @@ fn query_runs(connection: &Connection, query: &str) -> rusqlite::Result<Vec<(Str
     Ok(runs)
 }
 
-/// Loads the newest rows about incidents, runs and findings, and every harm, command and successors row. Skips bodies
-/// that are not JSON. Harms have no limit here, because a harm stops all actions until an operator acknowledges it.
-fn load_history(connection: &Connection) -> rusqlite::Result<Vec<UnsavedRecord>> {
+/// Loads the newest rows about incidents, runs and findings, and every regression, command and rename record. Skips
+/// bodies that are not JSON. Regressions have no limit here, because a regression blocks all actions until an operator
+/// acknowledges it.
+fn load_records_to_replay(connection: &Connection) -> rusqlite::Result<Vec<UnsavedRecord>> {
     let query = "SELECT cluster, at_ms, kind, body FROM (
             SELECT * FROM (SELECT seq, cluster, at_ms, kind, body FROM record
                            WHERE kind IN ('incident', 'run', 'finding') ORDER BY seq DESC LIMIT ?1)
@@ -179,7 +181,7 @@ fn load_routes(connection: &Connection) -> rusqlite::Result<BTreeMap<String, Api
     Ok(routes)
 }
 
-/// One record: cluster, time, kind and body. If damaged bytes are not valid text, the readable part counts.
+/// Parses the columns cluster, time, kind and body. If damaged bytes are not valid text, the readable part counts.
 fn parse_record(row: &Row<'_>) -> rusqlite::Result<Option<UnsavedRecord>> {
     let cluster = row::column_text(row, 0)?;
     let at_ms = row.get(1)?;
@@ -206,7 +208,6 @@ fn load_intents(connection: &Connection) -> rusqlite::Result<(Vec<StepIntentRow>
     Ok((intents, damaged))
 }
 
-/// The damaged records.
 fn find_damaged_records(connection: &Connection) -> rusqlite::Result<UnreadableRows> {
     let mut statement = connection.prepare(&format!("SELECT {RECORD_READ_COLUMNS} FROM record ORDER BY seq DESC"))?;
     let mut damaged = UnreadableRows::default();

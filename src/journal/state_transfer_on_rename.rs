@@ -1,5 +1,5 @@
-//! Carries pauses, limits and stops across renames. They belong to machines, but journal rows use the names in
-//! `defib.yaml`.
+//! Carries pauses, rate limits and unacknowledged repair failures across renames. They belong to machines, but journal
+//! rows use the names in `defib.yaml`.
 //!
 //! The journal therefore stores each node's address. When the configuration changes, [`detect_renames`] finds the
 //! *successors*: the clusters and nodes that continue the earlier ones. They are written as a row, which [`inherit`]
@@ -31,7 +31,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 pub use uuid::detect_renames_by_uuid;
 
-/// The most nodes that are remembered after they have left the configuration.
+/// The maximum number of nodes that are remembered after they have left the configuration.
 const MAX_ABSENT_NODES: usize = 5_000;
 
 /// A node that is or was monitored.
@@ -99,7 +99,7 @@ impl RenamesRecordBody {
         self.successors.is_empty() && self.added_clusters.is_empty() && self.removed_clusters.is_empty()
     }
 
-    /// The clusters whose pauses, limits or stops may have changed.
+    /// The clusters whose saved state may have changed.
     pub fn affected_clusters(&self) -> impl Iterator<Item = &String> {
         self.successors
             .iter()
@@ -133,10 +133,14 @@ impl RenamesRecordBody {
 
     /// Moves the values of renamed clusters to their new names.
     pub fn rename_cluster_keys<T>(&self, by_cluster: &mut BTreeMap<String, T>) {
-        let moved: Vec<_> = self.new_cluster_names.iter().map(|(from, to)| (to, by_cluster.remove(from))).collect();
-        for (to, value) in moved {
+        let moved: Vec<_> = self
+            .new_cluster_names
+            .iter()
+            .map(|(old_cluster, new_cluster)| (new_cluster, by_cluster.remove(old_cluster)))
+            .collect();
+        for (new_cluster, value) in moved {
             if let Some(value) = value {
-                by_cluster.insert(to.clone(), value);
+                by_cluster.insert(new_cluster.clone(), value);
             }
         }
     }
@@ -163,102 +167,118 @@ impl EverMonitoredNode {
 
 type MachinesByCluster<'a> = BTreeMap<&'a str, Vec<&'a EverMonitoredNode>>;
 
-/// Finds the successors of the `known` machines among those that are `watched` now. Also returns the new list of known
-/// machines. For `last_run`, see [`RenamesRecordBody::highest_playbook_run_number`].
+/// Finds the successors of the `known` machines among those that are `configured` now. Also returns the new list of
+/// known machines. For `highest_run_number`, see [`RenamesRecordBody::highest_playbook_run_number`].
 pub fn detect_renames(
     known: &[EverMonitoredNode],
-    watched: &[EverMonitoredNode],
-    last_run: u64,
+    configured: &[EverMonitoredNode],
+    highest_run_number: u64,
 ) -> (RenamesRecordBody, Vec<EverMonitoredNode>) {
     let before = group_by_cluster(known);
-    let after = group_by_cluster(watched);
-    let cluster_by_address: BTreeMap<&String, &str> =
-        watched.iter().filter_map(|machine| Some((machine.apiserver_address.as_ref()?, &*machine.cluster))).collect();
-    let certain = |(name, nodes): (&&str, &Vec<&EverMonitoredNode>)| -> BTreeSet<&str> {
+    let after = group_by_cluster(configured);
+    let cluster_by_address: BTreeMap<&String, &str> = configured
+        .iter()
+        .filter_map(|machine| Some((machine.apiserver_address.as_ref()?, &*machine.cluster)))
+        .collect();
+    let certain_successors_of = |(name, nodes): (&&str, &Vec<&EverMonitoredNode>)| -> BTreeSet<&str> {
         let by_address =
             nodes.iter().filter_map(|machine| cluster_by_address.get(machine.apiserver_address.as_ref()?).copied());
         by_address.chain(after.get_key_value(*name).map(|(name, _)| *name)).collect()
     };
-    let certain: Vec<BTreeSet<&str>> = before.iter().map(certain).collect();
-    let was_watched =
+    let certain_by_cluster: Vec<BTreeSet<&str>> = before.iter().map(certain_successors_of).collect();
+    let was_configured =
         |name: &str| before.get(name).is_some_and(|nodes| nodes.iter().any(|machine| machine.is_in_current_config));
-    let added: Vec<&str> = after.keys().copied().filter(|name| !known.is_empty() && !was_watched(name)).collect();
-    let unexplained: Vec<&str> =
-        added.iter().copied().filter(|to| !certain.iter().any(|names| names.contains(to))).collect();
+    let added: Vec<&str> = after.keys().copied().filter(|name| !known.is_empty() && !was_configured(name)).collect();
+    let added_without_predecessor: Vec<&str> = added
+        .iter()
+        .copied()
+        .filter(|new_cluster| !certain_by_cluster.iter().any(|names| names.contains(new_cluster)))
+        .collect();
     let nodes_of = |name: &str| after.get(name).into_iter().flatten().copied();
-    let matching = ClusterMatcher::new(&before, &after, &unexplained);
+    let matcher = ClusterMatcher::new(&before, &after, &added_without_predecessor);
 
     let mut successors = Vec::new();
     let mut absent = Vec::new();
-    for ((&from, nodes), certain) in before.iter().zip(&certain) {
-        let is_possible = |to: &&str| {
-            was_watched(from) || nodes_of(to).any(|current| nodes.iter().any(|earlier| earlier.is_same_node(current)))
+    for ((&old_cluster, nodes), certain_successors) in before.iter().zip(&certain_by_cluster) {
+        let is_possible = |new_cluster: &&str| {
+            was_configured(old_cluster)
+                || nodes_of(new_cluster).any(|current| nodes.iter().any(|earlier| earlier.is_same_node(current)))
         };
-        let uncertain: Vec<&str> = if matching.lacks_addresses(from) {
-            matching.possible_successors(from)
-        } else if certain.is_empty() {
-            unexplained.iter().copied().filter(is_possible).collect()
+        let possible_successors: Vec<&str> = if matcher.lacks_addresses(old_cluster) {
+            matcher.possible_successors(old_cluster)
+        } else if certain_successors.is_empty() {
+            added_without_predecessor.iter().copied().filter(is_possible).collect()
         } else {
             Vec::new()
         };
-        let stays = |earlier: &EverMonitoredNode| {
-            certain.iter().flat_map(|to| nodes_of(to)).any(|current| earlier.is_same_node(current))
+        let is_still_present = |earlier: &EverMonitoredNode| {
+            certain_successors
+                .iter()
+                .flat_map(|new_cluster| nodes_of(new_cluster))
+                .any(|current| earlier.is_same_node(current))
         };
-        let successor_in = |to: &str| {
-            let is_certain = certain.contains(to);
-            let is_confirmed = |earlier: &EverMonitoredNode| is_certain && stays(earlier);
+        let successor_in = |new_cluster: &str| {
+            let is_certain = certain_successors.contains(new_cluster);
+            let is_confirmed = |earlier: &EverMonitoredNode| is_certain && is_still_present(earlier);
             ClusterRenameMapping {
-                old_cluster: from.to_owned(),
-                new_cluster: to.to_owned(),
+                old_cluster: old_cluster.to_owned(),
+                new_cluster: new_cluster.to_owned(),
                 is_confirmed_rename: is_certain,
-                node_successors: node_successors(nodes, to, (&before, &after), is_confirmed),
+                node_successors: node_successors(nodes, new_cluster, &before, &after, is_confirmed),
             }
         };
-        let found: Vec<ClusterRenameMapping> = certain.iter().copied().chain(uncertain).map(successor_in).collect();
-        if !found.iter().all(ClusterRenameMapping::is_identity) {
-            successors.extend(found);
+        let mappings: Vec<ClusterRenameMapping> =
+            certain_successors.iter().copied().chain(possible_successors).map(successor_in).collect();
+        if !mappings.iter().all(ClusterRenameMapping::is_identity) {
+            successors.extend(mappings);
         }
-        let cluster = certain.get(from).or(certain.first()).copied().unwrap_or(from);
-        let gone = nodes.iter().filter(|earlier| earlier.apiserver_address.is_some() && !stays(earlier));
+        let cluster =
+            certain_successors.get(old_cluster).or(certain_successors.first()).copied().unwrap_or(old_cluster);
+        let gone = nodes.iter().filter(|earlier| earlier.apiserver_address.is_some() && !is_still_present(earlier));
         absent.extend(gone.map(|earlier| {
             (earlier.is_in_current_config, EverMonitoredNode { cluster: cluster.to_owned(), ..(*earlier).clone() })
         }));
     }
-    let removed = before.keys().filter(|name| was_watched(name) && !after.contains_key(*name));
+    let removed = before.keys().filter(|name| was_configured(name) && !after.contains_key(*name));
     let renames = RenamesRecordBody {
-        highest_playbook_run_number: last_run,
+        highest_playbook_run_number: highest_run_number,
         added_clusters: added.iter().map(ToString::to_string).collect(),
         removed_clusters: removed.map(ToString::to_string).collect(),
         successors,
-        new_cluster_names: matching.new_cluster_names(&cluster_by_address),
+        new_cluster_names: matcher.new_cluster_names(&cluster_by_address),
     };
-    (renames, with_host_names_and_uuids(known, watched).chain(absent_nodes_to_keep(absent)).collect())
+    (renames, with_host_names_and_uuids(known, configured).chain(absent_nodes_to_keep(absent)).collect())
 }
 
-/// Returns the names of each earlier node's successors in cluster `to`. `is_confirmed` says whether a node is known to
-/// be in that cluster now.
+/// Returns the names of each earlier node's successors in cluster `new_cluster`. `is_confirmed` says whether a node is
+/// known to be in that cluster now.
 fn node_successors(
     earlier_nodes: &[&EverMonitoredNode],
-    to: &str,
-    (before, after): (&MachinesByCluster<'_>, &MachinesByCluster<'_>),
+    new_cluster: &str,
+    before: &MachinesByCluster<'_>,
+    after: &MachinesByCluster<'_>,
     is_confirmed: impl Fn(&EverMonitoredNode) -> bool,
 ) -> BTreeMap<String, Vec<String>> {
-    let current_nodes = || after.get(to).into_iter().flatten().copied();
+    let current_nodes = || after.get(new_cluster).into_iter().flatten().copied();
     let is_new = |current: &&EverMonitoredNode| {
-        !earlier_nodes.iter().copied().chain(machines_in(before, to)).any(|earlier| earlier.is_same_node(current))
+        !earlier_nodes
+            .iter()
+            .copied()
+            .chain(machines_in(before, new_cluster))
+            .any(|earlier| earlier.is_same_node(current))
     };
-    let new: Vec<&EverMonitoredNode> = current_nodes().filter(is_new).collect();
+    let added_nodes: Vec<&EverMonitoredNode> = current_nodes().filter(is_new).collect();
     let named = earlier_nodes.iter().filter(|earlier| !earlier.node_name.is_empty());
     named
         .map(|earlier| {
-            (earlier.node_name.clone(), successor_names(earlier, current_nodes(), &new, is_confirmed(earlier)))
+            (earlier.node_name.clone(), successor_names(earlier, current_nodes(), &added_nodes, is_confirmed(earlier)))
         })
         .collect()
 }
 
 /// Limits the absent nodes to [`MAX_ABSENT_NODES`]. Nodes whose flag is set were removed just now and are evicted last.
 fn absent_nodes_to_keep(mut absent: Vec<(bool, EverMonitoredNode)>) -> impl Iterator<Item = EverMonitoredNode> {
-    absent.sort_by_key(|(just_now, _)| !just_now);
+    absent.sort_by_key(|(was_just_removed, _)| !was_just_removed);
     absent
         .into_iter()
         .take(MAX_ABSENT_NODES)
@@ -269,14 +289,14 @@ fn absent_nodes_to_keep(mut absent: Vec<(bool, EverMonitoredNode)>) -> impl Iter
 /// the UUIDs known for either.
 fn with_host_names_and_uuids<'a>(
     known: &'a [EverMonitoredNode],
-    watched: &'a [EverMonitoredNode],
+    configured: &'a [EverMonitoredNode],
 ) -> impl Iterator<Item = EverMonitoredNode> {
     let identified =
         || known.iter().filter(|earlier| earlier.host_name.is_some() || !earlier.firmware_uuids.is_empty());
     let by_address: BTreeMap<_, _> = identified().map(|earlier| (&earlier.apiserver_address, earlier)).collect();
     let by_name: BTreeMap<_, _> =
         identified().map(|earlier| ((&earlier.cluster, &earlier.node_name), earlier)).collect();
-    watched.iter().map(move |current| {
+    configured.iter().map(move |current| {
         let same_address = by_address.get(&current.apiserver_address).copied();
         let same_name = by_name.get(&(&current.cluster, &current.node_name)).copied();
         let mut merged = EverMonitoredNode { firmware_uuids: Vec::new(), ..current.clone() };
@@ -292,13 +312,13 @@ fn with_host_names_and_uuids<'a>(
     })
 }
 
-/// Returns the names under which an earlier node counts among `nodes`, of which some are `new`. `stays` is set if any
-/// cluster certainly contains the node.
+/// Returns the names under which an earlier node counts among `nodes`, of which some are `added_nodes`.
+/// `is_still_present` is set if any cluster certainly contains the node.
 fn successor_names<'a>(
     earlier: &EverMonitoredNode,
     nodes: impl Iterator<Item = &'a EverMonitoredNode>,
-    new: &[&EverMonitoredNode],
-    stays: bool,
+    added_nodes: &[&EverMonitoredNode],
+    is_still_present: bool,
 ) -> Vec<String> {
     let same: Vec<String> =
         nodes.filter(|current| earlier.is_same_node(current)).map(|current| current.node_name.clone()).collect();
@@ -306,8 +326,8 @@ fn successor_names<'a>(
         return same;
     }
     let mut names = vec![earlier.node_name.clone()];
-    if earlier.is_in_current_config && !stays {
-        names.extend(new.iter().map(|current| current.node_name.clone()));
+    if earlier.is_in_current_config && !is_still_present {
+        names.extend(added_nodes.iter().map(|current| current.node_name.clone()));
     }
     names
 }

@@ -1,5 +1,5 @@
 //! Opens the journal for writing: locks, checks and migrates it, closes interrupted intents, and starts the writer
-//! thread.
+//! thread. An *intent* is the row written before a playbook step runs; it is open until the step has an outcome.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -93,10 +93,10 @@ impl Journal {
         let journal = Journal::open_with(dir, now, options)?.journal;
         let text = format!("the journal {loss}; acknowledged by {operator}");
         let body = RecordBody::JournalLossAcknowledged(JournalLossAckBody { operator: operator.to_owned(), text });
-        let (done, written) = std::sync::mpsc::channel();
+        let (result_sender, result_receiver) = std::sync::mpsc::channel();
         let records = vec![engine_output_to_rows::new_daemon_wide_record(body, now)];
-        journal.append(WriteBatch { records, ..WriteBatch::default() }, move |result| drop(done.send(result)));
-        written.recv().unwrap_or(Err(JournalError::WriterExited)).map(|()| Some(loss))
+        journal.append(WriteBatch { records, ..WriteBatch::default() }, move |result| drop(result_sender.send(result)));
+        result_receiver.recv().unwrap_or(Err(JournalError::WriterExited)).map(|()| Some(loss))
     }
 
     pub(super) fn open_with(
@@ -104,12 +104,12 @@ impl Journal {
         now: UnixMs,
         options: JournalOpenOptions,
     ) -> Result<OpenedJournal, JournalError> {
-        let JournalOpenOptions { retention_limits: limits, simulated, loss_acknowledged } = options;
-        let marker = if simulated { None } else { Some(HighWaterMarkFile::for_journal_dir(dir)) };
+        let JournalOpenOptions { retention_limits, simulated, loss_acknowledged } = options;
+        let high_water_mark = if simulated { None } else { Some(HighWaterMarkFile::for_journal_dir(dir)) };
         let check_loss = |found: Option<&JournalIdAndWriteCount>| -> Result<(), JournalError> {
             if !loss_acknowledged
-                && let Some(marker) = &marker
-                && let Some(loss) = marker.detect_loss(found)?
+                && let Some(high_water_mark) = &high_water_mark
+                && let Some(loss) = high_water_mark.detect_loss(found)?
             {
                 return Err(JournalError::Lost { dir: dir.to_owned(), loss });
             }
@@ -125,39 +125,39 @@ impl Journal {
         if std::fs::metadata(&file).map_or(0, |metadata| metadata.len()) == 0 {
             check_loss(None)?;
         }
-        let mut connection = connect(&file, limits.max_pages)?;
+        let mut connection = connect(&file, retention_limits.max_pages)?;
         schema::migrate(&mut connection, &file)?;
         let read_error = JournalError::sqlite("read", &file);
         if loss_acknowledged {
             JournalIdAndWriteCount::regenerate_id(&connection).map_err(JournalError::sqlite("write to", &file))?;
         }
-        let position = JournalIdAndWriteCount::load(&connection).map_err(&read_error)?;
-        check_loss(Some(&position))?;
+        let id_and_write_count = JournalIdAndWriteCount::load(&connection).map_err(&read_error)?;
+        check_loss(Some(&id_and_write_count))?;
         let interrupted = close_interrupted_intents(&mut connection, now)
             .map_err(JournalError::sqlite("close interrupted steps in", &file))?;
-        let loaded = JournalStartupState::load(&connection, interrupted).map_err(&read_error)?;
-        prune::prune(&mut connection, &limits).map_err(JournalError::sqlite("prune", &file))?;
+        let startup_state = JournalStartupState::load(&connection, interrupted).map_err(&read_error)?;
+        prune::prune(&mut connection, &retention_limits).map_err(JournalError::sqlite("prune", &file))?;
         writer::checkpoint_wal(&connection).map_err(JournalError::sqlite("write to", &file))?;
-        if let Some(marker) = &marker {
-            marker.advance_to(&position)?;
+        if let Some(high_water_mark) = &high_water_mark {
+            high_water_mark.advance_to(&id_and_write_count)?;
         }
-        let in_use = OpenJournalFileIdentities::capture(FILES_IN_USE.iter().map(|name| dir.join(name)))?;
+        let open_files = OpenJournalFileIdentities::capture(FILES_IN_USE.iter().map(|name| dir.join(name)))?;
 
         let (sender, jobs) = sync_channel(QUEUE_CAPACITY);
         let writer = JournalWriter {
             connection,
             database_path: file.clone(),
-            retention_limits: limits,
+            retention_limits,
             jobs,
-            open_files: in_use,
-            high_water_mark: marker,
+            open_files,
+            high_water_mark,
         };
         let writer = std::thread::Builder::new()
             .name("journal".to_owned())
             .spawn(move || writer.run())
             .map_err(JournalError::io("start the writer thread for", &file))?;
         let journal = Journal { file, jobs: Some(sender), writer: Some(writer), _lock: lock };
-        Ok(OpenedJournal { journal, startup_state: loaded, opened_at: now })
+        Ok(OpenedJournal { journal, startup_state, opened_at: now })
     }
 
     /// Returns the path of the database file.
@@ -235,11 +235,11 @@ fn close_interrupted_intents(connection: &mut Connection, now: UnixMs) -> rusqli
     for (rowid, intent) in &mut open_intents {
         let outcome = StepIntentOutcome::Unknown;
         let detail = INTERRUPTED_OUTCOME_DETAIL.to_owned();
-        let ended = StepOutcomeRow { step_id: intent.step_id.clone(), outcome, detail, ended_at_ms: now.0 };
-        writer::write_outcome(&transaction, *rowid, &ended, &mut checksums)?;
-        intent.outcome = Some(ended.outcome);
-        intent.outcome_detail = Some(ended.detail);
-        intent.ended_at_ms = Some(ended.ended_at_ms);
+        let outcome_row = StepOutcomeRow { step_id: intent.step_id.clone(), outcome, detail, ended_at_ms: now.0 };
+        writer::write_outcome(&transaction, *rowid, &outcome_row, &mut checksums)?;
+        intent.outcome = Some(outcome_row.outcome);
+        intent.outcome_detail = Some(outcome_row.detail);
+        intent.ended_at_ms = Some(outcome_row.ended_at_ms);
     }
     drop(checksums);
     transaction.commit()?;

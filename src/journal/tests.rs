@@ -44,13 +44,13 @@ fn step_intent_batch(rows: Vec<StepIntentRow>) -> WriteBatch {
 }
 
 fn step_outcome_batch(step: &str) -> WriteBatch {
-    let ended = StepOutcomeRow {
+    let outcome = StepOutcomeRow {
         step_id: step.to_owned(),
         outcome: StepIntentOutcome::Done,
         detail: "ok".to_owned(),
         ended_at_ms: NOW.0,
     };
-    WriteBatch { outcomes: vec![ended], ..WriteBatch::default() }
+    WriteBatch { outcomes: vec![outcome], ..WriteBatch::default() }
 }
 
 fn test_record(number: usize, at_ms: i64) -> UnsavedRecord {

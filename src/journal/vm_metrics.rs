@@ -11,7 +11,7 @@ use super::record_body::{ConditionChange, RecordBody};
 /// priority.
 pub fn vm_metrics_by_node<'a>(rows: impl Iterator<Item = &'a RecordBody>) -> BTreeMap<NodeName, NodeMetrics> {
     let mut metrics: BTreeMap<NodeName, NodeMetrics> = BTreeMap::new();
-    let mut run_targets: BTreeMap<&str, &NodeName> = BTreeMap::new();
+    let mut node_by_run_id: BTreeMap<&str, &NodeName> = BTreeMap::new();
     for row in rows {
         match row {
             RecordBody::Finding(finding) if finding.change == ConditionChange::Raised => {
@@ -23,11 +23,11 @@ pub fn vm_metrics_by_node<'a>(rows: impl Iterator<Item = &'a RecordBody>) -> BTr
                 entry.busiest_guest_id = finding.busiest_guest_id.or(entry.busiest_guest_id);
                 entry.next_step_placeholder_values.extend(finding.template_vars.clone());
             }
-            RecordBody::RunSelected(run) => {
-                run_targets.insert(&run.run, &run.node);
+            RecordBody::RunSelected(decision) => {
+                node_by_run_id.insert(&decision.run, &decision.node);
             }
             RecordBody::StepOutcome(step) if step.has_raised_vm_priority() => {
-                if let Some(&node) = run_targets.get(step.run.as_str()) {
+                if let Some(&node) = node_by_run_id.get(step.run.as_str()) {
                     metrics.entry(node.clone()).or_default().has_cpu_priority = true;
                 }
             }

@@ -1,4 +1,6 @@
 //! The writer thread: takes batches from the queue, commits them in groups, and replies to each batch after its commit.
+//!
+//! An *intent* is the row that must be durable before a playbook step may run.
 
 use std::path::PathBuf;
 use std::sync::mpsc::Receiver;
@@ -127,8 +129,8 @@ impl JournalWriter {
     fn commit_durably(&mut self, batches: &[&WriteBatch]) -> Result<(), JournalError> {
         // Also check before the commit: the write-ahead log of a replaced file would be applied to the new file.
         self.open_files.check_not_replaced()?;
-        let position = self.commit_all(batches)?;
-        self.make_durable(position)
+        let write_count = self.commit_all(batches)?;
+        self.make_durable(write_count)
     }
 
     /// Commits the batches in one transaction. If any of them restricts later actions, returns the journal's new write
@@ -148,27 +150,27 @@ impl JournalWriter {
             }
             insert_batch(&transaction, batch, &to_error)?;
         }
-        let position = if batches.iter().any(|batch| batch.restricts_later_actions()) {
+        let write_count = if batches.iter().any(|batch| batch.restricts_later_actions()) {
             JournalIdAndWriteCount::increment_restricting_write_count(&transaction).map_err(&to_error)?;
             Some(JournalIdAndWriteCount::load(&transaction).map_err(&to_error)?)
         } else {
             None
         };
         transaction.commit().map_err(&to_error)?;
-        Ok(position)
+        Ok(write_count)
     }
 
     /// Ensures that the next process finds the commit before any caller is told that it is durable. Entries that
     /// restrict later actions are also checkpointed, so that they survive the loss of the write-ahead log.
-    fn make_durable(&mut self, committed: Option<JournalIdAndWriteCount>) -> Result<(), JournalError> {
+    fn make_durable(&mut self, new_write_count: Option<JournalIdAndWriteCount>) -> Result<(), JournalError> {
         self.open_files.check_not_replaced()?;
-        let Some(position) = committed else { return Ok(()) };
+        let Some(write_count) = new_write_count else { return Ok(()) };
         if let Err(error) = checkpoint_wal(&self.connection) {
             tracing::warn!(file = %self.database_path.display(), %error, "cannot checkpoint the journal's write-ahead log");
         }
         self.open_files.reset_expected_file_lengths();
         if let Some(marker) = &self.high_water_mark {
-            marker.advance_to(&position)?;
+            marker.advance_to(&write_count)?;
         }
         self.open_files.check_not_replaced()
     }
@@ -203,13 +205,13 @@ fn insert_batch(
     batch: &WriteBatch,
     to_error: &SqliteErrorMapper<'_>,
 ) -> Result<(), JournalError> {
-    if let Some((at_ms, watched)) = &batch.start_time_and_watched_machines {
-        for successors in
-            state_transfer_on_rename::machine_table::update_machines(transaction, watched).map_err(to_error)?
+    if let Some((at_ms, configured_nodes)) = &batch.start_time_and_watched_machines {
+        for renames in
+            state_transfer_on_rename::machine_table::update_machines(transaction, configured_nodes).map_err(to_error)?
         {
-            daily_cluster_uptime::transfer_daily_uptime(transaction, &successors).map_err(to_error)?;
+            daily_cluster_uptime::transfer_daily_uptime(transaction, &renames).map_err(to_error)?;
             let record = engine_output_to_rows::new_daemon_wide_record(
-                RecordBody::ClusterOrNodeRenames(successors),
+                RecordBody::ClusterOrNodeRenames(renames),
                 UnixMs(*at_ms),
             );
             insert_records(transaction, &[record], to_error)?;
@@ -220,11 +222,12 @@ fn insert_batch(
     }
     if !batch.outcomes.is_empty() {
         let mut checksums = ChecksumWriter::for_intent_table(transaction).map_err(to_error)?;
-        for ended in &batch.outcomes {
+        for outcome_row in &batch.outcomes {
             let sql = "SELECT rowid FROM intent WHERE step = ?1 AND outcome IS NULL";
-            let rowid = transaction.query_row(sql, [&ended.step_id], |row| row.get(0)).optional().map_err(to_error)?;
-            let Some(rowid) = rowid else { return Err(JournalError::StepNotInProgress(ended.step_id.clone())) };
-            write_outcome(transaction, rowid, ended, &mut checksums).map_err(to_error)?;
+            let rowid =
+                transaction.query_row(sql, [&outcome_row.step_id], |row| row.get(0)).optional().map_err(to_error)?;
+            let Some(rowid) = rowid else { return Err(JournalError::StepNotInProgress(outcome_row.step_id.clone())) };
+            write_outcome(transaction, rowid, outcome_row, &mut checksums).map_err(to_error)?;
         }
     }
     if batch.records.is_empty() { Ok(()) } else { insert_records(transaction, &batch.records, to_error) }
@@ -270,7 +273,7 @@ fn insert_records(
         let columns = record.body.to_columns().map_err(|error| rusqlite::Error::ToSqlConversionFailure(error.into()));
         let (kind, body) = columns.map_err(to_error)?;
         let body = body.to_string();
-        // The size of the configuration bounds the successor record, and no successor may be omitted.
+        // The size of the configuration bounds the rename record, and no rename may be omitted.
         if body.len() > MAX_BODY_BYTES && !matches!(record.body, RecordBody::ClusterOrNodeRenames(_)) {
             return Err(JournalError::RecordTooLarge { kind, bytes: body.len(), limit: MAX_BODY_BYTES });
         }
@@ -284,11 +287,11 @@ fn insert_records(
 pub(super) fn write_outcome(
     connection: &Connection,
     rowid: i64,
-    ended: &StepOutcomeRow,
+    outcome_row: &StepOutcomeRow,
     checksums: &mut ChecksumWriter<'_>,
 ) -> rusqlite::Result<()> {
     let was_valid = checksums.has_valid_checksum(rowid)?;
-    let StepOutcomeRow { outcome, detail, ended_at_ms, .. } = ended;
+    let StepOutcomeRow { outcome, detail, ended_at_ms, .. } = outcome_row;
     connection.execute(
         "UPDATE intent SET outcome = ?2, detail = ?3, ended_at_ms = ?4 WHERE rowid = ?1",
         params![rowid, outcome.name(), truncate_detail(detail), ended_at_ms],

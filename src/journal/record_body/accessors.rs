@@ -10,7 +10,7 @@ use super::{IncidentRecordBody, OperatorCommandRecordBody, RunEndBody, StepOutco
 use crate::row::StepIntentOutcome;
 
 impl IncidentRecordBody {
-    /// Whether it is in this state.
+    /// Whether the incident is in `state`.
     pub fn has_state(&self, state: IncidentState) -> bool {
         self.state == state.to_string()
     }

@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 /// A value that cannot be decoded, and its path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DecodeError {
-    /// The names of the fields that lead there, the innermost first.
+    /// The field names that lead to the value, innermost first.
     path: Vec<String>,
     message: String,
 }
@@ -80,9 +80,9 @@ pub(crate) fn split_variant(value: &Value) -> Result<(&str, &Value), DecodeError
     }
 }
 
-/// Implements the storage of structs. Each field has an explicit key, so that renaming it does not change a recording.
-/// The value after `or` is the default for a key that older versions did not write. Fields after a semicolon are not
-/// stored: the function after `=>` derives them from the others.
+/// Implements [`RecordingCodec`] for structs. Each field has an explicit key, so that renaming it does not change a
+/// recording. The value after `or` is the default for a key that older versions did not write. Fields after a semicolon
+/// are not stored: the function after `=>` derives them from the others.
 macro_rules! fields {
     (@decode $value:ident $key:literal) => { decode_field($value, $key)? };
     (@decode $value:ident $key:literal $absent:expr) => {
@@ -109,8 +109,8 @@ macro_rules! fields {
     )*};
 }
 
-/// Implements the storage of enums. Each variant and each of its fields has an explicit key. The variant after `or` is
-/// the default for a key that older versions did not write.
+/// Implements [`RecordingCodec`] for enums. Each variant and each of its fields has an explicit key. The variant after
+/// `or` is the default for a key that older versions did not write.
 macro_rules! variants {
     ($($type:ident $(or $absent:ident)? {$(
         $variant:ident $(($($item:ident: $item_key:literal),*))? $({$($field:ident: $key:literal),*})?: $tag:literal
@@ -186,8 +186,7 @@ impl RecordingCodec for i64 {
     }
 }
 
-/// Integers that are stored as a wider type.
-macro_rules! narrow {
+macro_rules! impl_codec_via_wider_integer {
     ($($type:ident in $wide:ident),*) => {$(
         impl RecordingCodec for $type {
             fn encode(&self) -> Value {
@@ -201,7 +200,7 @@ macro_rules! narrow {
     )*};
 }
 
-narrow!(u8 in u64, u16 in u64, i32 in i64);
+impl_codec_via_wider_integer!(u8 in u64, u16 in u64, i32 in i64);
 
 impl RecordingCodec for usize {
     fn encode(&self) -> Value {
@@ -354,7 +353,7 @@ impl RecordingCodec for Result<(), String> {
 
 impl RecordingCodec for [bool; 7] {
     fn encode(&self) -> Value {
-        self.iter().map(|on| Value::Bool(*on)).collect()
+        self.iter().map(|is_enabled| Value::Bool(*is_enabled)).collect()
     }
 
     fn decode(value: &Value) -> Result<Self, DecodeError> {

@@ -48,16 +48,10 @@ impl RecordingCodec for RunEffectOnFinding {
     }
 
     fn decode(value: &Value) -> Result<Self, DecodeError> {
-        let name = match value {
-            Value::Bool(ended) => {
-                return Ok(if *ended {
-                    RunEffectOnFinding::EndedWithoutEscalation
-                } else {
-                    RunEffectOnFinding::Unverified
-                });
-            }
-            other => other.as_str().unwrap_or_default(),
-        };
+        if let Value::Bool(ended) = value {
+            return Ok(if *ended { Self::EndedWithoutEscalation } else { Self::Unverified });
+        }
+        let name = value.as_str().unwrap_or_default();
         let effects = [
             RunEffectOnFinding::Unverified,
             RunEffectOnFinding::EndedWithoutEscalation,
@@ -85,9 +79,10 @@ impl RecordingCodec for DisruptionLimits {
             return Ok(DisruptionLimits::default());
         }
         let limit = |key: &str| match value.get(key).and_then(Value::as_array).map(Vec::as_slice) {
-            Some([count, window]) => {
-                let count = u32::try_from(u64::decode(count)?).map_err(|_| DecodeError::new("count out of range"))?;
-                Ok(RateLimit { max_runs: count, window: Duration::decode(window)? })
+            Some([max_runs, window]) => {
+                let max_runs =
+                    u32::try_from(u64::decode(max_runs)?).map_err(|_| DecodeError::new("count out of range"))?;
+                Ok(RateLimit { max_runs, window: Duration::decode(window)? })
             }
             _ => Err(DecodeError::new(format!("expected a count and a window for `{key}`"))),
         };
@@ -117,16 +112,16 @@ impl RecordingCodec for ThresholdOverrides {
             let rule =
                 diagnosis::find_rule(finding).ok_or_else(|| DecodeError::new(format!("unknown finding {finding}")))?;
             let value = f64::decode(value)?;
-            let time = Duration::try_from_secs_f64(value).map_err(|_| DecodeError::new("invalid duration"));
-            let known = rule.thresholds.iter().find(|known| known.name == name);
+            let delay = Duration::try_from_secs_f64(value).map_err(|_| DecodeError::new("invalid duration"));
+            let threshold = rule.thresholds.iter().find(|threshold| threshold.name == name);
             let timing = thresholds.debounce_timing(rule.name, rule.debounce_timing);
-            match (known, name.as_str()) {
+            match (threshold, name.as_str()) {
                 (Some(threshold), _) => thresholds.set(threshold, value),
                 (None, OPENS_AFTER_KEY) => {
-                    thresholds.set_debounce_timing(rule.name, DebounceTiming { open_after: time?, ..timing })
+                    thresholds.set_debounce_timing(rule.name, DebounceTiming { open_after: delay?, ..timing })
                 }
                 (None, CLOSES_AFTER_KEY) => {
-                    thresholds.set_debounce_timing(rule.name, DebounceTiming { close_after: time?, ..timing })
+                    thresholds.set_debounce_timing(rule.name, DebounceTiming { close_after: delay?, ..timing })
                 }
                 (None, _) => return Err(DecodeError::new(format!("finding {finding} has no threshold {name}"))),
             }
@@ -163,10 +158,10 @@ impl RecordingCodec for PlaybookStepId {
 
 impl<T: RecordingCodec> RecordingCodec for TimestampedRow<T> {
     fn encode(&self) -> Value {
-        let TimestampedRow { value, written_at: at, age } = self;
+        let TimestampedRow { value, written_at, age } = self;
         Value::Object(Map::from_iter([
             ("what".to_owned(), value.encode()),
-            ("at".to_owned(), at.encode()),
+            ("at".to_owned(), written_at.encode()),
             ("age".to_owned(), age.encode()),
         ]))
     }

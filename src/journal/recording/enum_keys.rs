@@ -1,4 +1,5 @@
-//! The keys under which a recording stores the variants of the engine's enums. A released key never changes.
+//! The keys under which a recording stores the variants of the engine's enums. A released key never changes, so many
+//! keys differ from the current Rust names.
 
 use defib_engine::action::{ActionRiskLevel, RestartableService};
 use defib_engine::interface::command::OperatorCommandPayload;

@@ -17,7 +17,7 @@ use super::{
 pub struct Recording {
     /// The first line.
     pub header: RecordingHeader,
-    /// The following lines, in order: turns, each with the batches of that turn.
+    /// The following lines, in order: each engine input, followed by the journal batches that it produced.
     pub lines: Vec<RecordingLine>,
     /// Why the recording ends. `None` if the process died or its disk was full.
     pub end_reason: Option<String>,
@@ -46,7 +46,7 @@ impl Recording {
     pub fn from_reader(mut source: impl BufRead, path: &Path) -> Result<Recording, RecordingError> {
         let not_a_recording = |reason: String| RecordingError::NotARecording { file: path.to_owned(), reason };
         let unreadable = |error| RecordingError::Unreadable(path.to_owned(), error);
-        let first = match next_line(&mut source).map_err(unreadable)? {
+        let first_line = match next_line(&mut source).map_err(unreadable)? {
             NextLine::Line(line) => line,
             NextLine::Truncated(bytes) => {
                 return Err(not_a_recording(format!("the first line is truncated at byte {bytes}")));
@@ -54,27 +54,28 @@ impl Recording {
             NextLine::TooLong => return Err(not_a_recording("the first line is too long".to_owned())),
             NextLine::End => return Err(not_a_recording("the file is empty".to_owned())),
         };
-        let mut head = parse_checksummed_line(&first).map_err(|reason| not_a_recording(format!("line 1: {reason}")))?;
-        let format: u64 =
-            decode_field(&head, "format").map_err(|reason| not_a_recording(format!("line 1: {reason}")))?;
-        if format > FORMAT_VERSION {
-            return Err(RecordingError::NewerFormat { file: path.to_owned(), format_version: format });
+        let mut header_json =
+            parse_checksummed_line(&first_line).map_err(|reason| not_a_recording(format!("line 1: {reason}")))?;
+        let format_version: u64 =
+            decode_field(&header_json, "format").map_err(|reason| not_a_recording(format!("line 1: {reason}")))?;
+        if format_version > FORMAT_VERSION {
+            return Err(RecordingError::NewerFormat { file: path.to_owned(), format_version });
         }
         let damaged = |line: usize, reason: String| RecordingError::DamagedLine { file: path.to_owned(), line, reason };
-        // Older recordings do not have this key, and count as those of real clusters.
-        if let Value::Object(map) = &mut head {
+        // `model` is the stored key of `RecordingHeader::simulated`. Older recordings lack it.
+        if let Value::Object(map) = &mut header_json {
             map.entry("model").or_insert(Value::Bool(false));
         }
-        let header = RecordingHeader::decode(&head).map_err(|reason| damaged(1, reason.to_string()))?;
+        let header = RecordingHeader::decode(&header_json).map_err(|reason| damaged(1, reason.to_string()))?;
         let mut recording = Recording { header, lines: Vec::new(), end_reason: None, incomplete_line_bytes: 0 };
-        let mut last = super::line_number(&first);
-        for number in 2.. {
+        let mut expected_sequence_number = super::line_number(&first_line);
+        for line_number in 2.. {
             let line = match next_line(&mut source).map_err(unreadable)? {
                 NextLine::Line(line) => {
-                    let parsed = RecordingLine::parse(&line).map_err(|reason| damaged(number, reason))?;
-                    last = last.map(|last| last.saturating_add(1));
-                    if super::line_number(&line) != last {
-                        return Err(damaged(number, "a line is missing, duplicated or out of order".to_owned()));
+                    let parsed = RecordingLine::parse(&line).map_err(|reason| damaged(line_number, reason))?;
+                    expected_sequence_number = expected_sequence_number.map(|previous| previous.saturating_add(1));
+                    if super::line_number(&line) != expected_sequence_number {
+                        return Err(damaged(line_number, "a line is missing, duplicated or out of order".to_owned()));
                     }
                     parsed
                 }
@@ -83,15 +84,15 @@ impl Recording {
                     break;
                 }
                 NextLine::TooLong => {
-                    return Err(damaged(number, format!("the line is longer than {MAX_LINE_BYTES} bytes")));
+                    return Err(damaged(line_number, format!("the line is longer than {MAX_LINE_BYTES} bytes")));
                 }
                 NextLine::End => break,
             };
+            if recording.end_reason.is_some() {
+                return Err(damaged(line_number, "unexpected data after the end marker".to_owned()));
+            }
             match line {
-                _ if recording.end_reason.is_some() => {
-                    return Err(damaged(number, "unexpected data after the end marker".to_owned()));
-                }
-                RecordingLine::Header(_) => return Err(damaged(number, "duplicate header".to_owned())),
+                RecordingLine::Header(_) => return Err(damaged(line_number, "duplicate header".to_owned())),
                 RecordingLine::End(reason) => recording.end_reason = Some(reason),
                 other => recording.lines.push(other),
             }
@@ -103,6 +104,7 @@ impl Recording {
 /// The next part of the file.
 enum NextLine {
     Line(Vec<u8>),
+    /// The file ends this many bytes into a line.
     Truncated(usize),
     TooLong,
     End,

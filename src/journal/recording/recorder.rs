@@ -27,9 +27,9 @@ use crate::{engine_output_to_rows, restore};
 
 /// How long lines are buffered. A pod counts as settled after five minutes, and a rate needs five minutes too.
 const BUFFER_DURATION: Duration = Duration::from_secs(420);
-/// The memory for all clusters together.
+/// The buffer limit for all clusters together.
 const MAX_TOTAL_BYTES: usize = 128 * 1024 * 1024;
-/// The memory for one cluster. Three nodes write about 6 kB a second, so seven minutes take 2.6 MB.
+/// The buffer limit for one cluster. Three nodes write about 6 kB a second, so seven minutes take 2.6 MB.
 const MAX_CLUSTER_BYTES: usize = 16 * 1024 * 1024;
 /// How long a recording continues after its cluster's last incident closed.
 const QUIET_PERIOD: Duration = Duration::from_secs(60);
@@ -40,12 +40,11 @@ const MAX_RECORDING_DURATION: Duration = Duration::from_secs(6 * 3600);
 #[derive(Debug)]
 pub struct FlightRecorder {
     settings: FleetSettings,
-    /// The clusters are simulated.
     is_simulated: bool,
     writer: RecordingWriter,
     bytes_per_cluster: usize,
-    /// When the current turn began.
-    turn_started_at: ClockReading,
+    /// When the current iteration of the engine's loop began.
+    iteration_started_at: ClockReading,
     rings: BTreeMap<ClusterId, RingBuffer>,
 }
 
@@ -53,7 +52,7 @@ pub struct FlightRecorder {
 #[derive(Debug)]
 struct RingBuffer {
     /// The engine's state right before the first buffered line.
-    state_before_first_line: SavedState,
+    initial_state: SavedState,
     /// The time of that state.
     initial_state_at: ClockReading,
     /// No line was evicted since the process started.
@@ -62,9 +61,8 @@ struct RingBuffer {
     /// The number of the newest line.
     last_line_number: u64,
     bytes: usize,
-    /// Events of the current turn.
+    /// Events of the current iteration.
     events: Vec<Value>,
-    /// Incidents that are open.
     open_incident_ids: BTreeSet<String>,
     recording: Option<ActiveRecording>,
 }
@@ -73,7 +71,7 @@ struct RingBuffer {
 struct BufferedLine {
     recorded_at: ClockReading,
     bytes: Vec<u8>,
-    /// The line's batch, if any. Needed to update `saved` when the line is evicted.
+    /// The line's batch, if any. Needed to update `initial_state` when the line is evicted.
     batch: Option<Box<JournalBatch>>,
 }
 
@@ -92,22 +90,22 @@ impl FlightRecorder {
         settings: &FleetSettings,
         saved: &SavedState,
         now: ClockReading,
-        model: bool,
+        is_simulated: bool,
         writer: RecordingWriter,
     ) -> FlightRecorder {
         let rings = settings.clusters.keys().map(|id| (id.clone(), RingBuffer::new(id, saved, now))).collect();
         FlightRecorder {
             settings: settings.clone(),
-            is_simulated: model,
+            is_simulated,
             writer,
             bytes_per_cluster: bytes_per_cluster(settings),
-            turn_started_at: now,
+            iteration_started_at: now,
             rings,
         }
     }
 
     /// Applies new settings. A recording has only one set of settings, so active recordings end and all buffered lines
-    /// are dropped. The next recording starts with the engine's current state. For new clusters and for `successors`,
+    /// are dropped. The next recording starts with the engine's current state. For new and renamed clusters,
     /// that is `saved` as of `saved_at`.
     pub fn reconfigure(
         &mut self,
@@ -140,15 +138,15 @@ impl FlightRecorder {
     /// Starts a recorder in a directory beside the journal. If that fails, there are no recordings, but everything else
     /// works.
     pub fn start_beside_journal(
-        journal: &Path,
+        journal_dir: &Path,
         settings: &FleetSettings,
         saved: &SavedState,
         now: ClockReading,
-        model: bool,
+        is_simulated: bool,
     ) -> Option<FlightRecorder> {
-        let writer = RecordingWriter::start(&journal.join(RECORDINGS_DIR));
+        let writer = RecordingWriter::start(&journal_dir.join(RECORDINGS_DIR));
         let writer = writer.inspect_err(|error| tracing::warn!(%error, "cannot start the flight recorder")).ok()?;
-        Some(FlightRecorder::new(settings, saved, now, model, writer))
+        Some(FlightRecorder::new(settings, saved, now, is_simulated, writer))
     }
 
     /// Records an event before it goes into the engine.
@@ -178,21 +176,26 @@ impl FlightRecorder {
         }
     }
 
-    /// Ends this turn's list of events. The engine evaluates the `due` clusters next.
-    pub fn record_loop_iteration<'a>(&mut self, now: ClockReading, mut due: impl Iterator<Item = &'a ClusterId>) {
-        self.turn_started_at = now;
-        let mut next = due.next();
+    /// Buffers this iteration's events as one line per cluster. `due_clusters` are those that the engine evaluates
+    /// next, in sorted order.
+    pub fn record_loop_iteration<'a>(
+        &mut self,
+        now: ClockReading,
+        mut due_clusters: impl Iterator<Item = &'a ClusterId>,
+    ) {
+        self.iteration_started_at = now;
+        let mut next_due = due_clusters.next();
         for (id, ring) in &mut self.rings {
-            let is_due = next == Some(id);
+            let is_due = next_due == Some(id);
             if is_due {
-                next = due.next();
+                next_due = due_clusters.next();
             }
             if is_due || !ring.events.is_empty() {
                 let events = Value::Array(std::mem::take(&mut ring.events));
-                let turn = Value::Object(
+                let engine_input = Value::Object(
                     [("now".to_owned(), now.encode()), ("events".to_owned(), events)].into_iter().collect(),
                 );
-                let bytes = ring.next_line(single_key_object("turn", turn));
+                let bytes = ring.next_line(single_key_object("turn", engine_input));
                 ring.push_line(
                     id,
                     &self.writer,
@@ -204,9 +207,9 @@ impl FlightRecorder {
         }
     }
 
-    /// Records a batch that the engine wrote in this turn.
+    /// Records a batch that the engine wrote in this iteration.
     pub fn record_batch(&mut self, batch: &JournalBatch) {
-        let now = self.turn_started_at;
+        let now = self.iteration_started_at;
         let Some(ring) = self.rings.get_mut(&batch.cluster) else { return };
         let rows = engine_output_to_rows::to_write_batch(batch, None);
         let line = RecordingLine::Batch(RecordedBatch {
@@ -232,14 +235,14 @@ impl FlightRecorder {
         };
         ring.push_line(&batch.cluster, &self.writer, self.bytes_per_cluster, buffered);
         for record in &batch.records {
-            let JournalRecord::IncidentChanged { incident_id: incident, state, .. } = record else { continue };
+            let JournalRecord::IncidentChanged { incident_id, state, .. } = record else { continue };
             if *state == IncidentState::Closed {
-                ring.open_incident_ids.remove(incident);
+                ring.open_incident_ids.remove(incident_id);
                 continue;
             }
-            let opens = ring.open_incident_ids.insert(incident.clone());
-            if opens && ring.recording.is_none() {
-                ring.start_recording(&batch.cluster, incident, now, &self.settings, self.is_simulated, &self.writer);
+            let is_new_incident = ring.open_incident_ids.insert(incident_id.clone());
+            if is_new_incident && ring.recording.is_none() {
+                ring.start_recording(&batch.cluster, incident_id, now, &self.settings, self.is_simulated, &self.writer);
             }
         }
     }
@@ -248,7 +251,7 @@ impl FlightRecorder {
 impl RingBuffer {
     fn new(id: &ClusterId, saved: &SavedState, now: ClockReading) -> RingBuffer {
         RingBuffer {
-            state_before_first_line: state_for_cluster(saved, id),
+            initial_state: state_for_cluster(saved, id),
             initial_state_at: now,
             begins_at_process_start: true,
             lines: VecDeque::new(),
@@ -292,7 +295,7 @@ impl RingBuffer {
         }
     }
 
-    /// Evicts the first turn, with its batches.
+    /// Evicts the oldest engine input, with its batches.
     fn evict_oldest(&mut self) {
         while let Some(first) = self.lines.pop_front() {
             self.begins_at_process_start = false;
@@ -300,8 +303,8 @@ impl RingBuffer {
             let elapsed = first.recorded_at.monotonic.duration_since(self.initial_state_at.monotonic);
             self.initial_state_at = first.recorded_at;
             match first.batch {
-                Some(batch) => restore::apply_batch(&mut self.state_before_first_line, &batch, elapsed),
-                None => restore::advance_ages(&mut self.state_before_first_line, elapsed),
+                Some(batch) => restore::apply_batch(&mut self.initial_state, &batch, elapsed),
+                None => restore::advance_ages(&mut self.initial_state, elapsed),
             }
             if self.lines.front().is_none_or(|next| next.batch.is_none()) {
                 break;
@@ -316,12 +319,12 @@ impl RingBuffer {
         incident: &str,
         now: ClockReading,
         settings: &FleetSettings,
-        model: bool,
+        is_simulated: bool,
         writer: &RecordingWriter,
     ) {
         let header = RecordingHeader {
             defib_version: env!("CARGO_PKG_VERSION").to_owned(),
-            simulated: model,
+            simulated: is_simulated,
             cluster: id.to_owned(),
             incident: incident.to_owned(),
             incident_opened_at: now,
@@ -338,7 +341,7 @@ impl RingBuffer {
                 .iter()
                 .map(|playbook| (playbook.name.clone(), playbook.source_yaml.clone()))
                 .collect(),
-            initial_state: RecordedState(self.state_before_first_line.clone()),
+            initial_state: RecordedState(self.initial_state.clone()),
         };
         let mut bytes = numbered_checksummed_line(
             RecordingLine::Header(Box::new(header)).encode(),
@@ -356,7 +359,7 @@ impl RingBuffer {
     }
 
     /// Ends the recording if the cluster has been quiet for long enough, or if the recording is too long.
-    fn stop_if_done(&mut self, id: &str, now: ClockReading, writer: &RecordingWriter) {
+    fn stop_if_done(&mut self, cluster: &str, now: ClockReading, writer: &RecordingWriter) {
         let Some(recording) = &mut self.recording else { return };
         recording.quiet_since =
             if self.open_incident_ids.is_empty() { recording.quiet_since.or(Some(now)) } else { None };
@@ -371,8 +374,8 @@ impl RingBuffer {
         } else {
             return;
         };
-        writer.queue_append(id, self.end_line(reason));
-        writer.queue_end_file(id);
+        writer.queue_append(cluster, self.end_line(reason));
+        writer.queue_end_file(cluster);
         self.recording = None;
     }
 }
@@ -425,17 +428,17 @@ fn state_for_cluster(saved: &SavedState, id: &ClusterId) -> SavedState {
 
 /// Finds the recording of an incident: its own, or that of an earlier incident of the same cluster that was still being
 /// written then.
-pub fn find_recording(journal: &Path, cluster: &str, incident: &str, opened: UnixMs) -> Option<PathBuf> {
-    let number = |id: &str| id.strip_prefix("I-")?.split('-').next()?.parse::<u64>().ok();
-    let wanted = number(incident)?;
+pub fn find_recording(journal_dir: &Path, cluster: &str, incident: &str, opened_at: UnixMs) -> Option<PathBuf> {
+    let incident_number = |id: &str| id.strip_prefix("I-")?.split('-').next()?.parse::<u64>().ok();
+    let wanted = incident_number(incident)?;
     let prefix = format!("{}-", sanitize(cluster));
     let covers_incident = |entry: std::fs::DirEntry| {
-        let recorded = number(entry.file_name().to_str()?.strip_prefix(&prefix)?)?;
+        let recorded = incident_number(entry.file_name().to_str()?.strip_prefix(&prefix)?)?;
         let modified = entry.metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
-        let overlaps = recorded < wanted && modified.as_millis() >= u128::try_from(opened.0).unwrap_or(0);
+        let overlaps = recorded < wanted && modified.as_millis() >= u128::try_from(opened_at.0).unwrap_or(0);
         if recorded == wanted || overlaps { Some((recorded, entry.path())) } else { None }
     };
-    let entries = std::fs::read_dir(journal.join(RECORDINGS_DIR)).ok()?;
+    let entries = std::fs::read_dir(journal_dir.join(RECORDINGS_DIR)).ok()?;
     let (_, path) = entries.flatten().filter_map(covers_incident).max()?;
     Some(path)
 }
@@ -445,9 +448,9 @@ fn sanitize(text: &str) -> String {
     text.chars().map(|c| if c.is_ascii_alphanumeric() || c == '-' { c } else { '_' }).collect()
 }
 
-/// `prod-I-7-20260217T000530Z`.
+/// Returns a name such as `prod-I-7-20260217T000530Z`.
 fn file_name(cluster: &str, incident: &str, now: ClockReading) -> String {
-    let at: String =
+    let timestamp: String =
         defib_system::wall_clock::format_utc_date_time(now.wall.0).chars().filter(|c| !"-:".contains(*c)).collect();
-    format!("{}-{}-{at}", sanitize(cluster), sanitize(incident))
+    format!("{}-{}-{timestamp}", sanitize(cluster), sanitize(incident))
 }

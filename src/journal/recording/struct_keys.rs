@@ -1,4 +1,8 @@
-//! The keys under which a recording stores the fields of the engine's structs. A released key never changes.
+//! The keys under which a recording stores the fields of the engine's structs. A released key never changes, so many
+//! keys differ from the current Rust names.
+//!
+//! Each entry is `field: "key"`. The value after `or` is the default for older recordings. Fields after `;` are not
+//! stored, but derived by the function after `=>`.
 
 use defib_engine::interface::command::{OperatorCommand, RecoveryRequest};
 use defib_engine::interface::event::DefibProcessHealth;

@@ -24,7 +24,7 @@ fn settings() -> FleetSettings {
     world::simulated_fleet_settings(3, OperatingMode::Act, playbooks)
 }
 
-fn now(seconds: u64) -> ClockReading {
+fn clock_at(seconds: u64) -> ClockReading {
     ClockReading {
         monotonic: MonotonicTime(seconds * 1_000),
         wall: UnixMs(1_771_286_400_000 + i64::try_from(seconds).unwrap() * 1_000),
@@ -32,9 +32,12 @@ fn now(seconds: u64) -> ClockReading {
 }
 
 /// Returns every probe result of a simulated cluster while each basic fault is injected.
-fn model_events() -> Vec<EngineEvent> {
+fn simulated_probe_events() -> Vec<EngineEvent> {
     let settings = settings();
-    let mut world = SimulatedWorld::new(&settings, ClusterModel::healthy(3, SimulatedVipProvider::KubeVip, 7), 7);
+    let seed = 7;
+    let node_count = 3;
+    let cluster = ClusterModel::healthy(node_count, SimulatedVipProvider::KubeVip, seed);
+    let mut world = SimulatedWorld::new(&settings, cluster, seed);
     let mut events = Vec::new();
     for second in 0..240_u64 {
         let index = usize::try_from(second / 8).unwrap();
@@ -66,23 +69,23 @@ fn busy_host() -> HypervisorHost {
     }
 }
 
-/// Hypervisor probe results, which this model does not produce.
+/// Hypervisor probe results, which this simulation does not produce.
 fn hypervisor_events() -> Vec<EngineEvent> {
     use defib_engine::observation::{
         ClusterApiState, Observation, ProbeAccessRoute, ProbeData, ProbeOutcome, ProbeTarget, VirtualMachine, VmState,
         VmStopInitiator,
     };
-    let observed = |kind, facts| {
+    let healthy_probe_event = |kind, data| {
         let target = ProbeTarget::Node(SIMULATED_CLUSTER_NAME.to_owned(), "cp1".to_owned());
-        let sent = MonotonicTime(1_000);
-        let at = MonotonicTime(1_002);
+        let sent_at = MonotonicTime(1_000);
+        let finished_at = MonotonicTime(1_002);
         EngineEvent::ProbeCompleted(Observation {
             target,
             path: ProbeAccessRoute::Hypervisor,
             kind,
-            sent_at: sent,
-            finished_at: at,
-            outcome: ProbeOutcome::Healthy(facts),
+            sent_at,
+            finished_at,
+            outcome: ProbeOutcome::Healthy(data),
         })
     };
     let vm = |(state, stopped_by): (VmState, VmStopInitiator)| VirtualMachine {
@@ -110,50 +113,48 @@ fn hypervisor_events() -> Vec<EngineEvent> {
         (VmState::MigratingOrSaving(text()), VmStopInitiator::Guest),
         (VmState::Unknown(text()), VmStopInitiator::Guest),
     ];
-    let vms = states.map(|state| observed(ProbeKind::HypervisorVm, ProbeData::HypervisorVm(Box::new(vm(state)))));
-    let stage = observed(ProbeKind::BootStage, ProbeData::BootStage(BootStage::Upgrading));
+    let vms =
+        states.map(|state| healthy_probe_event(ProbeKind::HypervisorVm, ProbeData::HypervisorVm(Box::new(vm(state)))));
+    let stage = healthy_probe_event(ProbeKind::BootStage, ProbeData::BootStage(BootStage::Upgrading));
     let cluster_api = ClusterApiState {
         paused_object: Some("the cluster".to_owned()),
         is_remediation_requested: true,
         ..ClusterApiState::default()
     };
-    let cluster_api = observed(ProbeKind::ClusterApi, ProbeData::ClusterApi(cluster_api));
-    let host = observed(ProbeKind::HypervisorHost, ProbeData::HypervisorHost(Box::new(busy_host())));
+    let cluster_api = healthy_probe_event(ProbeKind::ClusterApi, ProbeData::ClusterApi(cluster_api));
+    let host = healthy_probe_event(ProbeKind::HypervisorHost, ProbeData::HypervisorHost(Box::new(busy_host())));
     vms.into_iter().chain([host, stage, cluster_api]).collect()
 }
 
-/// Probe results for a snapshot directory, a log listener and subsystem health, which the model does not produce.
+/// Probe results for a snapshot directory, a log listener and subsystem health, which the simulation does not produce.
 fn optional_probe_events() -> [EngineEvent; 4] {
     use defib_engine::observation::{
         DefibSubsystemHealth, Observation, ProbeAccessRoute, ProbeData, ProbeOutcome, ProbeTarget, ShippedLogs,
         SnapshotInfo, SnapshotStatus,
     };
-    let newest = Some(SnapshotInfo { taken_at: UnixMs(1_771_286_400_000), size_bytes: 40_000_000 });
-    let facts = SnapshotStatus {
+    let newest_snapshot = Some(SnapshotInfo { taken_at: UnixMs(1_771_286_400_000), size_bytes: 40_000_000 });
+    let data = SnapshotStatus {
         interval: std::time::Duration::from_secs(3_600),
-        newest_snapshot: newest,
+        newest_snapshot,
         last_error: Some("the disk is full".to_owned()),
     };
-    let silent_for = [("cp1".to_owned(), std::time::Duration::from_millis(1_500))].into();
-    let kernel = [("cp1".to_owned(), defib_engine::observation::KernelLog::default())].into();
-    let logs = ShippedLogs {
-        listening_duration: std::time::Duration::from_secs(60),
-        last_line_age: silent_for,
-        unverified_kernel_logs: kernel,
-    };
+    let last_line_age = [("cp1".to_owned(), std::time::Duration::from_millis(1_500))].into();
+    let unverified_kernel_logs = [("cp1".to_owned(), defib_engine::observation::KernelLog::default())].into();
+    let logs =
+        ShippedLogs { listening_duration: std::time::Duration::from_secs(60), last_line_age, unverified_kernel_logs };
     let subsystems = (
         ProbeKind::SafetyNets,
         ProbeData::SafetyNets(DefibSubsystemHealth { problems: vec!["the port is taken".to_owned()] }),
     );
     [
-        (ProbeKind::Snapshots, ProbeData::Snapshots(facts)),
+        (ProbeKind::Snapshots, ProbeData::Snapshots(data)),
         (ProbeKind::Logs, ProbeData::Logs(logs)),
         subsystems,
         (ProbeKind::ControlPlaneObjects, control_plane_objects()),
     ]
-    .map(|(kind, facts)| {
+    .map(|(kind, data)| {
         let target = ProbeTarget::WholeCluster(SIMULATED_CLUSTER_NAME.to_owned());
-        let outcome = ProbeOutcome::Healthy(facts);
+        let outcome = ProbeOutcome::Healthy(data);
         EngineEvent::ProbeCompleted(Observation {
             target,
             path: ProbeAccessRoute::LocalDisk,
@@ -206,8 +207,8 @@ fn sample_recording() -> Vec<u8> {
         simulated: false,
         cluster: SIMULATED_CLUSTER_NAME.to_owned(),
         incident: "I-1".to_owned(),
-        incident_opened_at: now(2),
-        first_iteration_at: now(0),
+        incident_opened_at: clock_at(2),
+        first_iteration_at: clock_at(0),
         begins_at_process_start: true,
         mode: OperatingMode::Act,
         settings: RecordedSettings {
@@ -222,10 +223,10 @@ fn sample_recording() -> Vec<u8> {
     let lines = [
         RecordingLine::Header(Box::new(header)),
         RecordingLine::EngineInput(RecordedEngineInput {
-            now: now(1),
-            events: model_events().into_iter().take(3).collect(),
+            now: clock_at(1),
+            events: simulated_probe_events().into_iter().take(3).collect(),
         }),
-        RecordingLine::Batch(RecordedBatch { now: now(1), batch_number: 1, records, intents: Vec::new() }),
+        RecordingLine::Batch(RecordedBatch { now: clock_at(1), batch_number: 1, records, intents: Vec::new() }),
         RecordingLine::End("it is quiet".to_owned()),
     ];
     lines.iter().flat_map(RecordingLine::to_bytes).collect()
@@ -233,15 +234,15 @@ fn sample_recording() -> Vec<u8> {
 
 #[test]
 fn every_event_round_trips() {
-    let mut events = model_events();
+    let mut events = simulated_probe_events();
     events.extend(hypervisor_events().into_iter().chain(optional_probe_events()));
     for kind in ProbeKind::ALL {
         let is_of_kind = |event: &EngineEvent| matches!(event, EngineEvent::ProbeCompleted(data) if data.kind == kind);
         assert!(events.iter().any(is_of_kind), "no probe of kind {}", kind.name());
     }
-    let turn = RecordedEngineInput { now: now(3), events };
-    let line = RecordingLine::EngineInput(turn.clone()).to_bytes();
-    assert_eq!(RecordingLine::parse(line.trim_ascii_end()), Ok(RecordingLine::EngineInput(turn)));
+    let input = RecordedEngineInput { now: clock_at(3), events };
+    let line = RecordingLine::EngineInput(input.clone()).to_bytes();
+    assert_eq!(RecordingLine::parse(line.trim_ascii_end()), Ok(RecordingLine::EngineInput(input)));
 }
 
 #[test]
@@ -255,26 +256,31 @@ fn floats_round_trip_exactly() {
 
 #[test]
 fn reads_truncated_file_and_rejects_corrupted_file() {
-    let whole = sample_recording();
-    let read_whole = parse(&whole).unwrap();
-    assert_eq!((read_whole.lines.len(), read_whole.end_reason.as_deref()), (2, Some("it is quiet")));
-    let first = whole.iter().position(|byte| *byte == b'\n').unwrap() + 1;
-    for length in 0..whole.len() {
-        match parse(&whole[..length]) {
-            Ok(truncated) => assert!(length >= first && truncated.end_reason.is_none() && truncated.lines.len() <= 2),
+    let intact = sample_recording();
+    let parsed_intact = parse(&intact).unwrap();
+    assert_eq!((parsed_intact.lines.len(), parsed_intact.end_reason.as_deref()), (2, Some("it is quiet")));
+    let header_len = intact.iter().position(|byte| *byte == b'\n').unwrap() + 1;
+    for length in 0..intact.len() {
+        match parse(&intact[..length]) {
+            Ok(truncated) => {
+                assert!(length >= header_len && truncated.end_reason.is_none() && truncated.lines.len() <= 2)
+            }
             Err(error) => {
-                assert!(length < first && matches!(error, RecordingError::NotARecording { .. }), "{length}: {error}")
+                assert!(
+                    length < header_len && matches!(error, RecordingError::NotARecording { .. }),
+                    "{length}: {error}"
+                )
             }
         }
     }
     // An odd step visits every part of the file, and is still fast.
-    for offset in (0..whole.len()).step_by(7) {
+    for offset in (0..intact.len()).step_by(7) {
         for bit in [0, 5] {
-            let mut damaged = whole.clone();
+            let mut damaged = intact.clone();
             damaged[offset] ^= 1 << bit;
             if let Ok(parsed) = parse(&damaged) {
                 // Only damage to the last line feed is accepted: the last line then counts as incomplete.
-                assert_eq!((offset, parsed.incomplete_line_bytes > 0), (whole.len() - 1, true), "{offset}");
+                assert_eq!((offset, parsed.incomplete_line_bytes > 0), (intact.len() - 1, true), "{offset}");
             }
         }
     }
@@ -282,14 +288,14 @@ fn reads_truncated_file_and_rejects_corrupted_file() {
 
 #[test]
 fn header_simulated_defaults_to_false() {
-    let whole = sample_recording();
-    let end = whole.iter().position(|byte| *byte == b'\n').unwrap();
-    let mut head = parse_checksummed_line(&whole[..end]).unwrap();
+    let intact = sample_recording();
+    let end = intact.iter().position(|byte| *byte == b'\n').unwrap();
+    let mut header_json = parse_checksummed_line(&intact[..end]).unwrap();
     for (stored, expected) in [(Some(true), true), (Some(false), false), (None, false)] {
-        let Value::Object(map) = &mut head else { panic!("{head}") };
+        let Value::Object(map) = &mut header_json else { panic!("{header_json}") };
         map.remove("model");
-        map.extend(stored.map(|model| ("model".to_owned(), Value::Bool(model))));
-        let bytes = [&checksummed_line(&head), &whole[end + 1..]].concat();
+        map.extend(stored.map(|simulated| ("model".to_owned(), Value::Bool(simulated))));
+        let bytes = [&checksummed_line(&header_json), &intact[end + 1..]].concat();
         assert_eq!(parse(&bytes).unwrap().header.simulated, expected, "{stored:?}");
     }
 }
@@ -313,8 +319,9 @@ fn errors_name_their_line() {
     let mut bytes = sample_recording();
     let end = bytes.len() - RecordingLine::End("it is quiet".to_owned()).to_bytes().len();
     bytes.truncate(end);
-    let odd = serde_json::json!({"turn": {"now": {"mono": 1, "wall": 1}, "events": [{"Observer": {"health": {"late": -1}}}]}});
-    bytes.extend(checksummed_line(&odd));
+    let negative_lag = serde_json::json!({"Observer": {"health": {"late": -1}}});
+    let invalid_line = serde_json::json!({"turn": {"now": {"mono": 1, "wall": 1}, "events": [negative_lag]}});
+    bytes.extend(checksummed_line(&invalid_line));
     assert_eq!(error_text(&bytes), "prod.recording:4: events.[0].health.late: expected a non-negative integer");
     let deep = format!("{}{}", "[".repeat(100_000), "]".repeat(100_000));
     let deep = format!("{} {deep}\n", checksum(deep.as_bytes()));
@@ -333,13 +340,13 @@ fn incident_batch(at: ClockReading, id: &str, state: IncidentState) -> JournalBa
         rule_name: "apiserver-down",
         subject: defib_engine::finding::FindingSubject::Node("cp1".to_owned()),
     };
-    let root = Some(key.clone());
-    let findings = vec![key];
+    let root_cause = Some(key.clone());
+    let open_findings = vec![key];
     let record = JournalRecord::IncidentChanged {
         incident_id: id.to_owned(),
         state,
-        root_cause: root,
-        open_findings: findings,
+        root_cause,
+        open_findings,
         text: String::new(),
     };
     JournalBatch {
@@ -362,19 +369,19 @@ fn step_and_pause_batch(second: u64) -> JournalBatch {
         action: Action::CollectDiagnostics,
         action_class: ActionRiskLevel::AffectsOneService,
         node: "cp1".to_owned(),
-        rate_limit_reserved_at: now(second).wall,
+        rate_limit_reserved_at: clock_at(second).wall,
     };
     let command = RecordedCommand::Pause {
         reason: "at work".to_owned(),
-        expires_at: now(9_000).wall,
+        expires_at: clock_at(9_000).wall,
         applies_to_all_clusters: false,
     };
     let records = vec![JournalRecord::OperatorCommand { operator: "somebody".to_owned(), command }];
-    let at = now(second).wall;
+    let timestamp = clock_at(second).wall;
     JournalBatch {
         id: 1,
         cluster: SIMULATED_CLUSTER_NAME.to_owned(),
-        timestamp: at,
+        timestamp,
         step_intents: vec![intent],
         records,
         ..JournalBatch::default()
@@ -385,19 +392,20 @@ fn step_and_pause_batch(second: u64) -> JournalBatch {
 fn records_minutes_before_incident_with_earlier_state() {
     let dir = tempfile::tempdir().unwrap();
     let writer = RecordingWriter::start(dir.path()).unwrap();
-    let mut recorder = FlightRecorder::new(&settings(), &SavedState::default(), now(0), true, writer);
+    let is_simulated = true;
+    let mut recorder = FlightRecorder::new(&settings(), &SavedState::default(), clock_at(0), is_simulated, writer);
     let cluster = SIMULATED_CLUSTER_NAME.to_owned();
     for second in 1..=3_000 {
         recorder.record_event(&EngineEvent::DefibProcessHealth(
             defib_engine::interface::event::DefibProcessHealth::default(),
         ));
-        recorder.record_loop_iteration(now(second), std::iter::once(&cluster));
+        recorder.record_loop_iteration(clock_at(second), std::iter::once(&cluster));
         if second == 600 {
             recorder.record_batch(&step_and_pause_batch(second));
         }
         match second {
-            2_000 => recorder.record_batch(&incident_batch(now(second), "I-9", IncidentState::Open)),
-            2_100 => recorder.record_batch(&incident_batch(now(second), "I-9", IncidentState::Closed)),
+            2_000 => recorder.record_batch(&incident_batch(clock_at(second), "I-9", IncidentState::Open)),
+            2_100 => recorder.record_batch(&incident_batch(clock_at(second), "I-9", IncidentState::Closed)),
             _ => {}
         }
     }
@@ -407,7 +415,7 @@ fn records_minutes_before_incident_with_earlier_state() {
     assert!(header.simulated);
     assert_eq!(
         (header.incident.as_str(), header.incident_opened_at, header.begins_at_process_start),
-        ("I-9", now(2_000), false)
+        ("I-9", clock_at(2_000), false)
     );
     let before = header.incident_opened_at.monotonic.duration_since(header.first_iteration_at.monotonic);
     assert!((420..=422).contains(&before.as_secs()), "{before:?}");
@@ -425,5 +433,5 @@ fn records_minutes_before_incident_with_earlier_state() {
     assert_eq!((pauses[SIMULATED_CLUSTER_NAME].age, last_run[SIMULATED_CLUSTER_NAME]), (Some(age), 4));
     assert_eq!(recording.end_reason.as_deref(), Some("the cluster had no incident for one minute"));
     let Some(RecordingLine::EngineInput(last)) = recording.lines.last() else { panic!("{:?}", recording.lines.last()) };
-    assert_eq!(last.now, now(2_161), "a minute after the first turn without it");
+    assert_eq!(last.now, clock_at(2_161), "the recording should end a minute after the incident closed");
 }

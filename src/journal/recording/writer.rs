@@ -15,9 +15,9 @@ use super::RECORDING_EXTENSION;
 
 /// The queue capacity in lines: a large fleet writes this many within seconds.
 const QUEUE_CAPACITY: usize = 1024;
-/// The most recordings that are kept.
+/// The maximum number of recordings to keep.
 const MAX_FILES: usize = 64;
-/// The most bytes that all recordings may take together.
+/// The maximum size of all recordings together.
 const MAX_TOTAL_BYTES: u64 = 512 * 1024 * 1024;
 
 /// A command for the writer thread.
@@ -48,12 +48,12 @@ impl RecordingWriter {
         Ok(RecordingWriter { commands: Some(commands), thread: Some(thread) })
     }
 
-    /// Begins a cluster's file. False if the queue is full.
+    /// Begins a cluster's file. Returns `false` if the queue is full.
     pub(super) fn queue_begin_file(&self, cluster: &str, name: String, bytes: Vec<u8>) -> bool {
         self.try_send(WriterCommand::Begin { cluster: cluster.to_owned(), name, bytes })
     }
 
-    /// Adds to a cluster's file. False if the queue is full.
+    /// Adds to a cluster's file. Returns `false` if the queue is full.
     pub(super) fn queue_append(&self, cluster: &str, bytes: Vec<u8>) -> bool {
         self.try_send(WriterCommand::Append { cluster: cluster.to_owned(), bytes })
     }
@@ -80,26 +80,26 @@ impl Drop for RecordingWriter {
 }
 
 fn run_writer(dir: &Path, incoming: &Receiver<WriterCommand>) {
-    let mut open: BTreeMap<String, (PathBuf, File)> = BTreeMap::new();
+    let mut open_files: BTreeMap<String, (PathBuf, File)> = BTreeMap::new();
     for command in incoming {
         let (cluster, result) = match command {
             WriterCommand::Begin { cluster, name, bytes } => {
                 match begin_file(dir, &name, &bytes) {
                     Ok((path, file)) => {
                         tracing::info!(cluster, file = %path.display(), "recording started");
-                        open.insert(cluster, (path, file));
+                        open_files.insert(cluster, (path, file));
                     }
                     Err(error) => tracing::warn!(cluster, %error, "cannot create the recording file"),
                 }
                 continue;
             }
             WriterCommand::Append { cluster, bytes } => {
-                let Some((_, file)) = open.get_mut(&cluster) else { continue };
+                let Some((_, file)) = open_files.get_mut(&cluster) else { continue };
                 let result = file.write_all(&bytes);
                 (cluster, result)
             }
             WriterCommand::End { cluster } => {
-                let Some((_, file)) = open.remove(&cluster) else { continue };
+                let Some((_, file)) = open_files.remove(&cluster) else { continue };
                 let result = file.sync_all();
                 (cluster, result)
             }
@@ -107,7 +107,7 @@ fn run_writer(dir: &Path, incoming: &Receiver<WriterCommand>) {
         if let Err(error) = result {
             // The recording can be replayed up to this point.
             tracing::warn!(cluster, %error, "recording stopped early");
-            open.remove(&cluster);
+            open_files.remove(&cluster);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Finds out which clusters were renamed, and which may have been in a journal without addresses.
+//! Detects renamed clusters by their nodes' addresses, or by node names if the journal has no addresses.
 //!
 //! A journal older than format 4 has only the names of the nodes that its rows mention. Two clusters whose nodes have
 //! the same names cannot be told apart, and are taken to have kept their names.
@@ -11,21 +11,23 @@ use super::{EverMonitoredNode, MachinesByCluster};
 pub(super) struct ClusterMatcher<'a> {
     before: &'a MachinesByCluster<'a>,
     after: &'a MachinesByCluster<'a>,
-    /// The new clusters, and those that do not resemble the cluster without addresses that had their name.
-    unidentified: BTreeSet<&'a str>,
+    /// The added clusters, and those that reuse the name of a cluster without addresses but have none of its nodes.
+    successor_candidates: BTreeSet<&'a str>,
 }
 
 impl<'a> ClusterMatcher<'a> {
-    /// `new` lists the clusters that succeed no earlier cluster by name or address.
+    /// `added_clusters` lists the clusters that succeed no earlier cluster by name or address.
     pub(super) fn new(
         before: &'a MachinesByCluster<'a>,
         after: &'a MachinesByCluster<'a>,
-        new: &[&'a str],
+        added_clusters: &[&'a str],
     ) -> ClusterMatcher<'a> {
-        let mut matcher = ClusterMatcher { before, after, unidentified: BTreeSet::new() };
-        let differs = |name: &&str| matcher.lacks_addresses(name) && !matcher.may_share_node_names(name, name);
-        let unidentified = after.keys().copied().filter(differs).chain(new.iter().copied()).collect();
-        matcher.unidentified = unidentified;
+        let mut matcher = ClusterMatcher { before, after, successor_candidates: BTreeSet::new() };
+        let has_different_nodes =
+            |name: &&str| matcher.lacks_addresses(name) && !matcher.may_share_node_names(name, name);
+        let successor_candidates =
+            after.keys().copied().filter(has_different_nodes).chain(added_clusters.iter().copied()).collect();
+        matcher.successor_candidates = successor_candidates;
         matcher
     }
 
@@ -34,46 +36,65 @@ impl<'a> ClusterMatcher<'a> {
     }
 
     /// Returns the differently named clusters that may succeed a cluster without addresses.
-    pub(super) fn possible_successors(&self, from: &str) -> Vec<&'a str> {
-        let is_possible =
-            |to: &&str| *to != from && (!self.may_share_node_names(from, from) || self.may_share_node_names(from, to));
-        self.unidentified.iter().copied().filter(is_possible).collect()
+    pub(super) fn possible_successors(&self, old_cluster: &str) -> Vec<&'a str> {
+        let is_possible = |new_cluster: &&str| {
+            *new_cluster != old_cluster
+                && (!self.may_share_node_names(old_cluster, old_cluster)
+                    || self.may_share_node_names(old_cluster, new_cluster))
+        };
+        self.successor_candidates.iter().copied().filter(is_possible).collect()
     }
 
-    /// The new name of each renamed cluster. `owners` has the current cluster of each address.
+    /// The new name of each renamed cluster. `cluster_by_address` has the current cluster of each address.
     ///
     /// Clusters that are split or merged are not renamed: their incidents would share numbers.
-    pub(super) fn new_cluster_names(&self, owners: &BTreeMap<&String, &'a str>) -> BTreeMap<String, String> {
-        let new_name = |(&from, nodes): (&&'a str, &Vec<&EverMonitoredNode>)| {
-            let names: BTreeSet<&str> = if self.lacks_addresses(from) {
-                self.possible_successors(from)
+    pub(super) fn new_cluster_names(
+        &self,
+        cluster_by_address: &BTreeMap<&String, &'a str>,
+    ) -> BTreeMap<String, String> {
+        let new_name = |(&old_cluster, nodes): (&&'a str, &Vec<&EverMonitoredNode>)| {
+            let names: BTreeSet<&str> = if self.lacks_addresses(old_cluster) {
+                self.possible_successors(old_cluster)
                     .into_iter()
-                    .chain([from])
-                    .filter(|to| self.may_share_node_names(from, to))
+                    .chain([old_cluster])
+                    .filter(|new_cluster| self.may_share_node_names(old_cluster, new_cluster))
                     .collect()
             } else {
-                nodes.iter().filter_map(|node| owners.get(node.apiserver_address.as_ref()?).copied()).collect()
+                nodes
+                    .iter()
+                    .filter_map(|node| cluster_by_address.get(node.apiserver_address.as_ref()?).copied())
+                    .collect()
             };
-            let to = *names.first()?;
-            if names.len() == 1 && to != from { Some((from, to)) } else { None }
+            let new_cluster = *names.first()?;
+            if names.len() == 1 && new_cluster != old_cluster { Some((old_cluster, new_cluster)) } else { None }
         };
         let mut renamed: BTreeMap<&str, &str> = self.before.iter().filter_map(new_name).collect();
         loop {
-            let is_free = |to: &str| {
-                let is_vacant = !self.before.contains_key(to) || renamed.contains_key(to);
-                is_vacant && renamed.values().filter(|other| **other == to).count() == 1
+            let is_free = |new_cluster: &str| {
+                let is_vacant = !self.before.contains_key(new_cluster) || renamed.contains_key(new_cluster);
+                is_vacant && renamed.values().filter(|other| **other == new_cluster).count() == 1
             };
-            let merged: Vec<&str> = renamed.iter().filter(|(_, to)| !is_free(to)).map(|(from, _)| *from).collect();
+            let merged: Vec<&str> = renamed
+                .iter()
+                .filter(|(_, new_cluster)| !is_free(new_cluster))
+                .map(|(old_cluster, _)| *old_cluster)
+                .collect();
             if merged.is_empty() {
-                return renamed.into_iter().map(|(from, to)| (from.to_owned(), to.to_owned())).collect();
+                return renamed
+                    .into_iter()
+                    .map(|(old_cluster, new_cluster)| (old_cluster.to_owned(), new_cluster.to_owned()))
+                    .collect();
             }
-            renamed.retain(|from, _| !merged.contains(from));
+            renamed.retain(|old_cluster, _| !merged.contains(old_cluster));
         }
     }
 
-    /// Whether the current cluster `to` has a node of the earlier cluster `from`, or none of those is known.
-    fn may_share_node_names(&self, from: &str, to: &str) -> bool {
-        let (Some(earlier), Some(current)) = (self.before.get(from), self.after.get(to)) else { return false };
+    /// Whether the current cluster `new_cluster` has a node of the earlier cluster `old_cluster`, or the earlier node
+    /// names are unknown.
+    fn may_share_node_names(&self, old_cluster: &str, new_cluster: &str) -> bool {
+        let (Some(earlier), Some(current)) = (self.before.get(old_cluster), self.after.get(new_cluster)) else {
+            return false;
+        };
         let mut named = earlier.iter().filter(|earlier_node| !earlier_node.node_name.is_empty()).peekable();
         named.peek().is_none()
             || named

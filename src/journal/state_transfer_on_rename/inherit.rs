@@ -1,4 +1,5 @@
-//! Transfers pauses, limits and stops to successors.
+//! Transfers pauses, rate limit reservations and repair failures to *successors*: the clusters and nodes that continue
+//! earlier ones after a configuration change.
 //!
 //! State that blocks an action goes to every possible successor. State that allows one (an acknowledgement or the next
 //! escalation level) goes only to a node that is certainly the same.
@@ -22,109 +23,109 @@ pub(crate) fn numeric_suffix(id: &str) -> u64 {
     id.rsplit('-').next().and_then(|number| number.parse().ok()).unwrap_or(0)
 }
 
-/// Applies a successors row. Reservations of later runs that `saved` already contains are left unchanged.
-pub fn transfer_state_to_successors(saved: &mut SavedState, row: &RenamesRecordBody) {
-    let global_pause = saved.global_pauses.values().max_by(|a, b| cmp_by_end(a, b)).cloned();
-    if !row.successors.is_empty() {
+/// Applies a rename record. Reservations of later runs that `saved` already contains are left unchanged.
+pub fn transfer_state_to_successors(saved: &mut SavedState, renames: &RenamesRecordBody) {
+    let global_pause = saved.global_pauses.values().max_by(|a, b| cmp_by_expiry(a, b)).cloned();
+    if !renames.successors.is_empty() {
         let before = saved.clone();
-        let succeeded: BTreeSet<&String> = row
+        let replaced_clusters: BTreeSet<&String> = renames
             .successors
             .iter()
             .filter(|successor| successor.is_confirmed_rename)
             .map(|successor| &successor.old_cluster)
             .collect();
         saved.rate_limit_reservations.retain(|reservation| {
-            !succeeded.contains(&reservation.cluster)
-                || numeric_suffix(&reservation.run_id) > row.highest_playbook_run_number
+            !replaced_clusters.contains(&reservation.cluster)
+                || numeric_suffix(&reservation.run_id) > renames.highest_playbook_run_number
         });
-        saved.exhausted_playbook_acks.retain(|ack| !succeeded.contains(&ack.value.cluster));
-        saved.per_cluster_pauses.retain(|cluster, _| !succeeded.contains(cluster));
-        saved.unacknowledged_regressions.retain(|cluster, _| !succeeded.contains(cluster));
-        saved.findings_unresolved_by_runs.retain(|cluster, _| !succeeded.contains(cluster));
-        // A cluster's own runs keep their ids, and its own harm stays the one that is shown.
+        saved.exhausted_playbook_acks.retain(|ack| !replaced_clusters.contains(&ack.value.cluster));
+        saved.per_cluster_pauses.retain(|cluster, _| !replaced_clusters.contains(cluster));
+        saved.unacknowledged_regressions.retain(|cluster, _| !replaced_clusters.contains(cluster));
+        saved.findings_unresolved_by_runs.retain(|cluster, _| !replaced_clusters.contains(cluster));
+        // A cluster's own runs keep their ids, and its own regression stays the one that is shown.
         let (same_name, renamed_successors): (Vec<&ClusterRenameMapping>, Vec<&ClusterRenameMapping>) =
-            row.successors.iter().partition(|successor| successor.old_cluster == successor.new_cluster);
+            renames.successors.iter().partition(|successor| successor.old_cluster == successor.new_cluster);
         for successor in same_name.into_iter().chain(renamed_successors) {
-            inherit_pauses_regressions_and_reservations(saved, &before, successor, row.highest_playbook_run_number);
-            inherit_acks_and_escalations(saved, &before, successor, row);
+            inherit_pauses_regressions_and_reservations(saved, &before, successor, renames.highest_playbook_run_number);
+            inherit_acks_and_escalations(saved, &before, successor, renames);
         }
     }
-    continue_incidents(saved, row);
-    for cluster in &row.removed_clusters {
+    continue_incidents(saved, renames);
+    for cluster in &renames.removed_clusters {
         saved.global_pauses.remove(cluster);
     }
     let Some(pause) = &global_pause else { return };
     // A cluster that was only renamed keeps its own part of the global pause, unless it was resumed.
-    let renamed = |to: &String| {
-        row.successors.iter().any(|successor| {
+    let was_only_renamed = |new_cluster: &String| {
+        renames.successors.iter().any(|successor| {
             successor.is_confirmed_rename
-                && successor.new_cluster == *to
-                && row.removed_clusters.contains(&successor.old_cluster)
+                && successor.new_cluster == *new_cluster
+                && renames.removed_clusters.contains(&successor.old_cluster)
         })
     };
-    for cluster in row.added_clusters.iter().filter(|to| !renamed(to)) {
+    for cluster in renames.added_clusters.iter().filter(|new_cluster| !was_only_renamed(new_cluster)) {
         extend_pause(&mut saved.per_cluster_pauses, cluster, pause);
         extend_pause(&mut saved.global_pauses, cluster, pause);
     }
 }
 
 /// Open incidents stay open under a cluster's new name, and no number is used twice.
-fn continue_incidents(saved: &mut SavedState, row: &RenamesRecordBody) {
-    row.rename_cluster_keys(&mut saved.open_incidents);
+fn continue_incidents(saved: &mut SavedState, renames: &RenamesRecordBody) {
+    renames.rename_cluster_keys(&mut saved.open_incidents);
     let before = saved.last_incident_number.clone();
-    for (from, to) in &row.new_cluster_names {
-        let Some(used) = before.get(from) else { continue };
-        let last = saved.last_incident_number.entry(to.clone()).or_default();
+    for (old_cluster, new_cluster) in &renames.new_cluster_names {
+        let Some(used) = before.get(old_cluster) else { continue };
+        let last = saved.last_incident_number.entry(new_cluster.clone()).or_default();
         *last = (*used).max(*last);
     }
 }
 
-/// Transfers the pause, the harm and the reservations.
 fn inherit_pauses_regressions_and_reservations(
     saved: &mut SavedState,
     before: &SavedState,
     successor: &ClusterRenameMapping,
-    last_run: u64,
+    highest_run_number: u64,
 ) {
-    let ClusterRenameMapping { old_cluster: from, new_cluster: to, .. } = successor;
-    for cluster in [from, to] {
+    let ClusterRenameMapping { old_cluster, new_cluster, .. } = successor;
+    for cluster in [old_cluster, new_cluster] {
         let last = saved.last_run_number.entry(cluster.clone()).or_default();
-        *last = last_run.max(*last);
+        *last = highest_run_number.max(*last);
     }
-    if let Some(pause) = before.per_cluster_pauses.get(from) {
-        extend_pause(&mut saved.per_cluster_pauses, to, pause);
+    if let Some(pause) = before.per_cluster_pauses.get(old_cluster) {
+        extend_pause(&mut saved.per_cluster_pauses, new_cluster, pause);
     }
-    if let Some(pause) = before.global_pauses.get(from) {
-        extend_pause(&mut saved.global_pauses, to, pause);
+    if let Some(pause) = before.global_pauses.get(old_cluster) {
+        extend_pause(&mut saved.global_pauses, new_cluster, pause);
     }
-    if let Some(harm) = before.unacknowledged_regressions.get(from) {
-        let node = successor.successor_node_names(&harm.node).first().unwrap_or(&harm.node).clone();
+    if let Some(regression) = before.unacknowledged_regressions.get(old_cluster) {
+        let node = successor.successor_node_names(&regression.node).first().unwrap_or(&regression.node).clone();
         saved
             .unacknowledged_regressions
-            .entry(to.clone())
-            .or_insert_with(|| PostRepairRegression { node, ..harm.clone() });
+            .entry(new_cluster.clone())
+            .or_insert_with(|| PostRepairRegression { node, ..regression.clone() });
     }
     let existing: Vec<&StepReservation> =
-        saved.rate_limit_reservations.iter().filter(|reservation| reservation.cluster == *to).collect();
+        saved.rate_limit_reservations.iter().filter(|reservation| reservation.cluster == *new_cluster).collect();
     let mut inherited = Vec::new();
     for earlier in &before.rate_limit_reservations {
-        if earlier.cluster != *from || numeric_suffix(&earlier.run_id) > last_run {
+        if earlier.cluster != *old_cluster || numeric_suffix(&earlier.run_id) > highest_run_number {
             continue;
         }
         // Reservations with one id count as one run, and two clusters may have used the same id.
         let same_id = || existing.iter().filter(|reservation| reservation.run_id == earlier.run_id);
         let id_collides =
             same_id().count() > 0 && same_id().all(|reservation| reservation.reserved_at != earlier.reserved_at);
-        let run = if id_collides { format!("{from}/{}", earlier.run_id) } else { earlier.run_id.clone() };
+        let run_id = if id_collides { format!("{old_cluster}/{}", earlier.run_id) } else { earlier.run_id.clone() };
         let is_new = |node: &&String| {
             !existing.iter().any(|reservation| {
-                (&reservation.run_id, reservation.reserved_at, &reservation.node) == (&run, earlier.reserved_at, *node)
+                (&reservation.run_id, reservation.reserved_at, &reservation.node)
+                    == (&run_id, earlier.reserved_at, *node)
             })
         };
         let copy = |node: &String| StepReservation {
-            cluster: to.clone(),
+            cluster: new_cluster.clone(),
             node: node.clone(),
-            run_id: run.clone(),
+            run_id: run_id.clone(),
             ..earlier.clone()
         };
         let names: BTreeSet<&String> = successor.successor_node_names(&earlier.node).iter().collect();
@@ -138,11 +139,16 @@ fn inherit_acks_and_escalations(
     saved: &mut SavedState,
     before: &SavedState,
     successor: &ClusterRenameMapping,
-    row: &RenamesRecordBody,
+    renames: &RenamesRecordBody,
 ) {
-    let ClusterRenameMapping { old_cluster: from, new_cluster: to, .. } = successor;
+    let ClusterRenameMapping { old_cluster, new_cluster, .. } = successor;
     let is_unique = successor.is_confirmed_rename
-        && row.successors.iter().filter(|other| other.old_cluster == *from || other.new_cluster == *to).count() == 1;
+        && renames
+            .successors
+            .iter()
+            .filter(|other| other.old_cluster == *old_cluster || other.new_cluster == *new_cluster)
+            .count()
+            == 1;
     let certain_successor_of = |old_name: &String| match successor.node_successors.get(old_name).map(Vec::as_slice) {
         Some([new_name])
             if is_unique
@@ -152,16 +158,19 @@ fn inherit_acks_and_escalations(
         }
         _ => None,
     };
-    for ack in before.exhausted_playbook_acks.iter().filter(|ack| ack.value.cluster == *from) {
+    for ack in before.exhausted_playbook_acks.iter().filter(|ack| ack.value.cluster == *old_cluster) {
         let Some(node) = certain_successor_of(&ack.value.node) else { continue };
-        let inherited =
-            ExhaustedPlaybookAck { cluster: to.clone(), node: node.clone(), playbook: ack.value.playbook.clone() };
+        let inherited = ExhaustedPlaybookAck {
+            cluster: new_cluster.clone(),
+            node: node.clone(),
+            playbook: ack.value.playbook.clone(),
+        };
         saved.exhausted_playbook_acks.push(TimestampedRow { value: inherited, ..*ack });
     }
-    for unresolved in before.findings_unresolved_by_runs.get(from).into_iter().flatten() {
-        // A failed level that took the machine down is a stop. A lower level only triggers the next one.
+    for unresolved in before.findings_unresolved_by_runs.get(old_cluster).into_iter().flatten() {
+        // A failed disruptive playbook blocks further repairs. Any other failed playbook only triggers the next one.
         let same_playbook = |reservation: &&StepReservation| {
-            reservation.cluster == *from && reservation.playbook == unresolved.playbook
+            reservation.cluster == *old_cluster && reservation.playbook == unresolved.playbook
         };
         let is_failed_disruptive_playbook = before
             .rate_limit_reservations
@@ -172,19 +181,19 @@ fn inherit_acks_and_escalations(
             continue;
         }
         for node in successor.successor_node_names(&unresolved.node) {
-            let rescope = |key: &FindingKey| match key.subject {
+            let move_to_node = |key: &FindingKey| match key.subject {
                 FindingSubject::Cluster => key.clone(),
                 FindingSubject::Node(_) => {
                     FindingKey { rule_name: key.rule_name, subject: FindingSubject::Node(node.clone()) }
                 }
             };
             let playbook = unresolved.playbook.clone();
-            let findings = unresolved.findings.iter().map(rescope).collect();
-            saved.findings_unresolved_by_runs.entry(to.clone()).or_default().push(FindingsLeftOpenByPlaybook {
-                playbook,
-                node: node.clone(),
-                findings,
-            });
+            let findings = unresolved.findings.iter().map(move_to_node).collect();
+            saved
+                .findings_unresolved_by_runs
+                .entry(new_cluster.clone())
+                .or_default()
+                .push(FindingsLeftOpenByPlaybook { playbook, node: node.clone(), findings });
         }
     }
 }
@@ -205,13 +214,13 @@ fn extend_pause(
     cluster: &ClusterId,
     pause: &TimestampedRow<ClusterPause>,
 ) {
-    if pauses.get(cluster).is_none_or(|existing| cmp_by_end(existing, pause).is_lt()) {
+    if pauses.get(cluster).is_none_or(|existing| cmp_by_expiry(existing, pause).is_lt()) {
         pauses.insert(cluster.clone(), pause.clone());
     }
 }
 
 /// Orders pauses by their end, using the monotonic clock if both have an age.
-fn cmp_by_end(a: &TimestampedRow<ClusterPause>, b: &TimestampedRow<ClusterPause>) -> Ordering {
+fn cmp_by_expiry(a: &TimestampedRow<ClusterPause>, b: &TimestampedRow<ClusterPause>) -> Ordering {
     let remaining = |pause: &TimestampedRow<ClusterPause>| {
         Some(pause.value.expires_at?.duration_since(pause.value.started_at).saturating_sub(pause.age?))
     };

@@ -11,59 +11,62 @@ const COLUMNS: &str = "cluster, node, address, watched, host_name, uuids";
 pub(crate) fn load_machines(connection: &Connection) -> rusqlite::Result<Vec<EverMonitoredNode>> {
     let mut statement = connection.prepare("SELECT * FROM machine ORDER BY rowid")?;
     let from_row = |row: &rusqlite::Row<'_>| {
-        let address = column_text(row, 2).ok();
+        let apiserver_address = column_text(row, 2).ok();
         let host_name = column_text(row, 4).ok();
-        let uuids = column_text(row, 5).unwrap_or_default().split_whitespace().map(str::to_owned).collect();
+        let firmware_uuids = column_text(row, 5).unwrap_or_default().split_whitespace().map(str::to_owned).collect();
         Ok(EverMonitoredNode {
             cluster: column_text(row, 0)?,
             node_name: column_text(row, 1)?,
-            apiserver_address: address,
+            apiserver_address,
             is_in_current_config: row.get(3)?,
             host_name,
-            firmware_uuids: uuids,
+            firmware_uuids,
         })
     };
     statement.query_map([], from_row)?.collect()
 }
 
-/// Writes the currently monitored machines and returns the successors, whose rows must be written in the same
-/// transaction. Successors are derived from the table itself, so a change that was never written is included in the
+/// Writes the currently monitored machines and returns the rename records, which must be written in the same
+/// transaction. Renames are derived from the table itself, so a change that was never written is included in the
 /// next one.
 pub(crate) fn update_machines(
     connection: &Connection,
-    watched: &[EverMonitoredNode],
+    configured: &[EverMonitoredNode],
 ) -> rusqlite::Result<Vec<RenamesRecordBody>> {
     let before = load_machines(connection)?;
-    let (successors, mut after) = detect_renames(&before, watched, 0);
-    let mut rows = vec![successors];
+    // The real number is filled in below, once the table is known to have changed.
+    let placeholder_run_number = 0;
+    let (renames, mut after) = detect_renames(&before, configured, placeholder_run_number);
+    let mut rename_records = vec![renames];
     // The monitored machines come first, in their order.
-    for (index, machine) in watched.iter().enumerate() {
-        rows.extend(machine.firmware_uuids.iter().map(|uuid| detect_renames_by_uuid(&mut after, index, uuid, 0)));
+    for (index, machine) in configured.iter().enumerate() {
+        rename_records.extend(
+            machine
+                .firmware_uuids
+                .iter()
+                .map(|uuid| detect_renames_by_uuid(&mut after, index, uuid, placeholder_run_number)),
+        );
     }
-    rows.retain(|successors| !successors.is_empty());
+    rename_records.retain(|renames| !renames.is_empty());
     if after == before {
-        return Ok(rows);
+        return Ok(rename_records);
     }
     connection.execute("DELETE FROM machine", [])?;
     let mut insert = connection.prepare(&format!("INSERT INTO machine ({COLUMNS}) VALUES (?, ?, ?, ?, ?, ?)"))?;
-    for EverMonitoredNode {
-        cluster,
-        node_name: node,
-        apiserver_address: address,
-        is_in_current_config: watched,
-        host_name,
-        firmware_uuids: uuids,
-    } in &after
-    {
-        insert.execute(params![cluster, node, address, watched, host_name, uuids.join(" ")])?;
+    for node in &after {
+        insert.execute(params![
+            node.cluster,
+            node.node_name,
+            node.apiserver_address,
+            node.is_in_current_config,
+            node.host_name,
+            node.firmware_uuids.join(" ")
+        ])?;
     }
-    let mut runs = connection.prepare("SELECT run FROM intent")?;
-    let mut last_run: u64 = 0;
-    for run in runs.query_map([], |row| column_text(row, 0))? {
-        last_run = last_run.max(numeric_suffix(&run?));
+    let mut run_ids = connection.prepare("SELECT run FROM intent")?;
+    let mut highest_playbook_run_number: u64 = 0;
+    for run_id in run_ids.query_map([], |row| column_text(row, 0))? {
+        highest_playbook_run_number = highest_playbook_run_number.max(numeric_suffix(&run_id?));
     }
-    Ok(rows
-        .into_iter()
-        .map(|successors| RenamesRecordBody { highest_playbook_run_number: last_run, ..successors })
-        .collect())
+    Ok(rename_records.into_iter().map(|renames| RenamesRecordBody { highest_playbook_run_number, ..renames }).collect())
 }

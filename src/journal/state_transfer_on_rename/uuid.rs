@@ -1,4 +1,4 @@
-//! Recognises a machine by its firmware UUID, whatever its name and address are now.
+//! Recognizes a machine by its firmware UUID, whatever its name and address are now.
 //!
 //! Clones of a VM may share a UUID. A UUID match therefore transfers only state that blocks an action, and the earlier
 //! node keeps that state too.
@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ClusterRenameMapping, EverMonitoredNode, RenamesRecordBody};
 
-/// The most UUIDs kept per node. Includes those of earlier machines, which may return under another name.
+/// The maximum number of UUIDs kept per node. Includes those of earlier machines, which may return under another name.
 const MAX_UUIDS: usize = 4;
 
 /// What a firmware reports if its maker has set no UUID: the two values of the SMBIOS specification, and that of AMI.
@@ -33,53 +33,55 @@ impl EverMonitoredNode {
 }
 
 /// Records this UUID for `known[index]`. The node inherits from every other node that had the UUID, and its cluster
-/// from theirs. For `last_run`, see [`RenamesRecordBody::highest_playbook_run_number`].
+/// from theirs.
 pub fn detect_renames_by_uuid(
-    known: &mut [EverMonitoredNode],
+    known_nodes: &mut [EverMonitoredNode],
     index: usize,
     uuid: &str,
-    last_run: u64,
+    highest_playbook_run_number: u64,
 ) -> RenamesRecordBody {
-    let Some(machine) = known.get_mut(index) else { return RenamesRecordBody::default() };
+    let Some(machine) = known_nodes.get_mut(index) else { return RenamesRecordBody::default() };
     if !machine.is_new_uuid(uuid) {
         return RenamesRecordBody::default();
     }
     machine.add_uuid(uuid);
-    let to = machine.cluster.clone();
-    let name = machine.node_name.clone();
+    let new_cluster = machine.cluster.clone();
+    let new_node_name = machine.node_name.clone();
     let had_uuid = |earlier: &EverMonitoredNode| {
         earlier.firmware_uuids.iter().any(|known_uuid| known_uuid == uuid)
-            && (&earlier.cluster, &earlier.node_name) != (&to, &name)
+            && (&earlier.cluster, &earlier.node_name) != (&new_cluster, &new_node_name)
     };
     let clusters: BTreeSet<&String> =
-        known.iter().filter(|earlier| had_uuid(earlier)).map(|earlier| &earlier.cluster).collect();
-    let successor = |from: &String| {
-        let cluster_nodes = || known.iter().filter(|earlier| earlier.cluster == *from && !earlier.node_name.is_empty());
-        let mut nodes = BTreeMap::new();
-        if *from == to {
+        known_nodes.iter().filter(|earlier| had_uuid(earlier)).map(|earlier| &earlier.cluster).collect();
+    let successor = |old_cluster: &String| {
+        let cluster_nodes =
+            || known_nodes.iter().filter(|earlier| earlier.cluster == *old_cluster && !earlier.node_name.is_empty());
+        let mut node_successors = BTreeMap::new();
+        if *old_cluster == new_cluster {
             // The other nodes of the same cluster keep their identity, and therefore their acknowledgements.
             for earlier in cluster_nodes() {
-                nodes.insert(earlier.node_name.clone(), vec![earlier.node_name.clone()]);
+                node_successors.insert(earlier.node_name.clone(), vec![earlier.node_name.clone()]);
             }
         }
-        // With two names, nothing that allows an action goes to either.
+        // Listing both names makes the match ambiguous, so neither inherits state that allows an action.
         for earlier in cluster_nodes().filter(|earlier| had_uuid(earlier)) {
-            nodes.insert(earlier.node_name.clone(), vec![name.clone(), earlier.node_name.clone()]);
+            node_successors.insert(earlier.node_name.clone(), vec![new_node_name.clone(), earlier.node_name.clone()]);
         }
         ClusterRenameMapping {
-            old_cluster: from.clone(),
-            new_cluster: to.clone(),
-            is_confirmed_rename: *from == to || !cluster_nodes().any(|earlier| earlier.is_in_current_config),
-            node_successors: nodes,
+            old_cluster: old_cluster.clone(),
+            new_cluster: new_cluster.clone(),
+            is_confirmed_rename: *old_cluster == new_cluster
+                || !cluster_nodes().any(|earlier| earlier.is_in_current_config),
+            node_successors,
         }
     };
     let successors: Vec<ClusterRenameMapping> = clusters.into_iter().map(successor).collect();
     // A removed cluster continues under the new name, including the nodes that have not responded yet.
-    for earlier in known.iter_mut() {
+    for earlier in known_nodes.iter_mut() {
         if successors.iter().any(|successor| successor.is_confirmed_rename && successor.old_cluster == earlier.cluster)
         {
-            earlier.cluster.clone_from(&to);
+            earlier.cluster.clone_from(&new_cluster);
         }
     }
-    RenamesRecordBody { highest_playbook_run_number: last_run, successors, ..RenamesRecordBody::default() }
+    RenamesRecordBody { highest_playbook_run_number, successors, ..RenamesRecordBody::default() }
 }

@@ -1,4 +1,4 @@
-//! Pauses, limits and harm stops follow their machines when the configuration renames them.
+//! Pauses, rate limits and regressions after a repair follow their nodes when the configuration renames them.
 
 use defib_engine::interface::saved_state::SavedState;
 
@@ -31,18 +31,15 @@ impl JournalFixture {
         let parse_machine = |spec: &str| {
             let mut parts = spec.split('#');
             let spec = parts.next().unwrap();
-            let uuids = parts.map(|end| format!("00000000-0000-0000-0000-{end:0>12}")).collect();
+            let firmware_uuids = parts.map(|end| format!("00000000-0000-0000-0000-{end:0>12}")).collect();
             let [cluster, node, address] = spec.split(['/', '@']).collect::<Vec<_>>()[..] else { panic!("{spec}") };
-            let cluster = cluster.to_owned();
-            let node = node.to_owned();
-            let address = Some(address.to_owned());
             EverMonitoredNode {
-                cluster,
-                node_name: node,
-                apiserver_address: address,
+                cluster: cluster.to_owned(),
+                node_name: node.to_owned(),
+                apiserver_address: Some(address.to_owned()),
                 is_in_current_config: true,
                 host_name: None,
-                firmware_uuids: uuids,
+                firmware_uuids,
             }
         };
         let watched = Some((NOW.0, config.split(' ').map(parse_machine).collect()));
@@ -57,12 +54,21 @@ impl JournalFixture {
         }]))
     }
 
-    fn pause(&self, cluster: &str, hours: i64, all: bool) -> &JournalFixture {
+    fn pause_for_hours(&self, cluster: &str, hours: i64) -> &JournalFixture {
+        self.write_pause(cluster, hours, false)
+    }
+
+    /// Writes this cluster's record of a pause that applies to all clusters.
+    fn pause_globally_for_hours(&self, cluster: &str, hours: i64) -> &JournalFixture {
+        self.write_pause(cluster, hours, true)
+    }
+
+    fn write_pause(&self, cluster: &str, hours: i64, is_global: bool) -> &JournalFixture {
         let until_ms = NOW.0 + hours * 3_600_000;
         self.write_record(
             cluster,
             "command",
-            json!({"command": "pause", "reason": hours.to_string(), "until_ms": until_ms, "all": all}),
+            json!({"command": "pause", "reason": hours.to_string(), "until_ms": until_ms, "all": is_global}),
         )
     }
 
@@ -70,7 +76,7 @@ impl JournalFixture {
         self.write_record(cluster, "command", json!({"command": "resume"}))
     }
 
-    fn record_harmful_repair(&self, cluster: &str, node: &str) -> &JournalFixture {
+    fn record_regression(&self, cluster: &str, node: &str) -> &JournalFixture {
         self.write_record(cluster, "harm", json!({"run": "R-1", "playbook": "reboot", "node": node}))
     }
 
@@ -80,20 +86,19 @@ impl JournalFixture {
 
     /// Records a run of `restart` or `reboot` that left its finding open.
     fn record_failed_run(&self, cluster: &str, node: &str, run: &str, playbook: &str) -> &JournalFixture {
-        let class = if playbook == "reboot" { "disruptive" } else { "service" };
-        let [cluster_id, node_name, id, name, class] = [cluster, node, run, playbook, class].map(str::to_owned);
+        let risk_level = if playbook == "reboot" { "disruptive" } else { "service" };
         let base = step_intent_row(&format!("{cluster}/{run}/1"), NOW.0 - i64::from(cluster.as_bytes()[0]));
         self.write(step_intent_batch(vec![StepIntentRow {
-            cluster: cluster_id,
-            node: node_name,
-            run_id: id,
-            playbook: name,
-            action_class: class,
+            cluster: cluster.to_owned(),
+            node: node.to_owned(),
+            run_id: run.to_owned(),
+            playbook: playbook.to_owned(),
+            action_class: risk_level.to_owned(),
             ..base
         }]));
-        let left =
+        let unresolved =
             json!({"playbook": playbook, "node": node, "findings": [{"finding": "kubelet-down", "scope": node}]});
-        self.write_record(cluster, "run", json!({"run": run, "state": "failed", "left": left}))
+        self.write_record(cluster, "run", json!({"run": run, "state": "failed", "left": unresolved}))
     }
 
     fn restart(&mut self) -> SavedState {
@@ -101,26 +106,28 @@ impl JournalFixture {
         restore::load_saved_state(self.opened.insert(open_journal(self.dir.path())), None)
     }
 
-    /// Restarts and describes the restrictions in effect: pauses with their hours, harms and runs.
-    fn restrictions(&mut self) -> String {
+    /// Restarts and describes the restrictions in effect: pauses with their hours, regressions ("harmed") and runs.
+    fn restrictions_after_restart(&mut self) -> String {
         let saved = self.restart();
         let pauses =
             saved.per_cluster_pauses.iter().map(|(cluster, pause)| format!("{cluster} paused {}", pause.value.reason));
-        let harms =
-            saved.unacknowledged_regressions.iter().map(|(cluster, harm)| format!("{cluster}/{} harmed", harm.node));
+        let regressions = saved
+            .unacknowledged_regressions
+            .iter()
+            .map(|(cluster, regression)| format!("{cluster}/{} harmed", regression.node));
         let mut runs: Vec<_> = saved
             .rate_limit_reservations
             .iter()
             .map(|reservation| format!("{}/{} {}", reservation.cluster, reservation.node, reservation.run_id))
             .collect();
         runs.sort();
-        pauses.chain(harms).chain(runs).collect::<Vec<_>>().join(", ")
+        pauses.chain(regressions).chain(runs).collect::<Vec<_>>().join(", ")
     }
 }
 
 #[test]
 fn restrictions_follow_name_or_address_and_both_if_ambiguous() {
-    for (after, expected) in [
+    for (new_config, expected) in [
         ("a/x@1 a/y@2 z/x@9", "a paused 2, a/x harmed, a/x R-1"),
         ("b/x@1 b/y@2 z/x@9", "b paused 2, b/x harmed, b/x R-1"),
         ("a/n@1 a/y@2 z/x@9", "a paused 2, a/n harmed, a/n R-1"),
@@ -137,18 +144,18 @@ fn restrictions_follow_name_or_address_and_both_if_ambiguous() {
     ] {
         let mut fixture = JournalFixture::new("a/x@1 a/y@2 z/x@9");
         fixture
-            .pause("a", 2, false)
+            .pause_for_hours("a", 2)
             .record_failed_run("a", "x", "R-1", "reboot")
-            .record_harmful_repair("a", "x")
-            .configure(after);
-        assert_eq!(fixture.restrictions(), expected, "{after}");
+            .record_regression("a", "x")
+            .configure(new_config);
+        assert_eq!(fixture.restrictions_after_restart(), expected, "{new_config}");
     }
 }
 
 #[test]
 fn name_match_is_uncertain_in_journal_without_addresses() {
     let reused = "a paused 2, old paused 2, a/x R-1, old/x R-1";
-    for (after, expected, history_cluster) in [
+    for (new_config, expected, history_cluster) in [
         ("a/x@1 b/y@2 new/n@3", "a paused 2, a/x R-1", "a"),
         ("c/x@1 b/y@2", "a paused 2, c paused 2, a/x R-1, c/x R-1", "c"),
         // The name is reused.
@@ -159,16 +166,16 @@ fn name_match_is_uncertain_in_journal_without_addresses() {
     ] {
         let dir = temp_journal_dir();
         let mut fixture = JournalFixture { opened: Some(open_journal(dir.path())), dir };
-        fixture.pause("a", 2, false).record_failed_run("a", "x", "R-1", "reboot");
+        fixture.pause_for_hours("a", 2).record_failed_run("a", "x", "R-1", "reboot");
         let migrated = "INSERT INTO machine (cluster, node, watched) VALUES ('a', 'x', 1), ('b', 'y', 1)";
         rusqlite::Connection::open(fixture.dir.path().join("journal.sqlite")).unwrap().execute(migrated, []).unwrap();
-        fixture.configure(after);
-        assert_eq!(fixture.restrictions(), expected, "{after}");
+        fixture.configure(new_config);
+        assert_eq!(fixture.restrictions_after_restart(), expected, "{new_config}");
         let runs = JournalReader::open(fixture.dir.path())
             .unwrap()
             .recent_records(9, Some(history_cluster), &["run"])
             .unwrap();
-        assert_eq!(runs.rows.len(), 1, "{after}");
+        assert_eq!(runs.rows.len(), 1, "{new_config}");
     }
 }
 
@@ -203,59 +210,70 @@ fn rows_and_incident_numbers_follow_the_machines_of_a_renamed_cluster() {
 #[test]
 fn repeated_renames_do_not_revive_lifted_restrictions() {
     let mut fixture = JournalFixture::new("a/x@1");
-    fixture.pause("a", 2, false).record_failed_run("a", "x", "R-7", "reboot").record_harmful_repair("a", "x");
+    fixture.pause_for_hours("a", 2).record_failed_run("a", "x", "R-7", "reboot").record_regression("a", "x");
     fixture.configure("b/x@1").configure("b/x@2").configure("c/n@2");
-    assert_eq!(fixture.restrictions(), "c paused 2, c/n harmed, c/n R-7");
+    assert_eq!(fixture.restrictions_after_restart(), "c paused 2, c/n harmed, c/n R-7");
     assert_eq!(fixture.restart().last_run_number["c"], 7, "no id is used twice in a cluster");
     fixture.resume("c").ack("c", "n").record_failed_run("c", "n", "R-8", "reboot").configure("a/x@2");
-    assert_eq!(fixture.restrictions(), "a/x R-7, a/x R-8");
+    assert_eq!(fixture.restrictions_after_restart(), "a/x R-7, a/x R-8");
     // Another cluster gets a name that is free again.
     fixture.configure("a/x@2 c/n@5").record_failed_run("c", "n", "R-9", "reboot");
-    assert_eq!(fixture.restrictions(), "a/x R-7, a/x R-8, c/n R-9");
+    assert_eq!(fixture.restrictions_after_restart(), "a/x R-7, a/x R-8, c/n R-9");
 }
 
 #[test]
 fn recognizes_machine_readded_under_new_name() {
     let mut fixture = JournalFixture::new("a/x@1 a/y@2 z/x@9");
-    fixture.record_failed_run("a", "x", "R-1", "reboot").pause("a", 2, false);
+    fixture.record_failed_run("a", "x", "R-1", "reboot").pause_for_hours("a", 2);
     fixture.configure("a/y@2 z/x@9").configure("z/x@9").configure("z/x@9 b/n@1");
-    assert_eq!(fixture.restrictions(), "b paused 2, b/n R-1");
+    assert_eq!(fixture.restrictions_after_restart(), "b paused 2, b/n R-1");
 }
 
 #[test]
 fn merged_clusters_keep_longer_pause_and_all_runs() {
     let mut fixture = JournalFixture::new("a/x@1 b/y@2");
-    fixture.pause("a", 5, false).record_failed_run("a", "x", "R-1", "reboot");
-    fixture.pause("b", 2, false).record_failed_run("b", "y", "R-1", "reboot").configure("b/x@1 b/y@2");
-    assert_eq!(fixture.restrictions(), "b paused 5, b/x a/R-1, b/y R-1");
+    fixture.pause_for_hours("a", 5).record_failed_run("a", "x", "R-1", "reboot");
+    fixture.pause_for_hours("b", 2).record_failed_run("b", "y", "R-1", "reboot").configure("b/x@1 b/y@2");
+    assert_eq!(fixture.restrictions_after_restart(), "b paused 5, b/x a/R-1, b/y R-1");
 }
 
 #[test]
 fn only_certain_successor_inherits_acks_and_escalation() {
-    for (after, acks, levels) in [("b/n@1 b/y@2", 1, "restart n, reboot n"), ("a/x@2 a/y@1", 0, "reboot x, reboot y")] {
+    for (new_config, ack_count, failed_playbooks) in
+        [("b/n@1 b/y@2", 1, "restart n, reboot n"), ("a/x@2 a/y@1", 0, "reboot x, reboot y")]
+    {
         let mut fixture = JournalFixture::new("a/x@1 a/y@2");
         fixture
             .ack("a", "x")
             .record_failed_run("a", "x", "R-1", "restart")
             .record_failed_run("a", "x", "R-2", "reboot")
-            .configure(after);
+            .configure(new_config);
         let saved = fixture.restart();
-        let left: Vec<_> = saved.findings_unresolved_by_runs.values().flatten().collect();
-        assert!(left.iter().all(|run| run.findings.iter().all(|key| key.subject.node() == Some(&run.node))));
-        let left: Vec<_> = left.iter().map(|run| format!("{} {}", run.playbook, run.node)).collect();
-        assert_eq!((saved.exhausted_playbook_acks.len(), left.join(", ").as_str()), (acks, levels), "{after}");
+        let unresolved: Vec<_> = saved.findings_unresolved_by_runs.values().flatten().collect();
+        assert!(unresolved.iter().all(|run| run.findings.iter().all(|key| key.subject.node() == Some(&run.node))));
+        let unresolved: Vec<_> = unresolved.iter().map(|run| format!("{} {}", run.playbook, run.node)).collect();
+        assert_eq!(
+            (saved.exhausted_playbook_acks.len(), unresolved.join(", ").as_str()),
+            (ack_count, failed_playbooks),
+            "{new_config}"
+        );
     }
 }
 
 #[test]
 fn global_pause_covers_new_clusters_until_all_are_resumed() {
     let mut fixture = JournalFixture::new("a/x@1 b/x@2");
-    fixture.pause("a", 2, true).pause("b", 2, true).resume("b").pause("a", 9, false).configure("a/x@1 b/x@2 c/x@3");
-    assert_eq!(fixture.restrictions(), "a paused 9, c paused 2");
+    fixture
+        .pause_globally_for_hours("a", 2)
+        .pause_globally_for_hours("b", 2)
+        .resume("b")
+        .pause_for_hours("a", 9)
+        .configure("a/x@1 b/x@2 c/x@3");
+    assert_eq!(fixture.restrictions_after_restart(), "a paused 9, c paused 2");
     fixture.configure("e/x@2 f/x@3").configure("e/x@2 f/x@3 g/y@5");
-    assert_eq!(fixture.restrictions(), "a paused 9, f paused 2, g paused 2");
+    assert_eq!(fixture.restrictions_after_restart(), "a paused 9, f paused 2, g paused 2");
     fixture.resume("f").resume("g").configure("e/x@2 f/x@3 g/y@5 d/y@4");
-    assert_eq!(fixture.restrictions(), "a paused 9");
+    assert_eq!(fixture.restrictions_after_restart(), "a paused 9");
 }
 
 #[test]
@@ -265,30 +283,30 @@ fn pruning_keeps_inherited_restrictions() {
     let mut fixture = JournalFixture { opened: Some(open_with_limits(dir.path(), NOW, limits)), dir };
     fixture
         .configure("a/x@1")
-        .record_harmful_repair("a", "x")
+        .record_regression("a", "x")
         .configure("b/x@1")
         .configure("b/x@1 a/y@2")
-        .record_harmful_repair("a", "y");
+        .record_regression("a", "y");
     for _ in 0..4 {
         fixture.resume("a");
     }
     fixture.write(record_batch((0..600).map(|number| test_record(number, NOW.0)).collect())).resume("a");
-    assert_eq!(fixture.restrictions(), "a/y harmed, b/x harmed");
+    assert_eq!(fixture.restrictions_after_restart(), "a/y harmed, b/x harmed");
 }
 
 #[test]
 fn a_host_name_stays_with_the_address_or_else_with_the_name() {
-    for (after, is_retained) in [("a/x@1", true), ("b/n@1", true), ("a/x@2", true), ("a/n@2", false)] {
+    for (new_config, is_retained) in [("a/x@1", true), ("b/n@1", true), ("a/x@2", true), ("a/n@2", false)] {
         let mut fixture = JournalFixture::new("a/x@1");
         fixture.restart();
         let known = fixture.opened.as_ref().unwrap().startup_state.known_machines[0].clone();
         let named = EverMonitoredNode { host_name: Some("talos-7f1".to_owned()), ..known };
         fixture
             .write(WriteBatch { start_time_and_watched_machines: Some((NOW.0, vec![named])), ..WriteBatch::default() })
-            .configure(after);
+            .configure(new_config);
         fixture.restart();
         let host_name = fixture.opened.unwrap().startup_state.known_machines.remove(0).host_name;
-        assert_eq!(host_name.as_deref(), is_retained.then_some("talos-7f1"), "{after}");
+        assert_eq!(host_name.as_deref(), is_retained.then_some("talos-7f1"), "{new_config}");
     }
 }
 
@@ -307,18 +325,18 @@ fn restrictions_follow_uuid_to_new_name_and_address() {
         (&["z/x@9", "b/n@3#5 z/x@9"], "a paused 2, a/x harmed, a/x R-1"),
     ] {
         let mut fixture = JournalFixture::new("a/x@1#1 a/y@2#2 z/x@9#9");
-        fixture.pause("a", 2, false).record_failed_run("a", "x", "R-1", "reboot").record_harmful_repair("a", "x");
+        fixture.pause_for_hours("a", 2).record_failed_run("a", "x", "R-1", "reboot").record_regression("a", "x");
         for change in changes {
             fixture.configure(change);
         }
-        assert_eq!(fixture.restrictions(), expected, "{changes:?}");
+        assert_eq!(fixture.restrictions_after_restart(), expected, "{changes:?}");
     }
 }
 
 #[test]
 fn nonzero_uuid_transfers_restrictions_once_and_no_permissions() {
     let mut fixture = JournalFixture::new("a/x@1#1 a/y@2#2 a/z@3#0");
-    fixture.pause("a", 2, false).ack("a", "x").record_failed_run("a", "x", "R-1", "restart").configure("k/k@9");
+    fixture.pause_for_hours("a", 2).ack("a", "x").record_failed_run("a", "x", "R-1", "restart").configure("k/k@9");
     fixture.resume("k").configure("k/k@9 b/n@4#1 b/m@5 c/o@6#0");
     let saved = fixture.restart();
     assert!(saved.per_cluster_pauses.contains_key("b") && !saved.per_cluster_pauses.contains_key("c"));
@@ -330,14 +348,14 @@ fn nonzero_uuid_transfers_restrictions_once_and_no_permissions() {
 #[test]
 fn a_journal_of_format_4_without_uuids_opens() {
     let mut fixture = JournalFixture::new("a/x@1");
-    fixture.pause("a", 2, false);
+    fixture.pause_for_hours("a", 2);
     fixture.opened = None;
     let file = fixture.dir.path().join("journal.sqlite");
     rusqlite::Connection::open(file).unwrap().execute_batch("ALTER TABLE machine DROP COLUMN uuids").unwrap();
     assert_eq!(JournalReader::open(fixture.dir.path()).unwrap().known_machines().unwrap().len(), 1);
     fixture.restart();
     fixture.configure("a/x@1#1").configure("b/x@1");
-    assert_eq!(fixture.restrictions(), "b paused 2");
+    assert_eq!(fixture.restrictions_after_restart(), "b paused 2");
     assert_eq!(fixture.opened.unwrap().startup_state.known_machines[0].firmware_uuids.len(), 1);
 }
 

@@ -96,7 +96,8 @@ fn bit_flip_is_reported_and_intent_still_counts_toward_limits() {
     let bytes = fs::read(intact.path().join(JOURNAL_FILE)).unwrap();
     let offset_of = |text: &str| bytes.windows(text.len()).position(|part| part == text.as_bytes()).unwrap();
     // Corrupts a string in the intent, a string in the record, and a byte that makes a string invalid UTF-8.
-    for (needle, bit, bad) in [
+    // The counts are those of damaged intents and damaged records.
+    for (needle, bit, expected_counts) in [
         ("restart-service", 1, (1, 0)),
         ("cp1service", 0x80, (1, 0)),
         ("{\"number\":0", 2, (0, 1)),
@@ -108,18 +109,18 @@ fn bit_flip_is_reported_and_intent_still_counts_toward_limits() {
         fs::write(dir.path().join(JOURNAL_FILE), &damaged).unwrap();
         let opened = open_journal(dir.path());
         let found = (opened.startup_state.damaged_step_intents.count, opened.startup_state.damaged_records.count);
-        assert_eq!(found, bad, "{needle}");
+        assert_eq!(found, expected_counts, "{needle}");
         assert_eq!(
             restore::load_saved_state(&opened, None).rate_limit_reservations.len(),
             1,
-            "{needle}: it stays spent"
+            "{needle}: the intent should still count against the rate limits"
         );
         let reader = JournalReader::open(dir.path()).unwrap();
         let reported = (
             reader.recent_step_intents(10).unwrap().unreadable_rows.count,
             reader.recent_records(10, None, &[]).unwrap().unreadable_rows.count,
         );
-        assert_eq!(reported, bad, "{needle}");
+        assert_eq!(reported, expected_counts, "{needle}");
     }
 }
 

@@ -46,7 +46,7 @@ fn rejects_symlink_owned_by_another_user() {
 }
 
 /// Opens a journal and writes one pause and one intent.
-fn open_with_pause_and_action(dir: &Path) -> OpenedJournal {
+fn open_with_pause_and_step_intent(dir: &Path) -> OpenedJournal {
     let opened = open_journal(dir);
     let pause = UnsavedRecord {
         body: RecordBody::from_columns("command", &json!({"command": "pause"})),
@@ -63,10 +63,10 @@ type FileTampering = (&'static str, fn(&Path));
 const TAMPERINGS: [FileTampering; 9] = [
     ("the file is removed", |dir| fs::remove_file(dir.join(JOURNAL_FILE)).unwrap()),
     ("the file is emptied", |dir| fs::write(dir.join(JOURNAL_FILE), "").unwrap()),
-    ("the file is cut", |dir| {
+    ("the file is truncated", |dir| {
         fs::OpenOptions::new().write(true).open(dir.join(JOURNAL_FILE)).unwrap().set_len(1_000).unwrap()
     }),
-    ("the file is another", |dir| {
+    ("the file is replaced", |dir| {
         let other_dir = self::temp_journal_dir();
         drop(open_journal(other_dir.path()));
         fs::rename(other_dir.path().join(JOURNAL_FILE), dir.join(JOURNAL_FILE)).unwrap();
@@ -78,14 +78,14 @@ const TAMPERINGS: [FileTampering; 9] = [
     ("the log is removed", |dir| fs::remove_file(dir.join("journal.sqlite-wal")).unwrap()),
     ("the log's index is removed", |dir| fs::remove_file(dir.join("journal.sqlite-shm")).unwrap()),
     ("the lock is removed", |dir| fs::remove_file(dir.join("lock")).unwrap()),
-    ("the folder is moved", |dir| fs::rename(dir, dir.with_extension("moved")).unwrap()),
+    ("the directory is moved", |dir| fs::rename(dir, dir.with_extension("moved")).unwrap()),
 ];
 
 #[test]
 fn writes_fail_after_files_are_removed_or_replaced() {
     for (case, tamper) in TAMPERINGS {
         let dir = temp_journal_dir();
-        let opened = open_with_pause_and_action(dir.path());
+        let opened = open_with_pause_and_step_intent(dir.path());
         tamper(dir.path());
         let error =
             write_batch(&opened.journal, step_intent_batch(vec![step_intent_row("s2", NOW.0)])).expect_err(case);
@@ -108,13 +108,13 @@ fn writes_fail_after_files_are_removed_or_replaced() {
 #[test]
 fn lost_journal_requires_operator_acknowledgement() {
     let dir = temp_journal_dir();
-    let old = dir.parent.path().join("old");
+    let outdated_copy = dir.parent.path().join("old");
     let file = dir.path().join(JOURNAL_FILE);
     drop(open_journal(dir.path()));
     fs::remove_file(&file).unwrap();
     drop(open_journal(dir.path()));
-    drop(open_with_pause_and_action(dir.path()));
-    fs::copy(&file, &old).unwrap();
+    drop(open_with_pause_and_step_intent(dir.path()));
+    fs::copy(&file, &outdated_copy).unwrap();
     let opened = open_journal(dir.path());
     write_batch(&opened.journal, step_intent_batch(vec![step_intent_row("s2", NOW.0)])).unwrap();
     drop(opened);
@@ -126,7 +126,7 @@ fn lost_journal_requires_operator_acknowledgement() {
         assert!(matches!(error, JournalError::Lost { .. }) && text.contains(expected), "{text}");
         assert!(text.ends_with("defib ack --journal"), "{text}");
     };
-    fs::copy(&old, &file).unwrap();
+    fs::copy(&outdated_copy, &file).unwrap();
     assert_lost("is an outdated copy (only 2 of 3 safety records)");
     fs::remove_file(&file).unwrap();
     assert_lost("is missing along with 3 safety records");
@@ -134,7 +134,7 @@ fn lost_journal_requires_operator_acknowledgement() {
     let moved = dir.path().with_extension("moved");
     fs::rename(dir.path(), &moved).unwrap();
     assert_lost("is missing");
-    assert!(!dir.path().exists(), "there is room to move it back");
+    assert!(!dir.path().exists(), "the directory should not be recreated");
     fs::rename(&moved, dir.path()).unwrap();
     let other_dir = self::temp_journal_dir();
     drop(open_journal(other_dir.path()));
@@ -147,7 +147,7 @@ fn lost_journal_requires_operator_acknowledgement() {
     assert_eq!(Journal::acknowledge_loss(dir.path(), NOW, "kim@ops1").unwrap(), None);
 
     // An operator can also continue without it, once. After that, the old copy is never accepted as the journal again.
-    fs::copy(&old, &file).unwrap();
+    fs::copy(&outdated_copy, &file).unwrap();
     let loss = Journal::acknowledge_loss(dir.path(), NOW, "kim@ops1").unwrap();
     assert_eq!(loss, Some(JournalLoss::OutdatedCopy { found_entries: 2, expected_entries: 3 }));
     let opened = open_journal(dir.path());
@@ -164,7 +164,7 @@ fn lost_journal_requires_operator_acknowledgement() {
 fn fails_if_marker_is_unreadable_or_unwritable() {
     let dir = temp_journal_dir();
     let marker = dir.parent.path().join("journal.mark");
-    drop(open_with_pause_and_action(dir.path()));
+    drop(open_with_pause_and_step_intent(dir.path()));
     let text = fs::read_to_string(&marker).unwrap();
     fs::write(&marker, "x").unwrap();
     let error = Journal::open(dir.path(), NOW).unwrap_err();

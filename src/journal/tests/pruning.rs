@@ -33,7 +33,7 @@ fn prunes_rows_over_the_limit_incrementally() {
     let reader = JournalReader::open(dir.path()).unwrap();
     assert_eq!(reader.recent_records(1_000, None, &[]).unwrap().rows.len(), 50);
     let remaining = reader.recent_step_intents(1_000).unwrap().rows;
-    assert_eq!((remaining.len(), remaining[0].step_id.as_str()), (20, "s599"), "the newest stay");
+    assert_eq!((remaining.len(), remaining[0].step_id.as_str()), (20, "s599"), "the newest intents should remain");
 }
 
 #[test]
@@ -74,35 +74,33 @@ fn a_clock_that_is_ahead_hides_no_reservation_of_another_boot() {
     assert_eq!(restored_runs(NOW.0 - 300 * DAY_MS), ["R-0", "R-1", "R-2"]);
 }
 
-/// An event that affects a journal or its clocks.
+/// An event that affects a journal or its clocks. Each `u8` is a cluster number.
 #[derive(Clone, Debug)]
 enum JournalTestEvent {
     /// Offsets the wall clock from the true time by this many days.
-    SetClock(i64),
-    /// This many hours pass.
+    SetClockSkewDays(i64),
     AdvanceHours(u64),
-    /// A step is reserved in this cluster.
-    Reserve(u8),
+    /// A playbook step is counted against this cluster's rate limits.
+    ReserveStep(u8),
     Pause(u8),
     Resume(u8),
     RecordRegression(u8),
     AcknowledgeRegression(u8),
-    /// This many findings are written.
-    Flood(usize),
+    WriteFillerRecords(usize),
     /// The process restarts.
     Restart,
 }
 
 fn arb_event() -> impl Strategy<Value = JournalTestEvent> {
     prop_oneof![
-        2 => (-1_000_i64..1_000).prop_map(JournalTestEvent::SetClock),
+        2 => (-1_000_i64..1_000).prop_map(JournalTestEvent::SetClockSkewDays),
         2 => (0_u64..200).prop_map(JournalTestEvent::AdvanceHours),
-        3 => (0_u8..3).prop_map(JournalTestEvent::Reserve),
+        3 => (0_u8..3).prop_map(JournalTestEvent::ReserveStep),
         2 => (0_u8..3).prop_map(JournalTestEvent::Pause),
         1 => (0_u8..3).prop_map(JournalTestEvent::Resume),
         2 => (0_u8..3).prop_map(JournalTestEvent::RecordRegression),
         1 => (0_u8..3).prop_map(JournalTestEvent::AcknowledgeRegression),
-        1 => (256_usize..300).prop_map(JournalTestEvent::Flood),
+        1 => (256_usize..300).prop_map(JournalTestEvent::WriteFillerRecords),
         3 => Just(JournalTestEvent::Restart),
     ]
 }
@@ -113,8 +111,8 @@ struct ExpectedState {
     hours: u64,
     /// The error of the wall clock, in days.
     clock_skew_days: i64,
-    reserved: Vec<(String, u64)>,
-    paused: BTreeSet<String>,
+    runs_with_start_hour: Vec<(String, u64)>,
+    paused_clusters: BTreeSet<String>,
     clusters_with_regression: BTreeSet<String>,
 }
 
@@ -123,77 +121,83 @@ impl ExpectedState {
         UnixMs(NOW.0 + self.clock_skew_days * DAY_MS + i64::try_from(self.hours).unwrap() * 3_600_000)
     }
 
-    fn boot(&self) -> BootRelativeTime {
+    fn host_uptime(&self) -> BootRelativeTime {
         BootRelativeTime { boot_id: "b".to_owned(), uptime: Duration::from_secs(self.hours * 3_600) }
     }
 
     /// Asserts that everything still in effect is restored, regardless of the clocks.
     fn assert_restored(&self, opened: &OpenedJournal) {
-        let saved = restore::load_saved_state(opened, Some(&self.boot()));
+        let saved = restore::load_saved_state(opened, Some(&self.host_uptime()));
         let restored: BTreeSet<&str> =
             saved.rate_limit_reservations.iter().map(|reservation| reservation.run_id.as_str()).collect();
-        for (run, at) in &self.reserved {
-            let counts = Duration::from_secs((self.hours - at) * 3_600) <= MAX_RATE_LIMIT_WINDOW;
-            assert_eq!(restored.contains(run.as_str()), counts, "{run}, of hour {at}, at hour {}", self.hours);
+        for (run, at) in &self.runs_with_start_hour {
+            let is_in_rate_limit_window = Duration::from_secs((self.hours - at) * 3_600) <= MAX_RATE_LIMIT_WINDOW;
+            assert_eq!(
+                restored.contains(run.as_str()),
+                is_in_rate_limit_window,
+                "{run}, of hour {at}, at hour {}",
+                self.hours
+            );
         }
-        assert_eq!(saved.per_cluster_pauses.keys().cloned().collect::<BTreeSet<_>>(), self.paused, "pauses");
+        assert_eq!(saved.per_cluster_pauses.keys().cloned().collect::<BTreeSet<_>>(), self.paused_clusters, "pauses");
         assert_eq!(
             saved.unacknowledged_regressions.keys().cloned().collect::<BTreeSet<_>>(),
             self.clusters_with_regression,
-            "harms"
+            "regressions"
         );
     }
 
     fn apply(&mut self, journal: &Journal, event: &JournalTestEvent) {
         let at = self.wall_time();
-        let boot = self.boot();
+        let host_uptime = self.host_uptime();
         let write_record = |cluster: u8, entry: &JournalRecord| {
-            let row = engine_output_to_rows::to_row(entry, &format!("c{cluster}"), at, Some(&boot));
+            let row = engine_output_to_rows::to_row(entry, &format!("c{cluster}"), at, Some(&host_uptime));
             write_batch(journal, record_batch(vec![row])).unwrap();
             format!("c{cluster}")
         };
-        let command = |order| JournalRecord::OperatorCommand { operator: "kim".to_owned(), command: order };
+        let command = |command| JournalRecord::OperatorCommand { operator: "kim".to_owned(), command };
         let playbook = "restart-kubelet".to_owned();
         let node = "cp1".to_owned();
         match *event {
-            JournalTestEvent::SetClock(days) => self.clock_skew_days = days,
+            JournalTestEvent::SetClockSkewDays(days) => self.clock_skew_days = days,
             JournalTestEvent::AdvanceHours(hours) => self.hours += hours,
-            JournalTestEvent::Reserve(cluster) => {
-                let run = format!("R-{}", self.reserved.len() + 1);
+            JournalTestEvent::ReserveStep(cluster) => {
+                let run = format!("R-{}", self.runs_with_start_hour.len() + 1);
                 let row = StepIntentRow {
                     run_id: run.clone(),
                     cluster: format!("c{cluster}"),
-                    reserved_at_uptime: Some(boot),
+                    reserved_at_uptime: Some(host_uptime),
                     ..step_intent_row(&format!("c{cluster}/{run}/1"), at.0)
                 };
                 write_batch(journal, step_intent_batch(vec![row])).unwrap();
-                self.reserved.push((run, self.hours));
+                self.runs_with_start_hour.push((run, self.hours));
             }
             JournalTestEvent::Pause(cluster) => {
                 let reason = "racks".to_owned();
-                let until = at.later_by(Duration::from_secs(60));
-                self.paused.insert(write_record(
+                let expires_at = at.later_by(Duration::from_secs(60));
+                self.paused_clusters.insert(write_record(
                     cluster,
-                    &command(RecordedCommand::Pause { reason, expires_at: until, applies_to_all_clusters: false }),
+                    &command(RecordedCommand::Pause { reason, expires_at, applies_to_all_clusters: false }),
                 ));
             }
             JournalTestEvent::Resume(cluster) => {
-                self.paused.remove(&write_record(cluster, &command(RecordedCommand::Resume)));
+                self.paused_clusters.remove(&write_record(cluster, &command(RecordedCommand::Resume)));
             }
             JournalTestEvent::RecordRegression(cluster) => {
-                let harm = PostRepairRegression {
+                let regression = PostRepairRegression {
                     run_id: "R-1".to_owned(),
                     playbook,
                     node,
                     kind: RegressionKind::ApiAvailabilityLost,
                 };
-                self.clusters_with_regression.insert(write_record(cluster, &JournalRecord::PostStepRegression(harm)));
+                self.clusters_with_regression
+                    .insert(write_record(cluster, &JournalRecord::PostStepRegression(regression)));
             }
             JournalTestEvent::AcknowledgeRegression(cluster) => {
                 self.clusters_with_regression
                     .remove(&write_record(cluster, &command(RecordedCommand::Ack { playbook, node })));
             }
-            JournalTestEvent::Flood(count) => {
+            JournalTestEvent::WriteFillerRecords(count) => {
                 write_batch(journal, record_batch((0..count).map(|number| test_record(number, at.0)).collect()))
                     .unwrap();
             }

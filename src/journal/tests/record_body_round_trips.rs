@@ -37,55 +37,58 @@ fn arb_text() -> impl Strategy<Value = TextBody> {
     any::<String>().prop_map(|text| TextBody { text })
 }
 
-fn arb_start() -> impl Strategy<Value = ProcessStartBody> {
+fn arb_process_start() -> impl Strategy<Value = ProcessStartBody> {
     let process = any::<(u32, String, String, Vec<String>, Option<String>, Option<String>)>();
     let permissions = any::<(Option<std::collections::BTreeSet<String>>, std::collections::BTreeSet<String>)>();
-    let previous = any::<(Option<i64>, Vec<String>, Vec<String>, Option<String>, Option<String>)>();
-    let model = any::<(bool, Option<String>, Option<u64>)>();
-    (process, permissions, previous, model).prop_map(|(process, permissions, previous, (model, story, seed))| {
-        let (pid, version, mode, clusters, journal, listen) = process;
-        let (armed, unproven) = permissions;
-        let (lived_until_ms, interrupted, unended, damaged, without_journal) = previous;
-        ProcessStartBody {
-            pid,
-            version,
-            mode,
-            cluster_descriptions: clusters,
-            journal_dir: journal,
-            dashboard_address: listen,
-            allowed_playbooks: armed,
-            simulation_tested_playbooks: unproven,
-            last_heartbeat_at_ms: lived_until_ms,
-            interrupted_steps: interrupted,
-            unfinished_runs: unended,
-            damage_description: damaged,
-            no_journal_reason: without_journal,
-            simulated: model,
-            scenario: story,
-            seed,
-        }
-    })
+    let previous_process = any::<(Option<i64>, Vec<String>, Vec<String>, Option<String>, Option<String>)>();
+    let simulation = any::<(bool, Option<String>, Option<u64>)>();
+    (process, permissions, previous_process, simulation).prop_map(
+        |(process, permissions, previous_process, (simulated, scenario, seed))| {
+            let (pid, version, mode, cluster_descriptions, journal_dir, dashboard_address) = process;
+            let (allowed_playbooks, simulation_tested_playbooks) = permissions;
+            let (last_heartbeat_at_ms, interrupted_steps, unfinished_runs, damage_description, no_journal_reason) =
+                previous_process;
+            ProcessStartBody {
+                pid,
+                version,
+                mode,
+                cluster_descriptions,
+                journal_dir,
+                dashboard_address,
+                allowed_playbooks,
+                simulation_tested_playbooks,
+                last_heartbeat_at_ms,
+                interrupted_steps,
+                unfinished_runs,
+                damage_description,
+                no_journal_reason,
+                simulated,
+                scenario,
+                seed,
+            }
+        },
+    )
 }
 
 fn arb_command() -> impl Strategy<Value = OperatorCommandRecordBody> {
     let args = any::<(Option<String>, Option<i64>, Option<String>, Option<String>, Option<String>)>();
     let flags = any::<(Option<bool>, Option<bool>, Option<bool>, Option<String>, Option<u64>)>();
-    (any::<String>(), arb_command_kind(), args, flags).prop_map(|(by, command, args, flags)| {
-        let (reason, until_ms, run, playbook, node) = args;
-        let (all, waive_for, pass_limits, boot, boot_ms) = flags;
+    (any::<String>(), arb_command_kind(), args, flags).prop_map(|(operator, command_kind, args, flags)| {
+        let (reason, pause_until_ms, started_run_id, playbook, node) = args;
+        let (applies_to_all_clusters, skip_trigger_wait, ignore_rate_limits, boot_id, uptime_ms) = flags;
         OperatorCommandRecordBody {
-            operator: by,
-            command_kind: command,
+            operator,
+            command_kind,
             reason,
-            pause_until_ms: until_ms,
-            applies_to_all_clusters: all,
-            started_run_id: run,
+            pause_until_ms,
+            applies_to_all_clusters,
+            started_run_id,
             playbook,
             node,
-            skip_trigger_wait: waive_for,
-            ignore_rate_limits: pass_limits,
-            boot_id: boot,
-            uptime_ms: boot_ms,
+            skip_trigger_wait,
+            ignore_rate_limits,
+            boot_id,
+            uptime_ms,
         }
     })
 }
@@ -99,66 +102,74 @@ fn arb_notification() -> impl Strategy<Value = NotificationBody> {
     ];
     let header = any::<(String, String, String, i64, i64, String)>();
     let content = any::<(Option<String>, String, String)>();
-    (event, header, arb_finding_refs(), content).prop_map(|(event, header, mut roots, (proposal, title, text))| {
-        let (key, cluster, thread, since_ms, at_ms, state) = header;
-        let root = roots.pop();
-        NotificationBody {
-            idempotency_key: key,
-            event,
-            cluster,
-            outage_id: thread,
-            outage_started_at_ms: since_ms,
-            at_ms,
-            health_level: state,
-            root_cause: root,
-            proposed_run: proposal,
-            title,
-            text,
-            ..NotificationBody::default()
-        }
-    })
-}
-
-fn arb_renames_body() -> impl Strategy<Value = state_transfer_on_rename::RenamesRecordBody> {
-    let successor = any::<(String, String, bool, String)>();
-    (any::<(u64, Vec<String>, Vec<String>)>(), successor).prop_map(
-        |((last_run, joined, left), (from, to, sure, node))| {
-            let successor = state_transfer_on_rename::ClusterRenameMapping {
-                old_cluster: from,
-                new_cluster: to,
-                is_confirmed_rename: sure,
-                node_successors: [(node.clone(), vec![node])].into(),
-            };
-            let renamed = [(successor.old_cluster.clone(), successor.new_cluster.clone())].into();
-            state_transfer_on_rename::RenamesRecordBody {
-                highest_playbook_run_number: last_run,
-                added_clusters: joined,
-                removed_clusters: left,
-                successors: vec![successor],
-                new_cluster_names: renamed,
+    (event, header, arb_finding_refs(), content).prop_map(
+        |(event, header, mut root_causes, (proposed_run, title, text))| {
+            let (idempotency_key, cluster, outage_id, outage_started_at_ms, at_ms, health_level) = header;
+            let root_cause = root_causes.pop();
+            NotificationBody {
+                idempotency_key,
+                event,
+                cluster,
+                outage_id,
+                outage_started_at_ms,
+                at_ms,
+                health_level,
+                root_cause,
+                proposed_run,
+                title,
+                text,
+                ..NotificationBody::default()
             }
         },
     )
 }
 
-fn arb_state() -> impl Strategy<Value = ClusterStateBody> {
+fn arb_renames_body() -> impl Strategy<Value = state_transfer_on_rename::RenamesRecordBody> {
+    let successor = any::<(String, String, bool, String)>();
+    (any::<(u64, Vec<String>, Vec<String>)>(), successor).prop_map(
+        |(
+            (highest_playbook_run_number, added_clusters, removed_clusters),
+            (old_cluster, new_cluster, is_confirmed_rename, node),
+        )| {
+            let successor = state_transfer_on_rename::ClusterRenameMapping {
+                old_cluster,
+                new_cluster,
+                is_confirmed_rename,
+                node_successors: [(node.clone(), vec![node])].into(),
+            };
+            let new_cluster_names = [(successor.old_cluster.clone(), successor.new_cluster.clone())].into();
+            state_transfer_on_rename::RenamesRecordBody {
+                highest_playbook_run_number,
+                added_clusters,
+                removed_clusters,
+                successors: vec![successor],
+                new_cluster_names,
+            }
+        },
+    )
+}
+
+fn arb_cluster_state() -> impl Strategy<Value = ClusterStateBody> {
     let fields = any::<(String, String, String, String, Option<i64>)>();
-    (fields, arb_finding_refs()).prop_map(|((state, sentence, layer, label, since_ms), effects)| {
-        let cells = [(layer, [("cp1".to_owned(), (state.clone(), label))].into())].into();
-        ClusterStateBody {
-            health_level: state,
-            summary: sentence,
-            since_ms,
-            findings_between_root_and_outage: effects,
-            health_by_layer_and_scope: cells,
-            ..ClusterStateBody::default()
-        }
-    })
+    (fields, arb_finding_refs()).prop_map(
+        |((health_level, summary, layer, label, since_ms), findings_between_root_and_outage)| {
+            let health_by_layer_and_scope =
+                [(layer, [("cp1".to_owned(), (health_level.clone(), label))].into())].into();
+            ClusterStateBody {
+                health_level,
+                summary,
+                since_ms,
+                findings_between_root_and_outage,
+                health_by_layer_and_scope,
+                ..ClusterStateBody::default()
+            }
+        },
+    )
 }
 
 fn arb_cluster_change() -> impl Strategy<Value = ClusterChangeRecordBody> {
-    any::<(String, Option<String>, i64, i64, String)>().prop_map(|(sort, node, earliest_ms, latest_ms, text)| {
-        ClusterChangeRecordBody { kind: sort, node, earliest_at_ms: earliest_ms, latest_at_ms: latest_ms, text }
+    any::<(String, Option<String>, i64, i64, String)>().prop_map(|(kind, node, earliest_at_ms, latest_at_ms, text)| {
+        ClusterChangeRecordBody { kind, node, earliest_at_ms, latest_at_ms, text }
     })
 }
 
@@ -168,22 +179,24 @@ fn arb_finding() -> impl Strategy<Value = RecordBody> {
         (arb_condition_change(), any::<bool>()),
         any::<(Option<u64>, Option<u64>, Option<(String, String)>)>(),
     )
-        .prop_map(|((finding, scope, text), (change, flapping), (vm_id, busiest_guest_id, value))| {
-            let template_vars = value.into_iter().collect();
-            RecordBody::Finding(FindingBody {
-                finding,
-                node_or_cluster: scope,
-                change,
-                flapping,
-                evidence: text,
-                vm_id,
-                busiest_guest_id,
-                template_vars,
-            })
-        })
+        .prop_map(
+            |((finding, node_or_cluster, evidence), (change, flapping), (vm_id, busiest_guest_id, template_var))| {
+                let template_vars = template_var.into_iter().collect();
+                RecordBody::Finding(FindingBody {
+                    finding,
+                    node_or_cluster,
+                    change,
+                    flapping,
+                    evidence,
+                    vm_id,
+                    busiest_guest_id,
+                    template_vars,
+                })
+            },
+        )
 }
 
-fn arb_blocker() -> impl Strategy<Value = RecordBody> {
+fn arb_playbook_blocker() -> impl Strategy<Value = RecordBody> {
     (any::<Strings5>(), (arb_condition_change(), any::<bool>())).prop_map(
         |((playbook, node, check, text, unblock_condition), (change, not_applicable))| {
             RecordBody::Blocker(BlockerRecordBody {
@@ -200,38 +213,40 @@ fn arb_blocker() -> impl Strategy<Value = RecordBody> {
     )
 }
 
-fn arb_decision() -> impl Strategy<Value = RecordBody> {
-    let decision = any::<(Strings3, Option<String>, Option<String>, bool)>();
+fn arb_run_decision() -> impl Strategy<Value = RecordBody> {
+    let fields = any::<(Strings3, Option<String>, Option<String>, bool)>();
     let passed_checks = vec(any::<(String, String)>().prop_map(|(check, text)| PassedCheckEntry { check, text }), 0..3);
-    (decision, passed_checks).prop_map(|(((run, playbook, node), incident, operator, unproven), passed_checks)| {
-        RecordBody::RunSelected(RunSelectedBody {
-            run,
-            incident,
-            playbook,
-            node,
-            requested_by: operator,
-            is_only_tested_in_simulation: unproven,
-            passed_checks,
-        })
-    })
+    (fields, passed_checks).prop_map(
+        |(((run, playbook, node), incident, requested_by, is_only_tested_in_simulation), passed_checks)| {
+            RecordBody::RunSelected(RunSelectedBody {
+                run,
+                incident,
+                playbook,
+                node,
+                requested_by,
+                is_only_tested_in_simulation,
+                passed_checks,
+            })
+        },
+    )
 }
 
-fn arb_run() -> impl Strategy<Value = RecordBody> {
-    let unresolved = (any::<(String, String)>(), arb_finding_refs())
+fn arb_run_end() -> impl Strategy<Value = RecordBody> {
+    let unresolved_findings = (any::<(String, String)>(), arb_finding_refs())
         .prop_map(|((playbook, node), findings)| UnresolvedFindingsEntry { playbook, node, findings });
-    (any::<Strings3>(), option::of(unresolved)).prop_map(|((run, state, text), unresolved)| {
-        RecordBody::RunEnd(RunEndBody { run, outcome_name: state, text, unresolved_findings: unresolved })
+    (any::<Strings3>(), option::of(unresolved_findings)).prop_map(|((run, outcome_name, text), unresolved_findings)| {
+        RecordBody::RunEnd(RunEndBody { run, outcome_name, text, unresolved_findings })
     })
 }
 
-fn arb_harmful_repair() -> impl Strategy<Value = RecordBody> {
-    let harm = any::<(Strings3, Strings3, Option<usize>, Option<usize>)>();
-    harm.prop_map(|((run, playbook, node), (lost, text, ack_command), voters_before, voters_after)| {
+fn arb_regression() -> impl Strategy<Value = RecordBody> {
+    let fields = any::<(Strings3, Strings3, Option<usize>, Option<usize>)>();
+    fields.prop_map(|((run, playbook, node), (regression_kind, text, ack_command), voters_before, voters_after)| {
         RecordBody::PostStepRegression(PostStepRegressionBody {
             run,
             playbook,
             node,
-            regression_kind: lost,
+            regression_kind,
             voters_before,
             voters_after,
             text,
@@ -242,75 +257,63 @@ fn arb_harmful_repair() -> impl Strategy<Value = RecordBody> {
 
 fn arb_incident() -> impl Strategy<Value = RecordBody> {
     let incident = any::<(Strings3, Option<String>, Option<String>)>();
-    (incident, arb_finding_refs()).prop_map(|(((incident, state, text), root, root_scope), findings)| {
-        RecordBody::Incident(IncidentRecordBody {
-            incident,
-            state,
-            root_finding: root,
-            root_scope,
-            open_findings: findings,
-            text,
-        })
+    (incident, arb_finding_refs()).prop_map(|(((incident, state, text), root_finding, root_scope), open_findings)| {
+        RecordBody::Incident(IncidentRecordBody { incident, state, root_finding, root_scope, open_findings, text })
     })
 }
 
 /// Returns one strategy per record kind.
 fn arb_bodies() -> Vec<BoxedStrategy<RecordBody>> {
     vec![
-        arb_start().prop_map(RecordBody::ProcessStart).boxed(),
+        arb_process_start().prop_map(RecordBody::ProcessStart).boxed(),
         arb_text().prop_map(RecordBody::ShuttingDown).boxed(),
         arb_text().prop_map(RecordBody::ProcessExit).boxed(),
         any::<(String, String)>()
-            .prop_map(|(by, text)| RecordBody::JournalLossAcknowledged(JournalLossAckBody { operator: by, text }))
+            .prop_map(|(operator, text)| RecordBody::JournalLossAcknowledged(JournalLossAckBody { operator, text }))
             .boxed(),
         any::<std::collections::BTreeMap<String, String>>().prop_map(RecordBody::LayerHealthLevels).boxed(),
         arb_finding().boxed(),
         arb_incident().boxed(),
-        arb_blocker().boxed(),
+        arb_playbook_blocker().boxed(),
         any::<Strings4>()
             .prop_map(|(run, playbook, node, text)| {
                 RecordBody::RunAnnounced(RunAnnouncedBody { run, playbook, node, text })
             })
             .boxed(),
-        arb_decision().boxed(),
+        arb_run_decision().boxed(),
         any::<Strings5>()
-            .prop_map(|(run, step, action, outcome, text)| {
-                RecordBody::StepOutcome(StepOutcomeBody { run, step, action, outcome_name: outcome, text })
+            .prop_map(|(run, step, action, outcome_name, text)| {
+                RecordBody::StepOutcome(StepOutcomeBody { run, step, action, outcome_name, text })
             })
             .boxed(),
-        arb_run().boxed(),
-        arb_harmful_repair().boxed(),
+        arb_run_end().boxed(),
+        arb_regression().boxed(),
         arb_command().prop_map(RecordBody::OperatorCommand).boxed(),
         any::<(bool, Option<i64>, Vec<String>, String)>()
-            .prop_map(|(direct, direct_since_ms, ready, text)| {
-                RecordBody::ApiRoute(ApiRouteRecordBody {
-                    bypasses_vip: direct,
-                    vip_bypassed_since_ms: direct_since_ms,
-                    ready_apiservers: ready,
-                    text,
-                })
+            .prop_map(|(bypasses_vip, vip_bypassed_since_ms, ready_apiservers, text)| {
+                RecordBody::ApiRoute(ApiRouteRecordBody { bypasses_vip, vip_bypassed_since_ms, ready_apiservers, text })
             })
             .boxed(),
         arb_notification().prop_map(RecordBody::Notification).boxed(),
         any::<(String, String)>()
-            .prop_map(|(to, key)| {
-                RecordBody::NotificationDelivered(NotificationDeliveredBody { receiver: to, idempotency_key: key })
+            .prop_map(|(receiver, idempotency_key)| {
+                RecordBody::NotificationDelivered(NotificationDeliveredBody { receiver, idempotency_key })
             })
             .boxed(),
         any::<(Strings3, Vec<String>, Vec<String>, bool)>()
-            .prop_map(|((by, file, mode), changes, watched, refused)| {
+            .prop_map(|((requested_by, config_file, mode), changes_or_errors, watched_clusters, refused)| {
                 RecordBody::ConfigReload(ConfigReloadBody {
-                    requested_by: by,
-                    config_file: file,
-                    changes_or_errors: changes,
+                    requested_by,
+                    config_file,
+                    changes_or_errors,
                     refused,
                     mode,
-                    watched_clusters: watched,
+                    watched_clusters,
                 })
             })
             .boxed(),
         arb_renames_body().prop_map(RecordBody::ClusterOrNodeRenames).boxed(),
-        arb_state().prop_map(|state| RecordBody::ClusterState(Box::new(state))).boxed(),
+        arb_cluster_state().prop_map(|state| RecordBody::ClusterState(Box::new(state))).boxed(),
         arb_cluster_change().prop_map(RecordBody::ClusterChange).boxed(),
         any::<(String, i64)>().prop_map(|(text, at)| raw_body("notified", json!({"text": text, "at": [at]}))).boxed(),
     ]
@@ -391,11 +394,14 @@ fn malformed_rows_keep_parsable_fields() {
         ..OperatorCommandRecordBody::default()
     };
     assert_eq!(pause, RecordBody::OperatorCommand(expected));
-    let harm = json!({"run": "R-1", "playbook": "reboot", "node": "cp1", "before": [3], "lost": "disks"});
-    let RecordBody::PostStepRegression(harm) = RecordBody::from_columns("harm", &harm) else {
-        unreachable!("it names its run")
+    let regression = json!({"run": "R-1", "playbook": "reboot", "node": "cp1", "before": [3], "lost": "disks"});
+    let RecordBody::PostStepRegression(regression) = RecordBody::from_columns("harm", &regression) else {
+        unreachable!("a record with a run ID should parse")
     };
-    assert_eq!((harm.node.as_str(), harm.regression_kind.as_str(), harm.voters_before), ("cp1", "disks", None));
+    assert_eq!(
+        (regression.node.as_str(), regression.regression_kind.as_str(), regression.voters_before),
+        ("cp1", "disks", None)
+    );
     for unparsable in [json!("R-1"), json!(["R-1", "reboot", "cp1"]), json!({"run": 7})] {
         assert_eq!(RecordBody::from_columns("harm", &unparsable), raw_body("harm", unparsable));
     }

@@ -27,8 +27,8 @@ fn intents_survive_reopening() {
 
 #[test]
 fn only_runs_with_an_end_record_are_ended_after_restart() {
-    let original_journal_dir = temp_journal_dir();
-    let opened = open_journal(original_journal_dir.path());
+    let journal_dir = temp_journal_dir();
+    let opened = open_journal(journal_dir.path());
     let second_intent = StepIntentRow { run_id: "run-2".to_owned(), ..step_intent_row("s2", NOW.0 - 2_000) };
     write_batch(&opened.journal, step_intent_batch(vec![step_intent_row("s1", NOW.0 - 5_000), second_intent])).unwrap();
     write_batch(&opened.journal, step_outcome_batch("s1")).unwrap();
@@ -39,7 +39,7 @@ fn only_runs_with_an_end_record_are_ended_after_restart() {
     };
     write_batch(&opened.journal, record_batch(vec![end_record("lab", "run-1"), end_record("home", "run-2")])).unwrap();
     drop(opened);
-    let saved = restore::load_saved_state(&open_journal(original_journal_dir.path()), None);
+    let saved = restore::load_saved_state(&open_journal(journal_dir.path()), None);
     let run_ended: Vec<_> = saved
         .rate_limit_reservations
         .iter()
@@ -47,13 +47,13 @@ fn only_runs_with_an_end_record_are_ended_after_restart() {
             (reservation.run_id.as_str(), reservation.run_effect == RunEffectOnFinding::EndedWithoutEscalation)
         })
         .collect();
-    assert_eq!(run_ended, [("run-1", true), ("run-2", false)], "the run of another cluster is another");
+    assert_eq!(run_ended, [("run-1", true), ("run-2", false)], "run IDs should be scoped to their cluster");
 }
 
 #[test]
 fn unfinished_run_is_reported_to_next_process_only() {
-    let original_journal_dir = temp_journal_dir();
-    let opened = open_journal(original_journal_dir.path());
+    let journal_dir = temp_journal_dir();
+    let opened = open_journal(journal_dir.path());
     let run_record = |cluster: &str, kind: &str, run: &str| {
         let body = json!({"run": run, "state": "recovered", "text": "gone"});
         UnsavedRecord { cluster: cluster.to_owned(), body: raw_body(kind, body), ..test_record(0, NOW.0) }
@@ -68,27 +68,27 @@ fn unfinished_run_is_reported_to_next_process_only() {
             .collect::<Vec<_>>()
             .join(" ")
     };
-    let begun = [
+    let started_runs = [
         start(),
         run_record("lab", "decision", "R-1"),
         run_record("home", "decision", "R-1"),
         run_record("lab", "decision", "R-2"),
     ];
-    write_batch(&opened.journal, record_batch(begun.into())).unwrap();
+    write_batch(&opened.journal, record_batch(started_runs.into())).unwrap();
     write_batch(&opened.journal, record_batch(vec![run_record("lab", "run", "R-1"), test_record(1, NOW.0)])).unwrap();
     drop(opened);
-    let opened = open_journal(original_journal_dir.path());
+    let opened = open_journal(journal_dir.path());
     assert_eq!(unfinished_runs(&opened), "home/R-1 lab/R-2");
     write_batch(&opened.journal, record_batch(vec![start()])).unwrap();
     drop(opened);
-    assert_eq!(unfinished_runs(&open_journal(original_journal_dir.path())), "");
+    assert_eq!(unfinished_runs(&open_journal(journal_dir.path())), "");
 }
 
 #[test]
 fn restores_open_incidents_and_unresolved_runs() {
     let key = |rule: &str, node: &str| defib_engine::diagnosis::find_rule(rule).unwrap().finding_key(&node.to_owned());
-    let down = key("apiserver-down", "cp1");
-    let hung = key("etcd-member-hung", "cp2");
+    let apiserver_down = key("apiserver-down", "cp1");
+    let etcd_hung = key("etcd-member-hung", "cp2");
     let incident = |id: &str, state, keys: &[&FindingKey]| JournalRecord::IncidentChanged {
         incident_id: id.to_owned(),
         state,
@@ -108,17 +108,17 @@ fn restores_open_incidents_and_unresolved_runs() {
     };
     let ack = RecordedCommand::Ack { playbook: "reboot-hung-etcd".to_owned(), node: "cp2".to_owned() };
     let history = [
-        incident("I-1", IncidentState::Open, &[&down]),
-        incident("I-2", IncidentState::Open, &[&hung]),
-        incident("I-1", IncidentState::Recovering, &[&down, &hung]),
+        incident("I-1", IncidentState::Open, &[&apiserver_down]),
+        incident("I-2", IncidentState::Open, &[&etcd_hung]),
+        incident("I-1", IncidentState::Recovering, &[&apiserver_down, &etcd_hung]),
         incident("I-2", IncidentState::Closed, &[]),
-        failed_run("restart-kubelet", "cp1", &down),
-        failed_run("reboot-hung-etcd", "cp2", &hung),
-        failed_run("another", "cp2", &hung),
+        failed_run("restart-kubelet", "cp1", &apiserver_down),
+        failed_run("reboot-hung-etcd", "cp2", &etcd_hung),
+        failed_run("another", "cp2", &etcd_hung),
         JournalRecord::OperatorCommand { operator: "kim".to_owned(), command: ack },
     ];
-    let original_journal_dir = temp_journal_dir();
-    let opened = open_journal(original_journal_dir.path());
+    let journal_dir = temp_journal_dir();
+    let opened = open_journal(journal_dir.path());
     let row = |record: &JournalRecord| engine_output_to_rows::to_row(record, "lab", NOW, None);
     write_batch(&opened.journal, record_batch(history.iter().map(row).collect())).unwrap();
     // Malformed rows and rows with an unknown finding are skipped.
@@ -126,7 +126,7 @@ fn restores_open_incidents_and_unresolved_runs() {
     let malformed = UnsavedRecord { body: raw_body("incident", malformed), ..row(&history[0]) };
     write_batch(&opened.journal, record_batch(vec![malformed])).unwrap();
     drop(opened);
-    let saved = restore::load_saved_state(&open_journal(original_journal_dir.path()), None);
+    let saved = restore::load_saved_state(&open_journal(journal_dir.path()), None);
     let open_incidents = saved.open_incidents.get("lab").unwrap();
     let finding_counts: Vec<_> = open_incidents.iter().map(|open| (open.id.as_str(), open.findings.len())).collect();
     assert_eq!(finding_counts, [("I-1", 2)]);
@@ -136,9 +136,9 @@ fn restores_open_incidents_and_unresolved_runs() {
     let found: Vec<String> = unresolved_playbooks(&saved);
     assert_eq!(found, ["restart-kubelet"], "an acknowledgement ends the whole escalation on its node");
     // The unresolved run is dropped when its finding clears.
-    let opened = open_journal(original_journal_dir.path());
+    let opened = open_journal(journal_dir.path());
     let cleared = JournalRecord::FindingChanged {
-        key: down,
+        key: apiserver_down,
         is_open: false,
         is_flapping: false,
         evidence: String::new(),
@@ -148,15 +148,14 @@ fn restores_open_incidents_and_unresolved_runs() {
     };
     write_batch(&opened.journal, record_batch(vec![row(&cleared)])).unwrap();
     drop(opened);
-    let found: Vec<String> =
-        unresolved_playbooks(&restore::load_saved_state(&open_journal(original_journal_dir.path()), None));
+    let found: Vec<String> = unresolved_playbooks(&restore::load_saved_state(&open_journal(journal_dir.path()), None));
     assert!(found.is_empty(), "{found:?}");
 }
 
 #[test]
 fn opens_journal_with_numeric_run_id() {
-    let original_journal_dir = temp_journal_dir();
-    let opened = open_journal(original_journal_dir.path());
+    let journal_dir = temp_journal_dir();
+    let opened = open_journal(journal_dir.path());
     let malformed = ["run", "incident", "announced", "command", "finding", "route"].map(|kind| UnsavedRecord {
         body: raw_body(
             kind,
@@ -166,16 +165,16 @@ fn opens_journal_with_numeric_run_id() {
     });
     write_batch(&opened.journal, record_batch(malformed.to_vec())).unwrap();
     drop(opened);
-    let saved = restore::load_saved_state(&open_journal(original_journal_dir.path()), None);
+    let saved = restore::load_saved_state(&open_journal(journal_dir.path()), None);
     assert!(saved.open_incidents.is_empty() && saved.findings_unresolved_by_runs.is_empty(), "{saved:?}");
 }
 
 #[test]
 fn crash_leaves_step_outcome_unknown() {
-    let original_journal_dir = temp_journal_dir();
-    let opened = open_journal(original_journal_dir.path());
+    let journal_dir = temp_journal_dir();
+    let opened = open_journal(journal_dir.path());
     write_batch(&opened.journal, step_intent_batch(vec![step_intent_row("s1", NOW.0 - 5_000)])).unwrap();
-    let copy = copy_as_after_crash(original_journal_dir.path());
+    let copy = copy_as_after_crash(journal_dir.path());
 
     let reopened = open_journal(copy.path());
     assert_eq!(reopened.startup_state.interrupted_step_intents.len(), 1);
@@ -195,20 +194,20 @@ fn crash_leaves_step_outcome_unknown() {
 
 #[test]
 fn interrupted_steps_are_reported_until_next_start_record() {
-    let original_journal_dir = temp_journal_dir();
-    let opened = open_journal(original_journal_dir.path());
+    let journal_dir = temp_journal_dir();
+    let opened = open_journal(journal_dir.path());
     let body = raw_body("decision", json!({"run": "run-1"}));
-    let decided = UnsavedRecord { cluster: "lab".to_owned(), body, ..test_record(0, NOW.0) };
-    let batch = WriteBatch { records: vec![decided], ..step_intent_batch(vec![step_intent_row("s1", NOW.0 - 5_000)]) };
+    let decision = UnsavedRecord { cluster: "lab".to_owned(), body, ..test_record(0, NOW.0) };
+    let batch = WriteBatch { records: vec![decision], ..step_intent_batch(vec![step_intent_row("s1", NOW.0 - 5_000)]) };
     write_batch(&opened.journal, batch).unwrap();
-    let copy = copy_as_after_crash(original_journal_dir.path());
+    let copy = copy_as_after_crash(journal_dir.path());
 
     let steps = |opened: &OpenedJournal| {
         opened.startup_state.interrupted_step_intents.iter().map(|row| row.step_id.clone()).collect::<Vec<_>>()
     };
     assert_eq!(steps(&open_journal(copy.path())), ["s1"]);
     let reopened = open_journal(copy.path());
-    assert_eq!(steps(&reopened), ["s1"], "the first told nobody");
+    assert_eq!(steps(&reopened), ["s1"], "the previous open wrote no start record");
     write_batch(
         &reopened.journal,
         record_batch(vec![UnsavedRecord { body: raw_body("start", json!({})), ..test_record(0, NOW.0) }]),
