@@ -49,11 +49,11 @@ struct StreamArchive {
 }
 
 impl IncidentLogArchiver {
-    /// `bytes_max` is the limit of the whole log directory.
-    pub fn new(log_dir: ReceivedLogsRoot, bytes_max: u64) -> IncidentLogArchiver {
+    /// `max_bytes` is the limit of the whole log directory.
+    pub fn new(log_dir: ReceivedLogsRoot, max_bytes: u64) -> IncidentLogArchiver {
         IncidentLogArchiver {
             log_dir,
-            total_archive_quota_bytes: bytes_max / INCIDENT_ARCHIVE_QUOTA_DIVISOR,
+            total_archive_quota_bytes: max_bytes / INCIDENT_ARCHIVE_QUOTA_DIVISOR,
             open_archives: BTreeMap::new(),
         }
     }
@@ -66,32 +66,29 @@ impl IncidentLogArchiver {
     pub fn archive_new_lines(&mut self, open_incidents: &[IncidentToArchive], now_ms: i64) -> io::Result<()> {
         let closed: Vec<_> =
             self.open_archives.extract_if(.., |incident, _| !open_incidents.contains(incident)).collect();
-        let mut grown = false;
+        let mut has_grown = false;
         for mut stream_archive in closed.into_iter().flat_map(|(_, stream_archives)| stream_archives) {
-            grown |= stream_archive.copy_new_lines(&self.log_dir)?;
+            has_grown |= stream_archive.copy_new_lines(&self.log_dir)?;
         }
         for incident in open_incidents {
             match self.open_archives.get_mut(incident) {
                 Some(stream_archives) => {
                     for stream_archive in stream_archives {
-                        grown |= stream_archive.copy_new_lines(&self.log_dir)?;
+                        has_grown |= stream_archive.copy_new_lines(&self.log_dir)?;
                     }
                 }
                 None => {
                     self.open_archives.insert(incident.clone(), self.start_archive(incident, now_ms)?);
-                    grown = true;
+                    has_grown = true;
                 }
             }
         }
-        if grown { self.enforce_quota() } else { Ok(()) }
+        if has_grown { self.enforce_quota() } else { Ok(()) }
     }
 
-    fn start_archive(
-        &self,
-        IncidentToArchive { cluster, id, control_plane_nodes: nodes }: &IncidentToArchive,
-        now_ms: i64,
-    ) -> io::Result<Vec<StreamArchive>> {
-        let control_planes: Vec<String> = nodes.iter().map(|node| encode_file_name(node)).collect();
+    fn start_archive(&self, incident: &IncidentToArchive, now_ms: i64) -> io::Result<Vec<StreamArchive>> {
+        let IncidentToArchive { cluster, id, control_plane_nodes } = incident;
+        let control_planes: Vec<String> = control_plane_nodes.iter().map(|node| encode_file_name(node)).collect();
         let mut workers: Vec<String> =
             self.log_dir.list_node_logs(cluster)?.into_iter().map(|(name, _)| name).collect();
         workers.retain(|name| !control_planes.contains(name));
@@ -104,14 +101,14 @@ impl IncidentLogArchiver {
                 let source = NodeLogDirectory(self.log_dir.nodes_dir().join(encode_file_name(cluster)).join(name));
                 let destination = NodeLogDirectory(self.log_dir.incident_dir(cluster, id).join(name));
                 // The archive may already exist: the incident may have reopened, or defib may have restarted.
-                let last_ms = destination
+                let last_archived_ms = destination
                     .read_since(&[stream], i64::MIN)
                     .try_fold(i64::MIN, |_, line| line.map(|line| line.received_at_ms))?;
-                let used =
+                let used_bytes =
                     ignore_not_found(destination.segment_path(stream, 0).metadata())?.map_or(0, |file| file.len());
-                let source = source.read_since(&[stream], (now_ms - LOOKBACK_MS).max(last_ms + 1));
+                let source = source.read_since(&[stream], (now_ms - LOOKBACK_MS).max(last_archived_ms + 1));
                 let mut stream_archive =
-                    StreamArchive { source, destination, stream, remaining_bytes: quota.saturating_sub(used) };
+                    StreamArchive { source, destination, stream, remaining_bytes: quota.saturating_sub(used_bytes) };
                 stream_archive.copy_backlog(&self.log_dir)?;
                 stream_archives.push(stream_archive);
             }
@@ -122,8 +119,8 @@ impl IncidentLogArchiver {
     fn enforce_quota(&self) -> io::Result<()> {
         let mut archives = Vec::new();
         for archive_dir in second_level_dirs(&self.log_dir.incidents_dir())? {
-            let (last_ms, bytes) = measure_archive(&archive_dir)?;
-            archives.push((last_ms, bytes, archive_dir));
+            let (last_modified_ms, bytes) = measure_archive(&archive_dir)?;
+            archives.push((last_modified_ms, bytes, archive_dir));
         }
         archives.sort();
         let mut total: u64 = archives.iter().map(|(_, bytes, _)| bytes).sum();
@@ -185,13 +182,13 @@ fn should_archive_line(line: &io::Result<LogLine>) -> bool {
 
 /// Returns an archive's last modification time and disk usage.
 fn measure_archive(archive_dir: &Path) -> io::Result<(i64, u64)> {
-    let mut last_ms = 0;
+    let mut last_modified_ms = 0;
     let mut bytes = 0;
     for (_, node) in crate::list_log_dirs(archive_dir)? {
         for file in list_dir(node.as_ref())?.iter().filter_map(|file| file.metadata().ok()) {
-            last_ms = last_ms.max(modified_at_ms(&file));
+            last_modified_ms = last_modified_ms.max(modified_at_ms(&file));
             bytes += round_up_to_blocks(file.len());
         }
     }
-    Ok((last_ms, bytes))
+    Ok((last_modified_ms, bytes))
 }

@@ -8,7 +8,7 @@
 //! | `nodes/CLUSTER/NODE/` | the lines from the addresses of one node |
 //! | `unknown/` | the lines from all other addresses |
 //! | `incidents/CLUSTER/INCIDENT/NODE/` | a copy of the lines around an incident ([`IncidentLogArchiver`]) |
-//! | `listening` | locked while a receiver works; written when it began |
+//! | `listening` | locked while a receiver runs; its modification time is the receiver's start time |
 //!
 //! Each of these directories contains the files `kernel.NUMBER.jsonl` and `services.NUMBER.jsonl`, with one [`LogLine`]
 //! per line. Any host on the network can send a line, so only the source address identifies the node. Lines are

@@ -85,7 +85,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 
 impl LogLine {
     /// Parses a received line. Returns `None` unless it is a JSON object with a `msg`.
-    pub(super) fn parse(raw: &[u8], from: IpAddr, received_ms: i64) -> Option<LogLine> {
+    pub(super) fn parse(raw: &[u8], source_ip: IpAddr, received_at_ms: i64) -> Option<LogLine> {
         let mut fields: Map<String, Value> = serde_json::from_slice(raw).ok()?;
         let mut take_string = |name: &str| match fields.remove(name) {
             Some(Value::String(text)) => Some(text),
@@ -96,7 +96,7 @@ impl LogLine {
         let time = take_string("talos-time");
         let service = take_string("talos-service");
         let facility = if service.is_none() { take_string("facility") } else { None };
-        let kernel = facility.map(|facility| {
+        let kernel_fields = facility.map(|facility| {
             let seq = fields.remove("seq");
             fields.remove("clock");
             fields.remove("priority");
@@ -109,17 +109,18 @@ impl LogLine {
             // Writing to a string cannot fail.
             let _ = write!(text, " {name}={value}");
         }
-        let service = if kernel.is_some() { "kernel" } else { service.as_deref().unwrap_or("-") };
-        let written = time.and_then(|time| humantime::parse_rfc3339_weak(&time).ok()?.duration_since(UNIX_EPOCH).ok());
+        let service = if kernel_fields.is_some() { "kernel" } else { service.as_deref().unwrap_or("-") };
+        let sender_timestamp =
+            time.and_then(|time| humantime::parse_rfc3339_weak(&time).ok()?.duration_since(UNIX_EPOCH).ok());
         Some(LogLine {
-            received_at_ms: received_ms,
-            source_ip: from,
+            received_at_ms,
+            source_ip,
             is_from_vip: false,
-            sender_timestamp_ms: written.and_then(|since_epoch| i64::try_from(since_epoch.as_millis()).ok()),
+            sender_timestamp_ms: sender_timestamp.and_then(|since_epoch| i64::try_from(since_epoch.as_millis()).ok()),
             service: sanitize(service, MAX_NAME_BYTES),
             level: sanitize(level.as_deref().unwrap_or("-"), MAX_NAME_BYTES),
             text: sanitize(&text, MAX_TEXT_BYTES),
-            kernel_fields: kernel,
+            kernel_fields,
             dropped_line_count: 0,
         })
     }
@@ -166,8 +167,8 @@ impl fmt::Display for LogLine {
     }
 }
 
-/// Strips ANSI colour codes and line breaks, escapes invisible characters, and truncates after `bytes_max`.
-fn sanitize(mut rest: &str, bytes_max: usize) -> String {
+/// Strips ANSI color codes and line breaks, escapes invisible characters, and truncates after `max_bytes`.
+fn sanitize(mut rest: &str, max_bytes: usize) -> String {
     let mut text = String::new();
     while let Some(character) = rest.chars().next() {
         let code =
@@ -176,7 +177,7 @@ fn sanitize(mut rest: &str, bytes_max: usize) -> String {
             rest = after;
             continue;
         }
-        if text.len() >= bytes_max {
+        if text.len() >= max_bytes {
             text.push('…');
             break;
         }

@@ -127,18 +127,17 @@ impl LeakyBucket {
 impl LogReceiver {
     /// Creates a receiver. Does not bind any socket.
     pub fn new(
-        logs: LogReceiverConfig,
+        config: LogReceiverConfig,
         log_dir: ReceivedLogsRoot,
         senders: SenderAddressMap,
         clock: Clock,
     ) -> LogReceiver {
-        let LogReceiverConfig { listen_address: listen, max_storage_bytes: bytes_max } = logs;
+        let LogReceiverConfig { listen_address: listen, max_storage_bytes } = config;
         let health = SubsystemHealthReporter::new(SubsystemKind::LogReceiver, &listen.to_string());
-        let connections_max = MAX_CONNECTIONS;
         LogReceiver {
             listen,
-            max_storage_bytes: bytes_max,
-            max_connections: connections_max,
+            max_storage_bytes,
+            max_connections: MAX_CONNECTIONS,
             log_dir,
             senders,
             clock,
@@ -226,7 +225,7 @@ impl LogReceiver {
     /// the oldest connection with the lowest priority is closed, or the new one if none has a lower priority.
     async fn accept_connections(self: &Arc<Self>, listener: TcpListener) -> Infallible {
         let mut tasks = JoinSet::new();
-        let mut open = Vec::<(IpAddr, AbortHandle)>::new();
+        let mut connections = Vec::<(IpAddr, AbortHandle)>::new();
         let mut warned_at: Option<MonotonicTime> = None;
         loop {
             let Ok((stream, from)) = listener.accept().await else {
@@ -234,22 +233,26 @@ impl LogReceiver {
                 continue;
             };
             while tasks.try_join_next().is_some() {}
-            open.retain(|(_, task)| !task.is_finished());
+            connections.retain(|(_, task)| !task.is_finished());
             let from = from.ip().to_canonical();
             let node = self.senders.resolve_sender(from).0;
-            let same_sender: Vec<usize> =
-                (0..open.len()).filter(|index| self.senders.resolve_sender(open[*index].0).0 == node).collect();
+            let same_sender: Vec<usize> = (0..connections.len())
+                .filter(|index| self.senders.resolve_sender(connections[*index].0).0 == node)
+                .collect();
             if same_sender.len() >= SenderLimits::for_node(node.as_ref()).max_connections
                 && let Some(oldest) = same_sender.first()
             {
-                open.remove(*oldest).1.abort();
+                connections.remove(*oldest).1.abort();
             }
-            if open.len() >= self.max_connections {
-                let lowest =
-                    open.iter().enumerate().map(|(index, (from, _))| (self.senders.priority(*from), index)).min();
+            if connections.len() >= self.max_connections {
+                let lowest = connections
+                    .iter()
+                    .enumerate()
+                    .map(|(index, (from, _))| (self.senders.priority(*from), index))
+                    .min();
                 let closed = match lowest {
                     Some((priority, index)) if priority < self.senders.priority(from) => {
-                        let (address, task) = open.remove(index);
+                        let (address, task) = connections.remove(index);
                         task.abort();
                         address
                     }
@@ -265,9 +268,9 @@ impl LogReceiver {
                     );
                 }
             }
-            if open.len() < self.max_connections {
+            if connections.len() < self.max_connections {
                 let _ = SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE));
-                open.push((from, tasks.spawn(Arc::clone(self).read_connection(stream, from))));
+                connections.push((from, tasks.spawn(Arc::clone(self).read_connection(stream, from))));
             }
             // Let the new connection be read before the next one can evict it.
             tokio::task::yield_now().await;
@@ -352,7 +355,7 @@ impl LogReceiver {
         let dropped_before = first.dropped_line_count;
         for line in &mut lines {
             line.is_from_vip = from_vip;
-            // Unknown senders share an account, so the count may be another sender's.
+            // Unknown senders share one counter, so the count may be another sender's.
             if node.is_none() {
                 line.dropped_line_count = 0;
             }

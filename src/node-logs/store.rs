@@ -28,7 +28,7 @@ const RETENTION_MS: i64 = 7 * 24 * 3_600_000;
 pub(super) struct LogStore {
     log_dir: ReceivedLogsRoot,
     /// The limit of the whole log directory.
-    bytes_max: u64,
+    max_bytes: u64,
     streams: BTreeMap<(NodeLogDirectory, LogStream), StreamSegments>,
 }
 
@@ -52,8 +52,8 @@ struct LogSegment {
 
 impl LogStore {
     /// Scans the existing segments and deletes those that exceed the limit.
-    pub(super) fn open(log_dir: &ReceivedLogsRoot, bytes_max: u64) -> io::Result<LogStore> {
-        let mut store = LogStore { log_dir: log_dir.clone(), bytes_max, streams: BTreeMap::new() };
+    pub(super) fn open(log_dir: &ReceivedLogsRoot, max_bytes: u64) -> io::Result<LogStore> {
+        let mut store = LogStore { log_dir: log_dir.clone(), max_bytes, streams: BTreeMap::new() };
         let mut logs: Vec<NodeLogDirectory> =
             second_level_dirs(&log_dir.nodes_dir())?.into_iter().map(NodeLogDirectory).collect();
         logs.push(log_dir.unknown_senders_log());
@@ -92,12 +92,12 @@ impl LogStore {
 
     fn write_chunk(&mut self, log: &NodeLogDirectory, stream: LogStream, chunk: &[u8], now_ms: i64) -> io::Result<()> {
         // Split a stream's share into several segments, so that it never loses all its lines at once.
-        let max_segment_bytes = (self.bytes_max / (8 * self.streams.len().max(32) as u64)).max(CHUNK_BYTES as u64);
+        let max_segment_bytes = (self.max_bytes / (8 * self.streams.len().max(32) as u64)).max(CHUNK_BYTES as u64);
         let files = self.streams.entry((log.clone(), stream)).or_default();
         let newest = files.segments.back();
         let number = match newest {
             Some(newest) if files.appendable && newest.bytes < max_segment_bytes => newest.number,
-            // A following reader needs increasing numbers, even after all segments were deleted.
+            // A reader that tails the log needs increasing numbers, even after all segments were deleted.
             _ => newest.map_or(0, |newest| newest.number.saturating_add(1)).max(now_ms.unsigned_abs()),
         };
         let written = append_to_file(&self.log_dir, &log.segment_path(stream, number), chunk);
@@ -122,8 +122,8 @@ impl LogStore {
     fn enforce_quota(&mut self) -> io::Result<()> {
         let unknown = self.log_dir.unknown_senders_log();
         let limits = [
-            (Some(&unknown), self.bytes_max / UNKNOWN_SENDER_QUOTA_DIVISOR),
-            (None, self.bytes_max - self.bytes_max / INCIDENT_ARCHIVE_QUOTA_DIVISOR),
+            (Some(&unknown), self.max_bytes / UNKNOWN_SENDER_QUOTA_DIVISOR),
+            (None, self.max_bytes - self.max_bytes / INCIDENT_ARCHIVE_QUOTA_DIVISOR),
         ];
         for (only_log, limit) in limits {
             loop {

@@ -20,7 +20,7 @@ const KERNEL_LINE: &str = r#"{"clock":2552548229,"facility":"kern","msg":"p200: 
 const CONTROLLER_LINE: &str = r#"{"component":"controller-runtime","controller":"k8s.StaticPodServerController","msg":"2026-12-22T10:12:43.009Z \u001b[35mDEBUG\u001b[0m serving static pod manifests","size":12368,"talos-level":"info","talos-service":"controller-runtime","talos-time":"2026-12-22T10:12:43.009494772Z"}"#;
 
 const MIB: u64 = 1 << 20;
-/// The last bytes of the senders' addresses.
+/// The last octets of the senders' addresses.
 const CP1: u8 = 11;
 const CP2: u8 = 12;
 const UNKNOWN_SENDER: u8 = 99;
@@ -59,40 +59,44 @@ fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
 
 /// Returns the disk usage of all files under `path`.
 fn total_disk_usage(path: &Path) -> u64 {
-    match path.is_dir() {
-        true => list_dir(path).unwrap().iter().map(|path| total_disk_usage(path)).sum(),
-        false => path.metadata().map_or(0, |file| round_up_to_blocks(file.len())),
+    if path.is_dir() {
+        return list_dir(path).unwrap().iter().map(|path| total_disk_usage(path)).sum();
     }
+    path.metadata().map_or(0, |file| round_up_to_blocks(file.len()))
 }
 
 /// A running receiver with the nodes cp1 and cp2. Stops when dropped.
 struct ReceiverFixture {
     log_dir: ReceivedLogsRoot,
-    listen: SocketAddr,
+    listen_address: SocketAddr,
     senders: SenderAddressMap,
     _shutdown: oneshot::Sender<()>,
     _journal: tempfile::TempDir,
 }
 
 impl ReceiverFixture {
-    fn new(bytes_max: u64) -> ReceiverFixture {
-        let free = defib_harness::reserve_address();
-        let fixture = ReceiverFixture::start_at(free, bytes_max);
-        wait_until("it listens", || fixture.log_dir.receiver_started_at_ms().unwrap().is_some());
+    fn new(max_storage_bytes: u64) -> ReceiverFixture {
+        let free_address = defib_harness::reserve_address();
+        let fixture = ReceiverFixture::start_at(free_address, max_storage_bytes);
+        wait_until("the receiver is listening", || fixture.log_dir.receiver_started_at_ms().unwrap().is_some());
         fixture
     }
 
-    fn start_at(listen: SocketAddr, bytes_max: u64) -> ReceiverFixture {
-        ReceiverFixture::start_with(listen, bytes_max, |_| ())
+    fn start_at(listen_address: SocketAddr, max_storage_bytes: u64) -> ReceiverFixture {
+        ReceiverFixture::start_with(listen_address, max_storage_bytes, |_| ())
     }
 
-    fn start_with(listen: SocketAddr, bytes_max: u64, adjust: impl FnOnce(&mut LogReceiver)) -> ReceiverFixture {
+    fn start_with(
+        listen_address: SocketAddr,
+        max_storage_bytes: u64,
+        adjust: impl FnOnce(&mut LogReceiver),
+    ) -> ReceiverFixture {
         let journal = tempfile::tempdir().unwrap();
         let senders = SenderAddressMap::default();
         let log_dir = ReceivedLogsRoot::in_journal_dir(journal.path());
         senders.set_configured_nodes([cluster_node_and_address("cp1", CP1), cluster_node_and_address("cp2", CP2)]);
         let mut receiver = LogReceiver::new(
-            LogReceiverConfig { listen_address: listen, max_storage_bytes: bytes_max },
+            LogReceiverConfig { listen_address, max_storage_bytes },
             log_dir.clone(),
             senders.clone(),
             Clock::start(),
@@ -102,13 +106,13 @@ impl ReceiverFixture {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.spawn(receiver.run());
         std::thread::spawn(move || runtime.block_on(shutdown_rx));
-        ReceiverFixture { log_dir, listen, senders, _shutdown: shutdown_tx, _journal: journal }
+        ReceiverFixture { log_dir, listen_address, senders, _shutdown: shutdown_tx, _journal: journal }
     }
 
-    fn connect(&self, from: u8) -> TcpStream {
+    fn connect(&self, sender_octet: u8) -> TcpStream {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
-        socket.bind(&SocketAddr::new(loopback_address(from), 0).into()).unwrap();
-        socket.connect(&self.listen.into()).unwrap();
+        socket.bind(&SocketAddr::new(loopback_address(sender_octet), 0).into()).unwrap();
+        socket.connect(&self.listen_address.into()).unwrap();
         socket.into()
     }
 
@@ -117,8 +121,8 @@ impl ReceiverFixture {
     }
 
     /// Sends a line over a new connection and returns it as stored in `log`.
-    fn send_and_wait(&self, from: u8, text: &str, log: &NodeLogDirectory) -> LogLine {
-        self.connect(from).write_all(talos_json(text).as_bytes()).unwrap();
+    fn send_and_wait(&self, sender_octet: u8, text: &str, log: &NodeLogDirectory) -> LogLine {
+        self.connect(sender_octet).write_all(talos_json(text).as_bytes()).unwrap();
         wait_for_line(log, text)
     }
 
@@ -126,7 +130,7 @@ impl ReceiverFixture {
         subsystem_health::failed_subsystems_for_cluster("prod")
             .problems
             .into_iter()
-            .find(|message| message.contains(&format!("({})", self.listen)))
+            .find(|message| message.contains(&format!("({})", self.listen_address)))
     }
 }
 
@@ -146,7 +150,10 @@ fn real_lines_arrive_over_tcp_in_pieces_and_over_udp() {
     let mut stream = fixture.connect(CP1);
     stream.set_nodelay(true).unwrap();
     format!("{KERNEL_LINE}\n").as_bytes().chunks(7).for_each(|piece| stream.write_all(piece).unwrap());
-    UdpSocket::bind((loopback_address(CP2), 0)).unwrap().send_to(CONTROLLER_LINE.as_bytes(), fixture.listen).unwrap();
+    UdpSocket::bind((loopback_address(CP2), 0))
+        .unwrap()
+        .send_to(CONTROLLER_LINE.as_bytes(), fixture.listen_address)
+        .unwrap();
 
     let kernel = wait_for_line(&fixture.node_log("cp1"), "p200: entered promiscuous mode");
     assert_eq!(kernel.kernel_fields, Some(KernelLogFields { facility: "kern".to_owned(), seq: 764 }));
@@ -167,8 +174,8 @@ fn real_lines_arrive_over_tcp_in_pieces_and_over_udp() {
 fn attributes_lines_by_source_address_only() {
     let fixture = ReceiverFixture::new(MIB);
     let forged = r#"{"msg":"forged","node":"cp1","from":"127.0.0.11","cluster":"../prod","talos-service":"../cp1"}"#;
-    for from in [CP2, UNKNOWN_SENDER] {
-        writeln!(fixture.connect(from), "{forged}").unwrap();
+    for sender_octet in [CP2, UNKNOWN_SENDER] {
+        writeln!(fixture.connect(sender_octet), "{forged}").unwrap();
     }
     let text = r#"forged cluster="../prod" from="127.0.0.11" node="cp1""#;
     assert_eq!(wait_for_line(&fixture.node_log("cp2"), text).source_ip, loopback_address(CP2));
@@ -235,10 +242,10 @@ fn flood_evicts_only_its_own_lines() {
     writeln!(fixture.connect(CP1), "{KERNEL_LINE}").unwrap();
     fixture.send_and_wait(CP2, "before", &fixture.node_log("cp2"));
     let flood = talos_json(&"x".repeat(1_000));
-    for (from, lines, log) in
+    for (sender_octet, lines, log) in
         [(CP1, 3_000, fixture.node_log("cp1")), (UNKNOWN_SENDER, 200, fixture.log_dir.unknown_senders_log())]
     {
-        let mut stream = fixture.connect(from);
+        let mut stream = fixture.connect(sender_octet);
         (0..lines).for_each(|_| stream.write_all(flood.as_bytes()).unwrap());
         stream.write_all(talos_json("the end").as_bytes()).unwrap();
         wait_for_line(&log, "the end");
@@ -263,22 +270,22 @@ fn rate_limit_throttles_tcp_and_drops_udp() {
     let socket = UdpSocket::bind((loopback_address(UNKNOWN_SENDER + 1), 0)).unwrap();
     stream.set_write_timeout(Some(Duration::from_millis(200))).unwrap();
     while stream.write_all(flood.as_bytes()).is_ok() {
-        socket.send_to(flood.as_bytes(), fixture.listen).unwrap();
+        socket.send_to(flood.as_bytes(), fixture.listen_address).unwrap();
     }
     fixture.send_and_wait(CP1, "meanwhile", &fixture.node_log("cp1"));
-    for from in [UNKNOWN_SENDER, UNKNOWN_SENDER + 1] {
+    for sender_octet in [UNKNOWN_SENDER, UNKNOWN_SENDER + 1] {
         let sender_lines = || {
             fixture
                 .log_dir
                 .unknown_senders_log()
                 .read_all()
-                .filter(|line| line.as_ref().unwrap().source_ip == loopback_address(from))
+                .filter(|line| line.as_ref().unwrap().source_ip == loopback_address(sender_octet))
         };
-        wait_until("some of it is kept", || sender_lines().next().is_some());
+        wait_until("some of the sender's lines are stored", || sender_lines().next().is_some());
         let stored_bytes = sender_lines().count() as u64 * 4_000;
         let allowed =
             UNKNOWN_SENDER_LIMITS.burst_bytes + UNKNOWN_SENDER_LIMITS.bytes_per_s * (started.elapsed().as_secs() + 2);
-        assert!(stored_bytes <= allowed, "{from}: {stored_bytes} > {allowed}");
+        assert!(stored_bytes <= allowed, "{sender_octet}: {stored_bytes} > {allowed}");
     }
 }
 
@@ -297,7 +304,7 @@ fn connection_limit_closes_only_the_same_senders_connections() {
             .filter(|stream| stream.peek(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock))
             .count()
     };
-    wait_until("the oldest are closed", || {
+    wait_until("the oldest connections are closed", || {
         (count_open(&unknown_streams), count_open(&cp1_streams))
             == (UNKNOWN_SENDER_LIMITS.max_connections, KNOWN_NODE_LIMITS.max_connections)
     });
@@ -310,14 +317,14 @@ fn connection_limit_closes_only_the_same_senders_connections() {
 fn full_receiver_evicts_connections_for_control_plane_nodes() {
     let fixture =
         ReceiverFixture::start_with(defib_harness::reserve_address(), MIB, |receiver| receiver.max_connections = 3);
-    wait_until("it listens", || fixture.log_dir.receiver_started_at_ms().unwrap().is_some());
+    wait_until("the receiver is listening", || fixture.log_dir.receiver_started_at_ms().unwrap().is_some());
     fixture.senders.set_discovered_nodes([
         cluster_node_and_address("w1", 21),
         cluster_node_and_address("w2", 22),
         cluster_node_and_address("w3", 23),
     ]);
-    let accepted = |from: u8, log: NodeLogDirectory| {
-        let mut stream = fixture.connect(from);
+    let connect_and_send = |sender_octet: u8, log: NodeLogDirectory| {
+        let mut stream = fixture.connect(sender_octet);
         stream.write_all(talos_json("accepted").as_bytes()).unwrap();
         wait_for_line(&log, "accepted");
         stream
@@ -326,12 +333,12 @@ fn full_receiver_evicts_connections_for_control_plane_nodes() {
         stream.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
         assert_eq!(stream.peek(&mut [0]).unwrap(), 0);
     };
-    let w1 = accepted(21, fixture.node_log("w1"));
-    let mut w2 = accepted(22, fixture.node_log("w2"));
-    let unknown_stream = accepted(UNKNOWN_SENDER, fixture.log_dir.unknown_senders_log());
-    let mut cp1 = accepted(CP1, fixture.node_log("cp1"));
+    let w1 = connect_and_send(21, fixture.node_log("w1"));
+    let mut w2 = connect_and_send(22, fixture.node_log("w2"));
+    let unknown_stream = connect_and_send(UNKNOWN_SENDER, fixture.log_dir.unknown_senders_log());
+    let mut cp1 = connect_and_send(CP1, fixture.node_log("cp1"));
     await_closed(&unknown_stream);
-    let _cp2 = accepted(CP2, fixture.node_log("cp2"));
+    let _cp2 = connect_and_send(CP2, fixture.node_log("cp2"));
     await_closed(&w1);
     await_closed(&fixture.connect(23));
     for (stream, name) in [(&mut cp1, "cp1"), (&mut w2, "w2")] {
@@ -351,15 +358,15 @@ fn reports_bind_and_write_errors_until_resolved() {
     wait_for_error("cannot listen");
     assert_eq!(fixture.log_dir.receiver_started_at_ms().unwrap(), None);
     drop(conflicting_listener);
-    wait_until("it listens", is_healthy);
+    wait_until("the receiver is listening", is_healthy);
 
     std::fs::write(fixture.log_dir.nodes_dir(), "in the way").unwrap();
     fixture.connect(CP1).write_all(talos_json("lost").as_bytes()).unwrap();
     wait_for_error("cannot write");
-    assert_eq!(fixture.log_dir.receiver_started_at_ms().unwrap(), None, "no node is blamed for its silence");
+    assert_eq!(fixture.log_dir.receiver_started_at_ms().unwrap(), None, "the receiver should count as stopped");
     std::fs::remove_file(fixture.log_dir.nodes_dir()).unwrap();
     assert_eq!(fixture.send_and_wait(CP1, "kept", &fixture.node_log("cp1")).dropped_line_count, 1);
-    wait_until("it writes", is_healthy);
+    wait_until("the receiver can write again", is_healthy);
 }
 
 #[test]
@@ -386,7 +393,7 @@ fn reader_follows_rotation_restarts_and_truncated_lines() {
     store::append_to_file(&log_dir, &newest, b"{\"at_ms\":17").unwrap();
     assert!(reader.next().is_none());
     let mut store = LogStore::open(&log_dir, MIB / 8).unwrap();
-    assert!(total_disk_usage(log_dir.as_ref()) <= MIB / 8, "a lower limit holds from the start");
+    assert!(total_disk_usage(log_dir.as_ref()) <= MIB / 8, "a lower limit should apply on open");
     store.append(&log, &[log_line("after the crash", now)]).unwrap();
     assert_eq!(texts(reader.by_ref()), ["after the crash"]);
 
@@ -415,8 +422,10 @@ fn incident_archive_survives_flood_and_restart() {
     let archived = |id: &str| -> Vec<String> {
         log_dir.list_incident_logs("prod", id).unwrap().iter().flat_map(|(_, log)| texts(log.read_all())).collect()
     };
-    let call = LogLine { service: "apid".to_owned(), ..log_line("a call of defib", now - 1) };
-    store.append(&log, &[log_line("long ago", now - 11 * 60_000), log_line("before", now - 60_000), call]).unwrap();
+    let api_request_line = LogLine { service: "apid".to_owned(), ..log_line("a call of defib", now - 1) };
+    store
+        .append(&log, &[log_line("long ago", now - 11 * 60_000), log_line("before", now - 60_000), api_request_line])
+        .unwrap();
     let worker_lines = [
         LogLine::parse(KERNEL_LINE.as_bytes(), loopback_address(21), now).unwrap(),
         log_line("a worker's service", now),

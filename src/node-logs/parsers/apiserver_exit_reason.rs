@@ -16,7 +16,6 @@ use super::log_time::{age_at, parse_rfc3339_ms};
 const MAX_LINE_BYTES: usize = 20 * 1024;
 /// Older connection failures are ignored, because the connection may have succeeded since.
 const CONNECTION_FAILURE_WINDOW_MS: i64 = 60_000;
-/// etcd's client port.
 const ETCD_CLIENT_PORT: &str = ":2379";
 
 /// Substrings of an error message that identify its cause, in order of precedence.
@@ -163,11 +162,14 @@ fn parse_connection_failure(message: &str) -> Option<(ExitCause, String)> {
     if reason.contains("cancel") || reason.contains("use of closed network connection") {
         return None;
     }
-    let cause = match classify_error(&reason) {
-        _ if peer.contains(".sock") || peer.contains("unix:") => ExitCause::EncryptionProviderError,
-        _ if !peer.contains(ETCD_CLIENT_PORT) => ExitCause::Other,
-        Some(ExitCause::CertificateError) => ExitCause::CertificateError,
-        _ => ExitCause::EtcdUnreachable,
+    let cause = if peer.contains(".sock") || peer.contains("unix:") {
+        ExitCause::EncryptionProviderError
+    } else if !peer.contains(ETCD_CLIENT_PORT) {
+        ExitCause::Other
+    } else if classify_error(&reason) == Some(ExitCause::CertificateError) {
+        ExitCause::CertificateError
+    } else {
+        ExitCause::EtcdUnreachable
     };
     Some((cause, reason))
 }
@@ -240,7 +242,7 @@ mod tests {
             );
         }
         let other_port = dial_failure(refused).replace("2379", "23000");
-        assert_eq!(exit_cause(&[&other_port, FATAL_TIMEOUT]).0, ExitCause::Other, "no etcd listens there");
+        assert_eq!(exit_cause(&[&other_port, FATAL_TIMEOUT]).0, ExitCause::Other, "the port is not etcd's");
         assert_eq!(exit_cause(&[FATAL_TIMEOUT]).0, ExitCause::EtcdUnreachable);
         let old = r#"E1119 14:21:10.930501       1 run.go:74] "command failed" err="context deadline exceeded""#;
         assert_eq!(exit_cause(&[old]), (ExitCause::EtcdUnreachable, "context deadline exceeded".to_owned()));

@@ -18,7 +18,7 @@ const MAX_DEVICES: usize = 16;
 /// Maximum length of a device name. Kernel device names are short.
 const MAX_NAME_LEN: usize = 32;
 
-/// Collects failing disks and filesystems from kernel log lines.
+/// Collects failing disks and filesystems from kernel log lines, each with its last error's time in Unix milliseconds.
 #[derive(Clone, Debug, Default)]
 pub struct DiskErrorCollector(Vec<(DiskError, i64)>);
 
@@ -54,7 +54,7 @@ pub fn reports_disk_error(line: &str) -> bool {
 
 fn parse_disk_error(line: &str) -> Option<(DiskError, i64)> {
     let (at_ms, message) = parse_dmesg_line(line)?;
-    let (device, permanent) = parse_failing_device(message)?;
+    let (device, is_persistent) = parse_failing_device(message)?;
     let is_ignored = ["fd", "sr", "loop", "ram", "zram", "rbd", "nbd", "drbd", "zd"].iter().any(|kind| {
         device.strip_prefix(kind).is_some_and(|number| number.starts_with(|first: char| first.is_ascii_digit()))
     });
@@ -66,7 +66,7 @@ fn parse_disk_error(line: &str) -> Option<(DiskError, i64)> {
             device: sanitize_server_text(device),
             log_line: sanitize_server_text(message),
             age: Duration::ZERO,
-            is_persistent: permanent,
+            is_persistent,
         },
         at_ms,
     ))
@@ -74,35 +74,36 @@ fn parse_disk_error(line: &str) -> Option<(DiskError, i64)> {
 
 /// Returns the failing device in a kernel message, and whether the failure is permanent.
 fn parse_failing_device(message: &str) -> Option<(&str, bool)> {
-    let until = |text, end: fn(char) -> bool| str::split(text, end).next();
+    let take_until = |text, end: fn(char) -> bool| str::split(text, end).next();
     // Page cache and block layer messages. Older kernels prefix them with the function name.
     let markers =
         ["I/O error, dev ", "critical medium error, dev ", "Buffer I/O error on dev ", "Buffer I/O error on device "];
     for marker in markers {
         if let Some((_, device)) = message.split_once(marker) {
-            return Some((until(device, |c| c == ',' || c == ' ')?, false));
+            return Some((take_until(device, |c| c == ',' || c == ' ')?, false));
         }
     }
     if let Some(rest) = message.strip_prefix("EXT4-fs error (device ") {
-        return Some((until(rest, |c| c == ')')?, false));
+        return Some((take_until(rest, |c| c == ')')?, false));
     }
     if let Some(rest) = message.strip_prefix("EXT4-fs (") {
         let (device, text) = rest.split_once("): ")?;
         return if text.starts_with("Remounting filesystem read-only") { Some((device, true)) } else { None };
     }
     if let Some((device, text)) = message.strip_prefix("XFS (").and_then(|rest| rest.split_once("): ")) {
-        let permanent = text.contains("hutting down filesystem") || text.starts_with("Filesystem has been shut down");
+        let is_persistent =
+            text.contains("hutting down filesystem") || text.starts_with("Filesystem has been shut down");
         let error_prefixes =
             ["log I/O error", "metadata I/O error", "Corruption ", "Metadata corruption", "Metadata CRC error"];
-        let is_error = permanent || error_prefixes.iter().any(|prefix| text.starts_with(prefix));
-        return if is_error { Some((device, permanent)) } else { None };
+        let is_error = is_persistent || error_prefixes.iter().any(|prefix| text.starts_with(prefix));
+        return if is_error { Some((device, is_persistent)) } else { None };
     }
     if let Some((device, text)) = message.strip_prefix("nvme ").and_then(|rest| rest.split_once(": ")) {
         let fatal_prefixes = ["Disabling device after reset failure", "Removing after probe failure"];
-        let permanent = fatal_prefixes.iter().any(|prefix| text.starts_with(prefix));
+        let is_persistent = fatal_prefixes.iter().any(|prefix| text.starts_with(prefix));
         let times_out = text.starts_with("I/O ") && text.contains(" timeout, ");
-        let is_error = permanent || times_out || text.starts_with("controller is down");
-        return if is_error { Some((device, permanent)) } else { None };
+        let is_error = is_persistent || times_out || text.starts_with("controller is down");
+        return if is_error { Some((device, is_persistent)) } else { None };
     }
     // Optical drives get PACKET commands.
     let (device, command) = message.split_once(": failed command: ")?;
@@ -166,8 +167,8 @@ mod tests {
             ("nvme nvme0: Disabling device after reset failure: -19", "nvme0", true),
             ("ata8.00: failed command: WRITE FPDMA QUEUED", "ata8.00", false),
         ];
-        for (message, device, permanent) in cases {
-            assert_eq!(parse_messages(&[message]), [(device.to_owned(), permanent)], "{message}");
+        for (message, device, is_persistent) in cases {
+            assert_eq!(parse_messages(&[message]), [(device.to_owned(), is_persistent)], "{message}");
         }
     }
 

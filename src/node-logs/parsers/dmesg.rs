@@ -6,7 +6,7 @@
 //!   the same for a memory cgroup. Before that it reports who used the memory (`oom_report`). If it then kills the
 //!   whole container (`memory.oom.group`), it logs the same process once more.
 //! - From Talos 1.12 on, Talos's own out-of-memory controller kills whole cgroups before the kernel has to. It logs the
-//!   cgroup's path, which ends in the pod's UID. The next line has the numbers of the processes, never a name. The
+//!   cgroup's path, which ends in the pod's UID. The next line has the PIDs, never a name. The
 //!   sandboxes of the machine's pods show which pod has the UID. An empty list of processes means that the cgroup had
 //!   no process left; a machine without memory writes two such pairs a second.
 //!
@@ -72,13 +72,13 @@ struct OomKillRecord {
 
 impl OomKillCollector {
     pub fn push_line(&mut self, line: &str) {
-        let Some((head, message)) = line.split_once("]: ") else { return };
+        let Some((header, message)) = line.split_once("]: ") else { return };
         if let Some((_, rest)) = message.split_once(TALOS_SIGKILL_MARKER) {
             self.pending_cgroup = field_value(rest, "\"cgroup\":").and_then(last_path_component);
             return;
         }
         if message.contains(GROUP_KILL_MARKER) {
-            self.group_kill_at_ms = parse_time(head);
+            self.group_kill_at_ms = parse_time(header);
             return;
         }
         let (victim, rss_bytes) = if let Some((_, rest)) = message.split_once(TALOS_VICTIMS_MARKER) {
@@ -90,11 +90,11 @@ impl OomKillCollector {
             (OomVictim::Cgroup(cgroup), 0)
         } else {
             let Some((process, rss_bytes)) = parse_kernel_kill(message) else {
-                return self.report.push_message(message, || parse_time(head));
+                return self.report.push_message(message, || parse_time(header));
             };
             (OomVictim::Process(process), rss_bytes)
         };
-        let Some(at_ms) = parse_time(head) else { return };
+        let Some(at_ms) = parse_time(header) else { return };
         let by_kernel = matches!(victim, OomVictim::Process(_));
         let report = if by_kernel { std::mem::take(&mut self.report).finish(message, at_ms) } else { None };
         let kills = self.by_victim.entry(victim).or_default();
@@ -170,9 +170,9 @@ impl OomVictim {
         if uid.is_empty() {
             return cgroup.clone();
         }
-        match pods.iter().find(|row| row.pod_uid == uid) {
-            Some(row) if row.pod.starts_with(APISERVER_POD_PREFIX) => APISERVER.to_owned(),
-            Some(row) => row.pod.clone(),
+        match pods.iter().find(|container| container.pod_uid == uid) {
+            Some(container) if container.pod.starts_with(APISERVER_POD_PREFIX) => APISERVER.to_owned(),
+            Some(container) => container.pod.clone(),
             None => format!("pod {uid}"),
         }
     }
@@ -199,8 +199,8 @@ fn parse_kernel_kill(message: &str) -> Option<(String, u64)> {
 }
 
 /// Parses the timestamp of a line's header into Unix milliseconds.
-fn parse_time(head: &str) -> Option<i64> {
-    let (_, time) = head.rsplit_once('[')?;
+fn parse_time(header: &str) -> Option<i64> {
+    let (_, time) = header.rsplit_once('[')?;
     parse_rfc3339_ms(time)
 }
 
@@ -235,6 +235,7 @@ mod tests {
         kills
     }
 
+    /// Returns each kill's victim, RSS in bytes and age in seconds.
     fn parse_kills(lines: &[&str]) -> Vec<(String, u64, u64)> {
         let sandbox = |pod: &str, uid: &str| PodContainer {
             name: pod.to_owned(),
@@ -249,12 +250,12 @@ mod tests {
 
     /// The two lines of Talos 1.12 and 1.13 about one cgroup.
     fn talos_kill_lines(time: &str, cgroup: &str, pids: &str) -> [String; 2] {
-        let from = r#""component": "controller-runtime", "controller": "runtime.OOMController""#;
+        let tags = r#""component": "controller-runtime", "controller": "runtime.OOMController""#;
         [
             format!(
-                r#"user: warning: [{time}]: [talos] Sending SIGKILL to cgroup {{{from}, "cgroup": "/sys/fs/cgroup/{cgroup}"}}"#
+                r#"user: warning: [{time}]: [talos] Sending SIGKILL to cgroup {{{tags}, "cgroup": "/sys/fs/cgroup/{cgroup}"}}"#
             ),
-            format!(r#"user: warning: [{time}]: [talos] victim processes: {{{from}, "processes": [{pids}]}}"#),
+            format!(r#"user: warning: [{time}]: [talos] victim processes: {{{tags}, "processes": [{pids}]}}"#),
         ]
     }
 
@@ -283,7 +284,7 @@ mod tests {
         ];
         let lines: Vec<&str> = line_pairs.iter().flatten().map(String::as_str).collect();
         let kills = [("kube-apiserver", 89), ("kube-system/coredns-7d9c", 60), ("pod 0", 50), ("kubelet", 40)];
-        assert_eq!(parse_kills(&lines), kills.map(|(victim, ago)| (victim.to_owned(), 0, ago)));
+        assert_eq!(parse_kills(&lines), kills.map(|(victim, age_s)| (victim.to_owned(), 0, age_s)));
         assert!(
             collect_kills(lines.iter().copied()).has_cgroup_only_victims()
                 && !collect_kills(lines[..2].iter().copied()).has_cgroup_only_victims()
@@ -291,7 +292,7 @@ mod tests {
         // The process list of a large pod exceeds the line length limit.
         let truncated = &lines[3][..lines[3].len() - 7];
         assert_eq!(parse_kills(&[lines[2], truncated]).len(), 1);
-        assert!(parse_kills(&lines[3..4]).is_empty(), "of which cgroup is not known");
+        assert!(parse_kills(&lines[3..4]).is_empty(), "a victim list without a cgroup should be ignored");
     }
 
     #[test]
@@ -301,7 +302,7 @@ mod tests {
         };
         let group = "kern: err: [2026-02-17T09:59:00.652105Z]: Tasks in /kubepods/burstable/pod3902af1e/ed9dcd83 are going to be killed due to memory.oom.group set";
         let kills = parse_kills(&[&killed("00.652078"), group, &killed("00.652109"), &killed("20")]);
-        assert_eq!(kills.iter().map(|(_, _, ago)| *ago).collect::<Vec<_>>(), [59, 40]);
+        assert_eq!(kills.iter().map(|(_, _, age_s)| *age_s).collect::<Vec<_>>(), [59, 40]);
     }
 
     #[test]

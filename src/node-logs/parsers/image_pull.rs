@@ -19,31 +19,30 @@ const MAX_LINE_BYTES: usize = 16 * 1024;
 struct ImagePullEvent {
     image: String,
     finished: bool,
-    ago: Duration,
+    age: Duration,
 }
 
-/// Merges the runtime's log into the kubelet log facts. A pull that started later is the reason why the pod is not
+/// Merges the runtime's log into the parsed kubelet log. A pull that started later is the reason why the pod is not
 /// running. A pull that finished later clears an image error.
 pub fn merge_runtime_log(kubelet_log: KubeletLog, runtime_log: &str, now_unix_ms: i64) -> KubeletLog {
     let Some(pull) = runtime_log.lines().filter_map(|line| parse_pull_event(line, now_unix_ms)).next_back() else {
         return kubelet_log;
     };
-    let pull_is_newer = kubelet_log.pod_start_failure.as_ref().is_none_or(|pod_error| pull.ago < pod_error.age);
+    let pull_is_newer = kubelet_log.pod_start_failure.as_ref().is_none_or(|pod_error| pull.age < pod_error.age);
     let in_backoff =
-        kubelet_log.apiserver_back_off.as_ref().is_some_and(|backoff| backoff.last_log_line_age < pull.ago);
+        kubelet_log.apiserver_back_off.as_ref().is_some_and(|backoff| backoff.last_log_line_age < pull.age);
     let is_image_error = kubelet_log
         .pod_start_failure
         .as_ref()
         .is_some_and(|pod_error| pod_error.kind == PodStartFailureKind::ImageUnavailable);
-    match (pull.finished, pull_is_newer) {
-        (false, true) if !in_backoff => {
-            let pod_error =
-                PodStartFailure { kind: PodStartFailureKind::PullingImage, message: pull.image, age: pull.ago };
-            KubeletLog { pod_start_failure: Some(pod_error), ..kubelet_log }
-        }
-        (true, true) if is_image_error => KubeletLog { pod_start_failure: None, ..kubelet_log },
-        _ => kubelet_log,
+    if pull_is_newer && !pull.finished && !in_backoff {
+        let pod_error = PodStartFailure { kind: PodStartFailureKind::PullingImage, message: pull.image, age: pull.age };
+        return KubeletLog { pod_start_failure: Some(pod_error), ..kubelet_log };
     }
+    if pull_is_newer && pull.finished && is_image_error {
+        return KubeletLog { pod_start_failure: None, ..kubelet_log };
+    }
+    kubelet_log
 }
 
 fn parse_pull_event(line: &str, now_unix_ms: i64) -> Option<ImagePullEvent> {
@@ -64,9 +63,9 @@ fn parse_pull_event(line: &str, now_unix_ms: i64) -> Option<ImagePullEvent> {
     if !name.starts_with(APISERVER_POD_NAME) {
         return None;
     }
-    let ago = age_at(parse_rfc3339_ms(&time)?, now_unix_ms);
+    let age = age_at(parse_rfc3339_ms(&time)?, now_unix_ms);
     let finished = after.starts_with(" returns ") || after.starts_with(" failed");
-    Some(ImagePullEvent { image: sanitize_server_text(image), finished, ago })
+    Some(ImagePullEvent { image: sanitize_server_text(image), finished, age })
 }
 
 #[cfg(test)]
@@ -78,12 +77,12 @@ mod tests {
     const PULL_STARTED: &str = r#"{"level":"info","msg":"PullImage \"registry.k8s.io/kube-apiserver:v1.34.2\"","time":"2026-04-17T14:52:09.944125027Z"}"#;
     const PULL_FINISHED: &str = r#"{"level":"info","msg":"PullImage \"registry.k8s.io/kube-apiserver:v1.34.2\" returns image reference \"sha256:a5f569d49a979d9f62c742edf7a6b6ee8b3cf5855e05dacb0647445bb62ffb85\"","time":"2026-04-17T14:52:11.398295207Z"}"#;
 
-    fn image_error_log(ago_s: u64) -> KubeletLog {
-        let ago = Duration::from_secs(ago_s);
+    fn image_error_log(age_s: u64) -> KubeletLog {
+        let age = Duration::from_secs(age_s);
         let pod_error = PodStartFailure {
             kind: PodStartFailureKind::ImageUnavailable,
             message: "Back-off pulling image".to_owned(),
-            age: ago,
+            age,
         };
         KubeletLog { pod_start_failure: Some(pod_error), ..KubeletLog::default() }
     }

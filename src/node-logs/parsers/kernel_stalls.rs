@@ -55,7 +55,7 @@ fn parse_static_pod_failure(line: &str) -> Option<(i64, &str)> {
     Some((parse_rfc3339_ms(time)?, error.trim_end().trim_end_matches(['"', '}'])))
 }
 
-/// Collects the newest kernel log line for each kind of stall.
+/// Collects the newest kernel log line for each kind of stall, with its time in Unix milliseconds.
 #[derive(Clone, Debug, Default)]
 pub struct KernelStallCollector(BTreeMap<KernelLogFaultKind, (String, i64)>);
 
@@ -79,7 +79,7 @@ impl KernelStallCollector {
 
     /// Returns the stalls, with ages relative to `now_unix_ms`.
     pub fn finish(self, now_unix_ms: i64) -> Vec<KernelLogFault> {
-        let stall = |(kind, (line, at_ms))| KernelLogFault { kind, log_line: line, age: age_at(at_ms, now_unix_ms) };
+        let stall = |(kind, (log_line, at_ms))| KernelLogFault { kind, log_line, age: age_at(at_ms, now_unix_ms) };
         self.0.into_iter().map(stall).collect()
     }
 }
@@ -138,13 +138,13 @@ mod tests {
             stalls.push_line(&line);
             (reports_kernel_stall(&line), stalls.finish(NOW).pop().map(|stall| (stall.kind, stall.log_line)))
         };
-        let writer = "RenderSecretsStaticPodController";
+        let render_controller = "RenderSecretsStaticPodController";
         assert_eq!(
-            parse("controller failed", writer),
+            parse("controller failed", render_controller),
             (true, Some((KernelLogFaultKind::StaticPodController, "no file".to_owned())))
         );
         assert_eq!(parse("controller failed", "KubeletStaticPodController"), (false, None));
-        assert_eq!(parse("restarting controller in 289ms", writer), (false, None));
+        assert_eq!(parse("restarting controller in 289ms", render_controller), (false, None));
     }
 
     #[test]
@@ -164,6 +164,6 @@ mod tests {
         let mut stalls = KernelStallCollector::default();
         stalls.push_line(&format!("user: warning: [2024-05-13T15:13:11Z]: {task}"));
         stalls.push_line(task);
-        assert!(stalls.finish(NOW).is_empty(), "only the kernel's own word counts");
+        assert!(stalls.finish(NOW).is_empty(), "only lines with the kern facility should count");
     }
 }

@@ -53,34 +53,30 @@ pub fn parse_kubelet_log(text: &str, now_unix_ms: i64) -> KubeletLog {
             Some(PodLogEvent::OtherError) => pod_error = None,
             None => {}
         }
-        let Some(length) = line.back_off else { continue };
+        let Some(wait_duration) = line.back_off else { continue };
         match &mut backoff {
-            Some(backoff) if backoff.is_continued_by(length, line.at_ms) => backoff.last_line_at_ms = line.at_ms,
+            Some(backoff) if backoff.is_continued_by(wait_duration, line.at_ms) => backoff.last_line_at_ms = line.at_ms,
             _ => {
-                backoff = Some(BackoffSpan {
-                    wait_duration: length,
-                    first_line_at_ms: line.at_ms,
-                    last_line_at_ms: line.at_ms,
-                })
+                backoff = Some(BackoffSpan { wait_duration, first_line_at_ms: line.at_ms, last_line_at_ms: line.at_ms })
             }
         }
     }
     // If the node's clock is ahead, every probe would start a new back-off. Ignore lines too far in the future.
     let is_plausible = |at_ms: i64| at_ms <= now_unix_ms.saturating_add(MAX_CLOCK_SKEW_MS);
-    let ago = |at_ms: i64| age_at(at_ms, now_unix_ms);
-    let back_off = match backoff {
+    let age_of = |at_ms: i64| age_at(at_ms, now_unix_ms);
+    let apiserver_back_off = match backoff {
         Some(span) if is_plausible(span.last_line_at_ms) => Some(CrashLoopBackOff {
             wait_duration: span.wait_duration,
-            first_log_line_age: ago(span.first_line_at_ms),
-            last_log_line_age: ago(span.last_line_at_ms),
+            first_log_line_age: age_of(span.first_line_at_ms),
+            last_log_line_age: age_of(span.last_line_at_ms),
         }),
         _ => None,
     };
-    let pod_failure = match pod_error {
-        Some((failure, at_ms)) if is_plausible(at_ms) => Some(PodStartFailure { age: ago(at_ms), ..failure }),
+    let pod_start_failure = match pod_error {
+        Some((failure, at_ms)) if is_plausible(at_ms) => Some(PodStartFailure { age: age_of(at_ms), ..failure }),
         _ => None,
     };
-    KubeletLog { apiserver_back_off: back_off, pod_start_failure: pod_failure, last_container_exit: None }
+    KubeletLog { apiserver_back_off, pod_start_failure, last_container_exit: None }
 }
 
 /// The time span of the lines about one back-off.
@@ -91,8 +87,9 @@ struct BackoffSpan {
 }
 
 impl BackoffSpan {
-    fn is_continued_by(&self, length: Duration, at_ms: i64) -> bool {
-        self.wait_duration == length && u128::from(at_ms.abs_diff(self.first_line_at_ms)) <= length.as_millis()
+    fn is_continued_by(&self, wait_duration: Duration, at_ms: i64) -> bool {
+        self.wait_duration == wait_duration
+            && u128::from(at_ms.abs_diff(self.first_line_at_ms)) <= wait_duration.as_millis()
     }
 }
 
@@ -142,13 +139,13 @@ impl KubeletLogLine {
 /// error may name several containers.
 fn parse_apiserver_backoff(text: &str) -> Option<Duration> {
     text.split("back-off ").skip(1).find_map(|rest| {
-        let (length, rest) = rest.split_once(" restarting failed container=")?;
+        let (wait_duration, rest) = rest.split_once(" restarting failed container=")?;
         let pod = rest.strip_prefix("kube-apiserver pod=")?;
         let (_, namespace) = pod.split_once('_')?;
         if !namespace.starts_with("kube-system(") {
             return None;
         }
-        parse_go_duration(length)
+        parse_go_duration(wait_duration)
     })
 }
 
@@ -172,8 +169,8 @@ fn parse_go_duration(text: &str) -> Option<Duration> {
         seconds += number.parse::<f64>().ok()? * scale;
         rest = after;
     }
-    let length = Duration::try_from_secs_f64(seconds).ok()?;
-    if length <= MAX_BACKOFF { Some(length) } else { None }
+    let duration = Duration::try_from_secs_f64(seconds).ok()?;
+    if duration <= MAX_BACKOFF { Some(duration) } else { None }
 }
 
 /// The time in klog's header, `E1123 01:02:03.123456`, in UTC as milliseconds since 1970. The header has no year, so
@@ -225,12 +222,13 @@ mod tests {
     /// 2026-11-23T00:05:00Z.
     const NOW: i64 = 1_795_392_300_000;
 
-    fn backoff_line(time: &str, length: &str) -> String {
+    fn backoff_line(time: &str, wait_duration: &str) -> String {
         format!(
-            r#"E1123 {time}.123456    4242 pod_workers.go:1324] "Error syncing pod, skipping" err="failed to \"StartContainer\" for \"kube-apiserver\" with CrashLoopBackOff: \"back-off {length} restarting failed container=kube-apiserver pod=kube-apiserver-cp1_kube-system(0123abcd)\"" pod="kube-system/kube-apiserver-cp1" podUID="0123abcd""#
+            r#"E1123 {time}.123456    4242 pod_workers.go:1324] "Error syncing pod, skipping" err="failed to \"StartContainer\" for \"kube-apiserver\" with CrashLoopBackOff: \"back-off {wait_duration} restarting failed container=kube-apiserver pod=kube-apiserver-cp1_kube-system(0123abcd)\"" pod="kube-system/kube-apiserver-cp1" podUID="0123abcd""#
         )
     }
 
+    /// Returns the back-off's duration and the ages of its first and last log lines, all in seconds.
     fn parse_backoff(lines: &[String], now: i64) -> Option<(u64, u64, u64)> {
         let backoff = super::parse_kubelet_log(&lines.join("\n"), now).apiserver_back_off?;
         Some((

@@ -60,7 +60,7 @@ struct OomTaskRow {
     rss_and_swap: u64,
     /// Pages that the kernel cannot reclaim.
     unreclaimable: u64,
-    score_adj: i64,
+    oom_score_adj: i64,
 }
 
 impl OomReportParser {
@@ -109,7 +109,7 @@ impl OomReportParser {
             total_vm: pages("total_vm")?,
             rss_and_swap: rss.saturating_add(pages("swapents").unwrap_or(0)),
             unreclaimable: rss.saturating_sub(pages("rss_file").unwrap_or(0)),
-            score_adj: value_of("oom_score_adj")?,
+            oom_score_adj: value_of("oom_score_adj")?,
         })
     }
 
@@ -124,41 +124,41 @@ impl OomReportParser {
     }
 
     /// Returns the report for the kill with this message and time, or `None` if the kernel wrote none.
-    pub(super) fn finish(self, kill: &str, at_ms: i64) -> Option<OomReport> {
-        let started_ms = self.last_section_at_ms?;
-        if started_ms.abs_diff(at_ms) > MAX_REPORT_AGE_MS {
+    pub(super) fn finish(self, kill_message: &str, at_ms: i64) -> Option<OomReport> {
+        let last_section_at_ms = self.last_section_at_ms?;
+        if last_section_at_ms.abs_diff(at_ms) > MAX_REPORT_AGE_MS {
             return None;
         }
-        let page = self.page_bytes(kill).unwrap_or(DEFAULT_PAGE_BYTES);
-        let (scope, limit_bytes) = match (kill.contains("cgroup out of memory"), self.is_pod_cgroup) {
+        let page_bytes = self.page_bytes(kill_message).unwrap_or(DEFAULT_PAGE_BYTES);
+        let (scope, limit_bytes) = match (kill_message.contains("cgroup out of memory"), self.is_pod_cgroup) {
             (true, true) => (OomScope::Pod, self.cgroup_limit_bytes),
             (true, false) => (OomScope::Cgroup, self.cgroup_limit_bytes),
             (false, _) => {
                 let managed = self.ram_pages.map(|ram| ram.saturating_sub(self.reserved_pages));
-                (OomScope::Machine, managed.map(|pages| pages.saturating_mul(page)))
+                (OomScope::Machine, managed.map(|pages| pages.saturating_mul(page_bytes)))
             }
         };
         let to_memory_consumer = |task: &OomTaskRow| MemoryConsumer {
             name: task.name.clone(),
-            resident_bytes: task.unreclaimable.saturating_mul(page),
-            oom_score_adj: task.score_adj,
+            resident_bytes: task.unreclaimable.saturating_mul(page_bytes),
+            oom_score_adj: task.oom_score_adj,
         };
-        let used =
+        let used_pages =
             self.tasks.iter().fold(self.pages_of_dropped_tasks, |sum, task| sum.saturating_add(task.unreclaimable));
-        let victims = limit_bytes.map(|limit| self.next_victims(limit / page)).unwrap_or_default();
+        let victims = limit_bytes.map(|limit| self.next_victims(limit / page_bytes)).unwrap_or_default();
         Some(OomReport {
             scope,
             exhausted_memory_size_bytes: limit_bytes,
-            used_bytes: used.saturating_mul(page),
-            top_consumers: top_memory_users(self.tasks.iter().map(to_memory_consumer)),
+            used_bytes: used_pages.saturating_mul(page_bytes),
+            top_consumers: top_memory_consumers(self.tasks.iter().map(to_memory_consumer)),
             kill_order: victims.into_iter().map(to_memory_consumer).collect(),
         })
     }
 
-    fn page_bytes(&self, kill: &str) -> Option<u64> {
-        let pid: u64 = kill.split_once(super::OOM_KILL_MARKER)?.1.split(' ').next()?.parse().ok()?;
+    fn page_bytes(&self, kill_message: &str) -> Option<u64> {
+        let pid: u64 = kill_message.split_once(super::OOM_KILL_MARKER)?.1.split(' ').next()?.parse().ok()?;
         let victim = self.tasks.iter().find(|task| task.pid == pid)?;
-        let bytes = parse_kb_after(kill, "total-vm:")?.checked_div(victim.total_vm)?;
+        let bytes = parse_kb_after(kill_message, "total-vm:")?.checked_div(victim.total_vm)?;
         // The process may have grown between the two lines.
         [4_096, 16_384, 65_536].into_iter().find(|page| (page / 2..page * 2).contains(&bytes))
     }
@@ -167,9 +167,10 @@ impl OomReportParser {
     /// `oom_score_adj` equals a thousandth of the memory.
     fn next_victims(&self, total_pages: u64) -> Vec<&OomTaskRow> {
         let badness = |task: &OomTaskRow| {
-            i128::from(task.rss_and_swap) + i128::from(task.score_adj) * i128::from(total_pages / 1_000)
+            i128::from(task.rss_and_swap) + i128::from(task.oom_score_adj) * i128::from(total_pages / 1_000)
         };
-        let mut tasks: Vec<&OomTaskRow> = self.tasks.iter().filter(|task| task.score_adj > OOM_SCORE_ADJ_MIN).collect();
+        let mut tasks: Vec<&OomTaskRow> =
+            self.tasks.iter().filter(|task| task.oom_score_adj > OOM_SCORE_ADJ_MIN).collect();
         tasks.sort_by_key(|task| Reverse(badness(task)));
         let mut victims: Vec<&OomTaskRow> = Vec::new();
         for task in tasks {
@@ -182,17 +183,18 @@ impl OomReportParser {
 }
 
 /// Returns the largest memory users. Processes with the same name are merged, with their highest `oom_score_adj`.
-fn top_memory_users(users: impl Iterator<Item = MemoryConsumer>) -> Vec<MemoryConsumer> {
+fn top_memory_consumers(consumers: impl Iterator<Item = MemoryConsumer>) -> Vec<MemoryConsumer> {
     let mut by_name: BTreeMap<String, MemoryConsumer> = BTreeMap::new();
-    for user in users {
-        let sum =
-            by_name.entry(user.name.clone()).or_insert_with(|| MemoryConsumer { resident_bytes: 0, ..user.clone() });
-        sum.resident_bytes = sum.resident_bytes.saturating_add(user.resident_bytes);
-        sum.oom_score_adj = sum.oom_score_adj.max(user.oom_score_adj);
+    for consumer in consumers {
+        let sum = by_name
+            .entry(consumer.name.clone())
+            .or_insert_with(|| MemoryConsumer { resident_bytes: 0, ..consumer.clone() });
+        sum.resident_bytes = sum.resident_bytes.saturating_add(consumer.resident_bytes);
+        sum.oom_score_adj = sum.oom_score_adj.max(consumer.oom_score_adj);
     }
-    let mut users: Vec<MemoryConsumer> = by_name.into_values().collect();
-    users.sort_by_key(|user| Reverse(user.resident_bytes));
-    users.into_iter().take(MAX_TOP_MEMORY_CONSUMERS).collect()
+    let mut consumers: Vec<MemoryConsumer> = by_name.into_values().collect();
+    consumers.sort_by_key(|consumer| Reverse(consumer.resident_bytes));
+    consumers.into_iter().take(MAX_TOP_MEMORY_CONSUMERS).collect()
 }
 
 /// Parses the value in kB after `marker` and returns it in bytes.

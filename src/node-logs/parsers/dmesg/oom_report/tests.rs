@@ -34,8 +34,11 @@ fn parse_report(text: &str) -> OomReport {
     parse_kills(&[text]).remove(0).kernel_report.unwrap()
 }
 
-fn summarize(users: &[MemoryConsumer]) -> Vec<(&str, u64, i64)> {
-    users.iter().map(|user| (user.name.as_str(), user.resident_bytes / MIB, user.oom_score_adj)).collect()
+fn names_mib_and_score_adj(consumers: &[MemoryConsumer]) -> Vec<(&str, u64, i64)> {
+    consumers
+        .iter()
+        .map(|consumer| (consumer.name.as_str(), consumer.resident_bytes / MIB, consumer.oom_score_adj))
+        .collect()
 }
 
 #[test]
@@ -46,15 +49,18 @@ fn reports_top_memory_users_and_next_victims() {
         (OomScope::Machine, Some((2_097_022 - 67_366) * 4_096))
     );
     assert_eq!(
-        summarize(&machine.top_consumers),
+        names_mib_and_score_adj(&machine.top_consumers),
         [("stress-ng-vm", 7_793, 1_000), ("stress-ng", 16, -1_000), ("sh", 0, 0)]
     );
-    assert_eq!(summarize(&machine.kill_order), [("stress-ng-vm", 7_793, 1_000), ("sh", 0, 0)]);
+    assert_eq!(names_mib_and_score_adj(&machine.kill_order), [("stress-ng-vm", 7_793, 1_000), ("sh", 0, 0)]);
     assert_eq!(machine.used_bytes, (32 + 4_224 + 84 + 1_995_157) * 4_096);
     // The kernel killed the smallest process, because the largest is protected.
     let talos = parse_report(TALOS_OOM_REPORT);
-    assert_eq!(summarize(&talos.top_consumers)[0], ("etcd", 1_712, -998));
-    assert_eq!(summarize(&talos.kill_order), [("udevd", 0, 0), ("etcd", 1_712, -998), ("containerd-shim", 2, -499)]);
+    assert_eq!(names_mib_and_score_adj(&talos.top_consumers)[0], ("etcd", 1_712, -998));
+    assert_eq!(
+        names_mib_and_score_adj(&talos.kill_order),
+        [("udevd", 0, 0), ("etcd", 1_712, -998), ("containerd-shim", 2, -499)]
+    );
 }
 
 #[test]
@@ -64,17 +70,18 @@ fn real_apiserver_kill_produces_memory_advice() {
         &parse_kills(&[LAB_APISERVER_OOM_REPORT])[0],
         768 * MIB,
     );
-    let users = "API server 487 MiB, etcd 72 MiB, kubelet 31 MiB, controller manager 20 MiB, other processes 24 MiB";
+    let consumers =
+        "API server 487 MiB, etcd 72 MiB, kubelet 31 MiB, controller manager 20 MiB, other processes 24 MiB";
     assert_eq!(
         advice,
-        format!("Give cp1 more memory (768 MiB → 1280 MiB). Memory usage at the last OOM kill: {users}")
+        format!("Give cp1 more memory (768 MiB → 1280 MiB). Memory usage at the last OOM kill: {consumers}")
     );
 }
 
 #[test]
 fn derives_page_size_from_victim() {
     let resident = LARGE_PAGE_OOM_REPORT.replace("571        0        0", "571      160      160");
-    assert_eq!(summarize(&parse_report(&resident).top_consumers), [("test_zswap", 10, 0)]);
+    assert_eq!(names_mib_and_score_adj(&parse_report(&resident).top_consumers), [("test_zswap", 10, 0)]);
 }
 
 #[test]
