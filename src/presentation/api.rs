@@ -1,12 +1,12 @@
 //! The versioned JSON types of all machine-readable output: `--output json`, the socket and the listener.
 //!
-//! They are built from `Status`, observations and journal rows, never the other way round. [`ClusterStateJson`] is a
-//! cluster's state in every view, [`CheckReport`] adds the results of a one-off check, and [`CommandResponse`] is the
-//! daemon's response to a command.
+//! They are built from `ClusterStatus`, observations and journal rows, never the other way round. [`ClusterStateJson`]
+//! is a cluster's state in every view, [`CheckReport`] adds the results of a one-off check, and [`CommandResponse`] is
+//! the daemon's response to a command.
 
 use defib_engine::finding::FindingKey;
 use defib_engine::interface::status::PlaybookDecision;
-use defib_engine::reason as engine;
+use defib_engine::reason::ReasonMessage;
 use defib_engine::safety::blocker::{Blocker, UnblockCondition};
 use defib_engine::time::MonotonicTime;
 use defib_journal::record_body;
@@ -118,9 +118,9 @@ impl UnevaluatedFindingJson {
     }
 }
 
-/// Returns whether a finding of this class is degraded or an outage, not only a risk.
-fn is_degraded_or_worse(class: &str) -> bool {
-    HealthLevel::from_name(class) >= Some(HealthLevel::Degraded)
+/// Returns whether a finding of this severity is degraded or an outage, not only a risk.
+fn is_degraded_or_worse(severity: &str) -> bool {
+    HealthLevel::from_name(severity) >= Some(HealthLevel::Degraded)
 }
 
 /// The evaluation of a playbook for one node.
@@ -248,7 +248,7 @@ fn decision_to_json(decision: &PlaybookDecision, now: MonotonicTime) -> Playbook
     }
 }
 
-fn passed_check_to_json((check, message): &(&'static str, engine::ReasonMessage)) -> PassedCheckJson {
+fn passed_check_to_json((check, message): &(&'static str, ReasonMessage)) -> PassedCheckJson {
     PassedCheckJson {
         check: (*check).to_owned(),
         text: message.to_string(),

@@ -29,7 +29,7 @@ const UNAFFECTED_BY_WORKLOADS: [Component; 9] = [
 pub(crate) struct FaultOnset<'a> {
     /// The root finding's name.
     pub(crate) root_finding: &'a str,
-    /// The nodes that have it; empty if it is the cluster's.
+    /// The affected nodes. Empty for a cluster-wide finding.
     pub(crate) nodes: Vec<&'a str>,
     pub(crate) began_at: UnixMs,
 }
@@ -49,7 +49,7 @@ impl FaultOnset<'_> {
             ClusterChangeKind::MachineConfig | ClusterChangeKind::SoftwareVersion => {
                 same_node && rule.layer() != StackLayer::Host
             }
-            // A task for one guest loads the disks of all.
+            // A task for one guest loads the disks that all guests share.
             ClusterChangeKind::HypervisorTask => {
                 rule.layer() <= StackLayer::Machine
                     || rule.component == Component::EtcdWal
@@ -95,21 +95,21 @@ pub(crate) fn summarize_changes(
     since_ms: Option<i64>,
 ) -> Option<String> {
     let root = root?;
-    let began = UnixMs(since_ms?);
+    let began_at = UnixMs(since_ms?);
     let keys =
         status.findings.iter().map(|finding| &finding.key).filter(|key| key.rule_name == root.rule_name).chain([root]);
     let nodes = keys.filter_map(|key| key.subject.node()).map(String::as_str).collect();
-    let fault = FaultOnset { root_finding: root.rule_name, nodes, began_at: began };
-    let before: Vec<&ClusterChange> =
-        status.recent_changes.iter().filter(|change| change.may_be_in_hour_before(began)).collect();
-    let first = fault.most_relevant_change(&before, |change| *change)?;
-    let suspect = if fault.may_be_caused_by(first) { " (suspect)" } else { "" };
-    let others = match before.len() - 1 {
+    let fault = FaultOnset { root_finding: root.rule_name, nodes, began_at };
+    let preceding_changes: Vec<&ClusterChange> =
+        status.recent_changes.iter().filter(|change| change.may_be_in_hour_before(began_at)).collect();
+    let top_change = fault.most_relevant_change(&preceding_changes, |change| *change)?;
+    let suspect = if fault.may_be_caused_by(top_change) { " (suspect)" } else { "" };
+    let others = match preceding_changes.len() - 1 {
         0 => String::new(),
         1 => "; 1 other change".to_owned(),
         count => format!("; {count} other changes"),
     };
-    Some(format!("{}{suspect}: {}{others}", fault.format_time_before_fault(first), first.description))
+    Some(format!("{}{suspect}: {}{others}", fault.format_time_before_fault(top_change), top_change.description))
 }
 
 #[cfg(test)]
@@ -118,13 +118,18 @@ mod tests {
 
     use super::*;
 
-    const BEGAN_S: i64 = 10_000;
+    const FAULT_BEGAN_AT_S: i64 = 10_000;
 
-    fn change(kind: ClusterChangeKind, node: Option<&str>, from_s: i64, until_s: i64) -> ClusterChange {
-        let at = |after_s: i64| UnixMs((BEGAN_S + after_s) * 1_000);
+    fn change(
+        kind: ClusterChangeKind,
+        node: Option<&str>,
+        earliest_offset_s: i64,
+        latest_offset_s: i64,
+    ) -> ClusterChange {
+        let at = |after_s: i64| UnixMs((FAULT_BEGAN_AT_S + after_s) * 1_000);
         let node = node.map(str::to_owned);
-        let text = kind.name().to_owned();
-        ClusterChange { kind, node, earliest_at: at(from_s), latest_at: at(until_s), description: text }
+        let description = kind.name().to_owned();
+        ClusterChange { kind, node, earliest_at: at(earliest_offset_s), latest_at: at(latest_offset_s), description }
     }
 
     fn summary_for(root: &'static str, changes: &[ClusterChange]) -> Option<String> {
@@ -133,7 +138,7 @@ mod tests {
         summarize_changes(
             &ClusterStatus { recent_changes: changes.into(), ..ClusterStatus::default() },
             Some(&root),
-            Some(BEGAN_S * 1_000),
+            Some(FAULT_BEGAN_AT_S * 1_000),
         )
     }
 
@@ -162,6 +167,6 @@ mod tests {
             recent_changes: [change(ClusterChangeKind::DefibAction, None, -1, -1)].into(),
             ..ClusterStatus::default()
         };
-        assert_eq!(summarize_changes(&status, None, None), None, "all is well");
+        assert_eq!(summarize_changes(&status, None, None), None, "a healthy cluster has no summary");
     }
 }

@@ -1,9 +1,9 @@
 //! Replays journal records, oldest first, to reconstruct the state at any time.
 //!
-//! `status` without a daemon, `report`, `incident`, `evidence`, the strips, the timelines and the notifications all use
-//! this replay, so they agree. The daemon writes what it shows to `state` records, which are authoritative. Only a
-//! journal from an older version is re-evaluated from its findings (`state`). Limits and escalations are not replayed
-//! here: `journal::restore` reads them for the engine.
+//! `status` without a daemon, `report`, `incident`, `evidence`, the dashboard's history bars, the timelines and the
+//! notifications all use this replay, so they agree. The daemon writes what it shows to `state` records, which are
+//! authoritative. Only a journal from an older version is re-evaluated from its findings (`state`). Limits and
+//! escalations are not replayed here: `journal::restore` reads them for the engine.
 
 mod state;
 
@@ -36,7 +36,7 @@ impl From<&RecordRow> for RecordSeqAndTime {
     }
 }
 
-/// A record body with its stamp.
+/// A record body with its position in the journal.
 pub(crate) type WithSeqAndTime<T> = (RecordSeqAndTime, T);
 
 /// What a record signifies, given the records before it.
@@ -48,7 +48,7 @@ pub enum RecordSignificance {
     },
     /// An action was done, or may have been.
     ActionTaken,
-    /// A run did not help.
+    /// A playbook run did not resolve its finding.
     RunFailed,
     /// defib has stopped acting: an action made things worse, or it has just exhausted its playbooks.
     NeedsOperator,
@@ -84,11 +84,11 @@ pub struct ClusterHistory {
     finding_last_seen: BTreeMap<[String; 2], i64>,
     /// The open incidents, by id.
     pub open_incidents: BTreeMap<String, WithSeqAndTime<IncidentRecordBody>>,
-    /// Active blockers, by playbook, node and check.
+    /// The failed checks that currently block a playbook, by playbook, node and check.
     pub active_blockers: BTreeMap<[String; 3], WithSeqAndTime<BlockerRecordBody>>,
     /// The route while it bypasses the VIP.
     pub vip_bypass_route: Option<WithSeqAndTime<ApiRouteRecordBody>>,
-    /// Unacknowledged harm after an action, by the current names of playbook and node.
+    /// Unacknowledged regressions after an action, by the current names of playbook and node.
     pub unacknowledged_harmful_repairs: BTreeMap<[String; 2], WithSeqAndTime<PostStepRegressionBody>>,
     /// The latest pause that was not resumed. It may have expired.
     pub(crate) latest_pause: Option<WithSeqAndTime<OperatorCommandRecordBody>>,
@@ -165,30 +165,30 @@ impl JournalHistory {
     /// memory.
     pub fn apply_and_prune_finished(
         &mut self,
-        stamp: RecordSeqAndTime,
+        position: RecordSeqAndTime,
         cluster: &str,
         body: &RecordBody,
     ) -> Option<RecordSignificance> {
-        let event = self.apply(stamp, cluster, body);
+        let significance = self.apply(position, cluster, body);
         if let Some(cluster) = self.clusters.get_mut(cluster) {
             cluster.prune_finished();
         }
-        event
+        significance
     }
 
-    fn apply(&mut self, stamp: RecordSeqAndTime, cluster: &str, body: &RecordBody) -> Option<RecordSignificance> {
+    fn apply(&mut self, position: RecordSeqAndTime, cluster: &str, body: &RecordBody) -> Option<RecordSignificance> {
         match body {
             RecordBody::ProcessStart(start) => {
                 self.mode.clone_from(&start.mode);
                 self.simulated = start.simulated;
-                self.clusters.values_mut().for_each(|cluster| cluster.reset(stamp.at_ms));
+                self.clusters.values_mut().for_each(|cluster| cluster.reset(position.at_ms));
             }
             RecordBody::ProcessExit(_) => self.mark_stopped(),
             RecordBody::ConfigReload(reload) if !reload.refused => {
                 self.mode.clone_from(&reload.mode);
                 for (_, removed) in self.clusters.iter_mut().filter(|(name, _)| !reload.watched_clusters.contains(name))
                 {
-                    removed.reset(stamp.at_ms);
+                    removed.reset(position.at_ms);
                     removed.vip_bypass_route = None;
                     removed.unacknowledged_harmful_repairs.clear();
                 }
@@ -197,7 +197,7 @@ impl JournalHistory {
                 self.move_state_to_successor_clusters(&record.successors);
                 // The engine reports its findings again under the new name.
                 for name in record.new_cluster_names.values() {
-                    self.clusters.entry(name.clone()).or_default().reset(stamp.at_ms);
+                    self.clusters.entry(name.clone()).or_default().reset(position.at_ms);
                 }
             }
             _ if cluster.is_empty() => {}
@@ -208,12 +208,12 @@ impl JournalHistory {
                     _ => false,
                 };
                 if acted {
-                    self.last_action = Some((cluster.to_owned(), (stamp, body.clone())));
+                    self.last_action = Some((cluster.to_owned(), (position, body.clone())));
                 }
                 let cluster = self.clusters.entry(cluster.to_owned()).or_default();
-                let event = cluster.classify(body);
-                cluster.apply(stamp, body);
-                return event;
+                let significance = cluster.classify(body);
+                cluster.apply(position, body);
+                return significance;
             }
         }
         None
@@ -226,35 +226,37 @@ impl JournalHistory {
         }
     }
 
-    /// Moves harms and pauses to the successor clusters. A harm stays until it is acknowledged under its new names.
+    /// Moves regressions and pauses to the renamed clusters. A regression stays until it is acknowledged under its new
+    /// names.
     fn move_state_to_successor_clusters(&mut self, successors: &[ClusterRenameMapping]) {
-        let from = successors.iter().map(|successor| self.cluster(&successor.old_cluster));
-        let inherited: Vec<_> =
-            from.map(|from| (from.unacknowledged_harmful_repairs.clone(), from.latest_pause.clone())).collect();
+        let old_clusters = successors.iter().map(|successor| self.cluster(&successor.old_cluster));
+        let inherited: Vec<_> = old_clusters
+            .map(|old_cluster| (old_cluster.unacknowledged_harmful_repairs.clone(), old_cluster.latest_pause.clone()))
+            .collect();
         for successor in successors.iter().filter(|successor| successor.is_confirmed_rename) {
-            if let Some(from) = self.clusters.get_mut(&successor.old_cluster) {
-                from.unacknowledged_harmful_repairs.clear();
-                from.latest_pause = None;
+            if let Some(old_cluster) = self.clusters.get_mut(&successor.old_cluster) {
+                old_cluster.unacknowledged_harmful_repairs.clear();
+                old_cluster.latest_pause = None;
             }
         }
-        for (successor, (harms, pause)) in successors.iter().zip(inherited) {
-            let to = self.clusters.entry(successor.new_cluster.clone()).or_default();
-            to.latest_pause = to.latest_pause.take().or(pause);
-            for ([playbook, old_node], harm) in harms {
+        for (successor, (regressions, pause)) in successors.iter().zip(inherited) {
+            let new_cluster = self.clusters.entry(successor.new_cluster.clone()).or_default();
+            new_cluster.latest_pause = new_cluster.latest_pause.take().or(pause);
+            for ([playbook, old_node], regression) in regressions {
                 let node = successor
                     .node_successors
                     .get(&old_node)
                     .and_then(|names| names.first())
                     .cloned()
                     .unwrap_or(old_node);
-                to.unacknowledged_harmful_repairs.entry([playbook, node]).or_insert(harm);
+                new_cluster.unacknowledged_harmful_repairs.entry([playbook, node]).or_insert(regression);
             }
         }
     }
 }
 
 impl ClusterHistory {
-    /// Clears the state that a new process records again. The route, harm and pause carry over.
+    /// Clears the state that a new process records again. The route, regressions and pause carry over.
     fn reset(&mut self, at_ms: i64) {
         self.last_recorded_state = None;
         self.is_being_monitored = false;
@@ -311,10 +313,10 @@ impl ClusterHistory {
         }
     }
 
-    fn apply(&mut self, stamp: RecordSeqAndTime, body: &RecordBody) {
+    fn apply(&mut self, position: RecordSeqAndTime, body: &RecordBody) {
         match body {
             RecordBody::ClusterState(state) => {
-                self.last_recorded_state = Some((stamp, (**state).clone()));
+                self.last_recorded_state = Some((position, (**state).clone()));
                 self.is_being_monitored = true;
             }
             RecordBody::LayerHealthLevels(levels) => {
@@ -323,64 +325,66 @@ impl ClusterHistory {
             }
             RecordBody::Finding(finding) => {
                 let key = [finding.finding.clone(), finding.node_or_cluster.clone()];
-                self.finding_last_seen.insert(key.clone(), stamp.at_ms);
+                self.finding_last_seen.insert(key.clone(), position.at_ms);
                 self.open_finding_rows.remove(&key);
                 if finding.change == ConditionChange::Raised {
-                    self.open_finding_rows.insert(key, (stamp, finding.clone()));
+                    self.open_finding_rows.insert(key, (position, finding.clone()));
                     self.is_being_monitored |=
                         restore::parse_finding_key(&finding.finding, &finding.node_or_cluster).is_some();
                 }
             }
             RecordBody::Incident(incident) => {
-                self.incident_rows.entry(incident.incident.clone()).or_default().push((stamp, incident.clone()));
+                self.incident_rows.entry(incident.incident.clone()).or_default().push((position, incident.clone()));
                 self.open_incidents.remove(&incident.incident);
                 if !incident.has_state(IncidentState::Closed) {
-                    self.open_incidents.insert(incident.incident.clone(), (stamp, incident.clone()));
+                    self.open_incidents.insert(incident.incident.clone(), (position, incident.clone()));
                 }
             }
             RecordBody::Blocker(blocker) => {
                 let key = [blocker.playbook.clone(), blocker.node.clone(), blocker.check.clone()];
                 if let Some(cleared) = self.active_blockers.remove(&key) {
-                    self.cleared_blockers.push((cleared, stamp.at_ms));
+                    self.cleared_blockers.push((cleared, position.at_ms));
                 }
                 if blocker.change == ConditionChange::Raised {
-                    self.active_blockers.insert(key, (stamp, blocker.clone()));
+                    self.active_blockers.insert(key, (position, blocker.clone()));
                 }
             }
             RecordBody::ApiRoute(route) => {
-                self.vip_bypass_route = if route.bypasses_vip { Some((stamp, route.clone())) } else { None }
+                self.vip_bypass_route = if route.bypasses_vip { Some((position, route.clone())) } else { None }
             }
-            RecordBody::OperatorCommand(command) => self.apply_command(stamp, command),
+            RecordBody::OperatorCommand(command) => self.apply_command(position, command),
             RecordBody::RunSelected(decision) => self.runs.push(RunHistory {
-                decision: (stamp, decision.clone()),
+                decision: (position, decision.clone()),
                 step_outcomes: Vec::new(),
                 result: None,
                 harmful_repair: None,
             }),
             RecordBody::StepOutcome(outcome) => {
                 if let Some(run) = self.run_mut(&outcome.run) {
-                    run.step_outcomes.push((stamp, outcome.clone()));
+                    run.step_outcomes.push((position, outcome.clone()));
                 }
             }
             RecordBody::RunEnd(result) => {
                 if let Some(run) = self.run_mut(&result.run) {
-                    run.result = Some((stamp, result.clone()));
+                    run.result = Some((position, result.clone()));
                 }
             }
-            RecordBody::PostStepRegression(harm) => {
-                self.unacknowledged_harmful_repairs =
-                    BTreeMap::from([([harm.playbook.clone(), harm.node.clone()], (stamp, harm.clone()))]);
-                if let Some(run) = self.run_mut(&harm.run) {
-                    run.harmful_repair = Some((stamp, harm.clone()));
+            RecordBody::PostStepRegression(regression) => {
+                self.unacknowledged_harmful_repairs = BTreeMap::from([(
+                    [regression.playbook.clone(), regression.node.clone()],
+                    (position, regression.clone()),
+                )]);
+                if let Some(run) = self.run_mut(&regression.run) {
+                    run.harmful_repair = Some((position, regression.clone()));
                 }
             }
             _ => {}
         }
     }
 
-    fn apply_command(&mut self, stamp: RecordSeqAndTime, command: &OperatorCommandRecordBody) {
+    fn apply_command(&mut self, position: RecordSeqAndTime, command: &OperatorCommandRecordBody) {
         match (&command.command_kind, &command.playbook, &command.node) {
-            (OperatorCommandKind::Pause, ..) => self.latest_pause = Some((stamp, command.clone())),
+            (OperatorCommandKind::Pause, ..) => self.latest_pause = Some((position, command.clone())),
             (OperatorCommandKind::Resume, ..) => self.latest_pause = None,
             (OperatorCommandKind::Ack, Some(playbook), Some(node)) => {
                 _ = self.unacknowledged_harmful_repairs.remove(&[playbook.clone(), node.clone()])
@@ -395,10 +399,10 @@ impl ClusterHistory {
 
     /// Returns the open findings whose rules this version knows.
     pub(crate) fn open_findings(&self) -> BTreeMap<FindingKey, RaisedFinding> {
-        let parse = |(stamp, finding): &WithSeqAndTime<FindingBody>| {
+        let parse = |(position, finding): &WithSeqAndTime<FindingBody>| {
             let raised = RaisedFinding {
-                journal_row_seq: stamp.seq,
-                raised_at_ms: stamp.at_ms,
+                journal_row_seq: position.seq,
+                raised_at_ms: position.at_ms,
                 evidence: finding.evidence.clone(),
                 is_flapping: finding.flapping,
             };
@@ -431,12 +435,16 @@ impl ClusterHistory {
             return Some((root, level));
         }
         let (_, record) = self.open_incidents.get(incident)?;
-        let level = record.open_findings.iter().filter_map(|named| HealthLevel::from_rule_name(&named.finding)).max();
+        let level = record
+            .open_findings
+            .iter()
+            .filter_map(|finding_ref| HealthLevel::from_rule_name(&finding_ref.finding))
+            .max();
         Some((FindingKeyJson { finding: record.root_finding.clone()?, scope: record.root_scope.clone()? }, level))
     }
 }
 
-/// Whether such a row can change the state of a cluster, its layers or its root.
+/// Whether such a row can change the state of a cluster, its layers or its root cause.
 fn changes_state(body: &RecordBody) -> bool {
     matches!(
         body,
@@ -466,8 +474,10 @@ mod tests {
             let body = RecordBody::from_columns(kind, &body);
             history.apply_and_prune_finished(RecordSeqAndTime::default(), "prod", &body);
         }
-        let watched = crate::api::MonitoredClusterInfo { nodes: vec!["cp1".to_owned()], ..Default::default() };
-        let state = history.cluster("prod").state_at(watched.context_for_output_text(Default::default()), false, 0);
+        let cluster_info = crate::api::MonitoredClusterInfo { nodes: vec!["cp1".to_owned()], ..Default::default() };
+        let context = cluster_info.context_for_output_text(Default::default());
+        let has_network_checks = false;
+        let state = history.cluster("prod").state_at(context, has_network_checks, 0);
         assert_eq!((state.topology.distribution.as_str(), state.topology.has_etcd()), ("k3s", false));
         assert!(state.per_node_stack_layers().iter().all(|layer| layer.name() != "etcd"));
         let steps = state.open_findings[0].next_steps.join(" ");
@@ -488,14 +498,14 @@ mod tests {
                 ("incident", json!({"incident": id, "state": "exhausted"})),
                 ("incident", json!({"incident": id, "state": if number == 99 { "exhausted" } else { "closed" }})),
             ];
-            let events = rows.map(|(kind, body)| {
+            let significances = rows.map(|(kind, body)| {
                 history.apply_and_prune_finished(
                     RecordSeqAndTime::default(),
                     "prod",
                     &RecordBody::from_columns(kind, &body),
                 )
             });
-            assert_eq!(events, [None, None, None, None, Some(RecordSignificance::NeedsOperator), None]);
+            assert_eq!(significances, [None, None, None, None, Some(RecordSignificance::NeedsOperator), None]);
         }
         let prod = history.cluster("prod");
         assert_eq!(Vec::from_iter(prod.incident_rows.values().map(Vec::len)), [1]);

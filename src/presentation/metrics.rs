@@ -131,13 +131,13 @@ pub fn mark_simulated() {
     gauge!(SIMULATED).set(1.0);
 }
 
-/// Records an engine input event: a probe, or a suspicion between probes.
+/// Records an engine input event: a probe result, or a lost connection.
 pub fn record_engine_event(event: &EngineEvent) {
     match event {
         // This probe only reads defib's own memory, so it has no duration and never fails.
         EngineEvent::ProbeCompleted(observation) if observation.kind == ProbeKind::SafetyNets => {}
         EngineEvent::ProbeCompleted(observation) => record_observation(observation),
-        EngineEvent::ConnectionLost { target, probe_kind: kind } => record_lost_connection(target, *kind),
+        EngineEvent::ConnectionLost { target, probe_kind } => record_lost_connection(target, *probe_kind),
         _ => {}
     }
 }
@@ -203,19 +203,19 @@ fn record_latency(labels: &[(&'static str, String); 3], seconds: f64) {
 /// Counts the runs that ended in this batch.
 pub fn count_finished_runs(batch: &JournalBatch) {
     for record in &batch.records {
-        if let JournalRecord::RunEnded { outcome: state, .. } = record {
-            counter!(RUNS, "cluster" => batch.cluster.clone(), "state" => state.to_string()).increment(1);
+        if let JournalRecord::RunEnded { outcome, .. } = record {
+            counter!(RUNS, "cluster" => batch.cluster.clone(), "state" => outcome.to_string()).increment(1);
         }
     }
 }
 
-/// Sets the time of the loop's last turn, from Unix milliseconds.
-#[expect(clippy::cast_precision_loss, reason = "a Unix time in milliseconds fits a double exactly for ages")]
+/// Sets the time of the loop's last iteration, from Unix milliseconds.
+#[expect(clippy::cast_precision_loss, reason = "Unix milliseconds are below 2^53, so the cast is exact")]
 pub fn record_loop_heartbeat(unix_ms: i64) {
     gauge!(HEARTBEAT).set(unix_ms as f64 / 1000.0);
 }
 
-/// A finding with its scope and class, or a playbook with its node and the check that blocks it.
+/// A finding with its scope and severity, or a playbook with its node and the check that blocks it.
 type GaugeLabels = (String, String, String);
 
 /// Tracks each cluster's gauges, so that stale ones are reset to 0 and only changed ones are set.
@@ -227,7 +227,6 @@ struct PublishedGauges {
     state: Option<HealthLevel>,
     findings: BTreeSet<GaugeLabels>,
     blockers: BTreeSet<GaugeLabels>,
-    /// The roots of the open incidents.
     root_causes: BTreeSet<&'static str>,
     /// The last published limit usage, and whether the journal was available. Without the journal the usage is unknown.
     limits: Option<(Arc<[RateLimitUsage]>, bool)>,
@@ -252,15 +251,15 @@ impl ClusterGauges {
     /// Updates the metrics of a cluster. Returns whether its state changed.
     pub fn update(&mut self, cluster: &ClusterId, status: &ClusterStatus) -> bool {
         let published = self.0.entry(cluster.clone()).or_default();
-        let state = HealthLevel::from_status(status);
-        let changed = published.state.replace(state) != Some(state);
+        let current_level = HealthLevel::from_status(status);
+        let changed = published.state.replace(current_level) != Some(current_level);
         if changed {
             // Prometheus's `increase` needs a first value to count from.
-            for end in RunOutcome::ALL {
-                counter!(RUNS, "cluster" => cluster.clone(), "state" => end.to_string()).increment(0);
+            for outcome in RunOutcome::ALL {
+                counter!(RUNS, "cluster" => cluster.clone(), "state" => outcome.to_string()).increment(0);
             }
             for level in HealthLevel::ALL {
-                let value = if level == state { 1.0 } else { 0.0 };
+                let value = if level == current_level { 1.0 } else { 0.0 };
                 gauge!(CLUSTER_STATE, "cluster" => cluster.clone(), "state" => level.name()).set(value);
             }
         }
@@ -272,8 +271,8 @@ impl ClusterGauges {
         });
         let ready = u32::try_from(status.api_route.ready_apiserver_nodes.len()).unwrap_or(u32::MAX);
         gauge!(READY_APISERVERS_METRIC, "cluster" => cluster.clone()).set(f64::from(ready));
-        let is_unchanged = |(limits, known): &(Arc<[RateLimitUsage]>, bool)| {
-            Arc::ptr_eq(limits, &status.rate_limit_usage) && *known == status.is_journal_available
+        let is_unchanged = |(limits, was_journal_available): &(Arc<[RateLimitUsage]>, bool)| {
+            Arc::ptr_eq(limits, &status.rate_limit_usage) && *was_journal_available == status.is_journal_available
         };
         if !published.limits.as_ref().is_some_and(is_unchanged) {
             update_remaining_run_gauges(cluster, status, &mut published.used_rate_limits);
@@ -282,10 +281,10 @@ impl ClusterGauges {
         let findings = status.findings.iter().map(|finding| {
             (finding.key.rule_name.to_owned(), finding.key.subject.to_string(), finding.severity.name().to_owned())
         });
-        sync_gauges(&mut published.findings, findings.collect(), |(finding, scope, class), value| {
-            let [finding, scope, class] = [finding, scope, class].map(String::clone);
-            gauge!(FINDING_METRIC, "cluster" => cluster.clone(), "finding" => finding, "scope" => scope, "class" => class)
-                .set(value);
+        sync_gauges(&mut published.findings, findings.collect(), |(finding, scope, severity), value| {
+            let labels = [("cluster", cluster), ("finding", finding), ("scope", scope), ("class", severity)];
+            let labels = labels.map(|(name, text)| (name, text.clone()));
+            gauge!(FINDING_METRIC, &labels).set(value);
         });
         let roots = status.open_incidents.iter().map(|incident| incident.root_cause.rule_name).collect();
         sync_gauges(&mut published.root_causes, roots, |root, value| {
@@ -308,26 +307,26 @@ fn update_blockers(cluster: &ClusterId, status: &ClusterStatus, published: &mut 
             .map(|blocker| (decision.playbook.clone(), decision.node.clone(), blocker.check_name.to_owned()))
     });
     sync_gauges(published, blockers.collect(), |(playbook, node, check), value| {
-        let [playbook, node, check] = [playbook, node, check].map(String::clone);
-        gauge!(PLAYBOOK_BLOCKED_METRIC, "cluster" => cluster.clone(), "playbook" => playbook, "node" => node, "check" => check)
-            .set(value);
+        let labels = [("cluster", cluster), ("playbook", playbook), ("node", node), ("check", check)];
+        let labels = labels.map(|(name, text)| (name, text.clone()));
+        gauge!(PLAYBOOK_BLOCKED_METRIC, &labels).set(value);
     });
 }
 
-/// Publishes the remaining budget wherever a playbook ran. The untouched budgets are published only with
+/// Publishes the remaining runs wherever a playbook ran. Unused rate limits are published only with
 /// [`enable_high_cardinality_metrics`].
 fn update_remaining_run_gauges(
     cluster: &ClusterId,
     status: &ClusterStatus,
-    used_budgets: &mut BTreeSet<(String, FindingSubject)>,
+    used_rate_limits: &mut BTreeSet<(String, FindingSubject)>,
 ) {
     let used = status
         .rate_limit_usage
         .iter()
         .filter(|limit| limit.run_count > 0 || limit.needs_ack_after_repeated_runs || is_high_cardinality_enabled());
-    used_budgets.extend(used.map(|limit| (limit.playbook.clone(), limit.subject.clone())));
+    used_rate_limits.extend(used.map(|limit| (limit.playbook.clone(), limit.subject.clone())));
     for limit in status.rate_limit_usage.iter() {
-        if !used_budgets.contains(&(limit.playbook.clone(), limit.subject.clone())) {
+        if !used_rate_limits.contains(&(limit.playbook.clone(), limit.subject.clone())) {
             continue;
         }
         let labels =
@@ -357,18 +356,18 @@ mod tests {
     #[test]
     fn incident_gauge_is_set_by_root_while_open() {
         let recorder = PrometheusBuilder::new().build_recorder();
-        let incident = |rule, node: &str| Incident {
+        let incident = |rule_name, node: &str| Incident {
             id: "I-1".to_owned(),
             last_opened_at: MonotonicTime(0),
-            root_cause: FindingKey { rule_name: rule, subject: FindingSubject::Node(node.to_owned()) },
+            root_cause: FindingKey { rule_name, subject: FindingSubject::Node(node.to_owned()) },
             open_findings: BTreeSet::new(),
             state: IncidentState::Open,
             times_opened: 1,
             first_opened_at: MonotonicTime(0),
         };
         let mut gauges = ClusterGauges::default();
-        let mut incident_lines = |incidents| {
-            let status = ClusterStatus { open_incidents: incidents, ..ClusterStatus::default() };
+        let mut incident_lines = |open_incidents| {
+            let status = ClusterStatus { open_incidents, ..ClusterStatus::default() };
             metrics::with_local_recorder(&recorder, || gauges.update(&"prod".to_owned(), &status));
             let text = recorder.handle().render();
             let mut lines: Vec<String> =

@@ -16,7 +16,8 @@
 //! - All of this runs on its own thread and reads from the hub. The main loop never waits for it.
 //! - Addresses and secrets are stored in files. They are read when needed, and never displayed.
 //! - An operator can acknowledge an outage (`acknowledge`). That stops the reminders, and is itself a message.
-//! - A thread and its alerts continue when their cluster is renamed, and end when it is no longer watched.
+//! - A *notification thread* is the series of messages (*notices*) about one outage. It continues when its cluster is
+//!   renamed, and ends when the cluster is no longer monitored.
 
 pub mod acknowledge;
 mod alertmanager;
@@ -64,7 +65,8 @@ use crate::status_hub::StatusHub;
 
 /// How often the clusters' states are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The journal row kinds for earlier messages, renames, and events that may need a message.
+/// The journal row kinds for earlier messages, renames, and events that may need a message. `heirs` is the stored name
+/// of a rename, and `harm` that of a regression after a repair.
 const JOURNAL_ROW_KINDS: [&str; 8] = ["notice", "delivered", "heirs", "decision", "outcome", "run", "harm", "incident"];
 /// Maximum number of rows read at startup.
 const MAX_ROWS: usize = 10_000;
@@ -72,8 +74,8 @@ const MAX_ROWS: usize = 10_000;
 /// The receivers of the current configuration, and of every later one.
 pub type ReceiverConfigWatch = watch::Receiver<Vec<NotificationReceiverConfig>>;
 
-/// Sends notifications about the hub's state until the future is dropped. `journal_dir` is the journal directory. A
-/// configuration change restarts only the affected receivers.
+/// Sends notifications about the hub's state until the future is dropped. A configuration change restarts only the
+/// affected receivers.
 pub async fn run_notifier(
     mut receivers: ReceiverConfigWatch,
     hub: Arc<StatusHub>,
@@ -106,22 +108,22 @@ async fn send_notifications(
     let now = hub.clock().now();
     let mut threads = NotificationThreads::default();
     journal_rows.iter().for_each(|row| threads.apply_row(row.into(), &row.cluster, &row.body, now));
-    let mut due = threads.close_unwatched(&watched_names(hub), now);
+    let mut due = threads.close_unmonitored(&monitored_cluster_names(hub), now);
     let mut outbox = NotificationOutbox::new(journal, hub.clock());
     let mut journal_rows = Some(journal_rows);
     loop {
         // A reload publishes its renames before it changes the receivers, so the records below include them.
-        let changed = journal_rows.is_some() || receivers.has_changed().unwrap_or(false);
+        let receivers_changed = journal_rows.is_some() || receivers.has_changed().unwrap_or(false);
         let now = hub.clock().now();
         for (revision, record) in hub.records_after_revision(last_revision) {
             last_revision = revision;
             threads.apply_row(RecordSeqAndTime { seq: 0, at_ms: record.at_ms }, &record.cluster, &record.body, now);
             if let RecordBody::ConfigReload(reload) = &record.body {
-                due.extend(threads.close_unwatched(&reload.watched_clusters, now));
+                due.extend(threads.close_unmonitored(&reload.watched_clusters, now));
             }
         }
         let threads = &mut threads.by_cluster;
-        if changed {
+        if receivers_changed {
             let configured: Vec<NotificationReceiverConfig> = receivers
                 .borrow_and_update()
                 .iter()
@@ -131,28 +133,28 @@ async fn send_notifications(
             if configured.is_empty() {
                 return hub.set_open_outages(&[]);
             }
-            let open = open_notices(hub, threads);
-            hub.set_open_outages(&open);
-            outbox.stop_outdated_receivers(&configured, watched_names(hub));
+            let unresolved = unresolved_notices(hub, threads);
+            hub.set_open_outages(&unresolved);
+            outbox.stop_outdated_receivers(&configured, monitored_cluster_names(hub));
             let journal_rows = if let Some(journal_rows) = journal_rows.take() {
                 journal_rows
             } else {
                 load_rows(journal, journal_dir).await
             };
-            outbox.start_missing_receivers(&configured, &journal_rows, &open, hub).await;
+            outbox.start_missing_receivers(&configured, &journal_rows, &unresolved, hub).await;
         }
         due.extend(due_notices(hub, threads, now, &[]));
         if !due.is_empty() {
             let events_to_send_early: Vec<NotificationEvent> = due.iter().map(|notice| notice.event).collect();
             due.extend(due_notices(hub, threads, now, &events_to_send_early));
-            hub.set_open_outages(&open_notices(hub, threads));
+            hub.set_open_outages(&unresolved_notices(hub, threads));
         }
         outbox.enqueue(std::mem::take(&mut due)).await;
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// The thread of each cluster, by its current name.
+/// The notification thread of each cluster, by its current name.
 #[derive(Default)]
 struct NotificationThreads {
     by_cluster: BTreeMap<String, ClusterNotificationState>,
@@ -161,33 +163,33 @@ struct NotificationThreads {
 
 impl NotificationThreads {
     /// Applies the next row of the journal.
-    fn apply_row(&mut self, row: RecordSeqAndTime, cluster: &str, body: &RecordBody, now: ClockReading) {
-        if let RecordBody::ClusterOrNodeRenames(successors) = body {
-            successors.rename_cluster_keys(&mut self.history.clusters);
-            successors.rename_cluster_keys(&mut self.by_cluster);
-            for name in successors.new_cluster_names.values() {
+    fn apply_row(&mut self, position: RecordSeqAndTime, cluster: &str, body: &RecordBody, now: ClockReading) {
+        if let RecordBody::ClusterOrNodeRenames(renames) = body {
+            renames.rename_cluster_keys(&mut self.history.clusters);
+            renames.rename_cluster_keys(&mut self.by_cluster);
+            for name in renames.new_cluster_names.values() {
                 self.by_cluster.entry(name.clone()).or_default().rename_cluster(name);
             }
             return;
         }
-        let event = self.history.apply_and_prune_finished(row, cluster, body);
+        let significance = self.history.apply_and_prune_finished(position, cluster, body);
         let thread = self.by_cluster.entry(cluster.to_owned()).or_default();
-        thread.apply_record(body, event, to_monotonic(row.at_ms, now), to_monotonic(now.wall.0, now));
+        thread.apply_record(body, significance, to_monotonic(position.at_ms, now), to_monotonic(now.wall.0, now));
     }
 
-    /// Ends the open threads of all clusters that are not `watched`, and returns their last messages.
-    fn close_unwatched(&mut self, watched: &[String], now: ClockReading) -> Vec<NotificationBody> {
-        let unwatched = self.by_cluster.iter_mut().filter(|(name, _)| !watched.contains(name));
-        unwatched.filter_map(|(_, thread)| thread.close_with_final_notice(now)).collect()
+    /// Ends the open threads of all clusters that are not `monitored`, and returns their last messages.
+    fn close_unmonitored(&mut self, monitored: &[String], now: ClockReading) -> Vec<NotificationBody> {
+        let unmonitored = self.by_cluster.iter_mut().filter(|(name, _)| !monitored.contains(name));
+        unmonitored.filter_map(|(_, thread)| thread.close_with_final_notice(now)).collect()
     }
 }
 
-fn watched_names(hub: &StatusHub) -> Vec<String> {
+fn monitored_cluster_names(hub: &StatusHub) -> Vec<String> {
     hub.settings().clusters.iter().map(|cluster| cluster.name.clone()).collect()
 }
 
 /// Returns the latest notice of each watched cluster with an open outage.
-fn open_notices(hub: &StatusHub, threads: &BTreeMap<String, ClusterNotificationState>) -> Vec<NotificationBody> {
+fn unresolved_notices(hub: &StatusHub, threads: &BTreeMap<String, ClusterNotificationState>) -> Vec<NotificationBody> {
     hub.settings()
         .clusters
         .iter()

@@ -24,24 +24,24 @@ pub use terminal_page::{TERMINAL_COLUMNS, count_terminal_rows, wrap_words};
 
 use crate::api::{self, HealthLevel};
 
-/// Words the root finding's `title` as a cause. A symptom is not a cause.
+/// Formats the root finding's `title` as a cause. A symptom is not a cause.
 fn cause_text(finding: &str, title: String) -> String {
     if api::only_restates_cluster_state(finding) { format!("not identified (symptom: {title})") } else { title }
 }
 
-/// Returns who was affected longest while the cluster was at its worst, and the first record that says so. `rows`
-/// belong to one cluster, and `time` is in Unix milliseconds.
-fn longest_lasting_impact(rows: &[RecordRow], time: RangeInclusive<i64>) -> Option<(&str, i64)> {
+/// Returns the impact that lasted longest at the worst health level, and the sequence number of its first record.
+/// `rows` belong to one cluster, and `period_ms` is in Unix milliseconds.
+fn longest_lasting_impact(rows: &[RecordRow], period_ms: RangeInclusive<i64>) -> Option<(&str, i64)> {
     let states = rows
         .iter()
         .filter_map(|row| if let RecordBody::ClusterState(state) = &row.body { Some((row, state)) } else { None });
-    let mut states = states.filter(|(row, _)| time.contains(&row.at_ms)).peekable();
+    let mut states = states.filter(|(row, _)| period_ms.contains(&row.at_ms)).peekable();
     let mut durations = BTreeMap::new();
     while let Some((row, state)) = states.next() {
-        let until_ms = states.peek().map_or(*time.end(), |(next, _)| next.at_ms);
-        if let Some(affected) = &state.impact {
+        let until_ms = states.peek().map_or(*period_ms.end(), |(next, _)| next.at_ms);
+        if let Some(impact) = &state.impact {
             durations
-                .entry((HealthLevel::from_name(&state.health_level), affected.as_str()))
+                .entry((HealthLevel::from_name(&state.health_level), impact.as_str()))
                 .or_insert((0, row.seq))
                 .0 += until_ms - row.at_ms;
         }
@@ -50,12 +50,12 @@ fn longest_lasting_impact(rows: &[RecordRow], time: RangeInclusive<i64>) -> Opti
 }
 
 /// Whether `finding` is the cause of `symptom`, when an incident had each as its root cause. `symptom` is the outage
-/// that users notice, and `finding` is a loss in a lower layer. `symptom` was the root cause only until `finding` was
-/// confirmed.
+/// that users notice, and `finding` is a failure in a lower layer. `symptom` was the root cause only until `finding`
+/// was confirmed.
 pub fn is_underlying_cause(finding: &str, symptom: &str) -> bool {
     let (Some(cause), Some(effect)) = (diagnosis::find_rule(finding), diagnosis::find_rule(symptom)) else {
         return false;
     };
-    let lost = matches!(cause.severity, Severity::Degraded(_)) && cause.layer() != StackLayer::Defib;
-    lost && effect.severity == Severity::Outage && cause.layer() < effect.layer()
+    let is_cluster_degradation = matches!(cause.severity, Severity::Degraded(_)) && cause.layer() != StackLayer::Defib;
+    is_cluster_degradation && effect.severity == Severity::Outage && cause.layer() < effect.layer()
 }

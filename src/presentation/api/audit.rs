@@ -64,7 +64,6 @@ pub struct IacSnippet {
 const TERRAFORM: &str = "Terraform (bpg/proxmox)";
 const PULUMI: &str = "Pulumi (proxmoxve)";
 
-/// Disables memory ballooning.
 const DISABLE_BALLOONING: &[IacSnippet] = &[
     IacSnippet { tool: TERRAFORM, text: "memory { floating = 0 }" },
     IacSnippet { tool: PULUMI, text: "memory: { floating: 0 }" },
@@ -100,13 +99,14 @@ const IAC_SNIPPETS: &[(&str, &[IacSnippet])] = &[
 
 /// Returns the recommendations, most serious first. Excludes current cluster faults.
 pub(crate) fn build_advice(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> Vec<AdviceJson> {
-    let is_included = |class: Severity, layer: StackLayer| {
-        class == Severity::Advice || layer == StackLayer::Host && class == Severity::Risk
+    let is_included = |severity: Severity, layer: StackLayer| {
+        severity == Severity::Advice || layer == StackLayer::Host && severity == Severity::Risk
     };
-    let mut open: Vec<_> =
+    let mut findings_to_report: Vec<_> =
         status.findings.iter().filter(|finding| is_included(finding.severity, finding.layer)).collect();
-    open.sort_by_key(|finding| (finding.severity == Severity::Advice, finding.layer, finding.key.clone()));
-    let by_finding = group_by_key(open.into_iter().map(|finding| (finding.key.rule_name, finding)));
+    findings_to_report
+        .sort_by_key(|finding| (finding.severity == Severity::Advice, finding.layer, finding.key.clone()));
+    let by_finding = group_by_key(findings_to_report.into_iter().map(|finding| (finding.key.rule_name, finding)));
     by_finding.into_iter().map(|(rule, findings)| advice_for_rule(context, status, rule, &findings)).collect()
 }
 
@@ -114,7 +114,7 @@ pub(crate) fn build_advice(context: ClusterWithOperatingMode<'_>, status: &Clust
 fn advice_for_rule(
     context: ClusterWithOperatingMode<'_>,
     status: &ClusterStatus,
-    rule: &'static str,
+    rule_name: &'static str,
     findings: &[&Finding],
 ) -> AdviceJson {
     let keys: Vec<&FindingKey> = findings.iter().map(|finding| &finding.key).collect();
@@ -128,12 +128,12 @@ fn advice_for_rule(
             next_steps.push(step);
         }
     }
-    let iac_snippets = match IAC_SNIPPETS.iter().find(|(name, _)| *name == rule) {
+    let iac_snippets = match IAC_SNIPPETS.iter().find(|(name, _)| *name == rule_name) {
         Some((_, snippets)) => snippets.to_vec(),
         None => Vec::new(),
     };
     AdviceJson {
-        rule_name: rule,
+        rule_name,
         nodes: keys.iter().filter_map(|key| key.subject.node().cloned()).collect(),
         title: finding_title(&keys),
         evidence,
@@ -147,16 +147,19 @@ fn advice_for_rule(
 const LOGS_NOT_SHIPPED_FINDING: &str = "logs-not-shipped";
 
 /// Adds the Talos log shipping patch to the advice, for nodes that stopped sending logs and nodes without any received
-/// line (`has_lines`). `receiver` is the address at which the nodes reach defib's receiver.
+/// line (`has_received_logs`). `receiver` is the address at which the nodes reach defib's receiver.
 pub fn add_log_shipping_advice(
     advice: &mut Vec<AdviceJson>,
     nodes: &[NodeConfig],
-    has_lines: impl Fn(&NodeConfig) -> bool,
+    has_received_logs: impl Fn(&NodeConfig) -> bool,
     receiver: SocketAddr,
 ) {
-    let open = advice.extract_if(.., |item| item.rule_name == LOGS_NOT_SHIPPED_FINDING).next();
-    let stopped_sending = |node: &NodeConfig| open.as_ref().is_some_and(|open| open.nodes.contains(&node.name));
-    let nodes: Vec<&NodeConfig> = nodes.iter().filter(|node| stopped_sending(node) || !has_lines(node)).collect();
+    let existing_advice = advice.extract_if(.., |item| item.rule_name == LOGS_NOT_SHIPPED_FINDING).next();
+    let stopped_sending = |node: &NodeConfig| {
+        existing_advice.as_ref().is_some_and(|existing_advice| existing_advice.nodes.contains(&node.name))
+    };
+    let nodes: Vec<&NodeConfig> =
+        nodes.iter().filter(|node| stopped_sending(node) || !has_received_logs(node)).collect();
     if nodes.is_empty() {
         return;
     }
@@ -189,8 +192,8 @@ pub fn add_log_shipping_advice(
         rule_name: LOGS_NOT_SHIPPED_FINDING,
         nodes: nodes.iter().map(|node| node.name.clone()).collect(),
         title: rule.render_title(&nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>()),
-        evidence: match open {
-            Some(open) => open.evidence,
+        evidence: match existing_advice {
+            Some(existing_advice) => existing_advice.evidence,
             None => vec!["defib has received no logs from these nodes".to_owned()],
         },
         next_steps,
@@ -200,8 +203,8 @@ pub fn add_log_shipping_advice(
     });
 }
 
-/// Talos appends to the list of destinations, but replaces the `KmsgLogConfig` of the same name. A reader may not read
-/// the machine configuration, so defib does not know an earlier destination.
+/// Talos appends to the list of destinations, but replaces the `KmsgLogConfig` of the same name. The `os:reader` role
+/// cannot read the machine configuration, so defib does not know an earlier destination.
 fn old_destination_steps(addresses: &str) -> Vec<FollowUpStep> {
     let talosctl = |arguments: &str| ["talosctl", "-n", addresses, arguments].join(" ");
     let patch = "'{machine: {logging: {destinations: [{endpoint: \"OLD\", $patch: delete}]}}}'";

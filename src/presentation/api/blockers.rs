@@ -1,4 +1,5 @@
-//! Deduplicates and ranks the blockers of playbooks. Several checks often wait for the same condition.
+//! Deduplicates and ranks *blockers*: the failed checks that prevent a playbook from running. Several checks often wait
+//! for the same condition.
 
 use std::cmp::Reverse;
 
@@ -66,7 +67,7 @@ fn longest_wait_ms(blockers: &[BlockerJson]) -> u64 {
 
 /// Returns the remaining time of a time-based blocker, or 0 for any other.
 fn remaining_ms(blocker: &BlockerJson) -> u64 {
-    if let UnblockConditionJson::TimePasses { remaining_ms: in_ms } = blocker.unblock_condition { in_ms } else { 0 }
+    if let UnblockConditionJson::TimePasses { remaining_ms } = blocker.unblock_condition { remaining_ms } else { 0 }
 }
 
 /// Returns one blocker per distinct cause, hardest to clear first. Excludes a missing permission.
@@ -91,13 +92,13 @@ pub fn distinct_blockers(blockers: &[BlockerJson]) -> Vec<&BlockerJson> {
 pub fn main_blocker_per_playbook<'a>(per_playbook: &[&'a [BlockerJson]]) -> Vec<Option<&'a BlockerJson>> {
     let per_playbook: Vec<Vec<&BlockerJson>> =
         per_playbook.iter().map(|blockers| distinct_blockers(blockers)).collect();
-    let share_count = |blocker: &BlockerJson| {
+    let blocked_playbook_count = |blocker: &BlockerJson| {
         per_playbook.iter().filter(|blockers| blockers.iter().any(|candidate| candidate.text == blocker.text)).count()
     };
     // `max_by_key` returns the last of equals, so the hardest, which is first, must come last.
     per_playbook
         .iter()
-        .map(|blockers| blockers.iter().rev().max_by_key(|blocker| share_count(blocker)).copied())
+        .map(|blockers| blockers.iter().rev().max_by_key(|blocker| blocked_playbook_count(blocker)).copied())
         .collect()
 }
 
@@ -137,20 +138,26 @@ mod tests {
     #[test]
     fn checks_with_the_same_cause_count_as_one_blocker() {
         let read = UnblockCondition::ProbeReturnsResult(ProbeKind::EtcdReadLinearizable);
-        let kubelet = make_blockers(&[
+        let kubelet_blockers = make_blockers(&[
             ("when", UnblockCondition::AtTime(MonotonicTime(8_000))),
             ("quorum", UnblockCondition::WhenFindingResolves(ETCD_QUORUM_LOST_FINDING)),
             ("etcd-member-serving", read.clone()),
         ]);
         assert_eq!(
-            distinct_blockers(&kubelet).iter().map(|blocker| blocker.safety_check_name.as_str()).collect::<Vec<_>>(),
+            distinct_blockers(&kubelet_blockers)
+                .iter()
+                .map(|blocker| blocker.safety_check_name.as_str())
+                .collect::<Vec<_>>(),
             ["quorum", "when"]
         );
-        let vip = make_blockers(&[
+        let vip_blockers = make_blockers(&[
             ("quorum", UnblockCondition::WhenFindingResolves(ETCD_QUORUM_LOST_FINDING)),
             ("apiserver-ready", UnblockCondition::ProbeReturnsResult(ProbeKind::Apiserver)),
         ]);
-        assert!(count_blockers_by_category(&kubelet) < count_blockers_by_category(&vip), "time passes by itself");
+        assert!(
+            count_blockers_by_category(&kubelet_blockers) < count_blockers_by_category(&vip_blockers),
+            "a wait should rank as closer to running"
+        );
         assert_eq!(
             count_blockers_by_category(&make_blockers(&[
                 ("authority", UnblockCondition::OperatorIntervention),
@@ -160,7 +167,7 @@ mod tests {
         );
         let unresponsive = [ProbeKind::NodeServices, ProbeKind::MachineIdentity, ProbeKind::MachineMetrics];
         let unresponsive = unresponsive.map(|kind| ("identity", UnblockCondition::ProbeReturnsResult(kind)));
-        assert_eq!(distinct_blockers(&make_blockers(&unresponsive)).len(), 1, "one machine that does not answer");
+        assert_eq!(distinct_blockers(&make_blockers(&unresponsive)).len(), 1, "one unresponsive node is one cause");
     }
 
     #[test]

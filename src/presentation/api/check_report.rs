@@ -13,7 +13,7 @@ use super::{
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename = "Check")]
 pub struct CheckReport {
-    /// The state, as `status` has it.
+    /// The same state that `defib status` prints.
     #[serde(flatten)]
     pub state: ClusterStateJson,
     /// Unix milliseconds.
@@ -59,7 +59,7 @@ pub fn build_check_report(
     context: ClusterWithOperatingMode<'_>,
     status: &ClusterStatus,
     probes: &[&Observation],
-    mut missing: Vec<MissingCredential>,
+    mut missing_credentials: Vec<MissingCredential>,
 ) -> CheckReport {
     let state_context = ClusterStateContext {
         no_journal_reason: Some("a one-time check does not read the journal".to_owned()),
@@ -74,21 +74,21 @@ pub fn build_check_report(
     state.headline.next_steps.retain(|step| !step.starts_with(super::RECOVER_SUGGESTION_PREFIX));
     state.headline.current_activity_text = headline::describe_single_check_plan(context, status);
     state.headline.activity_sentences.clear();
-    missing.retain(|credential| credential.config_key != "etcd" || status.topology.has_etcd());
+    missing_credentials.retain(|credential| credential.config_key != "etcd" || status.topology.has_etcd());
     CheckReport {
         state,
         at_ms: status.evaluated_at.wall.0,
         took_ms: status.evaluated_at.monotonic.0,
         probe_results: probes.iter().map(|observation| probe_to_json(observation)).collect(),
         advice: audit::build_advice(context, status),
-        missing_credentials: missing,
+        missing_credentials,
         has_other_clusters: context.cluster.has_other_clusters,
         next_command_override: None,
     }
 }
 
 fn probe_to_json(observation: &Observation) -> ProbeResultJson {
-    let (outcome, text) = match &observation.outcome {
+    let (outcome, failure_message) = match &observation.outcome {
         ProbeOutcome::Healthy(_) => ("healthy".to_owned(), String::new()),
         ProbeOutcome::Unhealthy(failure) => (failure.name().to_owned(), failure.to_string()),
         ProbeOutcome::Unknown(cause) => ("unknown".to_owned(), cause.to_string()),
@@ -97,7 +97,7 @@ fn probe_to_json(observation: &Observation) -> ProbeResultJson {
         target: observation.target.to_string(),
         kind: observation.kind.name(),
         outcome,
-        failure_message: text,
+        failure_message,
         duration_ms: u64::try_from(observation.finished_at.duration_since(observation.sent_at).as_millis())
             .unwrap_or(u64::MAX),
     }

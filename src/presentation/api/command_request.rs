@@ -11,18 +11,18 @@ pub const API_PATH_PREFIX: &str = "/api/v1/";
 pub const RELOAD_CONFIG_HINT: &str = "run `defib reload` to load the current configuration";
 
 /// The socket of the process that uses this journal.
-pub fn control_socket_path(journal: &Path) -> PathBuf {
-    journal.join("defib.sock")
+pub fn control_socket_path(journal_dir: &Path) -> PathBuf {
+    journal_dir.join("defib.sock")
 }
 
-/// A command. A field that does not belong to this kind of command is none.
+/// An operator's command. Each field names the `defib` subcommands that use it; other commands leave it unset.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[serde(rename = "CommandRequest")]
 pub struct OperatorCommandRequest {
-    /// The cluster; none: all clusters (pause, resume), or the only one.
+    /// The cluster. `None` means all clusters (pause, resume), or the only configured one.
     pub cluster: Option<String>,
-    /// The run (approve).
+    /// The ID of the playbook run (approve).
     pub run: Option<String>,
     /// The reason (pause).
     pub reason: Option<String>,
@@ -36,10 +36,10 @@ pub struct OperatorCommandRequest {
     /// The fingerprint of the plan that the operator saw (recover).
     #[serde(rename = "plan")]
     pub plan_fingerprint: Option<String>,
-    /// Do not wait for the playbook's `for` (recover).
+    /// Do not wait until the triggering finding has lasted for the playbook's `for` duration (recover).
     #[serde(rename = "waive_for")]
     pub skip_trigger_wait: bool,
-    /// Ignore the limits' windows (recover).
+    /// Ignore the rate limits (recover).
     #[serde(rename = "pass_limits")]
     pub ignore_limits: bool,
     /// Only show what would be done (recover).

@@ -115,9 +115,9 @@ impl CommandResponse {
             CommandReply::Done(text) => without_plans(CommandOutcome::Done, text),
             CommandReply::NothingToDo(text) => without_plans(CommandOutcome::NothingToDo, text),
             CommandReply::Refused(text) => without_plans(CommandOutcome::Refused, text),
-            CommandReply::RunStarted { run_id: run } => CommandResponse {
-                started_run_id: Some(run.clone()),
-                ..without_plans(CommandOutcome::RunStarted, &format!("run {run} is in progress"))
+            CommandReply::RunStarted { run_id } => CommandResponse {
+                started_run_id: Some(run_id.clone()),
+                ..without_plans(CommandOutcome::RunStarted, &format!("run {run_id} is in progress"))
             },
             CommandReply::Preview(preview) => with_plans(CommandOutcome::Preview, "", preview),
             CommandReply::Blocked(preview) => {
@@ -139,27 +139,27 @@ fn plan_to_json(plan: &RecoveryPlan, now: MonotonicTime) -> OnDemandPlanJson {
     let RecoveryPlan {
         playbook,
         node,
-        trigger_finding: trigger,
+        trigger_finding,
         steps,
-        action_class: class,
-        playbook_test_evidence: proof,
+        action_class,
+        playbook_test_evidence,
         check_results,
-        remaining_runs_text: limits,
-        verification_text: verify,
+        remaining_runs_text,
+        verification_text,
         fingerprint,
     } = plan;
     OnDemandPlanJson {
         playbook: playbook.clone(),
         node: node.clone(),
-        trigger_finding: trigger.as_ref().map(FindingKeyJson::from),
+        trigger_finding: trigger_finding.as_ref().map(FindingKeyJson::from),
         steps: steps.clone(),
-        action_class: class.to_string(),
+        action_class: action_class.to_string(),
         is_runnable: plan.has_no_blockers(),
-        is_only_tested_in_simulation: !proof.is_tested_or_harmless(),
+        is_only_tested_in_simulation: !playbook_test_evidence.is_tested_or_harmless(),
         passed_checks: check_results.passed_checks.iter().map(super::passed_check_to_json).collect(),
         blockers: check_results.blockers.iter().map(|blocker| super::blocker_to_json(blocker, now)).collect(),
-        remaining_runs_text: limits.clone(),
-        verification_text: verify.clone(),
+        remaining_runs_text: remaining_runs_text.clone(),
+        verification_text: verification_text.clone(),
         fingerprint: fingerprint.clone(),
     }
 }

@@ -121,7 +121,7 @@ impl ClusterHeadline {
     /// Returns the parts of the [displayed sentence](Self::level_title_and_sentence), if they are known.
     pub fn displayed_parts(&self) -> Option<&SentenceParts> {
         let is_confirming = self.health_level == HealthLevel::Healthy && self.unconfirmed_fault.is_some();
-        self.sentence_parts.as_ref().filter(|_| !is_confirming)
+        if is_confirming { None } else { self.sentence_parts.as_ref() }
     }
 
     /// Replaces the description of the state.
@@ -130,7 +130,7 @@ impl ClusterHeadline {
         self.sentence_parts = Some(parts);
     }
 
-    /// Returns the labelled owner and runbook, unless the cluster is healthy.
+    /// Returns the labeled owner and runbook, unless the cluster is healthy.
     pub fn owner_and_runbook(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let mut contacts = Vec::new();
         if self.health_level != HealthLevel::Healthy {
@@ -171,41 +171,49 @@ pub fn build_headline(context: ClusterWithOperatingMode<'_>, status: Option<&Clu
             runbook: context.cluster.runbook.clone(),
         };
     };
-    let state = HealthLevel::from_status(status);
+    let health_level = HealthLevel::from_status(status);
     let root = root_cause(status);
     let other_problems = match root {
         Some(root) => independent_problems(status, root),
         None => Vec::new(),
     };
-    let (cause, confidence) = describe_cause(status).unzip();
-    let began = problem_start_ms(state, status);
+    let (cause_parts, confidence) = describe_cause(status).unzip();
+    let problem_started_ms = problem_start_ms(health_level, status);
     // The state dates from the end of the last outage. Changes made after the problem began are not suspects.
-    let ended =
-        if state == HealthLevel::Outage { None } else { status.latest_outage.and_then(|outage| outage.ended_at) };
-    let description = describe_state(context, state, status);
-    let (activity, activity_sentences) = describe_defib_activity(context, status);
+    let outage_ended_at = if health_level == HealthLevel::Outage {
+        None
+    } else {
+        status.latest_outage.and_then(|outage| outage.ended_at)
+    };
+    let description = describe_state(context, health_level, status);
+    let (current_activity_text, activity_sentences) = describe_defib_activity(context, status);
     ClusterHeadline {
-        health_level: state,
+        health_level,
         state_description: description.sentences().join(" "),
         sentence_parts: Some(description),
-        impact: describe_impact(state, status),
-        since_ms: began.map(|began| began.max(ended.map_or(began, |ended| ended.0))),
+        impact: describe_impact(health_level, status),
+        since_ms: problem_started_ms
+            .map(|started_ms| outage_ended_at.map_or(started_ms, |ended_at| started_ms.max(ended_at.0))),
         recent_outage: status.latest_outage.map(|outage| OutagePeriodJson {
             began_at_ms: outage.started_at.0,
             ended_at_ms: outage.ended_at.map(|at| at.0),
         }),
-        unconfirmed_fault: if state == HealthLevel::Healthy { pending_fault(status) } else { None },
-        cause_description: cause.as_ref().map(cause_text),
-        cause_parts: cause,
+        unconfirmed_fault: if health_level == HealthLevel::Healthy { describe_unconfirmed_fault(status) } else { None },
+        cause_description: cause_parts.as_ref().map(cause_text),
+        cause_parts,
         cause_confidence: confidence.map(|confidence| confidence.name().to_owned()),
-        recent_changes: crate::changes_before_fault::summarize_changes(status, root, began),
-        current_activity_text: activity,
+        recent_changes: crate::changes_before_fault::summarize_changes(status, root, problem_started_ms),
+        current_activity_text,
         activity_sentences,
-        next_steps: build_next_steps(context, (state, status), root, &other_problems)
+        next_steps: build_next_steps(context, health_level, status, root, &other_problems)
             .iter()
             .map(|step| context.add_cluster_flag_to_commands(step))
             .collect(),
-        other_problems: other_problems.iter().map(|keys| finding_title(keys)).chain(worker_fault(status)).collect(),
+        other_problems: other_problems
+            .iter()
+            .map(|keys| finding_title(keys))
+            .chain(describe_worker_fault(status))
+            .collect(),
         owner_contact: context.cluster.owner_contact.clone(),
         runbook: context.cluster.runbook.clone(),
     }
@@ -222,7 +230,7 @@ pub(super) fn finding_title(keys: &[&FindingKey]) -> String {
 }
 
 /// Describes the pending fault of the lowest component, on all nodes that have it.
-fn pending_fault(status: &ClusterStatus) -> Option<String> {
+fn describe_unconfirmed_fault(status: &ClusterStatus) -> Option<String> {
     let first = status
         .pending_findings
         .iter()
@@ -259,8 +267,8 @@ fn risk_findings_by_priority(status: &ClusterStatus) -> Vec<&Finding> {
     risks
 }
 
-/// A known fault of workers beside an incident. It explains why pods are affected, and its steps can wait.
-fn worker_fault(status: &ClusterStatus) -> Option<String> {
+/// Describes a worker fault during an incident. It explains why pods are affected, but adds no next steps.
+fn describe_worker_fault(status: &ClusterStatus) -> Option<String> {
     status.root_cause()?;
     let first = *risk_findings_by_priority(status).first()?;
     let rule = diagnosis::find_rule(first.key.rule_name)?;
@@ -297,11 +305,11 @@ fn independent_problems<'a>(status: &'a ClusterStatus, root: &FindingKey) -> Vec
 }
 
 /// Returns whether the finding is the root cause's rule on any node, or is explained by it.
-fn is_explained_by(status: &ClusterStatus, key: &FindingKey, root: &str) -> bool {
+fn is_explained_by(status: &ClusterStatus, key: &FindingKey, root_rule_name: &str) -> bool {
     let mut queue = vec![key];
     let mut index = 0;
     while let Some(key) = queue.get(index).copied() {
-        if key.rule_name == root {
+        if key.rule_name == root_rule_name {
             return true;
         }
         let causes =
@@ -315,10 +323,10 @@ fn is_explained_by(status: &ClusterStatus, key: &FindingKey, root: &str) -> bool
 
 /// Returns when the problem began, in Unix milliseconds: the start of the outage, else the first failure in any
 /// incident, else the first risk. `None` if the cluster is healthy.
-fn problem_start_ms(state: HealthLevel, status: &ClusterStatus) -> Option<i64> {
+fn problem_start_ms(health_level: HealthLevel, status: &ClusterStatus) -> Option<i64> {
     let find_finding = |key: &FindingKey| status.findings.iter().find(|finding| finding.key == *key);
     let earliest = |findings: &mut dyn Iterator<Item = &Finding>| findings.map(|finding| finding.started_at.0).min();
-    if state == HealthLevel::Outage {
+    if health_level == HealthLevel::Outage {
         // A status that was rebuilt from an older journal has only its findings.
         return status
             .latest_outage
@@ -326,19 +334,20 @@ fn problem_start_ms(state: HealthLevel, status: &ClusterStatus) -> Option<i64> {
             .or(status.outage_observed_since())
             .map(|began| began.0);
     }
-    // What is new after an action is an incident of its own, but the cluster has been unhealthy for longer.
+    // Findings that appear after an action form a separate incident, but the cluster has been unhealthy for longer.
     let incident_start = |incident: &Incident| {
-        let opened = status
+        let opened_at_ms = status
             .evaluated_at
             .wall
             .earlier_by(status.evaluated_at.monotonic.duration_since(incident.last_opened_at))
             .0;
         let is_failure = |finding: &&Finding| finding.severity.is_failure();
         earliest(&mut incident.open_findings.iter().filter_map(find_finding).filter(is_failure))
-            .map(|since| since.min(opened))
+            .map(|since| since.min(opened_at_ms))
     };
-    let risk = || earliest(&mut status.findings.iter().filter(|finding| finding.severity == Severity::Risk));
-    status.open_incidents.iter().filter_map(incident_start).min().or_else(risk)
+    let first_risk_start =
+        || earliest(&mut status.findings.iter().filter(|finding| finding.severity == Severity::Risk));
+    status.open_incidents.iter().filter_map(incident_start).min().or_else(first_risk_start)
 }
 
 #[cfg(test)]

@@ -57,7 +57,7 @@ impl HealthLevel {
         }
     }
 
-    /// The rank in a list that begins with the worst. An outage that cannot be excluded ranks above a degraded cluster.
+    /// Returns a sort key; higher is more urgent. An outage that cannot be excluded ranks above a degraded cluster.
     pub fn urgency_rank(self) -> u8 {
         match self {
             HealthLevel::Healthy => 0,
@@ -73,7 +73,7 @@ impl HealthLevel {
         HealthLevel::ALL.into_iter().find(|level| level.name() == name)
     }
 
-    /// Returns the level's symbol. Colour alone must not convey a level.
+    /// Returns the level's symbol. Color alone must not convey a level.
     pub fn symbol(self) -> &'static str {
         match self {
             HealthLevel::Healthy => "✓",
@@ -180,7 +180,7 @@ mod tests {
             rule_name: rule,
             subject: if node.is_empty() { FindingSubject::Cluster } else { FindingSubject::Node(node.to_owned()) },
         };
-        let severity_of = |rule| diagnosis::find_rule(rule).expect("a rule").severity;
+        let severity_of = |rule| diagnosis::find_rule(rule).expect("the rule should exist").severity;
         let finding = |&(rule, node): &(&'static str, &str)| Finding {
             key: key(rule, node),
             layer: StackLayer::Etcd,
@@ -230,7 +230,7 @@ mod tests {
         let mut status = status_with(&[("etcd-quorum-lost", ""), ("apiserver-down", "cp1")], &[]);
         assert_eq!(HealthLevel::from_status(&status), HealthLevel::Outage);
         let cut_off = ClusterStatus { is_own_network_down: true, ..status.clone() };
-        assert_eq!(HealthLevel::from_status(&cut_off), HealthLevel::Unknown, "it fails on our side");
+        assert_eq!(HealthLevel::from_status(&cut_off), HealthLevel::Unknown, "defib's own network is down");
         status.currently_clear_flapping_findings.insert(status.findings[0].key.clone());
         assert_eq!(HealthLevel::from_status(&status), HealthLevel::Degraded);
     }
@@ -239,7 +239,7 @@ mod tests {
     fn level_names_round_trip() {
         for level in HealthLevel::ALL {
             assert_eq!(HealthLevel::from_name(level.name()), Some(level));
-            assert_eq!(serde_json::to_value(level).expect("a word"), level.name());
+            assert_eq!(serde_json::to_value(level).expect("the level should serialize"), level.name());
         }
         assert_eq!(HealthLevel::from_name("fine"), None);
     }

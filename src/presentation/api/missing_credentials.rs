@@ -49,7 +49,11 @@ pub fn describe_missing_access(is_missing: impl Fn(&str) -> bool) -> Option<&'st
 
 /// The credentials that are not configured, the most useful first.
 pub fn missing_credentials(is_configured: impl Fn(ProbeConfigPrerequisite) -> bool) -> Vec<MissingCredential> {
-    OPTIONAL_CREDENTIALS.into_iter().filter(|(needs, _)| !is_configured(*needs)).map(|(_, missing)| missing).collect()
+    OPTIONAL_CREDENTIALS
+        .into_iter()
+        .filter(|(prerequisite, _)| !is_configured(*prerequisite))
+        .map(|(_, missing)| missing)
+        .collect()
 }
 
 #[cfg(test)]

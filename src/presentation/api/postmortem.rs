@@ -14,7 +14,7 @@ pub struct IncidentReport {
     /// The incident happened in a simulated cluster.
     #[serde(rename = "model")]
     pub simulated: bool,
-    /// The cluster.
+    /// The cluster's name.
     pub cluster: String,
     /// The incident's id.
     pub incident: String,
@@ -24,13 +24,13 @@ pub struct IncidentReport {
     /// Unix milliseconds.
     #[serde(rename = "began_ms")]
     pub began_at_ms: i64,
-    /// Unix milliseconds; null: the incident was still open at the end of the journal.
+    /// Unix milliseconds; `None` if the incident was still open at the end of the journal.
     #[serde(rename = "ended_ms")]
     pub ended_at_ms: Option<i64>,
     /// The total time of outage.
     #[serde(rename = "outage_ms")]
     pub outage_duration_ms: u64,
-    /// The finding that no other finding explains; null: the journal no longer has it.
+    /// The finding that no other finding explains; `None` if the journal no longer has it.
     #[serde(rename = "root")]
     pub root_cause: Option<FindingKeyJson>,
     /// The incident in a few sentences.
@@ -38,9 +38,9 @@ pub struct IncidentReport {
     /// The summary in parts, for the web page.
     #[serde(skip)]
     pub key_facts: IncidentKeyFacts,
-    /// What people could not do, and for how long.
+    /// What users could not do, and for how long.
     pub impact: Vec<ReportStatement>,
-    /// The root with its evidence.
+    /// The root cause with its evidence.
     #[serde(rename = "cause")]
     pub cause_statements: Vec<ReportStatement>,
     /// The causal tree: the most severe finding is first, and its causes are nested under it.
@@ -65,7 +65,7 @@ pub struct IncidentReport {
     /// The playbooks that a safety check or a pause blocked.
     #[serde(rename = "not_done")]
     pub blocked_playbooks: Vec<ReportStatement>,
-    /// What people still need to do.
+    /// What operators still need to do.
     #[serde(rename = "to_do")]
     pub follow_ups: Vec<ReportStatement>,
     /// What the journal does not contain, or no longer contains.
@@ -100,7 +100,7 @@ pub struct ReportStatement {
     pub indent_level: usize,
     /// The sentence.
     pub text: String,
-    /// The numbers of the journal's rows that prove it: at least one. Of many rows, only the first and the last.
+    /// The numbers of the journal's rows that support the statement. A long list is reduced to its first and last rows.
     #[serde(rename = "rows")]
     pub cited_journal_row_numbers: Vec<i64>,
 }

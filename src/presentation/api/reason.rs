@@ -207,8 +207,8 @@ impl UnblockConditionJson {
     /// Converts an `UnblockCondition`. Times are relative to `now`.
     pub(super) fn from_condition(condition: &UnblockCondition, now: MonotonicTime) -> UnblockConditionJson {
         match condition {
-            UnblockCondition::AtTime(tick) => {
-                UnblockConditionJson::TimePasses { remaining_ms: to_ms(tick.duration_since(now)) }
+            UnblockCondition::AtTime(unblocks_at) => {
+                UnblockConditionJson::TimePasses { remaining_ms: to_ms(unblocks_at.duration_since(now)) }
             }
             UnblockCondition::WhenFindingResolves(finding) => {
                 UnblockConditionJson::FindingClears { finding: (*finding).to_owned() }
@@ -275,13 +275,13 @@ mod tests {
         );
         let reason = json!({ "kind": "failed", "probe": "vip", "failure": "refused", "text": "connection refused" });
         assert_eq!(message_values_to_json(&message), json!({ "node": "cp1", "left_ms": 2_000, "why": reason }));
-        let until = json!(UnblockConditionJson::from_condition(
+        let wait_condition = json!(UnblockConditionJson::from_condition(
             &UnblockCondition::AtTime(MonotonicTime(1_500)),
             MonotonicTime(500)
         ));
-        assert_eq!(until, json!({ "kind": "time", "in_ms": 1_000 }));
-        let later: UnblockConditionJson =
+        assert_eq!(wait_condition, json!({ "kind": "time", "in_ms": 1_000 }));
+        let from_newer_version: UnblockConditionJson =
             serde_json::from_value(json!({ "kind": "moon-is-full", "in_ms": 5 })).unwrap();
-        assert_eq!(later, UnblockConditionJson::Other);
+        assert_eq!(from_newer_version, UnblockConditionJson::Other);
     }
 }

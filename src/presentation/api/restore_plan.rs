@@ -41,7 +41,7 @@ pub struct EtcdDataCopyJson {
     pub last_raft_index: Option<u64>,
     /// When it reported the index; Unix milliseconds.
     #[serde(rename = "heard_ms")]
-    pub reported_ms: Option<i64>,
+    pub index_reported_at_ms: Option<i64>,
     /// Where the copy is available: `member` (etcd responds), `machine` (the file can be copied), or `nowhere`.
     pub source: String,
 }
@@ -65,21 +65,21 @@ pub(crate) fn build_restore_plan(
     let to_json = |copy: &etcd_restore_plan::EtcdDataCopy| EtcdDataCopyJson {
         node: copy.node.clone(),
         last_raft_index: copy.last_raft_index.map(|(index, _)| index),
-        reported_ms: copy.last_raft_index.map(|(_, at)| at.0),
+        index_reported_at_ms: copy.last_raft_index.map(|(_, at)| at.0),
         source: copy.readable_from.name().to_owned(),
     };
-    let best =
+    let source_copy =
         plan.source_node.as_ref().ok().and_then(|source| plan.data_copies.iter().find(|copy| copy.node == *source));
     RestorePlanJson {
         step_before_restore: describe_first_step(plan),
         copies: plan.data_copies.iter().map(to_json).collect(),
-        source_node: best.map(|best| best.node.clone()),
+        source_node: source_copy.map(|source_copy| source_copy.node.clone()),
         refusal: plan.source_node.as_ref().err().cloned(),
-        commands: match best {
-            Some(best) if environment.etcd_platform() == Platform::Talos => {
-                talos_commands(best, &plan.data_copies, addresses)
+        commands: match source_copy {
+            Some(source_copy) if environment.etcd_platform() == Platform::Talos => {
+                talos_commands(source_copy, &plan.data_copies, addresses)
             }
-            Some(best) => manual_commands(best, environment),
+            Some(source_copy) => manual_commands(source_copy, environment),
             None => Vec::new(),
         },
     }
@@ -98,12 +98,12 @@ fn describe_first_step(plan: &etcd_restore_plan::EtcdRestorePlan) -> String {
 }
 
 fn talos_commands(
-    best: &etcd_restore_plan::EtcdDataCopy,
+    source_copy: &etcd_restore_plan::EtcdDataCopy,
     copies: &[etcd_restore_plan::EtcdDataCopy],
     addresses: &BTreeMap<&str, &str>,
 ) -> Vec<RestoreCommand> {
     let address = |node: &str| addresses.get(node).copied().unwrap_or(node).to_owned();
-    let source_address = address(&best.node);
+    let source_address = address(&source_copy.node);
     let all_addresses: Vec<String> = copies.iter().map(|copy| address(&copy.node)).collect();
     let new_command = |purpose: String, command: String| RestoreCommand { purpose, command };
     let backup_command = |copy: &etcd_restore_plan::EtcdDataCopy| {
@@ -123,7 +123,7 @@ fn talos_commands(
     };
     // A database that was copied as a file has no hash to check.
     let hash_check_flag =
-        if best.readable_from == EtcdCopySource::MemberSnapshot { "" } else { " --recover-skip-hash-check" };
+        if source_copy.readable_from == EtcdCopySource::MemberSnapshot { "" } else { " --recover-skip-hash-check" };
     let mut commands: Vec<RestoreCommand> = copies.iter().filter_map(backup_command).collect();
     let node_list = all_addresses.join(",");
     commands.push(new_command(
@@ -144,16 +144,19 @@ fn talos_commands(
     ));
     let recover = format!(
         "talosctl -n {source_address} -e {source_address} bootstrap --recover-from=./etcd-{}.db{hash_check_flag}",
-        best.node
+        source_copy.node
     );
     commands.push(new_command("Restore on this node only; the other nodes rejoin automatically".to_owned(), recover));
     commands
 }
 
 /// Returns the commands for clusters without Talos. They begin with a backup.
-fn manual_commands(best: &etcd_restore_plan::EtcdDataCopy, environment: ClusterEnvironment) -> Vec<RestoreCommand> {
-    let node = &best.node;
-    let responds = best.readable_from == EtcdCopySource::MemberSnapshot;
+fn manual_commands(
+    source_copy: &etcd_restore_plan::EtcdDataCopy,
+    environment: ClusterEnvironment,
+) -> Vec<RestoreCommand> {
+    let node = &source_copy.node;
+    let responds = source_copy.readable_from == EtcdCopySource::MemberSnapshot;
     let snapshot =
         |purpose: String| RestoreCommand { purpose, command: format!("defib snapshot --node {node} ./etcd-{node}.db") };
     match environment.etcd_platform() {
@@ -205,8 +208,10 @@ impl RestorePlanJson {
                 "machine" => "etcd is not responding, but the node is reachable",
                 _ => "neither etcd nor the node responds",
             };
-            let last_report = match (copy.last_raft_index, copy.reported_ms) {
-                (Some(index), Some(reported_ms)) => format!("raft index {index} at {}", format_time(reported_ms)),
+            let last_report = match (copy.last_raft_index, copy.index_reported_at_ms) {
+                (Some(index), Some(index_reported_at_ms)) => {
+                    format!("raft index {index} at {}", format_time(index_reported_at_ms))
+                }
                 _ => "raft index unknown".to_owned(),
             };
             lines.push(format!("    {}: {last_report}; {source}", copy.node));
@@ -255,7 +260,7 @@ mod tests {
         let addresses = BTreeMap::from([("cp1", "192.0.2.11"), ("cp2", "192.0.2.12"), ("cp3", "192.0.2.13")]);
         let from_member =
             build_restore_plan(&engine_plan(Ok("cp1"), EtcdCopySource::MemberSnapshot), &addresses, TALOS);
-        let step: Vec<_> = from_member.commands.iter().map(|step| step.command.as_str()).collect();
+        let commands: Vec<_> = from_member.commands.iter().map(|step| step.command.as_str()).collect();
         let erase = |node: u8| {
             format!(
                 "talosctl -n 192.0.2.{node} -e 192.0.2.{node} reset --graceful=false --reboot \
@@ -272,7 +277,7 @@ mod tests {
             "talosctl -n 192.0.2.11,192.0.2.12,192.0.2.13 service etcd".to_owned(),
             "talosctl -n 192.0.2.11 -e 192.0.2.11 bootstrap --recover-from=./etcd-cp1.db".to_owned(),
         ];
-        assert_eq!(step, expected);
+        assert_eq!(commands, expected);
         assert!(
             from_member.step_before_restore.starts_with("Bring back cp2 or cp3 (one is enough)."),
             "{}",

@@ -167,7 +167,7 @@ impl ClusterStateJson {
         unknown && !self.open_findings.iter().any(OpenFindingJson::is_degraded_or_worse)
     }
 
-    /// Sets `verdict`.
+    /// Derives `legacy_health_level` from the findings.
     pub(crate) fn with_legacy_verdict(self) -> ClusterStateJson {
         let known =
             if self.open_findings.iter().any(OpenFindingJson::is_degraded_or_worse) { "outage" } else { "healthy" };
@@ -435,17 +435,18 @@ pub fn build_cluster_state(state_context: ClusterStateContext, status: Option<&C
         headline.set_description(SentenceParts::of_statement("defib's main loop is stalled, so this data is stale"));
         headline.impact = Some(super::UNKNOWN_IMPACT_TEXT.to_owned());
     }
-    let findings = findings_to_json(context, status);
+    let open_findings = findings_to_json(context, status);
     let names = state_context.cluster.nodes.iter().map(String::as_str);
     let addresses = names.zip(state_context.cluster.node_addresses.iter().map(String::as_str)).collect();
     let environment = state_context.cluster.environment_at(status);
-    let restore_plan = status.etcd_restore_plan.as_ref().map(|plan| build_restore_plan(plan, &addresses, environment));
-    let proposal = proposal_to_json(context, status);
-    let harm = harmful_repair_to_json(&state_context.cluster.name, status);
-    let route = ApiRouteJson::from_route(context, &status.api_route);
+    let etcd_restore_plan =
+        status.etcd_restore_plan.as_ref().map(|plan| build_restore_plan(plan, &addresses, environment));
+    let proposed_run = proposal_to_json(context, status);
+    let harmful_repair = repair_regression_to_json(&state_context.cluster.name, status);
+    let api_route = ApiRouteJson::from_route(context, &status.api_route);
     let vip = state_context.cluster.control_plane_endpoint(status);
     let has_journal = state_context.no_journal_reason.is_none();
-    let limits = if has_journal { limits_to_json(status, state_context.now) } else { Vec::new() };
+    let run_limits = if has_journal { limits_to_json(status, state_context.now) } else { Vec::new() };
     ClusterStateJson {
         version: API_VERSION,
         daemon_instance_id: state_context.process_id,
@@ -459,26 +460,26 @@ pub fn build_cluster_state(state_context: ClusterStateContext, status: Option<&C
         evaluation_age_ms: state_context.evaluation_age_ms,
         mode: state_context.mode.to_string(),
         allowed_playbooks: state_context.cluster.allowed_playbooks,
-        run_limits: limits,
+        run_limits,
         no_journal_reason: state_context.no_journal_reason,
         observe_only_reason: status.unreadable_credentials.as_ref().map(ToString::to_string),
         is_defib_isolated: status.is_own_network_down,
         root_cause: status.root_cause().map(FindingKeyJson::from),
         incidents: status.open_incidents.iter().map(incident_to_json).collect(),
-        open_findings: findings,
+        open_findings,
         node_metrics: super::node_metrics::metrics_by_node(status),
         workers: status.workers.as_ref().and_then(super::WorkersJson::from_worker_pool),
         unknown_findings: status.findings_with_unknown_state.iter().map(super::unknown_finding_to_json).collect(),
         playbook_evaluations: super::blockers::plans_by_readiness(status, state_context.now),
         active_run: run_to_json(status),
-        proposed_run: proposal,
-        etcd_restore_plan: restore_plan,
-        harmful_repair: harm,
+        proposed_run,
+        etcd_restore_plan,
+        harmful_repair,
         outage_ack: None,
         pauses: status.active_pauses.iter().map(pause_to_json).collect(),
         vip,
         vip_holder: status.vip_holder.clone(),
-        api_route: route,
+        api_route,
         journal_writable: evaluated && status.is_journal_available,
         source: ClusterStateSource::Daemon,
     }
@@ -533,14 +534,14 @@ fn proposal_to_json(context: ClusterWithOperatingMode<'_>, status: &ClusterStatu
     })
 }
 
-fn harmful_repair_to_json(cluster: &str, status: &ClusterStatus) -> Option<HarmfulRepairJson> {
-    let harm = status.unacknowledged_repair_regression.as_ref()?;
+fn repair_regression_to_json(cluster: &str, status: &ClusterStatus) -> Option<HarmfulRepairJson> {
+    let regression = status.unacknowledged_repair_regression.as_ref()?;
     Some(HarmfulRepairJson {
-        run: harm.run_id.clone(),
-        playbook: harm.playbook.clone(),
-        node: harm.node.clone(),
-        text: harm.kind.to_string(),
-        ack_command: harm.ack_command(cluster),
+        run: regression.run_id.clone(),
+        playbook: regression.playbook.clone(),
+        node: regression.node.clone(),
+        text: regression.kind.to_string(),
+        ack_command: regression.ack_command(cluster),
     })
 }
 

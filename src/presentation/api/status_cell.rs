@@ -65,7 +65,7 @@ impl ClusterStateJson {
         layers
     }
 
-    /// The state of a layer on a node, or for `cluster`.
+    /// Returns the state of a layer. `scope` is a node name, or `cluster` for the whole cluster.
     pub fn status_cell(&self, layer: StackLayer, scope: &str) -> StatusCell {
         if !self.topology.has_layer(layer, scope) {
             return StatusCell::new(HealthLevel::Healthy, NOT_APPLICABLE, "does not run on this node");
@@ -145,14 +145,16 @@ impl ClusterStateJson {
         let leaderless = self.open_findings.iter().find(|finding| {
             NO_LEADER_FINDINGS.contains(&&*finding.key.finding) && !finding.is_flapping_and_currently_clear
         });
-        match (layer, leaderless, self.node_metrics.get(scope).and_then(|metrics| metrics.vm_id)) {
-            (StackLayer::Etcd, Some(finding), _) => {
-                StatusCell::new(HealthLevel::Outage, "no leader", &finding.evidence)
-            }
-            _ if matches!(self.source, ClusterStateSource::Journal(_)) => {
-                StatusCell::new(HealthLevel::Unknown, "unknown", "not recorded in the journal")
-            }
-            (StackLayer::Host, _, Some(vm)) => self.healthy_cell(layer, scope, &format!("VM {vm}")),
+        if layer == StackLayer::Etcd
+            && let Some(finding) = leaderless
+        {
+            return StatusCell::new(HealthLevel::Outage, "no leader", &finding.evidence);
+        }
+        if matches!(self.source, ClusterStateSource::Journal(_)) {
+            return StatusCell::new(HealthLevel::Unknown, "unknown", "not recorded in the journal");
+        }
+        match self.node_metrics.get(scope).and_then(|metrics| metrics.vm_id) {
+            Some(vm_id) if layer == StackLayer::Host => self.healthy_cell(layer, scope, &format!("VM {vm_id}")),
             _ => self.healthy_cell(layer, scope, "ok"),
         }
     }

@@ -4,7 +4,7 @@ use defib_engine::diagnosis::{ClusterEnvironment, TemplateVars};
 use defib_engine::interface::settings::{ControlPlaneTopology, OperatingMode};
 use defib_engine::interface::status::ClusterStatus;
 
-/// The facts about a watched cluster that come from its configuration.
+/// The facts about a monitored cluster that come from its configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MonitoredClusterInfo {
     /// The cluster's name.
@@ -23,9 +23,9 @@ pub struct MonitoredClusterInfo {
     pub topology: ControlPlaneTopology,
     /// The playbooks that may run in mode act.
     pub allowed_playbooks: Vec<String>,
-    /// Whether other clusters are watched too, so that some commands must name this one.
+    /// Whether other clusters are monitored too, so that some commands must name this one.
     pub has_other_clusters: bool,
-    /// Whom to call.
+    /// The contact to call during an outage.
     pub owner_contact: Option<String>,
     /// The location of the cluster's runbook.
     pub runbook: Option<String>,

@@ -35,7 +35,7 @@ impl ClusterTopologyJson {
         }
     }
 
-    /// Whether defib monitors etcd. Older daemons publish no topology, and always do.
+    /// Whether defib monitors etcd. Older daemons publish no topology, and always monitor etcd.
     pub fn has_etcd(&self) -> bool {
         Datastore::from_keyword(&self.datastore).unwrap_or_default() == Datastore::Etcd
     }

@@ -26,7 +26,7 @@ pub struct WorkersJson {
 }
 
 impl WorkersJson {
-    /// Returns `None` if there are no workers, or defib may not see them.
+    /// Returns `None` if there are no workers, or defib is not allowed to list them.
     pub(super) fn from_worker_pool(workers: &observation::WorkerPool) -> Option<WorkersJson> {
         let total = workers.total_count?;
         if total == 0 {
@@ -51,11 +51,15 @@ impl WorkersJson {
             Some(first) if names.len() > MAX_LISTED_NAMES => format!("{} and more", first.join(", ")),
             _ => names.join(", "),
         };
-        let (lost, recovered) = (&self.lost_workers, &self.recovered_workers);
-        let summary = match self.total.saturating_sub(self.reporting_count) {
-            _ if lost.is_empty() => format!("{} of {} reporting", self.reporting_count, self.total),
-            _ if lost.len() <= MAX_LISTED_NAMES => format!("no heartbeat from {}", list(lost)),
-            count => format!("no heartbeat from {count} of {}: {}", self.total, list(lost)),
+        let lost = &self.lost_workers;
+        let recovered = &self.recovered_workers;
+        let summary = if lost.is_empty() {
+            format!("{} of {} reporting", self.reporting_count, self.total)
+        } else if lost.len() <= MAX_LISTED_NAMES {
+            format!("no heartbeat from {}", list(lost))
+        } else {
+            let lost_count = self.total.saturating_sub(self.reporting_count);
+            format!("no heartbeat from {lost_count} of {}: {}", self.total, list(lost))
         };
         if recovered.is_empty() { summary } else { format!("{summary}. Recovered: {}", list(recovered)) }
     }

@@ -41,8 +41,8 @@ pub(crate) struct RaisedFinding {
 }
 
 impl ClusterHistory {
-    /// Builds an engine status from the open findings alone. `has_network_checks`: network check addresses are
-    /// configured, so defib can distinguish faults of its own network from those of the cluster.
+    /// Builds an engine status from the open findings alone. If `has_network_checks` is set, defib can distinguish
+    /// faults of its own network from those of the cluster.
     pub(crate) fn status_from_findings(
         &self,
         context: ClusterWithOperatingMode<'_>,
@@ -105,7 +105,7 @@ impl ClusterHistory {
             status.currently_clear_flapping_findings = recorded
                 .absent_flapping_findings
                 .iter()
-                .filter_map(|named| restore::parse_finding_key(&named.finding, &named.scope))
+                .filter_map(|finding_ref| restore::parse_finding_key(&finding_ref.finding, &finding_ref.scope))
                 .collect();
             status.vip_holder.clone_from(&recorded.vip_holder);
             status.api_route.ready_apiserver_nodes.clone_from(&recorded.ready_apiservers);
@@ -131,7 +131,9 @@ impl ClusterHistory {
 
     fn open_incidents(&self) -> Vec<Incident> {
         let mut rows = Vec::from_iter(self.open_incidents.values());
-        rows.sort_by_key(|(_, record)| self.incident_rows.get(&*record.incident)?.first().map(|(stamp, _)| stamp.seq));
+        rows.sort_by_key(|(_, record)| {
+            self.incident_rows.get(&*record.incident)?.first().map(|(position, _)| position.seq)
+        });
         let to_incident = |(_, record): &super::WithSeqAndTime<super::IncidentRecordBody>| {
             Some(Incident {
                 id: record.incident.clone(),
@@ -139,7 +141,7 @@ impl ClusterHistory {
                 open_findings: record
                     .open_findings
                     .iter()
-                    .filter_map(|named| restore::parse_finding_key(&named.finding, &named.scope))
+                    .filter_map(|finding_ref| restore::parse_finding_key(&finding_ref.finding, &finding_ref.scope))
                     .collect(),
                 state: IncidentState::Open,
                 last_opened_at: MonotonicTime(0),
@@ -151,23 +153,21 @@ impl ClusterHistory {
     }
 
     fn unacknowledged_regression(&self) -> Option<PostRepairRegression> {
-        let ([playbook, node], (_, harm)) = self.unacknowledged_harmful_repairs.first_key_value()?;
-        let loss = match (harm.voters_before, harm.voters_after) {
-            (Some(before), Some(remaining)) => {
-                RegressionKind::EtcdVotersLost { serving_before: before, serving_now: remaining }
-            }
+        let ([playbook, node], (_, regression)) = self.unacknowledged_harmful_repairs.first_key_value()?;
+        let kind = match (regression.voters_before, regression.voters_after) {
+            (Some(serving_before), Some(serving_now)) => RegressionKind::EtcdVotersLost { serving_before, serving_now },
             _ => RegressionKind::ApiAvailabilityLost,
         };
         Some(PostRepairRegression {
-            run_id: harm.run.clone(),
+            run_id: regression.run.clone(),
             playbook: playbook.clone(),
             node: node.clone(),
-            kind: loss,
+            kind,
         })
     }
 
     fn pause_at(&self, at_ms: i64) -> Option<ClusterPause> {
-        let (stamp, command) = self.latest_pause.as_ref()?;
+        let (position, command) = self.latest_pause.as_ref()?;
         if command.pause_until_ms? <= at_ms {
             return None;
         }
@@ -175,7 +175,7 @@ impl ClusterHistory {
             kind: PauseKind::OperatorCommand,
             paused_by: command.operator.clone(),
             reason: command.reason.clone().unwrap_or_default(),
-            started_at: UnixMs(stamp.at_ms),
+            started_at: UnixMs(position.at_ms),
             expires_at: command.pause_until_ms.map(UnixMs),
             min_blocked_action_class: ActionRiskLevel::ReadOnly,
         })
@@ -183,10 +183,10 @@ impl ClusterHistory {
 
     fn recorded_api_route(&self) -> ApiRoute {
         let Some((_, route)) = &self.vip_bypass_route else { return ApiRoute::default() };
-        let direct_since = route.vip_bypassed_since_ms.map(UnixMs);
+        let bypasses_vip_since = route.vip_bypassed_since_ms.map(UnixMs);
         ApiRoute {
             bypasses_vip: true,
-            bypasses_vip_since: direct_since,
+            bypasses_vip_since,
             ready_apiserver_nodes: route.ready_apiservers.clone(),
             nodes_failing_last_probe: Vec::new(),
         }
@@ -221,10 +221,10 @@ pub(crate) fn causal_graph(
     findings: &BTreeMap<FindingKey, RaisedFinding>,
     context: ClusterWithOperatingMode<'_>,
 ) -> FindingGraph {
-    let since = findings
+    let raised_times = findings
         .iter()
         .map(|(key, raised)| (key.clone(), MonotonicTime(u64::try_from(raised.raised_at_ms).unwrap_or(0))));
-    FindingGraph::from_journal(&since.collect(), context.cluster.nodes.len(), &context.cluster.topology)
+    FindingGraph::from_journal(&raised_times.collect(), context.cluster.nodes.len(), &context.cluster.topology)
 }
 
 /// Converts a finding to the engine's type.

@@ -1,9 +1,9 @@
 //! Acknowledgements: an operator acknowledges an outage, and its reminders stop.
 //!
-//! Notifications about an outage carry a *ticket*: a secret that is valid until the outage ends or turns critical. The
-//! ticket comes back through a link (`web::ack`), or through ntfy's acknowledgement topic, which this module reads. The
-//! hub records who acknowledged first. The thread then reports that, and the journal stores it with the notification. A
-//! ticket grants nothing else.
+//! Notifications about an outage carry an *ack token*: a secret that is valid until the outage ends or turns critical.
+//! The token comes back through a link (`web::ack`), or through ntfy's acknowledgement topic, which this module reads.
+//! The hub records who acknowledged first. The next notification reports the acknowledgement, and the journal stores
+//! both. A token grants nothing else.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -24,19 +24,19 @@ use crate::status_hub::StatusHub;
 
 /// The text of the button and of the link.
 pub const ACK_BUTTON_LABEL: &str = "Acknowledge";
-/// The link's path, before the ticket.
+/// The link's path, before the token.
 pub const ACK_PATH_PREFIX: &str = "/seen/";
 const ACK_TOKEN_BYTES: usize = 12;
-/// Maximum number of tickets in a grouped notification. Clusters that fail together share one.
+/// Maximum number of tokens in a grouped notification. Clusters that fail together share one.
 const MAX_ACK_TOKENS: usize = 16;
 const MAX_NAME_CHARS: usize = 32;
-/// How often the listener checks for an open ticket.
+/// How often the listener checks for an open token.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// First delay before resubscribing. ntfy allows one request per 5 s, and notifications count too.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(10);
 const MAX_BACKOFF: Duration = Duration::from_secs(5 * 60);
 
-/// Returns a new ticket, or an empty string if the system RNG fails. Grouped notifications must share one, so `status`
+/// Returns a new token, or an empty string if the system RNG fails. Grouped notifications must share one, so `status`
 /// is the title without the cluster and the root cause.
 pub(super) fn new_ack_token(at_ms: i64, status: &str) -> String {
     static SECRET: OnceLock<Option<Key>> = OnceLock::new();
@@ -46,13 +46,13 @@ pub(super) fn new_ack_token(at_ms: i64, status: &str) -> String {
     super::to_hex(&signature.as_ref()[..ACK_TOKEN_BYTES])
 }
 
-/// Joins the tickets of these notifications into one string, which [`StatusHub::acknowledge_outages`] splits again.
+/// Joins the tokens of these notifications into one string, which [`StatusHub::acknowledge_outages`] splits again.
 pub(super) fn join_ack_tokens(notices: &[NotificationBody]) -> String {
-    let tickets: BTreeSet<&str> = notices.iter().filter_map(pending_ack_token).collect();
-    Vec::from_iter(tickets.into_iter().take(MAX_ACK_TOKENS)).join("-")
+    let tokens: BTreeSet<&str> = notices.iter().filter_map(pending_ack_token).collect();
+    Vec::from_iter(tokens.into_iter().take(MAX_ACK_TOKENS)).join("-")
 }
 
-/// Returns the notification's ticket, if its outage can still be acknowledged.
+/// Returns the notification's token, if its outage can still be acknowledged.
 pub(super) fn pending_ack_token(notice: &NotificationBody) -> Option<&str> {
     let is_open = !notice.is_final_notice() && notice.ack.is_none() && !notice.ack_token.is_empty();
     if is_open { Some(notice.ack_token.as_str()) } else { None }
@@ -91,46 +91,46 @@ pub fn sanitize_operator_name(input: &str) -> Option<String> {
 struct NtfyEvent {
     id: String,
     event: String,
-    /// What the button published: the ticket, and optionally a name.
+    /// What the button published: the token, and optionally a name.
     message: String,
 }
 
 /// Subscribes to a receiver's acknowledgement topic whenever an outage is unacknowledged. Runs until dropped.
 pub(super) async fn listen_for_acks(receiver: NotificationReceiverConfig, hub: Arc<StatusHub>) {
-    let wait_until = async |open: bool| {
-        while hub.has_unacknowledged_outage() != open {
+    let wait_for_pending_ack = async |is_pending: bool| {
+        while hub.has_unacknowledged_outage() != is_pending {
             sleep(POLL_INTERVAL).await;
         }
     };
     // ntfy caches messages for twelve hours, so a button press also counts while defib was not running.
-    let mut since = "all".to_owned();
+    let mut last_message_id = "all".to_owned();
     loop {
-        wait_until(true).await;
+        wait_for_pending_ack(true).await;
         tokio::select! {
-            () = wait_until(false) => {}
-            () = subscribe(&receiver, &hub, &mut since) => {}
+            () = wait_for_pending_ack(false) => {}
+            () = subscribe(&receiver, &hub, &mut last_message_id) => {}
         }
     }
 }
 
-/// Subscribes in a loop, with backoff. `since` is the ID of the newest message.
-async fn subscribe(receiver: &NotificationReceiverConfig, hub: &StatusHub, since: &mut String) {
+/// Subscribes in a loop, with backoff.
+async fn subscribe(receiver: &NotificationReceiverConfig, hub: &StatusHub, last_message_id: &mut String) {
     let mut backoff = INITIAL_BACKOFF;
     loop {
         let start = Instant::now();
-        let query = format!("since={since}");
+        let query = format!("since={last_message_id}");
         let on_line = |line: &[u8]| {
             let line: NtfyEvent = serde_json::from_slice(line).unwrap_or_default();
             if line.event == "message"
                 && line.id.len() <= 64
                 && line.id.bytes().all(|byte| byte.is_ascii_alphanumeric())
             {
-                let (tickets, sender) = line.message.split_once(' ').unwrap_or((&line.message, ""));
+                let (tokens, sender) = line.message.split_once(' ').unwrap_or((&line.message, ""));
                 hub.acknowledge_outages(
-                    tickets,
+                    tokens,
                     &sanitize_operator_name(sender).unwrap_or_else(|| format!("an operator via {}", receiver.name)),
                 );
-                *since = line.id;
+                *last_message_id = line.id;
             }
         };
         let result = stream_topic(receiver, query, on_line).await;

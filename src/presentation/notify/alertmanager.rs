@@ -30,15 +30,16 @@ pub(super) fn base_url(address: &str) -> String {
 }
 
 pub(super) fn build_request(notice: &NotificationBody, now: UnixMs) -> NotificationHttpRequest {
-    // Messages from older journals lack `critical`.
-    let critical = notice.is_critical || notice.is_outage() || notice.event == NotificationEvent::NeedsOperator;
+    // Messages from older journals lack `is_critical`.
+    let is_critical = notice.is_critical || notice.is_outage() || notice.event == NotificationEvent::NeedsOperator;
     let starts_at = UnixMs(notice.outage_started_at_ms.min(now.0));
     let alert = |severity: &str, firing: bool| {
-        let ends_at = match notice.event {
-            _ if !firing => now.earlier_by(RESOLVE_BACKDATE),
-            NotificationEvent::Recovered => now.earlier_by(RESOLVE_BACKDATE),
-            NotificationEvent::Test => now.later_by(RESEND_INTERVAL),
-            _ => now.later_by(ALERT_TTL),
+        let ends_at = if !firing || notice.event == NotificationEvent::Recovered {
+            now.earlier_by(RESOLVE_BACKDATE)
+        } else if notice.event == NotificationEvent::Test {
+            now.later_by(RESEND_INTERVAL)
+        } else {
+            now.later_by(ALERT_TTL)
         };
         json!({
             "labels": {
@@ -52,7 +53,7 @@ pub(super) fn build_request(notice: &NotificationBody, now: UnixMs) -> Notificat
             "endsAt": format_utc_date_time(ends_at.0),
         })
     };
-    let alerts = json!([alert("critical", critical), alert("warning", !critical)]);
+    let alerts = json!([alert("critical", is_critical), alert("warning", !is_critical)]);
     NotificationHttpRequest { path: ALERTS_PATH, ..NotificationHttpRequest::json(&alerts) }
 }
 
@@ -65,10 +66,10 @@ mod tests {
     #[test]
     fn later_notification_keeps_critical_alert_firing() {
         let now = UnixMs(1_800_000_000_000);
-        let firing = |event, critical| {
+        let firing_severities = |event, is_critical| {
             let notice = NotificationBody {
                 event,
-                is_critical: critical,
+                is_critical,
                 health_level: "degraded".to_owned(),
                 ..NotificationBody::default()
             };
@@ -76,9 +77,9 @@ mod tests {
             let firing = alerts.iter().filter(|alert| alert["endsAt"].as_str() > Some(&format_utc_date_time(now.0)));
             firing.map(|alert| alert["labels"]["severity"].clone()).collect::<Vec<_>>()
         };
-        assert_eq!(firing(NotificationEvent::Degraded, false), ["warning"]);
-        assert_eq!(firing(NotificationEvent::NeedsOperator, false), ["critical"]);
-        assert_eq!(firing(NotificationEvent::Reminder, true), ["critical"]);
-        assert_eq!(firing(NotificationEvent::Recovered, true), [""; 0]);
+        assert_eq!(firing_severities(NotificationEvent::Degraded, false), ["warning"]);
+        assert_eq!(firing_severities(NotificationEvent::NeedsOperator, false), ["critical"]);
+        assert_eq!(firing_severities(NotificationEvent::Reminder, true), ["critical"]);
+        assert_eq!(firing_severities(NotificationEvent::Recovered, true), [""; 0]);
     }
 }

@@ -217,7 +217,7 @@ mod tests {
     async fn connect_timeout_exceeds_lan_timeout() {
         let (listener, _queued) = congested_listener().await;
         let mut dialing = std::pin::pin!(dial(vec![listener.local_addr().unwrap()]));
-        assert!(timeout(Duration::from_millis(1_700), &mut dialing).await.is_err(), "it is still trying");
+        assert!(timeout(Duration::from_millis(1_700), &mut dialing).await.is_err(), "dial should still be pending");
         listener.accept().await.unwrap();
         dialing.await.unwrap();
     }

@@ -6,9 +6,9 @@
 //! - ntfy: the stored message as JSON, with its `id` first (`handlePublish` in its `server/server.go`).
 //! - Alertmanager: nothing (`PostAlertsOK` in its API, version 2). Programs that imitate it answer JSON.
 //! - Healthchecks: `OK`, or `Created` for a new check (`hc/api/views.py`). The service healthchecks.io answers
-//!   `OK (not found)` and `OK (rate limited)` for a sign of life that it drops. Other such services have other words.
+//!   `OK (not found)` and `OK (rate limited)` for a ping that it drops. Similar services respond differently.
 //! - Slack: `ok`, or JSON with `"ok": true` from a workflow.
-//! - Discord: the saved message as JSON, with its `id`. A workflow of Teams: nothing.
+//! - Discord: the saved message as JSON, with its `id`. A Teams workflow: nothing.
 //! - Telegram: JSON with `"ok": true`. PagerDuty: JSON with `"status": "success"`.
 //! - A webhook may answer anything, so only a clear refusal counts.
 
@@ -21,7 +21,7 @@ pub enum DeliveryConfirmationError {
     /// The response is an HTML page.
     #[error("the receiver returned an HTML page. Check the URL, and whether it is behind a login")]
     HtmlPage,
-    /// The answer is JSON that reports an error.
+    /// The response is JSON that reports an error.
     #[error("the receiver's response reports an error")]
     ErrorBody,
     /// Healthchecks dropped the heartbeat ping.
@@ -52,31 +52,33 @@ pub(super) fn find_confirmation_error(kind: NotificationReceiverKind, body: &str
     let lowercase = body.to_ascii_lowercase();
     let is_page = lowercase.starts_with('<') && lowercase.contains("html");
     let is_login = is_page && lowercase.replace(['"', '\''], "").contains("type=password");
-    match kind {
-        _ if json.as_ref().is_some_and(reports_error) => Some(DeliveryConfirmationError::ErrorBody),
-        NotificationReceiverKind::Webhook | NotificationReceiverKind::Command if !is_login => None,
-        _ if is_page => Some(DeliveryConfirmationError::HtmlPage),
-        // The body of a slow response may be truncated.
-        NotificationReceiverKind::Ntfy | NotificationReceiverKind::Discord
-            if body.starts_with('{') && body.contains("\"id\"") =>
-        {
-            None
-        }
-        NotificationReceiverKind::Alertmanager if body.is_empty() || json.is_some() => None,
-        NotificationReceiverKind::Slack if body == "ok" => None,
-        NotificationReceiverKind::Teams if body.is_empty() => None,
-        NotificationReceiverKind::Slack | NotificationReceiverKind::Telegram
-            if json.as_ref().is_some_and(|json| json["ok"] == true) =>
-        {
-            None
-        }
-        NotificationReceiverKind::PagerDuty if json.as_ref().is_some_and(|json| json["status"] == "success") => None,
-        NotificationReceiverKind::Heartbeat => {
-            let remark = body.strip_prefix("OK")?.trim_start();
-            if remark.starts_with('(') { Some(DeliveryConfirmationError::PingDropped) } else { None }
-        }
-        _ => Some(DeliveryConfirmationError::UnexpectedBody(kind)),
+    if json.as_ref().is_some_and(reports_error) {
+        return Some(DeliveryConfirmationError::ErrorBody);
     }
+    let may_return_any_body = matches!(kind, NotificationReceiverKind::Webhook | NotificationReceiverKind::Command);
+    if is_login || (is_page && !may_return_any_body) {
+        return Some(DeliveryConfirmationError::HtmlPage);
+    }
+    let is_json_ok = json.as_ref().is_some_and(|json| json["ok"] == true);
+    let is_ping_dropped = body.strip_prefix("OK").is_some_and(|remark| remark.trim_start().starts_with('('));
+    if kind == NotificationReceiverKind::Heartbeat && is_ping_dropped {
+        return Some(DeliveryConfirmationError::PingDropped);
+    }
+    let is_confirmed = match kind {
+        NotificationReceiverKind::Webhook | NotificationReceiverKind::Command | NotificationReceiverKind::Heartbeat => {
+            true
+        }
+        // The body of a slow response may be truncated.
+        NotificationReceiverKind::Ntfy | NotificationReceiverKind::Discord => {
+            body.starts_with('{') && body.contains("\"id\"")
+        }
+        NotificationReceiverKind::Alertmanager => body.is_empty() || json.is_some(),
+        NotificationReceiverKind::Slack => body == "ok" || is_json_ok,
+        NotificationReceiverKind::Teams => body.is_empty(),
+        NotificationReceiverKind::Telegram => is_json_ok,
+        NotificationReceiverKind::PagerDuty => json.is_some_and(|json| json["status"] == "success"),
+    };
+    if is_confirmed { None } else { Some(DeliveryConfirmationError::UnexpectedBody(kind)) }
 }
 
 /// `{"error": "forbidden"}` or `{"ok": false}`.

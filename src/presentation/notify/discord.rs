@@ -13,6 +13,9 @@ use super::text::{TextSpan, spans_by_line, to_ascii_href, truncate, truncate_lin
 const MAX_CONTENT_LEN: usize = 2_000;
 const MAX_EMBED_DESCRIPTION_LEN: usize = 4_096;
 const SUPPRESS_NOTIFICATIONS: u32 = 1 << 12;
+const GREEN: u32 = 0x002e_7d32;
+const AMBER: u32 = 0x00f9_a825;
+const RED: u32 = 0x00c6_2828;
 /// Discord may block a request whose user agent has another form.
 const USER_AGENT: &str = concat!("DiscordBot (defib, ", env!("CARGO_PKG_VERSION"), ")");
 
@@ -22,25 +25,31 @@ pub(super) fn base_url(address: &str) -> String {
     address.replacen("/api/webhooks/", "/api/v10/webhooks/", 1)
 }
 
-pub(super) fn build_request(notice: &NotificationBody, quiet: bool, link: Option<&str>) -> NotificationHttpRequest {
+pub(super) fn build_request(
+    notice: &NotificationBody,
+    is_silent: bool,
+    ack_link: Option<&str>,
+) -> NotificationHttpRequest {
     let span = |span: TextSpan<'_>| match span {
         TextSpan::Plain(text) => escape_markdown(text),
         TextSpan::Code(text) => format!("`{text}`"),
         TextSpan::Link(url) => format!("<{}>", to_ascii_href(url)),
     };
     let lines: Vec<String> = spans_by_line(notice).map(|line| line.into_iter().map(span).collect()).collect();
-    let link = link.map_or_else(String::new, |url| format!("\n[{ACK_BUTTON_LABEL}]({url})"));
-    let description = truncate_lines(&lines.join("\n"), MAX_EMBED_DESCRIPTION_LEN - link.len()) + &link;
-    let color = match notice.event {
-        NotificationEvent::Recovered | NotificationEvent::Test => 0x002e_7d32,
-        _ if notice.is_outage() => 0x00c6_2828,
-        _ => 0x00f9_a825,
+    let ack_link = ack_link.map_or_else(String::new, |url| format!("\n[{ACK_BUTTON_LABEL}]({url})"));
+    let description = truncate_lines(&lines.join("\n"), MAX_EMBED_DESCRIPTION_LEN - ack_link.len()) + &ack_link;
+    let color = if matches!(notice.event, NotificationEvent::Recovered | NotificationEvent::Test) {
+        GREEN
+    } else if notice.is_outage() {
+        RED
+    } else {
+        AMBER
     };
     let message = json!({
         "content": truncate(&escape_markdown(&notice.title), MAX_CONTENT_LEN),
         "embeds": [{ "description": description, "color": color }],
         "allowed_mentions": { "parse": [] },
-        "flags": if quiet { SUPPRESS_NOTIFICATIONS } else { 0 },
+        "flags": if is_silent { SUPPRESS_NOTIFICATIONS } else { 0 },
     });
     // Without this, Discord reports no error for a message that it has not saved.
     let mut request =
@@ -49,7 +58,6 @@ pub(super) fn build_request(notice: &NotificationBody, quiet: bool, link: Option
     request
 }
 
-/// Escapes Markdown syntax characters.
 fn escape_markdown(text: &str) -> String {
     let mut escaped = String::new();
     for ch in text.chars() {

@@ -33,12 +33,12 @@ const MAX_ENCODED_WORD_BYTES: usize = 39;
 pub(super) async fn run_notify_command(
     receiver: &NotificationReceiverConfig,
     notice: &NotificationBody,
-    quiet: bool,
-    link: Option<&str>,
+    is_silent: bool,
+    ack_link: Option<&str>,
 ) -> Result<String, NotificationSendError> {
-    let json = webhook::json_payload(notice, quiet, link);
-    let text = match link {
-        Some(link) => format!("{}{}", notice.text, ack_line(link)),
+    let json = webhook::json_payload(notice, is_silent, ack_link);
+    let text = match ack_link {
+        Some(ack_link) => format!("{}{}", notice.text, ack_line(ack_link)),
         None => notice.text.clone(),
     };
     let title = &notice.title;

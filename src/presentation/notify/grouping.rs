@@ -1,10 +1,10 @@
 //! Groups notifications: if one cause, such as a site's power or a switch, affects several clusters, operators get one
 //! notification that names them all.
 //!
-//! Each cluster keeps its own thread and journal records. Only outgoing notifications are grouped: those with the same
-//! timestamp and event whose titles differ only in the cluster name and the root cause. The same records therefore
-//! produce the same notification after a crash. Alertmanager and PagerDuty group alerts themselves, and get each one
-//! separately.
+//! Each cluster keeps its own notification thread and journal records. Only outgoing notifications are grouped: those
+//! with the same timestamp and event whose titles differ only in the cluster name and the root cause. The same records
+//! therefore produce the same notification after a crash. Alertmanager and PagerDuty group alerts themselves, and get
+//! each one separately.
 
 use defib_journal::{NotificationBody, NotificationEvent, NotificationLine, NotificationLineKind};
 
@@ -32,16 +32,15 @@ pub(super) fn group_notices(notices: &[NotificationBody]) -> Vec<NotificationBod
 
 /// Different events can have the same title. The event decides the urgency, so they must not be merged.
 fn group_key(notice: &NotificationBody) -> (&str, NotificationEvent) {
-    (title_state(notice), notice.event)
+    (status_in_title(notice), notice.event)
 }
 
-/// The title without the cluster.
-fn title_suffix(notice: &NotificationBody) -> &str {
+fn title_without_cluster(notice: &NotificationBody) -> &str {
     notice.title.strip_prefix(&notice.cluster).unwrap_or(&notice.title)
 }
 
 /// The title without the cluster and the root cause.
-fn title_state(notice: &NotificationBody) -> &str {
+fn status_in_title(notice: &NotificationBody) -> &str {
     let title = title_without_cause(notice);
     title.strip_prefix(&notice.cluster).unwrap_or(title)
 }
@@ -50,24 +49,25 @@ fn title_state(notice: &NotificationBody) -> &str {
 /// line starts with its cluster. If the root causes differ, they move from the titles into the text.
 fn merge_lines(group: &[NotificationBody], same_cause: bool) -> Vec<NotificationLine> {
     let is_shared = |line: &str| group.iter().all(|notice| notice.text.lines().any(|other| other == line));
-    let (mut shared, mut own) = (Vec::new(), Vec::new());
+    let mut shared = Vec::new();
+    let mut per_cluster = Vec::new();
     for (index, notice) in group.iter().enumerate() {
         let prefix = format!("[{}] ", notice.cluster);
         if !same_cause && let Some(cause) = &notice.title_cause {
-            own.push(NotificationLine::new(NotificationLineKind::Summary, format!("{prefix}{cause}")));
+            per_cluster.push(NotificationLine::new(NotificationLineKind::Summary, format!("{prefix}{cause}")));
         }
         for mut line in notice.typed_lines().into_iter().filter(|line| line.kind != NotificationLineKind::NextStep) {
             if !is_shared(&line.text()) {
                 if let Some(first) = line.sentences.first_mut() {
                     first.insert_str(0, &prefix);
                 }
-                own.push(line);
+                per_cluster.push(line);
             } else if index == 0 {
                 shared.push(line);
             }
         }
     }
-    [shared, own].concat()
+    [shared, per_cluster].concat()
 }
 
 fn merge_group(group: &[NotificationBody]) -> Option<NotificationBody> {
@@ -75,8 +75,8 @@ fn merge_group(group: &[NotificationBody]) -> Option<NotificationBody> {
     let Some(last) = others.last() else { return Some(first.clone()) };
     let names = group.iter().map(|notice| notice.cluster.as_str()).collect::<Vec<_>>().join(", ");
     let count = format!("{} clusters", group.len());
-    let same_cause = others.iter().all(|notice| title_suffix(notice) == title_suffix(first));
-    let summary = if same_cause { title_suffix(first) } else { title_state(first) };
+    let same_cause = others.iter().all(|notice| title_without_cluster(notice) == title_without_cluster(first));
+    let summary = if same_cause { title_without_cluster(first) } else { status_in_title(first) };
     let mut lines = vec![NotificationLine::new(NotificationLineKind::Summary, format!("{count}: {names}."))];
     if !first.is_final_notice() {
         lines.push(NotificationLine::new(NotificationLineKind::NextStep, GROUP_NEXT_STEP_LINE));
@@ -92,11 +92,11 @@ fn merge_group(group: &[NotificationBody]) -> Option<NotificationBody> {
             .map(|notice| (notice.cluster.clone(), notice.outage_id.clone()))
             .collect(),
         title: format!("{}{}", if group.len() > MAX_CLUSTERS_IN_TITLE { count } else { names }, summary),
-        title_cause: first.title_cause.clone().filter(|_| same_cause),
+        title_cause: if same_cause { first.title_cause.clone() } else { None },
         text,
         lines,
         ack_token: join_ack_tokens(group),
-        // The ticket stays open while any of the outages is unacknowledged.
+        // The token stays valid while any of the outages is unacknowledged.
         ack: if group.iter().all(|notice| notice.ack.is_some()) { first.ack.clone() } else { None },
         ..first.clone()
     })
@@ -139,7 +139,7 @@ mod tests {
         assert_eq!(
             (both.idempotency_key.as_str(), both.cluster.as_str()),
             ("edge/I-1/1", "prod"),
-            "the last one's key"
+            "a group should use its last notification's key"
         );
         assert_eq!(
             both.other_clusters_outage_ids.iter().collect::<Vec<_>>(),
@@ -190,6 +190,6 @@ mod tests {
         let [grouped]: [NotificationBody; 1] = group_notices(&due).try_into().unwrap();
         assert_eq!((grouped.title.as_str(), grouped.text.len() < 4_096), ("89 clusters: Outage", true));
         assert!(due.iter().all(|member| grouped.text.contains(&member.cluster)));
-        assert!(grouped.text.ends_with(". …"), "in whole lines: {}", grouped.text);
+        assert!(grouped.text.ends_with(". …"), "should end at a whole line: {}", grouped.text);
     }
 }

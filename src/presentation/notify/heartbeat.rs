@@ -59,6 +59,7 @@ async fn ping_loop(receiver: NotificationReceiverConfig, hub: Arc<StatusHub>, jo
         }
         tokio::time::sleep(delay_after(path, result.as_ref().err())).await;
         path = loop {
+            // Appending an empty batch tests whether the journal is writable.
             let journal_ok = append_records(&journal, Vec::new()).await;
             if let Some(path) = ping_path(hub.time_since_main_loop_ran(), journal_ok) {
                 break path;
@@ -70,10 +71,12 @@ async fn ping_loop(receiver: NotificationReceiverConfig, hub: Arc<StatusHub>, jo
 
 /// Returns the delay between a ping to `path` and the next ping.
 fn delay_after(path: &str, error: Option<&NotificationSendError>) -> Duration {
+    // `/start` does not count as a ping, and a restarted defib must send one soon. After this delay, a loop that has
+    // never iterated counts as hung.
+    if path == START_PATH {
+        return MAX_LOOP_LAG + Duration::from_secs(2);
+    }
     match error {
-        // `/start` does not count as a ping, and a restarted defib must send one soon. After this delay, a loop that
-        // has never iterated counts as hung.
-        _ if path == START_PATH => MAX_LOOP_LAG + Duration::from_secs(2),
         None => PING_INTERVAL,
         Some(error) => error.retry_after().clamp(RETRY_DELAY, PING_INTERVAL),
     }

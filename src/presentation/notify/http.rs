@@ -1,8 +1,8 @@
 //! Sends one HTTP request to a configured URL, with time and size limits that hold whatever the server does.
 //!
-//! A non-2xx status is an error. After a 2xx status, the caller checks the start of the body (`response`). Redirects
-//! are not followed, because the token would be sent along. No message includes the URL, because it may contain a
-//! secret.
+//! A non-2xx status is an error. After a 2xx status, the caller checks the start of the body (`delivery_confirmation`).
+//! Redirects are not followed, because the token would be sent along. No message includes the URL, because it may
+//! contain a secret.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -163,11 +163,9 @@ impl BasicAuth {
     pub(super) fn from_url(address: &str) -> Option<BasicAuth> {
         let (user_info, _) = split_user_info(address)?;
         let (user, password) = user_info.split_once(':').unwrap_or((user_info, ""));
-        let encoded = BASE64_STANDARD.encode(Vec::from_iter(percent_decode_str(&format!("{user}:{password}"))));
-        Some(BasicAuth {
-            base64_credentials: encoded,
-            password: percent_decode_str(password).decode_utf8_lossy().into_owned(),
-        })
+        let base64_credentials =
+            BASE64_STANDARD.encode(Vec::from_iter(percent_decode_str(&format!("{user}:{password}"))));
+        Some(BasicAuth { base64_credentials, password: percent_decode_str(password).decode_utf8_lossy().into_owned() })
     }
 }
 
@@ -190,8 +188,10 @@ pub(super) fn parse_url(text: &str) -> Result<(Uri, u16), NotificationSendError>
     let uri: Uri = text.parse().map_err(|_| NotificationSendError::InvalidUrl)?;
     let authority = uri.authority().map_or("", |authority| authority.as_str());
     let host = uri.host().unwrap_or_default();
+    if host_without_brackets(&uri).is_empty() {
+        return Err(NotificationSendError::InvalidUrl);
+    }
     let default_port = match uri.scheme_str() {
-        _ if host_without_brackets(&uri).is_empty() => return Err(NotificationSendError::InvalidUrl),
         Some("http") => 80,
         Some("https") => 443,
         _ => return Err(NotificationSendError::InvalidUrl),

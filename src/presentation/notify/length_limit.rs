@@ -24,9 +24,9 @@ enum Reduction {
     /// Drops lines that have more than this number of characters, starting with the last.
     DropLong(NotificationLineKind, usize),
     /// Drops the last sentences of lines that have more than this number of characters. The first sentence stays.
-    Shorten(NotificationLineKind, usize),
+    DropLastSentences(NotificationLineKind, usize),
     /// Replaces a next step that has more than this number of characters.
-    ReplaceStep(usize),
+    ReplaceLongNextStep(usize),
 }
 
 /// The reductions, starting with the smallest loss.
@@ -37,32 +37,32 @@ const REDUCTIONS: [Reduction; 25] = [
     Reduction::Drop(NotificationLineKind::Acknowledgement),
     Reduction::KeepNewest(NotificationLineKind::CompletedAction),
     Reduction::KeepNewest(NotificationLineKind::Failure),
-    Reduction::ReplaceStep(LONG_STEP_CHARS),
-    Reduction::Shorten(NotificationLineKind::Evidence, 100),
-    Reduction::Shorten(NotificationLineKind::Failure, 120),
-    Reduction::Shorten(NotificationLineKind::DefibActivity, 130),
+    Reduction::ReplaceLongNextStep(LONG_STEP_CHARS),
+    Reduction::DropLastSentences(NotificationLineKind::Evidence, 100),
+    Reduction::DropLastSentences(NotificationLineKind::Failure, 120),
+    Reduction::DropLastSentences(NotificationLineKind::DefibActivity, 130),
     Reduction::DropLong(NotificationLineKind::Evidence, 160),
     // The summary still states the impact.
     Reduction::Drop(NotificationLineKind::Impact),
-    Reduction::Shorten(NotificationLineKind::Evidence, 60),
-    Reduction::Shorten(NotificationLineKind::DefibActivity, 70),
+    Reduction::DropLastSentences(NotificationLineKind::Evidence, 60),
+    Reduction::DropLastSentences(NotificationLineKind::DefibActivity, 70),
     Reduction::DropLong(NotificationLineKind::DefibActivity, 110),
     Reduction::Drop(NotificationLineKind::Evidence),
     Reduction::DropLong(NotificationLineKind::Failure, 200),
-    Reduction::ReplaceStep(FALLBACK_NEXT_STEP.len()),
+    Reduction::ReplaceLongNextStep(FALLBACK_NEXT_STEP.len()),
     Reduction::Drop(NotificationLineKind::Runbook),
     Reduction::Drop(NotificationLineKind::Owner),
     Reduction::Drop(NotificationLineKind::CompletedAction),
     Reduction::Drop(NotificationLineKind::DefibActivity),
     Reduction::Drop(NotificationLineKind::Failure),
-    Reduction::Shorten(NotificationLineKind::Summary, 150),
+    Reduction::DropLastSentences(NotificationLineKind::Summary, 150),
     Reduction::DropLong(NotificationLineKind::Summary, 200),
 ];
 
-/// Returns `notice` within [`MAX_MESSAGE_CHARS`], less `reserved` characters that the receiver adds.
-pub(super) fn fit_to_message_limit(notice: &NotificationBody, reserved: usize) -> NotificationBody {
+/// Returns `notice` within [`MAX_MESSAGE_CHARS`], less the `reserved_chars` that the receiver adds.
+pub(super) fn fit_to_message_limit(notice: &NotificationBody, reserved_chars: usize) -> NotificationBody {
     let (title, moved_cause) = fit_title(notice);
-    let budget = MAX_MESSAGE_CHARS.saturating_sub(reserved + title.chars().count());
+    let budget = MAX_MESSAGE_CHARS.saturating_sub(reserved_chars + title.chars().count());
     let mut lines = notice.typed_lines();
     if let Some(cause) = moved_cause {
         lines.insert(0, NotificationLine::new(NotificationLineKind::Summary, to_sentence(cause)));
@@ -81,7 +81,7 @@ pub(super) fn fit_to_message_limit(notice: &NotificationBody, reserved: usize) -
     if lines.is_empty() && !notice.text.is_empty() && FALLBACK_NEXT_STEP.chars().count() <= budget {
         lines.push(NotificationLine::new(NotificationLineKind::NextStep, FALLBACK_NEXT_STEP));
     }
-    let title_cause = notice.title_cause.clone().filter(|_| moved_cause.is_none());
+    let title_cause = if moved_cause.is_some() { None } else { notice.title_cause.clone() };
     NotificationBody { title, title_cause, ..notice.clone() }.with_lines(lines)
 }
 
@@ -95,11 +95,12 @@ fn fit_title(notice: &NotificationBody) -> (String, Option<&str>) {
     if notice.title.chars().count() <= MAX_TITLE_CHARS {
         return (notice.title.clone(), None);
     }
-    let (state, cause) = (title_without_cause(notice), notice.title_cause.as_deref());
-    if state.chars().count() <= MAX_TITLE_CHARS {
-        return (state.to_owned(), cause);
+    let short_title = title_without_cause(notice);
+    let cause = notice.title_cause.as_deref();
+    if short_title.chars().count() <= MAX_TITLE_CHARS {
+        return (short_title.to_owned(), cause);
     }
-    (state.chars().take(MAX_TITLE_CHARS - 1).chain(['…']).collect(), cause)
+    (short_title.chars().take(MAX_TITLE_CHARS - 1).chain(['…']).collect(), cause)
 }
 
 impl Reduction {
@@ -107,11 +108,11 @@ impl Reduction {
     fn apply(self, lines: &mut Vec<NotificationLine>) -> bool {
         let (kind, max_chars) = match self {
             Reduction::Drop(kind) | Reduction::KeepNewest(kind) => (kind, 0),
-            Reduction::DropLong(kind, max_chars) | Reduction::Shorten(kind, max_chars) => (kind, max_chars),
-            Reduction::ReplaceStep(max_chars) => (NotificationLineKind::NextStep, max_chars),
+            Reduction::DropLong(kind, max_chars) | Reduction::DropLastSentences(kind, max_chars) => (kind, max_chars),
+            Reduction::ReplaceLongNextStep(max_chars) => (NotificationLineKind::NextStep, max_chars),
         };
         let is_candidate = |line: &NotificationLine| {
-            let can_apply = !matches!(self, Reduction::Shorten(..)) || line.sentences.len() > 1;
+            let can_apply = !matches!(self, Reduction::DropLastSentences(..)) || line.sentences.len() > 1;
             can_apply && line.kind == kind && char_count(line) > max_chars
         };
         let (Some(first), Some(last)) = (lines.iter().position(is_candidate), lines.iter().rposition(is_candidate))
@@ -122,8 +123,8 @@ impl Reduction {
             Reduction::KeepNewest(_) if first == last => return false,
             Reduction::KeepNewest(_) => drop(lines.remove(first)),
             Reduction::Drop(_) | Reduction::DropLong(..) => drop(lines.remove(last)),
-            Reduction::Shorten(..) => drop(lines[last].sentences.pop()),
-            Reduction::ReplaceStep(_) => lines[last] = NotificationLine::new(kind, FALLBACK_NEXT_STEP),
+            Reduction::DropLastSentences(..) => drop(lines[last].sentences.pop()),
+            Reduction::ReplaceLongNextStep(_) => lines[last] = NotificationLine::new(kind, FALLBACK_NEXT_STEP),
         }
         true
     }
@@ -181,12 +182,12 @@ mod tests {
                 (Failure, &lines[4]),
             ]);
             long.title.push_str(&filler);
-            for reserved in [0, 70, 340] {
-                let NotificationBody { title, text, .. } = fit_to_message_limit(&long, reserved);
-                assert!(title.chars().count() + text.chars().count() + reserved <= MAX_MESSAGE_CHARS, "{text}");
+            for reserved_chars in [0, 70, 340] {
+                let NotificationBody { title, text, .. } = fit_to_message_limit(&long, reserved_chars);
+                assert!(title.chars().count() + text.chars().count() + reserved_chars <= MAX_MESSAGE_CHARS, "{text}");
                 assert!(text.lines().all(|line| line.matches('`').count().is_multiple_of(2)), "{text}");
                 let has_step = text.lines().any(|line| line == STEP || line == FALLBACK_NEXT_STEP);
-                assert!(has_step || reserved == 340, "{text}");
+                assert!(has_step || reserved_chars == 340, "{text}");
             }
         }
     }

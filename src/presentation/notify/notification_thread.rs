@@ -1,9 +1,10 @@
 //! Decides which notification about a cluster is due, as a pure function of the previous notifications, the current
 //! state and the time.
 //!
-//! One outage is one thread, however often its cause returns within an hour. A deterioration is reported after a short
-//! delay. An improvement must last longer after each relapse, so a flapping cluster causes a handful of notifications,
-//! not hundreds. Simultaneous events produce one notification, because each notification shows the whole state.
+//! A *thread* is a series of related notifications (*notices*). One outage is one thread, however often its cause
+//! returns within an hour. A deterioration is reported after a short delay. An improvement must last longer after each
+//! relapse, so a flapping cluster causes a handful of notifications, not hundreds. Simultaneous events produce one
+//! notification, because each notification shows the whole state.
 
 use std::time::Duration;
 
@@ -69,21 +70,21 @@ pub struct ClusterNotificationState {
     health_level_and_since: Option<(HealthLevel, MonotonicMs)>,
     /// The root cause, and since when.
     root_cause: (Option<FindingRef>, MonotonicMs),
-    recovery: RecoverySummary,
+    recovery_summary: RecoverySummary,
 }
 
 impl ClusterNotificationState {
-    /// Applies a journal record written at `at`. `update` is what the history replay derived from the record.
+    /// Applies a journal record written at `at`. `significance` is what the history replay derived from the record.
     pub fn apply_record(
         &mut self,
         body: &RecordBody,
-        update: Option<RecordSignificance>,
+        significance: Option<RecordSignificance>,
         at: MonotonicMs,
         now: MonotonicMs,
     ) {
-        let acted = matches!(update, Some(RecordSignificance::ActionTaken | RecordSignificance::RunFailed));
-        self.recovery.apply_record(body, acted.then_some(at));
-        let event = match (body, update) {
+        let acted = matches!(significance, Some(RecordSignificance::ActionTaken | RecordSignificance::RunFailed));
+        self.recovery_summary.apply_record(body, acted.then_some(at));
+        let event = match (body, significance) {
             (RecordBody::Notification(notice), _) => return self.replay_notice(at, notice),
             (_, Some(RecordSignificance::ActionTaken)) => NotificationEvent::ActionTaken,
             (_, Some(RecordSignificance::RunFailed)) => NotificationEvent::RepairFailed,
@@ -106,7 +107,7 @@ impl ClusterNotificationState {
             self.last_notice.as_ref().is_some_and(|(_, last)| last.idempotency_key == notice.idempotency_key);
         if !is_known && let Some(FindingRef { finding, scope }) = &notice.root_cause {
             let node = if scope == "cluster" { "" } else { scope.as_str() };
-            self.recovery.note_cause(finding, finding_title(finding, &[node]), notice.is_outage());
+            self.recovery_summary.note_cause(finding, finding_title(finding, &[node]), notice.is_outage());
         }
         self.record_sent(at, notice);
     }
@@ -151,10 +152,10 @@ impl ClusterNotificationState {
 
     /// Whether the cluster is still healthy and there is nothing to report.
     pub(super) fn is_idle(&self, level: HealthLevel) -> bool {
-        let same = self
+        let is_still_healthy = self
             .health_level_and_since
             .is_some_and(|(known, _)| known == HealthLevel::Healthy && paging_level(level) == HealthLevel::Healthy);
-        same && self.unreported_action_updates.is_none() && self.unresolved_notice().is_none()
+        is_still_healthy && self.unreported_action_updates.is_none() && self.unresolved_notice().is_none()
     }
 
     /// Returns the notification that is due now, or due soon with an event in `other_clusters_due_events`, and records
@@ -171,10 +172,12 @@ impl ClusterNotificationState {
             self.health_level_and_since = Some((level, at));
         }
         let root = state.root_cause.as_ref();
-        match root.zip(text::root_cause_title(state)) {
-            _ if level == HealthLevel::Healthy && self.unresolved_notice().is_none() => self.recovery.forget_cause(),
-            Some((root, title)) => self.recovery.note_cause(&root.finding, title, level == HealthLevel::Outage),
-            None => {}
+        if level == HealthLevel::Healthy && self.unresolved_notice().is_none() {
+            self.recovery_summary.forget_cause();
+        } else if let Some(root) = root
+            && let Some(title) = text::root_cause_title(state)
+        {
+            self.recovery_summary.note_cause(&root.finding, title, level == HealthLevel::Outage);
         }
         let root = root.map(|root| FindingRef { finding: root.finding.clone(), scope: root.scope.clone() });
         if self.root_cause.0 != root {
@@ -288,60 +291,65 @@ impl ClusterNotificationState {
     ) -> NotificationBody {
         let previous = self.continued_notice(at);
         let incident = state.incidents.iter().find(|incident| Some(&incident.root_cause) == state.root_cause.as_ref());
-        let thread = match (previous, incident) {
+        let outage_id = match (previous, incident) {
             (Some(notice), _) => notice.outage_id.clone(),
             (None, Some(incident)) => incident.incident.clone(),
             (None, None) => "unknown".to_owned(),
         };
-        let since_ms = previous.map(|notice| notice.outage_started_at_ms).or(state.headline.since_ms).unwrap_or(wall.0);
+        let outage_started_at_ms =
+            previous.map(|notice| notice.outage_started_at_ms).or(state.headline.since_ms).unwrap_or(wall.0);
         let outage = state.headline.recent_outage.as_ref();
         let ongoing_since_ms = outage.filter(|outage| outage.ended_at_ms.is_none()).map(|outage| outage.began_at_ms);
-        let outage_since_ms = self.unresolved_notice().and_then(|open| open.api_failed_at_ms).or(ongoing_since_ms);
-        let outage_period = outage_since_ms.zip(outage.and_then(|outage| outage.ended_at_ms));
-        let proposal = state.proposed_run.as_ref().map(|proposal| proposal.run.clone());
+        let api_failed_at_ms = self.unresolved_notice().and_then(|open| open.api_failed_at_ms).or(ongoing_since_ms);
+        let outage_period = api_failed_at_ms.zip(outage.and_then(|outage| outage.ended_at_ms));
+        let proposed_run = state.proposed_run.as_ref().map(|proposal| proposal.run.clone());
         let level_since_ms = wall.0 - self.health_level_and_since.map_or(0, |(_, since)| at - since);
         let is_severe = state.headline.health_level == HealthLevel::Outage || event == NotificationEvent::NeedsOperator;
-        let critical = is_severe || self.unresolved_notice().is_some_and(|open| open.is_critical);
+        let is_critical = is_severe || self.unresolved_notice().is_some_and(|open| open.is_critical);
         // Acknowledging a degraded cluster does not acknowledge its outage.
         let notice_sharing_ack_token =
-            self.unresolved_notice().filter(|open| open.is_critical == critical && !open.ack_token.is_empty());
+            self.unresolved_notice().filter(|open| open.is_critical == is_critical && !open.ack_token.is_empty());
         let ack = notice_sharing_ack_token.and_then(|open| open.ack.clone().or_else(|| state.outage_ack.clone()));
         let suffix = match event {
             NotificationEvent::Reminder => {
-                format!(" for {}", between(state.headline.since_ms.unwrap_or(since_ms), wall.0))
+                format!(" for {}", duration_between(state.headline.since_ms.unwrap_or(outage_started_at_ms), wall.0))
             }
-            NotificationEvent::Recovered => recovery_suffix(outage_period, since_ms, level_since_ms),
-            _ => event_suffix(event, ack.as_ref(), proposal.as_deref()),
+            NotificationEvent::Recovered => recovery_suffix(outage_period, outage_started_at_ms, level_since_ms),
+            _ => event_suffix(event, ack.as_ref(), proposed_run.as_deref()),
         };
         let updates = self.unreported_action_updates.as_ref().map_or(&[][..], |(_, lines)| lines);
         let level = state.headline.health_level;
         let (title_cause, lines) = if event == NotificationEvent::Recovered {
-            (None, text::recovery_lines(state, &self.recovery.lines(level == HealthLevel::Healthy), updates))
+            (None, text::recovery_lines(state, &self.recovery_summary.lines(level == HealthLevel::Healthy), updates))
         } else {
             (text::title_cause(state), text::notice_lines(state, ack.as_ref(), updates))
         };
         let cause = title_cause.as_ref().map(|cause| format!("{CAUSE_SEPARATOR}{cause}")).unwrap_or_default();
         let status = format!("{}{suffix}", text::title_status(level));
-        // Replaying a rehearsal gives the same times and incidents, so the key must include the process name.
-        let (rehearsal, run) =
+        // Replaying a rehearsal gives the same times and incidents, so the key must include the daemon's instance ID.
+        let (title_prefix, key_prefix) =
             if state.simulated { ("REHEARSAL ", state.daemon_instance_id.as_str()) } else { ("", "") };
         let renamed_from = self.unresolved_notice().and_then(|open| open.renamed_from.clone());
         let new_ack_token = || acknowledge::new_ack_token(wall.0, &status);
         NotificationBody {
-            idempotency_key: format!("{run}{}/{thread}/{}", renamed_from.as_ref().unwrap_or(&state.cluster), wall.0),
+            idempotency_key: format!(
+                "{key_prefix}{}/{outage_id}/{}",
+                renamed_from.as_ref().unwrap_or(&state.cluster),
+                wall.0
+            ),
             event,
             cluster: state.cluster.clone(),
             renamed_from,
-            outage_id: thread,
-            outage_started_at_ms: since_ms,
-            api_failed_at_ms: outage_since_ms,
+            outage_id,
+            outage_started_at_ms,
+            api_failed_at_ms,
             at_ms: wall.0,
             health_level: level.name().to_owned(),
             root_cause: self.root_cause.0.clone(),
-            proposed_run: proposal,
-            title: format!("{rehearsal}{}: {status}{cause}", state.cluster),
+            proposed_run,
+            title: format!("{title_prefix}{}: {status}{cause}", state.cluster),
             title_cause,
-            is_critical: critical,
+            is_critical,
             ack_token: notice_sharing_ack_token.map_or_else(new_ack_token, |open| open.ack_token.clone()),
             ack,
             ..NotificationBody::default()
@@ -350,7 +358,7 @@ impl ClusterNotificationState {
     }
 
     fn record_sent(&mut self, at: MonotonicMs, notice: &NotificationBody) {
-        let opens = self.unresolved_notice().is_none();
+        let opens_thread = self.unresolved_notice().is_none();
         if self.last_notice.as_ref().is_none_or(|(_, last)| last.outage_started_at_ms != notice.outage_started_at_ms) {
             self.started_at = at;
             self.deteriorations = 0;
@@ -358,13 +366,14 @@ impl ClusterNotificationState {
             self.action_reports = 0;
         }
         if notice.is_final_notice() {
-            self.recovery.forget_cause();
-            self.recovery.forget_actions(MonotonicMs::MAX);
-        } else if opens {
-            self.recovery.forget_actions(at - MAX_ACTION_UPDATE_AGE);
+            self.recovery_summary.forget_cause();
+            self.recovery_summary.forget_actions(MonotonicMs::MAX);
+        } else if opens_thread {
+            self.recovery_summary.forget_actions(at - MAX_ACTION_UPDATE_AGE);
         }
-        self.deteriorations +=
-            u32::from(opens || matches!(notice.event, NotificationEvent::Outage | NotificationEvent::HealthUnknown));
+        self.deteriorations += u32::from(
+            opens_thread || matches!(notice.event, NotificationEvent::Outage | NotificationEvent::HealthUnknown),
+        );
         self.cause_changes += u32::from(notice.event == NotificationEvent::CauseChanged);
         self.action_reports += u32::from(notice.event == NotificationEvent::ActionTaken);
         self.unreported_action_updates = None;
@@ -372,17 +381,17 @@ impl ClusterNotificationState {
     }
 }
 
-fn between(from_ms: i64, until_ms: i64) -> HumanDuration {
+fn duration_between(from_ms: i64, until_ms: i64) -> HumanDuration {
     HumanDuration(UnixMs(until_ms).duration_since(UnixMs(from_ms)))
 }
 
 /// Returns what the title of a recovery says after the state.
 fn recovery_suffix(outage_period: Option<(i64, i64)>, since_ms: i64, recovered_at_ms: i64) -> String {
     match outage_period {
-        Some((began, ended)) => format!(", recovered after an outage of {}", between(began, ended)),
+        Some((began, ended)) => format!(", recovered after an outage of {}", duration_between(began, ended)),
         // The thread only reported actions.
         None if recovered_at_ms - since_ms < SECOND => ", alert closed".to_owned(),
-        None => format!(", recovered after {}", between(since_ms, recovered_at_ms)),
+        None => format!(", recovered after {}", duration_between(since_ms, recovered_at_ms)),
     }
 }
 

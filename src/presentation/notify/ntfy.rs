@@ -7,18 +7,22 @@ use serde_json::{Value, json};
 use super::acknowledge::{ACK_BUTTON_LABEL, pending_ack_token};
 use super::http::NotificationHttpRequest;
 
-/// Builds the acknowledgement buttons, which publish the ticket to `topic`. Without a topic, one button opens `link`.
+/// Builds the acknowledgement buttons, which publish the ack token to `ack_topic_url`. Without a topic, one button
+/// opens `ack_link`.
 pub(super) fn ack_buttons(
     notice: &NotificationBody,
-    link: Option<&str>,
-    topic: Option<&str>,
+    ack_link: Option<&str>,
+    ack_topic_url: Option<&str>,
     operators: &[String],
 ) -> Vec<Value> {
-    let (Some(ack_token), Some(topic)) = (pending_ack_token(notice), topic) else {
-        return Vec::from_iter(link.map(|url| json!({ "action": "view", "label": ACK_BUTTON_LABEL, "url": url })));
+    let (Some(ack_token), Some(ack_topic_url)) = (pending_ack_token(notice), ack_topic_url) else {
+        return Vec::from_iter(ack_link.map(|url| json!({ "action": "view", "label": ACK_BUTTON_LABEL, "url": url })));
     };
-    // defib's token is never in a button: everybody who reads the topic would have it.
-    let button = |label: &str, body: &str| json!({ "action": "http", "label": label, "url": topic, "body": body, "clear": true });
+    // defib's ntfy access token is never in a button: everybody who reads the topic would have it.
+    let button = |label: &str, body: &str| {
+        // `clear` dismisses the notification after the button is pressed.
+        json!({ "action": "http", "label": label, "url": ack_topic_url, "body": body, "clear": true })
+    };
     match operators {
         [] => vec![button(ACK_BUTTON_LABEL, ack_token)],
         operators => operators
@@ -28,12 +32,14 @@ pub(super) fn ack_buttons(
     }
 }
 
-pub(super) fn build_request(notice: &NotificationBody, quiet: bool, buttons: &[Value]) -> NotificationHttpRequest {
+pub(super) fn build_request(notice: &NotificationBody, is_silent: bool, buttons: &[Value]) -> NotificationHttpRequest {
     // 5 keeps ringing, 3 rings once, 2 makes no sound.
-    let priority = match notice.event {
-        _ if quiet => "2",
-        _ if notice.is_urgent() => "5",
-        _ => "3",
+    let priority = if is_silent {
+        "2"
+    } else if notice.is_urgent() {
+        "5"
+    } else {
+        "3"
     };
     let tag = match notice.event {
         NotificationEvent::Recovered => "white_check_mark",

@@ -43,9 +43,15 @@ const MAX_MESSAGE_AGE: Duration = Duration::from_secs(24 * 60 * 60);
 pub(super) struct NotificationOutbox {
     journal: Weak<Journal>,
     clock: Clock,
-    /// Each receiver with its queue and its delivery task.
-    queues: Vec<(NotificationReceiverConfig, mpsc::Sender<NotificationBody>, JoinSet<()>)>,
+    queues: Vec<ReceiverQueue>,
     cluster_names: Vec<String>,
+}
+
+struct ReceiverQueue {
+    receiver: NotificationReceiverConfig,
+    queue: mpsc::Sender<NotificationBody>,
+    /// Dropping these tasks stops delivery to the receiver.
+    _tasks: JoinSet<()>,
 }
 
 impl NotificationOutbox {
@@ -62,25 +68,25 @@ impl NotificationOutbox {
         cluster_names: Vec<String>,
     ) {
         let cluster_removed = self.cluster_names.iter().any(|name| !cluster_names.contains(name));
-        self.queues.retain(|(receiver, ..)| {
+        self.queues.retain(|ReceiverQueue { receiver, .. }| {
             receivers.contains(receiver)
                 && !(cluster_removed && receiver.kind == NotificationReceiverKind::Alertmanager)
         });
         self.cluster_names = cluster_names;
     }
 
-    /// Starts a task for each receiver that has none. `rows` are the journal records, oldest first. `open` holds the
-    /// latest notification of each ongoing outage.
+    /// Starts a task for each receiver that has none. `rows` are the journal records, oldest first.
+    /// `unresolved_notices` holds the latest notification of each ongoing outage.
     pub(super) async fn start_missing_receivers(
         &mut self,
         receivers: &[NotificationReceiverConfig],
         rows: &[RecordRow],
-        open: &[NotificationBody],
+        unresolved_notices: &[NotificationBody],
         hub: &Arc<StatusHub>,
     ) {
-        let mut cursors = Vec::new();
+        let mut initial_delivery_records = Vec::new();
         for receiver in receivers {
-            if self.queues.iter().any(|(known, ..)| known == receiver) {
+            if self.queues.iter().any(|running| running.receiver == *receiver) {
                 continue;
             }
             let (queue, queue_rx) = mpsc::channel(QUEUE_CAPACITY);
@@ -90,21 +96,21 @@ impl NotificationOutbox {
                         let _ = queue.try_send(notice);
                     }
                 }
-                // A new receiver only gets messages from now on.
-                None => cursors.push(delivery_record(&receiver.name, "", self.clock)),
+                // The empty key marks all earlier messages as delivered, so a new receiver gets only later ones.
+                None => initial_delivery_records.push(delivery_record(&receiver.name, "", self.clock)),
             }
             let mut open_alerts = BTreeMap::new();
             if receiver.kind == NotificationReceiverKind::Alertmanager {
-                open_alerts.extend(open.iter().map(|notice| (alert_key(notice), notice.clone())));
+                open_alerts.extend(unresolved_notices.iter().map(|notice| (alert_key(notice), notice.clone())));
             }
-            let mut task = JoinSet::new();
-            task.spawn(delivery_loop(receiver.clone(), queue_rx, open_alerts, self.journal.clone(), self.clock));
+            let mut tasks = JoinSet::new();
+            tasks.spawn(delivery_loop(receiver.clone(), queue_rx, open_alerts, self.journal.clone(), self.clock));
             if receiver.ack_topic_url_file.is_some() {
-                task.spawn(acknowledge::listen_for_acks(receiver.clone(), Arc::clone(hub)));
+                tasks.spawn(acknowledge::listen_for_acks(receiver.clone(), Arc::clone(hub)));
             }
-            self.queues.push((receiver.clone(), queue, task));
+            self.queues.push(ReceiverQueue { receiver: receiver.clone(), queue, _tasks: tasks });
         }
-        append_records(&self.journal, cursors).await;
+        append_records(&self.journal, initial_delivery_records).await;
     }
 
     /// Writes messages to the journal, and sends them.
@@ -119,7 +125,7 @@ impl NotificationOutbox {
             body: RecordBody::Notification(notice.clone()),
         };
         append_records(&self.journal, notices.iter().map(to_record).collect()).await;
-        for (receiver, queue, _) in &self.queues {
+        for ReceiverQueue { receiver, queue, .. } in &self.queues {
             for notice in group_for_receiver(receiver, notices.clone()) {
                 if let Err(error) = queue.try_send(notice) {
                     let receiver = &receiver.name;
@@ -167,12 +173,12 @@ fn delivery_record(receiver: &str, key: &str, clock: Clock) -> UnsavedRecord {
 /// The messages that a receiver has not accepted yet; `None` if the receiver is new.
 fn undelivered_notices(rows: &[RecordRow], receiver: &str) -> Option<Vec<NotificationBody>> {
     let mut pending = Vec::<NotificationBody>::new();
-    let mut known = false;
+    let mut is_known_receiver = false;
     for row in rows {
         match &row.body {
             RecordBody::Notification(notice) => pending.push(notice.clone()),
             RecordBody::NotificationDelivered(delivery) if delivery.receiver == receiver => {
-                known = true;
+                is_known_receiver = true;
                 if delivery.idempotency_key.is_empty() {
                     pending.clear();
                 } else if let Some(index) =
@@ -184,7 +190,7 @@ fn undelivered_notices(rows: &[RecordRow], receiver: &str) -> Option<Vec<Notific
             _ => {}
         }
     }
-    if known { Some(pending) } else { None }
+    if is_known_receiver { Some(pending) } else { None }
 }
 
 /// Identifies the alert of an outage, also after its cluster was renamed.

@@ -17,21 +17,27 @@ const MAX_SUMMARY_LEN: usize = 1_024;
 pub(super) fn build_requests(
     notice: &NotificationBody,
     unshortened: &NotificationBody,
-    link: Option<&str>,
+    ack_link: Option<&str>,
     routing_key: &str,
 ) -> Vec<NotificationHttpRequest> {
-    // The key without its timestamp identifies the cluster and the thread, and distinguishes rehearsals.
-    let thread = notice.idempotency_key.rsplit_once('/').map_or(notice.idempotency_key.as_str(), |(thread, _)| thread);
+    // The key without its timestamp identifies the cluster and the outage, and distinguishes rehearsals.
+    let outage_key =
+        notice.idempotency_key.rsplit_once('/').map_or(notice.idempotency_key.as_str(), |(outage_key, _)| outage_key);
     let event = |action: &str, critical: bool| {
-        let key = digest(&SHA256, format!("{thread}/{}/{critical}", notice.outage_started_at_ms).as_bytes());
+        let key = digest(&SHA256, format!("{outage_key}/{}/{critical}", notice.outage_started_at_ms).as_bytes());
         json!({ "routing_key": routing_key, "event_action": action, "dedup_key": super::to_hex(key.as_ref()) })
     };
-    let trigger = || add_trigger_payload(event("trigger", notice.is_critical), notice, unshortened, link);
-    let mut events = match notice.event {
-        NotificationEvent::Recovered => vec![event("resolve", true), event("resolve", false)],
-        NotificationEvent::Acknowledged => Vec::new(),
-        _ if notice.is_critical => vec![trigger(), event("resolve", false)],
-        _ => vec![trigger()],
+    let trigger = || add_trigger_payload(event("trigger", notice.is_critical), notice, unshortened, ack_link);
+    let resolve_critical = event("resolve", true);
+    let resolve_warning = event("resolve", false);
+    let mut events = if notice.event == NotificationEvent::Recovered {
+        vec![resolve_critical, resolve_warning]
+    } else if notice.event == NotificationEvent::Acknowledged {
+        Vec::new()
+    } else if notice.is_critical {
+        vec![trigger(), resolve_warning]
+    } else {
+        vec![trigger()]
     };
     if notice.ack.is_some() && !notice.is_final_notice() {
         events.push(event("acknowledge", notice.is_critical));
@@ -43,19 +49,21 @@ fn add_trigger_payload(
     mut event: Value,
     notice: &NotificationBody,
     unshortened: &NotificationBody,
-    link: Option<&str>,
+    ack_link: Option<&str>,
 ) -> Value {
-    let severity = match notice.event {
-        NotificationEvent::Test => "info",
-        _ if notice.is_critical => "critical",
-        _ => "warning",
+    let severity = if notice.event == NotificationEvent::Test {
+        "info"
+    } else if notice.is_critical {
+        "critical"
+    } else {
+        "warning"
     };
-    let runbook = spans_by_line(unshortened).flatten().filter_map(|piece| match piece {
+    let runbook = spans_by_line(unshortened).flatten().filter_map(|span| match span {
         TextSpan::Link(url) => Some((url, "Runbook")),
         TextSpan::Plain(_) | TextSpan::Code(_) => None,
     });
     let links = runbook
-        .chain(link.map(|url| (url, ACK_BUTTON_LABEL)))
+        .chain(ack_link.map(|url| (url, ACK_BUTTON_LABEL)))
         .map(|(url, text)| json!({ "href": to_ascii_href(url), "text": text }));
     // A call or an SMS has only the summary.
     let first_lines: Vec<&str> = notice.text.lines().take(3).collect();

@@ -156,12 +156,12 @@ pub async fn send_notification(
     notice: &NotificationBody,
     now: UnixMs,
 ) -> Result<String, NotificationSendError> {
-    let quiet = should_send_silently(receiver, notice);
-    let link = acknowledge::ack_link(receiver, notice);
-    let link = link.as_deref();
+    let is_silent = should_send_silently(receiver, notice);
+    let ack_link = acknowledge::ack_link(receiver, notice);
+    let ack_link = ack_link.as_deref();
     // A command gets the link as a line of the text. Elsewhere only its label is visible.
-    let link_chars = link.map_or(0, |link| match receiver.kind {
-        NotificationReceiverKind::Command => external_command::ack_line(link).chars().count(),
+    let link_chars = ack_link.map_or(0, |ack_link| match receiver.kind {
+        NotificationReceiverKind::Command => external_command::ack_line(ack_link).chars().count(),
         _ => acknowledge::ACK_BUTTON_LABEL.len(),
     });
     let unshortened = notice;
@@ -169,30 +169,30 @@ pub async fn send_notification(
     let secrets = ReceiverSecrets::load(receiver).await?;
     let requests = match receiver.kind {
         NotificationReceiverKind::Command => {
-            return external_command::run_notify_command(receiver, notice, quiet, link).await;
+            return external_command::run_notify_command(receiver, notice, is_silent, ack_link).await;
         }
         NotificationReceiverKind::Webhook => {
-            vec![webhook::build_request(notice, quiet, link, secrets.signing_secret.as_deref())]
+            vec![webhook::build_request(notice, is_silent, ack_link, secrets.signing_secret.as_deref())]
         }
         NotificationReceiverKind::Ntfy => {
             // Send the notification even without its button. `acknowledge::listen_for_acks` reports an unusable file.
-            let topic = secrets.ack_url.as_deref().ok();
+            let topic = secrets.ack_topic_url.as_deref().ok();
             vec![ntfy::build_request(
                 notice,
-                quiet,
-                &ntfy::ack_buttons(notice, link, topic, &receiver.ack_button_user_names),
+                is_silent,
+                &ntfy::ack_buttons(notice, ack_link, topic, &receiver.ack_button_user_names),
             )]
         }
         NotificationReceiverKind::Alertmanager => vec![alertmanager::build_request(notice, now)],
         NotificationReceiverKind::Heartbeat => vec![heartbeat::build_request("/log", notice.text.clone())],
-        NotificationReceiverKind::Slack => vec![slack::build_request(notice, link)],
-        NotificationReceiverKind::Discord => vec![discord::build_request(notice, quiet, link)],
-        NotificationReceiverKind::Teams => vec![teams::build_request(notice, link)],
+        NotificationReceiverKind::Slack => vec![slack::build_request(notice, ack_link)],
+        NotificationReceiverKind::Discord => vec![discord::build_request(notice, is_silent, ack_link)],
+        NotificationReceiverKind::Teams => vec![teams::build_request(notice, ack_link)],
         NotificationReceiverKind::Telegram => {
-            vec![telegram::build_request(notice, quiet, link, &receiver.telegram_chat)]
+            vec![telegram::build_request(notice, is_silent, ack_link, &receiver.telegram_chat)]
         }
         NotificationReceiverKind::PagerDuty => {
-            pagerduty::build_requests(notice, unshortened, link, secrets.token.as_deref().unwrap_or_default())
+            pagerduty::build_requests(notice, unshortened, ack_link, secrets.token.as_deref().unwrap_or_default())
         }
     };
     secrets.send(receiver, requests).await
@@ -200,9 +200,9 @@ pub async fn send_notification(
 
 /// Whether to deliver silently: the notification falls in quiet hours and is not urgent.
 fn should_send_silently(receiver: &NotificationReceiverConfig, notice: &NotificationBody) -> bool {
-    let quiet =
+    let is_quiet_hours =
         receiver.quiet_hours.as_ref().is_some_and(|hours| hours.remaining_duration(UnixMs(notice.at_ms)).is_some());
-    quiet && !notice.is_urgent()
+    is_quiet_hours && !notice.is_urgent()
 }
 
 pub(super) async fn send_request(
@@ -218,7 +218,7 @@ pub(super) async fn ack_topic_request(
 ) -> Result<(ReceiverEndpoint, NotificationHttpRequest), NotificationSendError> {
     let secrets = ReceiverSecrets::load(receiver).await?;
     let authorization = secrets.authorization(receiver.kind)?;
-    let mut topic = secrets.ack_url?;
+    let mut topic = secrets.ack_topic_url?;
     let origin = |url: &str| http::parse_url(url).map(|(uri, _)| (uri.scheme().cloned(), uri.authority().cloned()));
     let mut request = NotificationHttpRequest { path: "/json", ..NotificationHttpRequest::default() };
     // Send credentials only to their own server. A token in the query belongs to the button, and may be write-only.
@@ -237,22 +237,23 @@ struct ReceiverSecrets {
     url: String,
     signing_secret: Option<String>,
     token: Option<String>,
-    ack_url: Result<String, NotificationSendError>,
+    ack_topic_url: Result<String, NotificationSendError>,
 }
 
 impl ReceiverSecrets {
     async fn load(receiver: &NotificationReceiverConfig) -> Result<ReceiverSecrets, NotificationSendError> {
         let receiver = receiver.clone();
         read_blocking(move || {
-            let read =
-                |file: Option<PathBuf>, key, usage| file.map(|file| read_first_line(&file, key, usage)).transpose();
-            let ack_url = read(receiver.ack_topic_url_file, "seen-url-file", SecretKind::UnicodeText)
+            let read = |file: Option<PathBuf>, key, secret_kind| {
+                file.map(|file| read_first_line(&file, key, secret_kind)).transpose()
+            };
+            let ack_topic_url = read(receiver.ack_topic_url_file, "seen-url-file", SecretKind::UnicodeText)
                 .map(Option::unwrap_or_default);
             Ok(ReceiverSecrets {
                 url: read(receiver.url_file, "url-file", SecretKind::UnicodeText)?.unwrap_or_default(),
                 signing_secret: receiver.signing_secret_file.as_deref().map(read_signing_secret).transpose()?,
                 token: read(receiver.token_file, "token-file", SecretKind::HttpHeaderToken)?,
-                ack_url: ack_url.and_then(|url| find_ntfy_ack_topic_error(&url).map_or(Ok(url), Err)),
+                ack_topic_url: ack_topic_url.and_then(|url| find_ntfy_ack_topic_error(&url).map_or(Ok(url), Err)),
             })
         })
         .await
@@ -346,11 +347,11 @@ pub fn find_program_error(program: &Path) -> Option<NotificationSendError> {
 
 /// Returns the error in a receiver's URL, if any. Sends nothing.
 pub fn find_url_error(receiver: &NotificationReceiverConfig, address: &str) -> Option<NotificationSendError> {
-    let has_both =
+    let has_password_and_token =
         BasicAuth::from_url(address).is_some() && receiver.token_file.is_some() && has_bearer_token(receiver.kind);
     match http::parse_url(address) {
         Err(error) => Some(error),
-        Ok(_) if has_both => Some(NotificationSendError::PasswordAndToken),
+        Ok(_) if has_password_and_token => Some(NotificationSendError::PasswordAndToken),
         Ok(_) => None,
     }
 }
@@ -385,9 +386,9 @@ fn read_signing_secret(file: &Path) -> Result<String, NotificationSendError> {
         .map_err(|error| NotificationSendError::UnreadableFile { key, reason: error.to_string() })
 }
 
-fn read_first_line(file: &Path, key: &'static str, usage: SecretKind) -> Result<String, NotificationSendError> {
+fn read_first_line(file: &Path, key: &'static str, secret_kind: SecretKind) -> Result<String, NotificationSendError> {
     check_systemd_credential_available(file, key)?;
-    secret::read_secret(file, usage)
+    secret::read_secret(file, secret_kind)
         .map_err(|error| NotificationSendError::UnreadableFile { key, reason: error.to_string() })
 }
 

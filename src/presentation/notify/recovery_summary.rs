@@ -20,15 +20,14 @@ pub(super) struct RecoverySummary {
 struct RootCause {
     title: String,
     during_outage: bool,
-    /// The finding is more than a symptom.
     is_more_than_symptom: bool,
 }
 
 #[derive(Clone, Debug, Default)]
 struct PlaybookRunSummary {
     id: String,
-    /// The playbook and the node. `None` if the decision is older than the records that were read.
-    target: Option<(String, String)>,
+    /// `None` if the decision is older than the records that were read.
+    playbook_and_node: Option<(String, String)>,
     /// When the run last acted or failed. `None` if it has not done so during this outage.
     acted_at: Option<MonotonicMs>,
     outcome: Option<RunOutcome>,
@@ -38,13 +37,11 @@ impl RecoverySummary {
     /// Notes the current root cause. The cause of an outage outranks that of a degradation, and a cause outranks a
     /// symptom. Among equals, the newest wins.
     pub(super) fn note_cause(&mut self, finding: &str, title: String, during_outage: bool) {
-        let explains = !only_restates_cluster_state(finding);
-        if self
-            .cause
-            .as_ref()
-            .is_none_or(|known| (during_outage, explains) >= (known.during_outage, known.is_more_than_symptom))
-        {
-            self.cause = Some(RootCause { title, during_outage, is_more_than_symptom: explains });
+        let is_more_than_symptom = !only_restates_cluster_state(finding);
+        if self.cause.as_ref().is_none_or(|known| {
+            (during_outage, is_more_than_symptom) >= (known.during_outage, known.is_more_than_symptom)
+        }) {
+            self.cause = Some(RootCause { title, during_outage, is_more_than_symptom });
         }
     }
 
@@ -54,17 +51,17 @@ impl RecoverySummary {
 
     /// Applies a journal record. `acted_at` is its time if it reports an action or a failed run.
     pub(super) fn apply_record(&mut self, body: &RecordBody, acted_at: Option<MonotonicMs>) {
-        let (id, target, outcome) = match body {
+        let (id, playbook_and_node, outcome) = match body {
             RecordBody::RunSelected(decision) => {
                 (&decision.run, Some((decision.playbook.clone(), decision.node.clone())), None)
             }
             RecordBody::StepOutcome(step) => (&step.run, None, None),
-            RecordBody::RunEnd(run) => (&run.run, None, run.outcome()),
+            RecordBody::RunEnd(run_end) => (&run_end.run, None, run_end.outcome()),
             _ => return,
         };
         if !self.runs.iter().any(|run| run.id == *id) {
             self.runs.drain(..self.runs.len().saturating_sub(MAX_RUNS - 1));
-            self.runs.push(PlaybookRunSummary { id: id.clone(), target, ..PlaybookRunSummary::default() });
+            self.runs.push(PlaybookRunSummary { id: id.clone(), playbook_and_node, ..PlaybookRunSummary::default() });
         }
         if let Some(run) = self.runs.iter_mut().find(|run| run.id == *id) {
             run.acted_at = acted_at.or(run.acted_at);
@@ -105,7 +102,7 @@ impl RecoverySummary {
     /// `prioritise-vm on cp1, cp2 and reset-vm on cp3`, for the runs that acted and match `filter`.
     fn describe_runs(&self, filter: impl Fn(&PlaybookRunSummary) -> bool) -> Option<String> {
         let runs = self.runs.iter().filter(|run| run.acted_at.is_some() && filter(run));
-        let targets = runs.map(|run| match &run.target {
+        let targets = runs.map(|run| match &run.playbook_and_node {
             Some((playbook, node)) => (playbook.as_str(), node.as_str()),
             None => (run.id.as_str(), ""),
         });

@@ -11,9 +11,9 @@ use super::text::{TextSpan, spans_by_line, to_ascii_href, truncate};
 
 const MAX_HEADER_LEN: usize = 150;
 
-pub(super) fn build_request(notice: &NotificationBody, link: Option<&str>) -> NotificationHttpRequest {
+pub(super) fn build_request(notice: &NotificationBody, ack_link: Option<&str>) -> NotificationHttpRequest {
     let plain = |text: &str| json!({ "type": "text", "text": text });
-    let element = |piece: TextSpan<'_>| match piece {
+    let element = |span: TextSpan<'_>| match span {
         TextSpan::Plain(text) => plain(text),
         TextSpan::Code(text) => json!({ "type": "text", "text": text, "style": { "code": true } }),
         TextSpan::Link(url) => json!({ "type": "link", "url": to_ascii_href(url) }),
@@ -22,7 +22,7 @@ pub(super) fn build_request(notice: &NotificationBody, link: Option<&str>) -> No
     let mut elements: Vec<Value> =
         spans_by_line(notice).flat_map(|line| line.into_iter().map(element).chain([plain("\n")])).collect();
     // A button would need an app that answers Slack's request about each click.
-    elements.extend(link.map(|url| json!({ "type": "link", "url": url, "text": ACK_BUTTON_LABEL })));
+    elements.extend(ack_link.map(|url| json!({ "type": "link", "url": url, "text": ACK_BUTTON_LABEL })));
     let header = json!({ "type": "plain_text", "text": truncate(&notice.title, MAX_HEADER_LEN), "emoji": false });
     NotificationHttpRequest::json(&json!({
         // A phone's notification shows this.

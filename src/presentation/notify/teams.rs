@@ -10,9 +10,9 @@ use super::acknowledge::ACK_BUTTON_LABEL;
 use super::http::NotificationHttpRequest;
 use super::text::{TextSpan, spans_by_line, to_ascii_href};
 
-pub(super) fn build_request(notice: &NotificationBody, link: Option<&str>) -> NotificationHttpRequest {
+pub(super) fn build_request(notice: &NotificationBody, ack_link: Option<&str>) -> NotificationHttpRequest {
     let open_url = |title: &str, url: &str| json!({ "type": "Action.OpenUrl", "title": title, "url": url });
-    let text_run = |piece: TextSpan<'_>| match piece {
+    let text_run = |span: TextSpan<'_>| match span {
         TextSpan::Plain(text) => json!({ "type": "TextRun", "text": text }),
         TextSpan::Code(text) => json!({ "type": "TextRun", "text": text, "fontType": "Monospace" }),
         TextSpan::Link(url) => {
@@ -20,10 +20,12 @@ pub(super) fn build_request(notice: &NotificationBody, link: Option<&str>) -> No
         }
     };
     let block = |inlines: Vec<Value>| json!({ "type": "RichTextBlock", "inlines": inlines });
-    let color = match notice.event {
-        NotificationEvent::Recovered | NotificationEvent::Test => "Good",
-        _ if notice.is_outage() => "Attention",
-        _ => "Warning",
+    let color = if matches!(notice.event, NotificationEvent::Recovered | NotificationEvent::Test) {
+        "Good"
+    } else if notice.is_outage() {
+        "Attention"
+    } else {
+        "Warning"
     };
     let title = json!({ "type": "TextRun", "text": notice.title, "size": "Large", "weight": "Bolder", "color": color });
     let lines = spans_by_line(notice).filter(|line| !line.is_empty());
@@ -34,7 +36,7 @@ pub(super) fn build_request(notice: &NotificationBody, link: Option<&str>) -> No
         // The first version with `TextRun`.
         "version": "1.2",
         "body": Vec::from_iter([block(vec![title])].into_iter().chain(lines)),
-        "actions": Vec::from_iter(link.map(|url| open_url(ACK_BUTTON_LABEL, url))),
+        "actions": Vec::from_iter(ack_link.map(|url| open_url(ACK_BUTTON_LABEL, url))),
         "msteams": { "width": "Full" },
     });
     NotificationHttpRequest::json(&json!({

@@ -23,9 +23,9 @@ pub(super) fn base_url(address: &str) -> String {
 
 pub(super) fn build_request(
     notice: &NotificationBody,
-    quiet: bool,
-    link: Option<&str>,
-    chat: &str,
+    is_silent: bool,
+    ack_link: Option<&str>,
+    chat_id: &str,
 ) -> NotificationHttpRequest {
     let anchor = |url: &str, text: &str| format!("<a href=\"{}\">{}</a>", escape_html(url), escape_html(text));
     let span = |span: TextSpan<'_>| match span {
@@ -39,13 +39,13 @@ pub(super) fn build_request(
         lines.truncate(1);
         lines.push(code_tag(&notice.text));
     }
-    lines.extend(link.map(|url| anchor(url, ACK_BUTTON_LABEL)));
+    lines.extend(ack_link.map(|url| anchor(url, ACK_BUTTON_LABEL)));
     let message = json!({
-        "chat_id": chat,
+        "chat_id": chat_id,
         "text": lines.join("\n"),
         "parse_mode": "HTML",
         "link_preview_options": { "is_disabled": true },
-        "disable_notification": quiet,
+        "disable_notification": is_silent,
     });
     NotificationHttpRequest { path: SEND_MESSAGE_PATH, ..NotificationHttpRequest::json(&message) }
 }

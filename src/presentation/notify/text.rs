@@ -87,13 +87,13 @@ pub(super) fn notice_lines(
 ) -> Vec<NotificationLine> {
     let headline = &state.headline;
     let mut lines = summary_lines(state);
-    if let Some(NotificationAck { operator_name: name, at_ms }) = ack {
+    if let Some(NotificationAck { operator_name, at_ms }) = ack {
         let at = wall_clock::format_utc_time_of_day(*at_ms);
-        let text = format!("Acknowledged: {name} at {at}. Reminders have stopped.");
+        let text = format!("Acknowledged: {operator_name} at {at}. Reminders have stopped.");
         lines.push(trusted_line(NotificationLineKind::Acknowledgement, &text));
     }
     if headline.health_level != HealthLevel::Healthy {
-        let impact = headline.impact.iter().map(|affected| format!("Impact: {affected}"));
+        let impact = headline.impact.iter().map(|impact| format!("Impact: {impact}"));
         lines.extend(impact.map(|text| trusted_line(NotificationLineKind::Impact, &text)));
         lines.extend(evidence_line(state));
         let step = headline.next_steps.first().map_or_else(|| FALLBACK_NEXT_STEP.to_owned(), |step| step_line(step));
@@ -180,9 +180,9 @@ pub(super) fn action_update_line(body: &RecordBody) -> Option<NotificationLine> 
                 defanged_line(NotificationLineKind::Failure, &sentences)
             });
         }
-        RecordBody::RunEnd(run) => format!("Failed: {} (run {}).", run.text, run.run),
-        RecordBody::PostStepRegression(harm) => {
-            format!("Stopped: after {} on {}, {}", harm.playbook, harm.node, harm.text)
+        RecordBody::RunEnd(run_end) => format!("Failed: {} (run {}).", run_end.text, run_end.run),
+        RecordBody::PostStepRegression(regression) => {
+            format!("Stopped: after {} on {}, {}", regression.playbook, regression.node, regression.text)
         }
         RecordBody::Incident(incident) => format!("Stopped: {} (incident {}).", incident.text, incident.incident),
         _ => format!("Stopped: {}", journal_record_line::render_record_line(body)?.text),
@@ -310,17 +310,16 @@ mod tests {
         NotificationBody::default().with_lines(notice_lines(state, None, &[]))
     }
 
-    fn outage(cause: &str, steps: usize) -> ClusterStateJson {
-        let watched = MonitoredClusterInfo { name: "prod".to_owned(), ..MonitoredClusterInfo::default() };
-        let state =
-            api::build_cluster_state(ClusterStateContext { cluster: watched, ..ClusterStateContext::default() }, None);
+    fn outage(evidence: &str, step_count: usize) -> ClusterStateJson {
+        let cluster = MonitoredClusterInfo { name: "prod".to_owned(), ..MonitoredClusterInfo::default() };
+        let state = api::build_cluster_state(ClusterStateContext { cluster, ..ClusterStateContext::default() }, None);
         let headline = ClusterHeadline {
             health_level: HealthLevel::Outage,
             state_description: "The Kubernetes API is down.".to_owned(),
             impact: Some("Running pods are not affected.".to_owned()),
-            cause_parts: Some(CauseParts { evidence: vec![cause.to_owned()], ..CauseParts::default() }),
+            cause_parts: Some(CauseParts { evidence: vec![evidence.to_owned()], ..CauseParts::default() }),
             cause_confidence: Some("likely".to_owned()),
-            next_steps: vec!["Run `kubectl -s https://192.0.2.1:6443 get nodes`.".to_owned(); steps],
+            next_steps: vec!["Run `kubectl -s https://192.0.2.1:6443 get nodes`.".to_owned(); step_count],
             activity_sentences: vec!["defib is monitoring.".to_owned()],
             owner_contact: Some("@platform".to_owned()),
             runbook: Some("https://wiki.example/prod".to_owned()),

@@ -22,20 +22,20 @@ struct WebhookPayload<'a> {
     notice: &'a NotificationBody,
 }
 
-pub(super) fn json_payload(notice: &NotificationBody, quiet: bool, seen_link: Option<&str>) -> String {
+pub(super) fn json_payload(notice: &NotificationBody, is_quiet_hours: bool, ack_link: Option<&str>) -> String {
     let notice = &NotificationBody { title_cause: None, lines: Vec::new(), ..notice.clone() };
     // Cannot fail: all keys are strings and all values are JSON types.
-    serde_json::to_string(&WebhookPayload { version: API_VERSION, is_quiet_hours: quiet, ack_link: seen_link, notice })
+    serde_json::to_string(&WebhookPayload { version: API_VERSION, is_quiet_hours, ack_link, notice })
         .unwrap_or_default()
 }
 
 pub(super) fn build_request(
     notice: &NotificationBody,
-    quiet: bool,
-    link: Option<&str>,
+    is_quiet_hours: bool,
+    ack_link: Option<&str>,
     secret: Option<&str>,
 ) -> NotificationHttpRequest {
-    let body = json_payload(notice, quiet, link);
+    let body = json_payload(notice, is_quiet_hours, ack_link);
     let mut headers =
         vec![("content-type", "application/json".to_owned()), ("idempotency-key", notice.idempotency_key.clone())];
     if let Some(secret) = secret {

@@ -4,16 +4,16 @@ use defib_engine::reason::join_with_and;
 
 use crate::api::{BlockerJson, UnblockCategory, distinct_blockers, group_by_key, main_blocker_per_playbook};
 
-/// A playbook, its node and its blockers.
+/// A playbook, its node and its blockers (the checks that failed).
 type BlockedEntry<'a> = (&'a str, &'a str, &'a [BlockerJson]);
 
 /// Returns one line per blocker, with all playbooks that it blocks. The playbooks keep their order.
 pub fn render_lines_by_blocker<'a>(entries: impl Iterator<Item = BlockedEntry<'a>>) -> Vec<String> {
     let entries: Vec<BlockedEntry<'_>> = entries.collect();
-    let primary =
+    let main_blockers =
         main_blocker_per_playbook(&entries.iter().map(|(.., all_blockers)| *all_blockers).collect::<Vec<_>>());
     let mut by_blocker = Vec::new();
-    for ((playbook, node, _), blocker) in entries.iter().zip(primary) {
+    for ((playbook, node, _), blocker) in entries.iter().zip(main_blockers) {
         if let Some(blocker) = blocker {
             by_blocker.push((blocker.text.as_str(), (*playbook, *node)));
         }

@@ -1,4 +1,4 @@
-//! The journal's `state` rows: what `status` showed, written when it changes. `history` reads them.
+//! The journal's `state` rows: what `status` showed, written when it changes. `journal_replay` reads them.
 //!
 //! Findings alone do not determine the state: no other record says what was unknown, when an intermittent finding was
 //! present, or which incident was the worst. A change of metrics alone is not recorded.
@@ -41,7 +41,7 @@ pub struct ClusterStateRecorder {
 struct LastRecorded {
     /// The status at the last change.
     status: Option<ClusterStatus>,
-    written: Option<record_body::ClusterStateBody>,
+    written_state: Option<record_body::ClusterStateBody>,
     /// When the records so far would have been written at the sustained rate.
     row_rate_limit_time: MonotonicTime,
 }
@@ -57,7 +57,7 @@ impl ClusterStateRecorder {
         let last = self.clusters.entry(cluster.to_owned()).or_default();
         // An unresponsive journal may have lost the last record.
         if last.status.replace(status).is_some_and(|before| !before.is_journal_available) {
-            last.written = None;
+            last.written_state = None;
         }
         self.dirty.insert(cluster.to_owned());
     }
@@ -75,19 +75,19 @@ impl ClusterStateRecorder {
             return rows;
         }
         self.dirty.retain(|name| {
-            let Some(LastRecorded { status: Some(status), written, row_rate_limit_time: virtual_time }) =
+            let Some(LastRecorded { status: Some(status), written_state, row_rate_limit_time }) =
                 self.clusters.get_mut(name)
             else {
                 return false;
             };
-            if virtual_time.duration_since(now.monotonic) > ROW_INTERVAL * ROW_BURST {
+            if row_rate_limit_time.duration_since(now.monotonic) > ROW_INTERVAL * ROW_BURST {
                 return true;
             }
-            let Some(watched) = config.clusters.iter().find(|cluster| cluster.name == *name) else { return false };
-            let row = state_record(watched.context_for_output_text(config.mode), status);
-            if written.as_ref() != Some(&row) {
-                *written = Some(row.clone());
-                *virtual_time = now.monotonic.max(*virtual_time) + ROW_INTERVAL;
+            let Some(cluster_info) = config.clusters.iter().find(|cluster| cluster.name == *name) else { return false };
+            let row = state_record(cluster_info.context_for_output_text(config.mode), status);
+            if written_state.as_ref() != Some(&row) {
+                *written_state = Some(row.clone());
+                *row_rate_limit_time = now.monotonic.max(*row_rate_limit_time) + ROW_INTERVAL;
                 rows.push(UnsavedRecord {
                     at_ms: now.wall.0,
                     cluster: name.clone(),
@@ -145,8 +145,8 @@ fn renders_same(a: &ClusterStatus, b: &ClusterStatus) -> bool {
         status.node_metrics.iter().map(|(node, metrics)| (node, metrics.vm_id, metrics.has_cpu_priority))
     }
     fn workers(status: &ClusterStatus) -> impl Iterator<Item = impl PartialEq> {
-        status.workers.iter().flat_map(|group| {
-            group.lost_or_recently_changed_workers().map(|worker| (&worker.name, worker.is_lost, group.total_count))
+        status.workers.iter().flat_map(|pool| {
+            pool.lost_or_recently_changed_workers().map(|worker| (&worker.name, worker.is_lost, pool.total_count))
         })
     }
     fn blockers(status: &ClusterStatus) -> impl Iterator<Item = impl PartialEq> {
@@ -175,14 +175,14 @@ fn renders_same(a: &ClusterStatus, b: &ClusterStatus) -> bool {
 }
 
 fn state_record(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> record_body::ClusterStateBody {
-    let playbooks =
+    let playbook_decision_lines =
         api::build_cluster_state(ClusterStateContext::without_daemon(context, status.evaluated_at), Some(status))
             .playbook_decision_lines();
     // defib's runs end with the process, so the operator's steps must not rely on them.
     let idle = ClusterStatus { active_run: None, playbook_decisions: Vec::new(), ..status.clone() };
     let state =
         api::build_cluster_state(ClusterStateContext::without_daemon(context, status.evaluated_at), Some(&idle));
-    let named =
+    let to_finding_ref =
         |key: &FindingKeyJson| record_body::FindingRef { finding: key.finding.clone(), scope: key.scope.clone() };
     let cell = |layer: StackLayer, scope: &str| {
         let cell = state.status_cell(layer, scope);
@@ -194,12 +194,12 @@ fn state_record(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -
     record_body::ClusterStateBody {
         health_level: state.headline.health_level.name().to_owned(),
         worst_incident: status.worst_incident().map(|incident| incident.id.clone()),
-        root_cause: state.root_cause.as_ref().map(named),
-        findings_between_root_and_outage: state.findings_between_root_and_outage().iter().map(named).collect(),
+        root_cause: state.root_cause.as_ref().map(to_finding_ref),
+        findings_between_root_and_outage: state.findings_between_root_and_outage().iter().map(to_finding_ref).collect(),
         absent_flapping_findings: status
             .currently_clear_flapping_findings
             .iter()
-            .map(|key| named(&key.into()))
+            .map(|key| to_finding_ref(&key.into()))
             .collect(),
         health_by_layer_and_scope: cells.map(|(layer, cells)| (layer.name().to_owned(), cells)).collect(),
         detected_distribution: status.detected_platform.map(|platform| platform.keyword().to_owned()),
@@ -218,7 +218,7 @@ fn state_record(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -
         next_steps: state.headline.next_steps,
         vip_holder: state.vip_holder,
         ready_apiservers: state.api_route.ready_apiservers,
-        playbook_decision_lines: playbooks,
+        playbook_decision_lines,
         pauses: state.pauses.into_iter().filter(|pause| pause.kind != PauseKind::OperatorCommand.name()).collect(),
     }
 }
@@ -234,13 +234,13 @@ mod tests {
     use crate::api::MonitoredClusterInfo;
     use crate::journal_replay::{JournalHistory, RecordSeqAndTime};
 
-    fn test_config(clusters: usize) -> StatusHubSettings {
-        let watched = (0..clusters)
+    fn test_config(cluster_count: usize) -> StatusHubSettings {
+        let clusters = (0..cluster_count)
             .map(|number| MonitoredClusterInfo { name: format!("c{number}"), ..MonitoredClusterInfo::default() });
-        StatusHubSettings { mode: OperatingMode::Act, clusters: watched.collect(), ..StatusHubSettings::default() }
+        StatusHubSettings { mode: OperatingMode::Act, clusters: clusters.collect(), ..StatusHubSettings::default() }
     }
 
-    fn at(ms: u64) -> ClockReading {
+    fn clock_at_ms(ms: u64) -> ClockReading {
         ClockReading { monotonic: MonotonicTime(ms), ..ClockReading::default() }
     }
 
@@ -249,11 +249,11 @@ mod tests {
         let config = test_config(500);
         let mut recorder = ClusterStateRecorder::default();
         let mut batches = Vec::new();
-        for (ms, watched) in (0..).zip(&config.clusters) {
-            recorder.update_status(&watched.name, &ClusterStatus::default());
-            batches.push(recorder.take_due_records(&config, at(ms)).len());
+        for (ms, cluster_info) in (0..).zip(&config.clusters) {
+            recorder.update_status(&cluster_info.name, &ClusterStatus::default());
+            batches.push(recorder.take_due_records(&config, clock_at_ms(ms)).len());
         }
-        batches.push(recorder.take_due_records(&config, at(600)).len());
+        batches.push(recorder.take_due_records(&config, clock_at_ms(600)).len());
         assert_eq!(batches.iter().sum::<usize>(), 500);
         assert!(batches.iter().filter(|rows| **rows > 0).count() <= 40, "{batches:?}");
     }
@@ -263,28 +263,29 @@ mod tests {
         let config = test_config(1);
         let mut recorder = ClusterStateRecorder::default();
         let mut history = JournalHistory::default();
-        let by = "defib.yaml".to_owned();
+        let paused_by = "defib.yaml".to_owned();
         let reason = "a window".to_owned();
-        let blocked_class = ActionRiskLevel::ReadOnly;
+        let min_blocked_action_class = ActionRiskLevel::ReadOnly;
         let pause = ClusterPause {
             kind: PauseKind::MaintenanceWindow,
-            paused_by: by,
+            paused_by,
             reason,
             started_at: UnixMs(0),
             expires_at: Some(UnixMs(9)),
-            min_blocked_action_class: blocked_class,
+            min_blocked_action_class,
         };
         for pauses in [Vec::new(), vec![pause]] {
             recorder.update_status("c0", &ClusterStatus { active_pauses: pauses, ..ClusterStatus::default() });
             recorder
-                .take_due_records(&config, at(0))
+                .take_due_records(&config, clock_at_ms(0))
                 .iter()
                 .for_each(|row| _ = history.apply_and_prune_finished(RecordSeqAndTime::default(), "c0", &row.body));
         }
+        let has_network_checks = false;
         let pauses = |at_ms| {
             history
                 .cluster("c0")
-                .state_at(config.clusters[0].context_for_output_text(OperatingMode::Act), false, at_ms)
+                .state_at(config.clusters[0].context_for_output_text(OperatingMode::Act), has_network_checks, at_ms)
                 .pauses
         };
         assert_eq!((&*pauses(8)[0].kind, pauses(9)), ("window", Vec::new()));
@@ -294,12 +295,9 @@ mod tests {
     fn state_is_rewritten_after_journal_recovers() {
         let config = test_config(1);
         let mut recorder = ClusterStateRecorder::default();
-        let rows = [true, true, false, true, true].map(|store_answers| {
-            recorder.update_status(
-                "c0",
-                &ClusterStatus { is_journal_available: store_answers, ..ClusterStatus::default() },
-            );
-            recorder.take_due_records(&config, at(0)).len()
+        let rows = [true, true, false, true, true].map(|is_journal_available| {
+            recorder.update_status("c0", &ClusterStatus { is_journal_available, ..ClusterStatus::default() });
+            recorder.take_due_records(&config, clock_at_ms(0)).len()
         });
         assert_eq!(rows, [1, 0, 0, 1, 0]);
     }
@@ -310,7 +308,7 @@ mod tests {
         let mut recorder = ClusterStateRecorder::default();
         let mut rows = Vec::new();
         for second in 0..3_700 {
-            let now = at(second * 1_000);
+            let now = clock_at_ms(second * 1_000);
             recorder.update_status(
                 "c0",
                 &ClusterStatus {

@@ -16,7 +16,7 @@ use crate::journal_replay::JournalHistory;
 const MAX_INCIDENT_ROWS: usize = 50_000;
 /// Maximum number of records read for one incident. The newest are kept.
 pub const MAX_ROWS_READ_PER_REPORT: usize = 50_000;
-/// How long after the end of an incident its runs may still be watched.
+/// How long after the end of an incident its runs may still be under verification.
 const POST_INCIDENT_WINDOW_MS: i64 = 15 * 60 * 1_000;
 
 /// An incident found in the journal.
@@ -49,14 +49,14 @@ pub struct IncidentRecords {
     pub is_truncated: bool,
 }
 
-/// Lists all incidents, most recently updated first. `configured` returns a cluster's configuration.
+/// Lists all incidents, most recently updated first. `find_cluster_info` returns a cluster's configuration.
 ///
 /// # Errors
 /// The journal cannot be read.
 pub fn list_incidents(
     reader: &JournalReader,
     cluster: Option<&str>,
-    configured: impl Fn(&str) -> Option<MonitoredClusterInfo>,
+    find_cluster_info: impl Fn(&str) -> Option<MonitoredClusterInfo>,
 ) -> Result<(Vec<IncidentListEntry>, UnreadableRows), JournalError> {
     let mut page = reader.recent_records(MAX_INCIDENT_ROWS, cluster, &["incident"])?;
     let renames = reader.cluster_renames()?;
@@ -65,7 +65,7 @@ pub fn list_incidents(
     }
     let mut incidents: Vec<IncidentListEntry> = Vec::new();
     for (name, history) in JournalHistory::from_rows(page.rows.iter().rev()).clusters {
-        let watched = configured(&name);
+        let cluster_info = find_cluster_info(&name);
         let stored_names = renames.stored_names(&name);
         for (id, rows) in &history.incident_rows {
             let (Some((first, _)), Some((last, _))) = (rows.first(), rows.last()) else { continue };
@@ -79,7 +79,7 @@ pub fn list_incidents(
                 first_record_at_ms: first.at_ms,
                 last_record_at_ms: last.at_ms,
                 closed: !history.open_incidents.contains_key(id),
-                had_outage: rows.iter().any(|(_, record)| is_outage(&record.open_findings, watched.as_ref())),
+                had_outage: rows.iter().any(|(_, record)| is_outage(&record.open_findings, cluster_info.as_ref())),
             });
         }
     }
@@ -87,20 +87,21 @@ pub fn list_incidents(
     Ok((incidents, page.unreadable_rows))
 }
 
-/// An outage is open, or all API servers of a configured cluster are lost.
-fn is_outage(open: &[FindingRef], watched: Option<&MonitoredClusterInfo>) -> bool {
-    let scopes_of = |class: Severity| {
-        let has_class =
-            move |named: &&FindingRef| diagnosis::find_rule(&named.finding).is_some_and(|rule| rule.severity == class);
-        open.iter().filter(has_class).map(|named| named.scope.as_str()).collect::<BTreeSet<_>>()
+/// Returns whether an outage finding is open, or all API servers of a configured cluster are down.
+fn is_outage(open_findings: &[FindingRef], cluster_info: Option<&MonitoredClusterInfo>) -> bool {
+    let scopes_of = |severity: Severity| {
+        let has_severity = move |finding_ref: &&FindingRef| {
+            diagnosis::find_rule(&finding_ref.finding).is_some_and(|rule| rule.severity == severity)
+        };
+        open_findings.iter().filter(has_severity).map(|finding_ref| finding_ref.scope.as_str()).collect::<BTreeSet<_>>()
     };
-    let lost = scopes_of(Severity::Degraded(NodeImpact::LosesApiServer));
+    let nodes_without_apiserver = scopes_of(Severity::Degraded(NodeImpact::LosesApiServer));
     // A node may have been renamed since, so only the counts are compared.
     let are_all_lost = |MonitoredClusterInfo { nodes, topology, .. }: &MonitoredClusterInfo| {
-        lost.iter().filter(|node| topology.runs_apiserver(node)).count()
+        nodes_without_apiserver.iter().filter(|node| topology.runs_apiserver(node)).count()
             >= nodes.iter().filter(|node| topology.runs_apiserver(node)).count()
     };
-    !scopes_of(Severity::Outage).is_empty() || watched.is_some_and(are_all_lost)
+    !scopes_of(Severity::Outage).is_empty() || cluster_info.is_some_and(are_all_lost)
 }
 
 /// Reads the rows of an incident.
@@ -120,7 +121,8 @@ pub fn read_incident_records(
         MAX_ROWS_READ_PER_REPORT,
         &RecordFilter { since_ms_and_lookback_kinds: Some((from_ms, &[])), until_ms, ..filter },
     )?;
-    let truncated = recent.rows.len() == MAX_ROWS_READ_PER_REPORT;
+    let is_truncated = recent.rows.len() == MAX_ROWS_READ_PER_REPORT;
+    // Also read the findings raised since the last process start before `from_ms`, which may still be open.
     let kinds = &["finding", "start"];
     let since = Some((from_ms, &["start"][..]));
     let earlier = reader.query_records(
@@ -130,5 +132,5 @@ pub fn read_incident_records(
     let mut rows: Vec<RecordRow> = earlier.rows.into_iter().chain(recent.rows).collect();
     rows.sort_by_key(|row| row.seq);
     rows.dedup_by_key(|row| row.seq);
-    Ok(IncidentRecords { rows, unreadable_rows: recent.unreadable_rows, is_truncated: truncated })
+    Ok(IncidentRecords { rows, unreadable_rows: recent.unreadable_rows, is_truncated })
 }

@@ -85,12 +85,12 @@ pub fn render_record_line(body: &RecordBody) -> Option<RecordLine> {
 }
 
 fn describe_reload(reload: &ConfigReloadBody) -> String {
-    let ConfigReloadBody { requested_by: by, config_file: file, .. } = reload;
+    let ConfigReloadBody { requested_by, config_file, .. } = reload;
     let details = reload.changes_or_errors.join("; ");
     if reload.refused {
-        format!("{by} failed to load {file} (configuration unchanged): {details}")
+        format!("{requested_by} failed to load {config_file} (configuration unchanged): {details}")
     } else {
-        format!("{by} loaded {file}: {details}")
+        format!("{requested_by} loaded {config_file}: {details}")
     }
 }
 
@@ -134,13 +134,13 @@ pub(super) fn describe_run_outcome(run: &RunEndBody) -> &str {
 
 /// The clusters, the mode, the allowed playbooks, the journal and the listener. Older records have fewer fields.
 fn describe_start(start: &ProcessStartBody) -> String {
-    let watched = match start.cluster_descriptions.as_slice() {
+    let cluster_list = match start.cluster_descriptions.as_slice() {
         [] => String::new(),
         [cluster] => format!(" cluster {cluster}"),
         clusters => format!(" clusters {}", clusters.join(", ")),
     };
     let simulated = if start.simulated { " (SIMULATION)" } else { "" };
-    let mut text = format!("defib {} is monitoring{watched} in {} mode{simulated}", start.version, start.mode);
+    let mut text = format!("defib {} is monitoring{cluster_list} in {} mode{simulated}", start.version, start.mode);
     if let Some(allowed) = &start.allowed_playbooks {
         text.push_str(&format!(
             ". Allowed playbooks: {}",
@@ -181,39 +181,33 @@ fn describe_allowed(allowed: &BTreeSet<String>, simulation_tested: &BTreeSet<Str
         (0, _) => "none".to_owned(),
         (1..=MAX_LISTED, _) => allowed.iter().map(label).collect::<Vec<_>>().join(", "),
         (count, 0) => count.to_string(),
-        (count, unproven) => format!("{count} ({unproven} tested only in simulation)"),
+        (count, simulation_only_count) => format!("{count} ({simulation_only_count} tested only in simulation)"),
     }
 }
 
 /// Shows only the number of checks: the record has each check with its values.
 fn describe_decision(decision: &RunSelectedBody) -> String {
-    let RunSelectedBody {
-        run,
-        incident,
-        playbook,
-        node,
-        requested_by: by,
-        is_only_tested_in_simulation: unproven,
-        passed_checks: passed,
-    } = decision;
+    let RunSelectedBody { run, incident, playbook, node, requested_by, is_only_tested_in_simulation, passed_checks } =
+        decision;
     let incident = incident.as_ref().map_or(String::new(), |incident| format!(" for {incident}"));
-    let by = by.as_ref().map_or(String::new(), |by| format!(", requested by {by}"));
-    let unproven = if *unproven { ". This playbook has been tested only in simulation" } else { "" };
-    format!("{run} {playbook} on {node}{incident}: all {} safety checks passed{by}{unproven}", passed.len())
+    let requester = requested_by.as_ref().map_or(String::new(), |operator| format!(", requested by {operator}"));
+    let caveat = if *is_only_tested_in_simulation { ". This playbook has been tested only in simulation" } else { "" };
+    let check_count = passed_checks.len();
+    format!("{run} {playbook} on {node}{incident}: all {check_count} safety checks passed{requester}{caveat}")
 }
 
 /// Who gave which command.
 fn describe_command(command: &OperatorCommandRecordBody) -> String {
     let or_empty = |text: &Option<String>| text.clone().unwrap_or_default();
-    let by = &command.operator;
+    let operator = &command.operator;
     let target = format!("{} on {}", or_empty(&command.playbook), or_empty(&command.node));
     match &command.command_kind {
         OperatorCommandKind::Pause => {
             let until = command.pause_until_ms.map_or_else(String::new, wall_clock::format_utc_date_time);
-            format!("{by} paused defib until {until}: {}", or_empty(&command.reason))
+            format!("{operator} paused defib until {until}: {}", or_empty(&command.reason))
         }
-        OperatorCommandKind::Resume => format!("{by} resumed defib"),
-        OperatorCommandKind::Ack => format!("{by} acknowledged {target}"),
+        OperatorCommandKind::Resume => format!("{operator} resumed defib"),
+        OperatorCommandKind::Ack => format!("{operator} acknowledged {target}"),
         OperatorCommandKind::Recover => {
             let overrides =
                 match (command.skip_trigger_wait.unwrap_or(false), command.ignore_rate_limits.unwrap_or(false)) {
@@ -222,16 +216,16 @@ fn describe_command(command: &OperatorCommandRecordBody) -> String {
                     (false, true) => ", ignoring the limits",
                     (false, false) => "",
                 };
-            format!("{by} requested {} {target}{overrides}", or_empty(&command.started_run_id))
+            format!("{operator} requested {} {target}{overrides}", or_empty(&command.started_run_id))
         }
-        OperatorCommandKind::Other(name) => format!("{by}: {name}"),
+        OperatorCommandKind::Other(name) => format!("{operator}: {name}"),
     }
 }
 
 /// The state of a cluster on one line, for the daemon's log.
 pub fn cluster_state_line(headline: &ClusterHeadline) -> String {
     let mut text = format!("{}. {}", headline.health_level.display_name().to_uppercase(), headline.state_description);
-    text.extend(headline.impact.iter().map(|affected| format!(" Impact: {affected}")));
+    text.extend(headline.impact.iter().map(|impact| format!(" Impact: {impact}")));
     text.extend(headline.owner_and_runbook().map(|(label, value)| format!(" {label}: {value}")));
     text
 }
@@ -263,8 +257,8 @@ mod tests {
         assert_eq!(start(&body), expected);
         assert_eq!(start(&json!({"version": "0.1.0", "mode": "observe"})), "defib 0.1.0 is monitoring in observe mode");
         assert!(start(&json!({"mode": "act", "armed": []})).ends_with("Allowed playbooks: none"));
-        let unproven = json!({"mode": "act", "armed": ["a", "b"], "unproven": ["b", "c"]});
-        assert!(start(&unproven).ends_with("Allowed playbooks: a, b (tested only in simulation)"));
+        let simulation_only = json!({"mode": "act", "armed": ["a", "b"], "unproven": ["b", "c"]});
+        assert!(start(&simulation_only).ends_with("Allowed playbooks: a, b (tested only in simulation)"));
         let many = json!({"mode": "act", "armed": ["a", "b", "c", "d", "e", "f"], "unproven": ["b", "g"]});
         assert!(start(&many).ends_with("Allowed playbooks: 6 (1 tested only in simulation)"));
         let after = start(&json!({"interrupted": ["prod/R-3/1"], "unended": ["prod/R-2", "prod/R-3"]}));

@@ -20,7 +20,7 @@ fn finding_level(status: &ClusterStatus, finding: &Finding) -> Option<HealthLeve
 }
 
 /// The state of a layer over the whole cluster.
-pub fn layer(status: &ClusterStatus, layer: StackLayer) -> HealthLevel {
+pub fn layer_health_level(status: &ClusterStatus, layer: StackLayer) -> HealthLevel {
     if status.is_own_network_down {
         return HealthLevel::Unknown;
     }
@@ -36,9 +36,10 @@ pub fn layer(status: &ClusterStatus, layer: StackLayer) -> HealthLevel {
 
 /// Every layer's level as a record's body: `{"machine": "well", "etcd": "outage", …}`.
 pub fn layer_levels_record(status: &ClusterStatus) -> RecordBody {
-    let pair = |row_layer: StackLayer| (row_layer.name().to_owned(), layer(status, row_layer).name().to_owned());
-    let exists = |row_layer: &StackLayer| *row_layer != StackLayer::Etcd || status.topology.has_etcd();
-    RecordBody::LayerHealthLevels(StackLayer::DISPLAYED_LAYERS.into_iter().filter(exists).map(pair).collect())
+    let name_and_level =
+        |layer: StackLayer| (layer.name().to_owned(), layer_health_level(status, layer).name().to_owned());
+    let exists = |layer: &StackLayer| *layer != StackLayer::Etcd || status.topology.has_etcd();
+    RecordBody::LayerHealthLevels(StackLayer::DISPLAYED_LAYERS.into_iter().filter(exists).map(name_and_level).collect())
 }
 
 #[cfg(test)]
@@ -58,8 +59,8 @@ mod tests {
         api::build_cluster_state(ClusterStateContext::default(), Some(status)).status_cell(layer, &subject.to_string())
     }
 
-    fn key(rule: &'static str, node: &str) -> FindingKey {
-        FindingKey { rule_name: rule, subject: FindingSubject::Node(node.to_owned()) }
+    fn key(rule_name: &'static str, node: &str) -> FindingKey {
+        FindingKey { rule_name, subject: FindingSubject::Node(node.to_owned()) }
     }
 
     fn status() -> ClusterStatus {
@@ -117,40 +118,40 @@ mod tests {
 
     #[test]
     fn root_cause_cell_never_shows_ok() {
-        let cells = |root: FindingKey, open: bool, layer| {
+        let cells = |root_cause: FindingKey, is_root_open: bool, layer| {
             let mut status = ClusterStatus { findings_with_unknown_state: Vec::new(), ..status() };
             // If the root's rule is open on another node, that is the root.
-            if root.rule_name == status.findings[0].key.rule_name {
+            if root_cause.rule_name == status.findings[0].key.rule_name {
                 status.findings[0].key.rule_name = "etcd-member-hung";
             }
-            let rule = defib_engine::diagnosis::find_rule(root.rule_name).unwrap();
+            let rule = defib_engine::diagnosis::find_rule(root_cause.rule_name).unwrap();
             let root_finding = Finding {
-                key: root.clone(),
+                key: root_cause.clone(),
                 layer: rule.layer(),
                 severity: rule.severity,
                 ..status.findings[0].clone()
             };
-            status.findings.extend(open.then_some(root_finding));
-            let findings = status.findings.iter().map(|finding| finding.key.clone()).collect();
+            status.findings.extend(is_root_open.then_some(root_finding));
+            let open_findings = status.findings.iter().map(|finding| finding.key.clone()).collect();
             let id = "I-1".to_owned();
-            let opened = MonotonicTime(0);
+            let opened_at = MonotonicTime(0);
             let state = IncidentState::Open;
             status.open_incidents.push(Incident {
                 id,
-                last_opened_at: opened,
-                root_cause: root,
-                open_findings: findings,
+                last_opened_at: opened_at,
+                root_cause,
+                open_findings,
                 state,
                 times_opened: 1,
-                first_opened_at: opened,
+                first_opened_at: opened_at,
             });
             ["cp2", "cp3"].map(|node| cell(&status, layer, &key("", node).subject).to_string())
         };
         assert_eq!(cells(key("host-starved", "cp3"), true, StackLayer::Host), ["✓ ok", "! starved"]);
         assert_eq!(cells(key("host-starved", "cp3"), false, StackLayer::Host), ["✓ ok", "! was root cause"]);
         for rule in defib_engine::diagnosis::ALL_RULES.iter().filter(|rule| rule.scope == RuleScope::Node) {
-            for open in [true, false] {
-                assert!(!cells(key(rule.name, "cp3"), open, rule.layer())[1].starts_with('✓'), "{}", rule.name);
+            for is_root_open in [true, false] {
+                assert!(!cells(key(rule.name, "cp3"), is_root_open, rule.layer())[1].starts_with('✓'), "{}", rule.name);
             }
         }
     }
@@ -163,7 +164,7 @@ mod tests {
         assert_eq!((actual.level, actual.label.as_str()), (HealthLevel::Risk, "flapping"));
         let isolated = ClusterStatus { is_own_network_down: true, ..status() };
         assert_eq!(
-            (cell(&isolated, StackLayer::Etcd, &down.subject).level, layer(&isolated, StackLayer::Etcd)),
+            (cell(&isolated, StackLayer::Etcd, &down.subject).level, layer_health_level(&isolated, StackLayer::Etcd)),
             (HealthLevel::Unknown, HealthLevel::Unknown)
         );
     }
@@ -181,7 +182,7 @@ mod tests {
         assert_eq!(at(StackLayer::Apiserver, "cp2").level, HealthLevel::Unknown);
         assert_eq!(at(StackLayer::Apiserver, "cp3").level, HealthLevel::Healthy);
         let RecordBody::LayerHealthLevels(levels) = layer_levels_record(&status) else {
-            unreachable!("the layers' own body")
+            unreachable!("expected a LayerHealthLevels record")
         };
         assert_eq!(levels["etcd"], "degraded");
         assert_eq!(levels["apiserver"], "unknown");

@@ -72,15 +72,13 @@ struct PostmortemBuilder<'a> {
     input: PostmortemInput<'a>,
     /// The cluster after the last row.
     history: &'a ClusterHistory,
-    /// The first and the last row of the incident.
     first_and_last_row_seq: [i64; 2],
-    /// The last record of the incident.
     last_incident_record: &'a record_body::IncidentRecordBody,
     incident_began_at_ms: i64,
     /// `None` while the incident is open.
     ended_at_ms: Option<i64>,
     root_cause: Option<FindingKeyJson>,
-    /// Its findings, each with the row that first raised it.
+    /// The incident's findings, each with the row that first raised it.
     findings: BTreeMap<FindingKey, RaisedFinding>,
     /// The pairs of findings that were open at the same time: only those can explain each other.
     concurrent_finding_pairs: BTreeSet<(FindingKey, FindingKey)>,
@@ -92,8 +90,8 @@ pub fn build_postmortem(input: PostmortemInput<'_>) -> Option<IncidentReport> {
     let mut builder = PostmortemBuilder::new(input, replayed.cluster(&input.context.cluster.name))?;
     let periods = state_periods::build_state_periods(input);
     // An outage begins with its first evidence, before any finding opens.
-    let first = periods.iter().rfind(|period| period.from_ms <= builder.incident_began_at_ms);
-    if let Some(outage) = first
+    let first_period = periods.iter().rfind(|period| period.from_ms <= builder.incident_began_at_ms);
+    if let Some(outage) = first_period
         && outage.level == Some(HealthLevel::Outage)
     {
         builder.incident_began_at_ms = outage.from_ms;
@@ -102,7 +100,7 @@ pub fn build_postmortem(input: PostmortemInput<'_>) -> Option<IncidentReport> {
     let outages = state_periods::find_outages(&periods);
     let runs = actions::runs_since(builder.history, builder.incident_began_at_ms, input.read_only_playbooks);
     let action_items = builder.action_items();
-    let brief = builder.key_facts(&periods, &outages, &runs);
+    let key_facts = builder.key_facts(&periods, &outages, &runs);
     let worst = periods.iter().map(|period| period.level.unwrap_or(HealthLevel::Unknown)).max();
     Some(IncidentReport {
         api_version: api::API_VERSION,
@@ -114,8 +112,8 @@ pub fn build_postmortem(input: PostmortemInput<'_>) -> Option<IncidentReport> {
         ended_at_ms: builder.ended_at_ms,
         outage_duration_ms: u64::try_from(outages.iter().map(|outage| outage.downtime_ms).sum::<i64>()).unwrap_or(0),
         root_cause: builder.root_cause.clone(),
-        summary: summary(&brief, &action_items),
-        key_facts: brief,
+        summary: summary(&key_facts, &action_items),
+        key_facts,
         impact: builder.impact(&periods, &outages),
         cause_statements: vec![builder.cause()],
         causal_chain: builder.cause_chain(),
@@ -138,19 +136,20 @@ pub fn build_postmortem(input: PostmortemInput<'_>) -> Option<IncidentReport> {
     })
 }
 
-fn summary(brief: &IncidentKeyFacts, action_items: &[ReportStatement]) -> Vec<ReportStatement> {
-    let IncidentKeyFacts { what_happened, impact: affected, cause, suspect_change, resolution } = brief.clone();
+fn summary(key_facts: &IncidentKeyFacts, action_items: &[ReportStatement]) -> Vec<ReportStatement> {
+    let IncidentKeyFacts { what_happened, impact, cause, suspect_change, resolution } = key_facts.clone();
     let with_label =
         |label: &str, item: ReportStatement| ReportStatement { text: format!("{label}: {}", item.text), ..item };
     let mut statements = vec![what_happened];
-    statements.extend(affected.map(|item| with_label("Impact", item)));
+    statements.extend(impact.map(|item| with_label("Impact", item)));
     statements.extend(cause.map(|item| with_label("Root cause", item)));
     statements.extend(suspect_change);
     statements.extend(resolution);
     if let Some(first) = action_items.first() {
-        let points = pluralize(action_items.iter().filter(|item| item.indent_level == 0).count() as u64, "action item");
+        let item_count =
+            pluralize(action_items.iter().filter(|item| item.indent_level == 0).count() as u64, "action item");
         statements.push(statement_citing_journal_rows(
-            format!("Follow-up: {points} at the end of this report"),
+            format!("Follow-up: {item_count} at the end of this report"),
             first.cited_journal_row_numbers.clone(),
         ));
     }
@@ -170,14 +169,14 @@ fn statement_citing_journal_rows(text: String, rows: impl IntoIterator<Item = i6
 impl<'a> PostmortemBuilder<'a> {
     fn new(input: PostmortemInput<'a>, history: &'a ClusterHistory) -> Option<PostmortemBuilder<'a>> {
         let records = history.incident_rows.get(input.incident)?;
-        let (first, _) = records.first()?;
-        let (last_stamp, last) = records.last()?;
+        let (first_position, _) = records.first()?;
+        let (last_position, last_incident_record) = records.last()?;
         let mut replayed = JournalHistory::default();
         let mut findings: BTreeMap<FindingKey, RaisedFinding> = BTreeMap::new();
-        let mut concurrent = BTreeSet::new();
+        let mut concurrent_finding_pairs = BTreeSet::new();
         let mut began_ms = None;
         let mut mark_concurrent = |key: &FindingKey, other_key: &FindingKey| {
-            concurrent.extend([(key.clone(), other_key.clone()), (other_key.clone(), key.clone())]);
+            concurrent_finding_pairs.extend([(key.clone(), other_key.clone()), (other_key.clone(), key.clone())]);
         };
         for row in input.rows {
             replayed.apply_row(row);
@@ -193,7 +192,7 @@ impl<'a> PostmortemBuilder<'a> {
                     let keys = record
                         .open_findings
                         .iter()
-                        .filter_map(|named| restore::parse_finding_key(&named.finding, &named.scope));
+                        .filter_map(|finding_ref| restore::parse_finding_key(&finding_ref.finding, &finding_ref.scope));
                     let keys: Vec<FindingKey> = keys.collect();
                     let open = open();
                     // For a finding that was raised before the journal begins, this row is the earliest evidence.
@@ -214,25 +213,26 @@ impl<'a> PostmortemBuilder<'a> {
                 _ => {}
             }
         }
-        let root = pick_root_cause(input);
+        let root_cause = pick_root_cause(input);
         // `status` names a new root at once, and the incident's row follows five seconds later.
         for (key, raised) in history.open_findings() {
-            if root == Some(FindingKeyJson::from(&key)) {
+            if root_cause == Some(FindingKeyJson::from(&key)) {
                 findings.entry(key).or_insert(raised);
             }
         }
         // An incident that has just opened again has no row for that yet.
-        let is_over = last.has_state(IncidentState::Closed) && history.root_cause_and_level(input.incident).is_none();
+        let is_over = last_incident_record.has_state(IncidentState::Closed)
+            && history.root_cause_and_level(input.incident).is_none();
         Some(PostmortemBuilder {
             input,
             history,
-            first_and_last_row_seq: [first.seq, last_stamp.seq],
-            last_incident_record: last,
-            incident_began_at_ms: began_ms.unwrap_or(first.at_ms),
-            ended_at_ms: if is_over { Some(last_stamp.at_ms) } else { None },
-            root_cause: root,
+            first_and_last_row_seq: [first_position.seq, last_position.seq],
+            last_incident_record,
+            incident_began_at_ms: began_ms.unwrap_or(first_position.at_ms),
+            ended_at_ms: if is_over { Some(last_position.at_ms) } else { None },
+            root_cause,
             findings,
-            concurrent_finding_pairs: concurrent,
+            concurrent_finding_pairs,
         })
     }
 
@@ -256,12 +256,12 @@ impl<'a> PostmortemBuilder<'a> {
         if rows.is_empty() { self.first_and_last_row_seq.to_vec() } else { rows }
     }
 
-    /// What is wrong at the root, on every node that had it.
+    /// Describes the root cause, with every node that had it.
     fn root_cause_title(&self, root: &FindingKeyJson) -> String {
         let matching = self.findings.keys().filter(|key| key.rule_name == root.finding);
         let nodes: Vec<&str> = matching.map(|key| node_name(key).unwrap_or("")).collect();
-        let first = if root.scope == "cluster" { "" } else { root.scope.as_str() };
-        finding_title(&root.finding, &if nodes.is_empty() { vec![first] } else { nodes })
+        let root_node = if root.scope == "cluster" { "" } else { root.scope.as_str() };
+        finding_title(&root.finding, &if nodes.is_empty() { vec![root_node] } else { nodes })
     }
 
     fn key_facts(
@@ -293,11 +293,11 @@ impl<'a> PostmortemBuilder<'a> {
                 None => statement_citing_journal_rows(AVAILABILITY_UNKNOWN.to_owned(), self.first_and_last_row_seq),
             },
         };
-        let affected = super::longest_lasting_impact(self.input.rows, self.incident_began_at_ms..=self.report_end_ms());
+        let impact = super::longest_lasting_impact(self.input.rows, self.incident_began_at_ms..=self.report_end_ms());
         let cause = |root: &FindingKeyJson| super::cause_text(&root.finding, self.root_cause_title(root));
         IncidentKeyFacts {
             what_happened,
-            impact: affected.map(|(who, seq)| statement_citing_journal_rows(who.to_owned(), [seq])),
+            impact: impact.map(|(text, seq)| statement_citing_journal_rows(text.to_owned(), [seq])),
             cause: self.root_cause.as_ref().map(|root| {
                 statement_citing_journal_rows(cause(root), self.row_seqs_that_raised_finding(&root.finding))
             }),
@@ -364,12 +364,12 @@ impl<'a> PostmortemBuilder<'a> {
                 merged.cited_journal_row_numbers,
             ));
         }
-        let flaps = self.findings.iter().filter(|(key, raised)| raised.is_flapping && fails_requests(key));
-        let flaps: Vec<i64> = flaps.map(|(_, raised)| raised.journal_row_seq).collect();
-        if outages.is_empty() && !flaps.is_empty() {
+        let flapping_rows = self.findings.iter().filter(|(key, raised)| raised.is_flapping && fails_requests(key));
+        let flapping_rows: Vec<i64> = flapping_rows.map(|(_, raised)| raised.journal_row_seq).collect();
+        if outages.is_empty() && !flapping_rows.is_empty() {
             lines.push(statement_citing_journal_rows(
                 "No sustained outage, but requests repeatedly failed for a few seconds".to_owned(),
-                flaps,
+                flapping_rows,
             ));
         } else if outages.is_empty() {
             let gaps =
@@ -419,7 +419,7 @@ impl<'a> PostmortemBuilder<'a> {
         )
     }
 
-    /// The root with its evidence.
+    /// Describes the root cause with its evidence.
     fn cause(&self) -> ReportStatement {
         let Some(root) = &self.root_cause else {
             return statement_citing_journal_rows(
@@ -507,17 +507,17 @@ fn pick_root_cause(input: PostmortemInput<'_>) -> Option<FindingKeyJson> {
 }
 
 /// Builds an incident with only these findings.
-fn synthetic_incident(root: FindingKey, findings: BTreeSet<FindingKey>) -> incident::Incident {
-    let opened = MonotonicTime(0);
+fn synthetic_incident(root_cause: FindingKey, open_findings: BTreeSet<FindingKey>) -> incident::Incident {
+    let opened_at = MonotonicTime(0);
     let state = IncidentState::Open;
     incident::Incident {
         id: String::new(),
-        last_opened_at: opened,
-        root_cause: root,
-        open_findings: findings,
+        last_opened_at: opened_at,
+        root_cause,
+        open_findings,
         state,
         times_opened: 1,
-        first_opened_at: opened,
+        first_opened_at: opened_at,
     }
 }
 
@@ -553,7 +553,6 @@ fn was_observed(periods: &[ClusterStatePeriod]) -> bool {
     periods.iter().any(|period| period.level.is_some())
 }
 
-/// The longest period at this level.
 fn longest_period(periods: &[ClusterStatePeriod], level: HealthLevel) -> Option<&ClusterStatePeriod> {
     let matching = periods.iter().filter(|period| period.level == Some(level));
     matching.max_by_key(|period| period.until_ms - period.from_ms)

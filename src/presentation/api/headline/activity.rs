@@ -1,4 +1,7 @@
 //! Describes what defib is doing about a cluster, or why it does nothing.
+//!
+//! A *plan* is a playbook evaluated for one node, and its *blockers* are the checks that failed. A playbook is *proven*
+//! if it was tested on real components.
 
 use std::time::Duration;
 
@@ -17,7 +20,7 @@ use crate::api::{
 use crate::notify::sentences::capitalize;
 
 /// A predicate whose subject is defib, and the sentences that may follow it.
-type Activity = (String, Option<String>);
+type PredicateAndNote = (String, Option<String>);
 
 const REPAIR_MANUALLY: &str = "Repair the cluster manually.";
 
@@ -28,7 +31,10 @@ pub(super) fn describe_defib_activity(
 ) -> (String, Vec<String>) {
     let pause =
         status.active_pauses.iter().find(|pause| pause.min_blocked_action_class <= ActionRiskLevel::AffectsOneService);
-    if let (None, None, Some(pause)) = (&status.active_run, &status.unacknowledged_repair_regression, pause) {
+    if let Some(pause) = pause
+        && status.active_run.is_none()
+        && status.unacknowledged_repair_regression.is_none()
+    {
         let text = format!("automatic repairs are paused by {}.", pause.paused_by);
         let text = context.add_cluster_flag_to_commands(&text);
         return (text.clone(), vec![capitalize(&text)]);
@@ -41,7 +47,7 @@ pub(super) fn describe_defib_activity(
     (sentences(predicate).join(" "), with_subject)
 }
 
-fn describe_unpaused_activity(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> Activity {
+fn describe_unpaused_activity(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> PredicateAndNote {
     if let Some(run) = &status.active_run {
         let phase = describe_run_phase(run);
         if run.starts_at.is_none() {
@@ -50,10 +56,13 @@ fn describe_unpaused_activity(context: ClusterWithOperatingMode<'_>, status: &Cl
         let label = format!("{} on {} ({})", run.playbook, run.node, run.id);
         return (format!("has scheduled {label}, which {phase}."), run.effect_description.map(str::to_owned));
     }
-    if let Some(harm) = &status.unacknowledged_repair_regression {
-        let ack_command = harm.ack_command(&context.cluster.name);
+    if let Some(regression) = &status.unacknowledged_repair_regression {
+        let ack_command = regression.ack_command(&context.cluster.name);
         return (
-            format!("stopped acting after {} ({} on {}) because {}.", harm.run_id, harm.playbook, harm.node, harm.kind),
+            format!(
+                "stopped acting after {} ({} on {}) because {}.",
+                regression.run_id, regression.playbook, regression.node, regression.kind
+            ),
             Some(format!("Check the cluster. To let defib act again, run `{ack_command}`.")),
         );
     }
@@ -62,8 +71,8 @@ fn describe_unpaused_activity(context: ClusterWithOperatingMode<'_>, status: &Cl
         return ("cannot act without network connectivity.".to_owned(), Some(warning.to_owned()));
     }
     if status.playbook_decisions.is_empty() {
-        let is_quiet = status.findings.iter().all(|finding| finding.severity == Severity::Advice);
-        let text = if is_quiet { "is monitoring the cluster." } else { "has no playbook for this problem." };
+        let has_only_advice = status.findings.iter().all(|finding| finding.severity == Severity::Advice);
+        let text = if has_only_advice { "is monitoring the cluster." } else { "has no playbook for this problem." };
         return (text.to_owned(), None);
     }
     describe_plans(context.mode, status)
@@ -80,12 +89,12 @@ pub(in crate::api) fn describe_run_phase(run: &RunStatus) -> String {
 
 /// Describes the playbook that would run and the permission that it needs, or else the nearest playbook and its
 /// blocker.
-fn describe_plans(mode: OperatingMode, status: &ClusterStatus) -> Activity {
+fn describe_plans(mode: OperatingMode, status: &ClusterStatus) -> PredicateAndNote {
     let plans = blockers::plans_by_readiness(status, status.evaluated_at.monotonic);
-    let names = |filter: fn(&&PlaybookDecisionJson) -> bool| format_plans(plans.iter().filter(filter));
+    let format_matching_plans = |filter: fn(&&PlaybookDecisionJson) -> bool| format_plans(plans.iter().filter(filter));
     // Playbooks that only save logs repair nothing.
-    let unblocked = names(|plan| plan.blockers.is_empty() && !is_read_only(plan));
-    let runnable = names(|plan| plan.lacks_only_operator_permission && !is_read_only(plan));
+    let unblocked = format_matching_plans(|plan| plan.blockers.is_empty() && !is_read_only(plan));
+    let runnable = format_matching_plans(|plan| plan.lacks_only_operator_permission && !is_read_only(plan));
     let ready = plans.iter().find(|plan| plan.lacks_only_operator_permission && !is_read_only(plan));
     // For a proven playbook, the command is already the operator's first step.
     let recover_hint = playbook_awaiting_recover_command(mode, status)
@@ -102,7 +111,7 @@ fn describe_plans(mode: OperatingMode, status: &ClusterStatus) -> Activity {
         (OperatingMode::Observe, None, Some(_)) => {
             (format!("takes no action in observe mode, but would run {runnable}."), recover_hint)
         }
-        (OperatingMode::Ask | OperatingMode::Act, _, None) => describe_nearest_plan(&plans),
+        (OperatingMode::Ask | OperatingMode::Act, _, None) => describe_plan_closest_to_running(&plans),
         (OperatingMode::Ask, ..) if status.proposed_run.is_some() => (describe_proposal(status, &plans), None),
         (OperatingMode::Act, ..) if !unblocked.is_empty() => (format!("is about to run {unblocked}."), None),
         (OperatingMode::Ask | OperatingMode::Act, _, Some(ready)) => {
@@ -143,7 +152,7 @@ pub(in crate::api) fn describe_single_check_plan(
             "took no action. `defib recover` can run {runnable} after you confirm."
         ));
     }
-    match first_applicable(&plans) {
+    match first_applicable_plan(&plans) {
         Some((plan, Some(blocker))) => {
             format!("took no action. {} is blocked because {}.", format_plan(plan), blocker.text)
         }
@@ -162,8 +171,8 @@ fn describe_proposal(status: &ClusterStatus, plans: &[PlaybookDecisionJson]) -> 
 }
 
 /// Describes the playbook that would run first, and what it waits for.
-fn describe_nearest_plan(plans: &[PlaybookDecisionJson]) -> Activity {
-    let Some((plan, blocker)) = first_applicable(plans) else {
+fn describe_plan_closest_to_running(plans: &[PlaybookDecisionJson]) -> PredicateAndNote {
+    let Some((plan, blocker)) = first_applicable_plan(plans) else {
         let hint = "`defib explain --all` lists all playbooks.";
         return ("has no allowed playbook for this problem.".to_owned(), Some(hint.to_owned()));
     };
@@ -181,7 +190,7 @@ fn describe_nearest_plan(plans: &[PlaybookDecisionJson]) -> Activity {
     match blocker {
         Some(blocker) if blocker.unblock_category == UnblockCategory::TimePasses => {
             // defib does not suggest an unproven playbook.
-            let waive_hint = (needs_only_wait_or_permission && !plan.is_only_tested_in_simulation)
+            let skip_wait_hint = (needs_only_wait_or_permission && !plan.is_only_tested_in_simulation)
                 .then(|| "To skip the wait, run `defib recover --waive-for`.".to_owned());
             let wait = match blocker.unblock_condition {
                 UnblockConditionJson::TimePasses { remaining_ms } => format!(
@@ -190,7 +199,7 @@ fn describe_nearest_plan(plans: &[PlaybookDecisionJson]) -> Activity {
                 ),
                 _ => format!("is waiting {} before it runs {label}.", blocker.unblock_text),
             };
-            (wait, waive_hint)
+            (wait, skip_wait_hint)
         }
         Some(blocker) if blocker.unblock_condition == UnblockConditionJson::Acknowledgement => {
             let PlaybookDecisionJson { playbook, node, .. } = plan;
@@ -206,7 +215,7 @@ fn describe_nearest_plan(plans: &[PlaybookDecisionJson]) -> Activity {
 }
 
 /// Returns the nearest applicable playbook and its blocker, the same one that the list of all playbooks shows.
-fn first_applicable(plans: &[PlaybookDecisionJson]) -> Option<(&PlaybookDecisionJson, Option<&BlockerJson>)> {
+fn first_applicable_plan(plans: &[PlaybookDecisionJson]) -> Option<(&PlaybookDecisionJson, Option<&BlockerJson>)> {
     let applicable: Vec<&PlaybookDecisionJson> =
         plans.iter().filter(|plan| !plan.is_inapplicable_or_read_only).collect();
     let blockers =
@@ -220,8 +229,8 @@ fn is_read_only(plan: &PlaybookDecisionJson) -> bool {
 }
 
 fn format_plan(plan: &PlaybookDecisionJson) -> String {
-    let unproven = if plan.is_only_tested_in_simulation { " (tested only in simulation)" } else { "" };
-    format!("{}{unproven} on {}", plan.playbook, plan.node)
+    let simulation_note = if plan.is_only_tested_in_simulation { " (tested only in simulation)" } else { "" };
+    format!("{}{simulation_note} on {}", plan.playbook, plan.node)
 }
 
 /// Formats each playbook once, with all its nodes.

@@ -54,9 +54,9 @@ pub(super) fn describe_cause(status: &ClusterStatus) -> Option<(CauseParts, Caus
         && health_level::all_apiservers_down(status);
     if only_restates_cluster_state(rule.name) || all_apiservers_down {
         let hint = unchecked_hint.unwrap_or_else(|| symptom_hint(rule).to_owned());
-        return Some(unidentified_cause(describe_root(status, root), hint));
+        return Some(unidentified_cause(describe_root_cause(status, root), hint));
     }
-    let description = describe_root(status, root);
+    let description = describe_root_cause(status, root);
     let is_confirmed =
         status.present_findings().any(|finding| finding.key == *root && is_confirmed_by_probes(status, finding));
     Some(match unchecked_hint {
@@ -74,10 +74,12 @@ fn unidentified_cause(symptom: CauseParts, hint: String) -> (CauseParts, CauseCo
 
 /// Returns the heading of a cause and the text below it, which may be empty.
 pub(crate) fn cause_heading_and_detail(cause: &CauseParts) -> (String, String) {
-    let (heading, title) = match &cause.title {
-        title if cause.is_only_symptom => ("root cause not identified yet".to_owned(), title.clone()),
-        Some(title) => (title.clone(), None),
-        None => return (cause.evidence.join("; "), String::new()),
+    let (heading, title) = if cause.is_only_symptom {
+        ("root cause not identified yet".to_owned(), cause.title.clone())
+    } else if let Some(title) = &cause.title {
+        (title.clone(), None)
+    } else {
+        return (cause.evidence.join("; "), String::new());
     };
     let facts: Vec<String> = title.into_iter().chain(cause.evidence.iter().cloned()).collect();
     let facts = (!facts.is_empty()).then(|| facts.join("; "));
@@ -88,37 +90,41 @@ pub(crate) fn cause_heading_and_detail(cause: &CauseParts) -> (String, String) {
 
 /// Renders a cause as one paragraph.
 pub(super) fn cause_text(cause: &CauseParts) -> String {
-    match cause_heading_and_detail(cause) {
-        (heading, detail) if detail.is_empty() => heading,
-        (heading, detail) if cause.evidence.is_empty() && !cause.is_only_symptom => format!("{heading}. {detail}"),
-        (heading, detail) => format!("{heading}: {detail}"),
+    let (heading, detail) = cause_heading_and_detail(cause);
+    if detail.is_empty() {
+        return heading;
     }
+    let separator = if cause.evidence.is_empty() && !cause.is_only_symptom { '.' } else { ':' };
+    format!("{heading}{separator} {detail}")
 }
 
 /// Describes the evidence for the first risk, which the steps refer to. The headline already names the risk, so the
 /// title is not repeated as the reason.
 fn describe_risk(status: &ClusterStatus) -> Option<(CauseParts, CauseConfidence)> {
-    let first = *risk_findings_by_priority(status).first()?;
-    let rule = diagnosis::find_rule(first.key.rule_name)?;
+    let top_risk = *risk_findings_by_priority(status).first()?;
+    let rule = diagnosis::find_rule(top_risk.key.rule_name)?;
     let in_headline = HealthLevel::from_status(status) == HealthLevel::Risk;
     if !in_headline && !is_worker_rule(rule) && !rule.has_tag(RuleTag::PreventsObservingCluster) {
         // No other risk explains why defib cannot evaluate the cluster.
         return None;
     }
-    let title = finding_title(&[&first.key]);
-    let evidence = first.evidence_with_age(status.evaluated_at);
+    let title = finding_title(&[&top_risk.key]);
+    let evidence = top_risk.evidence_with_age(status.evaluated_at);
     let on_other_nodes =
-        status.findings.iter().any(|finding| finding.key.rule_name == rule.name && finding.key != first.key);
-    let (title, evidence) = match first.key.subject.node() {
-        _ if evidence.is_empty() => (Some(title), Vec::new()),
-        _ if !in_headline => (Some(title), vec![evidence.into_owned()]),
-        Some(node) if on_other_nodes => (None, vec![format!("on {node}, {evidence}")]),
-        _ => (None, vec![evidence.into_owned()]),
+        status.findings.iter().any(|finding| finding.key.rule_name == rule.name && finding.key != top_risk.key);
+    let (title, evidence) = if evidence.is_empty() {
+        (Some(title), Vec::new())
+    } else if !in_headline {
+        (Some(title), vec![evidence.into_owned()])
+    } else if on_other_nodes && let Some(node) = top_risk.key.subject.node() {
+        (None, vec![format!("on {node}, {evidence}")])
+    } else {
+        (None, vec![evidence.into_owned()])
     };
     let description = CauseParts { title, evidence, ..CauseParts::default() };
     Some(match risk_hint(rule) {
         Some(hint) => unidentified_cause(description, hint.to_owned()),
-        None if in_headline && is_confirmed_by_probes(status, first) => (description, CauseConfidence::Certain),
+        None if in_headline && is_confirmed_by_probes(status, top_risk) => (description, CauseConfidence::Certain),
         None => (description, CauseConfidence::Likely),
     })
 }
@@ -207,12 +213,14 @@ fn unchecked_cause_hint(status: &ClusterStatus, root: &FindingKey, rule: &Diagno
 /// confidence.
 fn how_to_check(unknown: &UnevaluableRule, rule: &DiagnosisRule, distribution: Option<Platform>) -> Option<String> {
     let component = rule.component.spec().name;
+    if is_within_debounce_delay(&unknown.reason) {
+        return Some(format!("wait a few seconds while defib confirms that {}", finding_title(&[&unknown.key])));
+    }
+    if !unknown.severity.is_failure() {
+        return None;
+    }
     Some(match innermost_reason(&unknown.reason) {
-        UnknownVerdictReason::PendingDebounce(_) => {
-            format!("wait a few seconds while defib confirms that {}", finding_title(&[&unknown.key]))
-        }
-        _ if !unknown.severity.is_failure() => return None,
-        // Other machines than those of Talos have no such credential.
+        // Only Talos nodes have this credential.
         UnknownVerdictReason::NotConfigured(probe)
             if probe.spec().config_requirement == ProbeConfigPrerequisite::TalosCredential =>
         {
@@ -248,27 +256,27 @@ pub(super) fn innermost_reason(reason: &UnknownVerdictReason) -> &UnknownVerdict
 }
 
 /// Describes the root cause on every node that has it, with its evidence.
-fn describe_root(status: &ClusterStatus, root: &FindingKey) -> CauseParts {
+fn describe_root_cause(status: &ClusterStatus, root: &FindingKey) -> CauseParts {
     let keys = status
         .findings
         .iter()
         .filter(|finding| finding.key.rule_name == root.rule_name && finding.explained_by.is_empty());
     let mut keys: Vec<&FindingKey> = keys.map(|finding| &finding.key).collect();
-    let open = status.findings.iter().find(|finding| finding.key == *root);
+    let root_finding = status.findings.iter().find(|finding| finding.key == *root);
     // A cause also counts while it is absent, if it keeps returning or if its effects last.
+    let is_absent = keys.is_empty() && root_finding.is_none();
     let absence_note = match status.worst_incident() {
-        _ if !keys.is_empty() || open.is_some() => None,
-        Some(incident) if incident.times_opened > 1 => {
+        Some(incident) if is_absent && incident.times_opened > 1 => {
             Some("The problem is intermittent and is not occurring right now")
         }
-        Some(_) => Some("The cause is resolved, but the cluster has not recovered yet"),
-        None => None,
+        Some(_) if is_absent => Some("The cause is resolved, but the cluster has not recovered yet"),
+        _ => None,
     };
-    let shared = status.fault_on_node_majority.as_ref().map(|shared| {
+    let simultaneous_onset_note = status.fault_on_node_majority.as_ref().map(|fault| {
         format!(
             "The problem began on {} nodes within {}",
-            shared.nodes.len(),
-            HumanDuration(shared.onset_window.max(Duration::from_secs(1)))
+            fault.nodes.len(),
+            HumanDuration(fault.onset_window.max(Duration::from_secs(1)))
         )
     });
     if keys.is_empty() {
@@ -279,7 +287,7 @@ fn describe_root(status: &ClusterStatus, root: &FindingKey) -> CauseParts {
         Some(node) if keys.first() != Some(&root) => format!("on {node}, "),
         _ => String::new(),
     };
-    let evidence = match open.map(|finding| finding.evidence_with_age(status.evaluated_at)) {
+    let evidence = match root_finding.map(|finding| finding.evidence_with_age(status.evaluated_at)) {
         Some(text) if !text.is_empty() => {
             describe_oom_kills(status, root).into_iter().chain([format!("{node_prefix}{text}")]).collect()
         }
@@ -297,7 +305,7 @@ fn describe_root(status: &ClusterStatus, root: &FindingKey) -> CauseParts {
         }
         _ => finding_title(&keys),
     };
-    let notes = absence_note.map(str::to_owned).into_iter().chain(shared).collect();
+    let notes = absence_note.map(str::to_owned).into_iter().chain(simultaneous_onset_note).collect();
     CauseParts { title: Some(title), evidence, notes, ..CauseParts::default() }
 }
 
@@ -310,7 +318,10 @@ fn describe_oom_kills(status: &ClusterStatus, root: &FindingKey) -> Option<Strin
         status.findings.iter().map(|finding| &finding.key).filter(|key| has_component(key, Component::ApiserverMemory));
     let nodes: Vec<&str> = killed.filter_map(|key| key.subject.node()).map(String::as_str).collect();
     let killed_on_root_node = root.subject.node().is_some_and(|root_node| nodes.contains(&root_node.as_str()));
-    (has_component(root, Component::Memory) && killed_on_root_node).then(|| match nodes[..] {
+    if !has_component(root, Component::Memory) || !killed_on_root_node {
+        return None;
+    }
+    Some(match nodes[..] {
         [only] => format!("the API server on {only} was OOM-killed"),
         _ => format!("the API servers on {} were OOM-killed", join_with_and(&nodes)),
     })

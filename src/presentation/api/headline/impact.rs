@@ -21,17 +21,17 @@ const WORKER_IMPACTS: [(&str, &str); 3] = [
 ];
 
 /// Returns `None` if the cluster is healthy.
-pub(super) fn describe_impact(state: HealthLevel, status: &ClusterStatus) -> Option<String> {
-    match state {
+pub(super) fn describe_impact(level: HealthLevel, status: &ClusterStatus) -> Option<String> {
+    match level {
         HealthLevel::Healthy => return None,
         HealthLevel::Unknown => return Some(UNKNOWN_IMPACT_TEXT.to_owned()),
         HealthLevel::Risk | HealthLevel::Degraded | HealthLevel::Outage => {}
     }
-    let open: Vec<&DiagnosisRule> =
+    let active_rules: Vec<&DiagnosisRule> =
         status.present_findings().filter_map(|finding| diagnosis::find_rule(finding.key.rule_name)).collect();
-    Some(match (pod_impact(status, &open), control_plane_impact(status, &open)) {
+    Some(match (pod_impact(status, &active_rules), control_plane_impact(status, &active_rules)) {
         (None, None) => {
-            format!("nothing right now. Workloads and kubectl are working normally.{}", last_outage(status))
+            format!("nothing right now. Workloads and kubectl are working normally.{}", describe_ended_outage(status))
         }
         (None, Some(failure)) => format!("{failure}. Existing pods keep running."),
         (Some(pods), None) => format!("{pods}. Other pods and kubectl are working normally."),
@@ -40,24 +40,24 @@ pub(super) fn describe_impact(state: HealthLevel, status: &ClusterStatus) -> Opt
 }
 
 /// A further sentence about an outage that has ended; empty if there was none.
-fn last_outage(status: &ClusterStatus) -> String {
-    let Some(OutagePeriod { started_at: began, ended_at: Some(ended) }) = status.latest_outage else {
+fn describe_ended_outage(status: &ClusterStatus) -> String {
+    let Some(OutagePeriod { started_at, ended_at: Some(ended_at) }) = status.latest_outage else {
         return String::new();
     };
     format!(
         " The outage lasted {} and ended at {}.",
-        HumanDuration(ended.duration_since(began)),
-        wall_clock::format_utc_time_of_day(ended.0)
+        HumanDuration(ended_at.duration_since(started_at)),
+        wall_clock::format_utc_time_of_day(ended_at.0)
     )
 }
 
-fn has_impact(open: &[&DiagnosisRule], wanted: OutageImpact) -> bool {
-    open.iter().any(|rule| rule.outage_impact().is_some_and(|(impact, _)| impact == wanted))
+fn has_impact(active_rules: &[&DiagnosisRule], wanted: OutageImpact) -> bool {
+    active_rules.iter().any(|rule| rule.outage_impact().is_some_and(|(impact, _)| impact == wanted))
 }
 
 /// Describes the affected applications, or returns `None` if running pods are unaffected.
-fn pod_impact(status: &ClusterStatus, open: &[&DiagnosisRule]) -> Option<String> {
-    if has_impact(open, OutageImpact::NodesNotReady) {
+fn pod_impact(status: &ClusterStatus, active_rules: &[&DiagnosisRule]) -> Option<String> {
+    if has_impact(active_rules, OutageImpact::NodesNotReady) {
         return Some("pods on the NotReady nodes, which receive no traffic".to_owned());
     }
     // A flapping worker finding still means that pods are affected.
@@ -68,31 +68,33 @@ fn pod_impact(status: &ClusterStatus, open: &[&DiagnosisRule]) -> Option<String>
     }
     // Small clusters run applications on their control-plane nodes. In an outage, the outage matters more.
     let is_machine = |layer| matches!(layer, StackLayer::Host | StackLayer::Machine);
-    let lost = status.present_findings().filter(|finding| finding.severity.is_failure() && is_machine(finding.layer));
-    let nodes = lost.filter_map(|finding| finding.key.subject.node()).map(String::as_str);
+    let machine_failures =
+        status.present_findings().filter(|finding| finding.severity.is_failure() && is_machine(finding.layer));
+    let nodes = machine_failures.filter_map(|finding| finding.key.subject.node()).map(String::as_str);
     let nodes: BTreeSet<&str> = nodes.filter(|node| status.topology.runs_apiserver(node)).collect();
-    if nodes.is_empty() || control_plane_impact(status, open).is_some() {
+    if nodes.is_empty() || control_plane_impact(status, active_rules).is_some() {
         return None;
     }
     Some(format!("any pods on {}", Vec::from_iter(nodes).join(" or ")))
 }
 
 /// Names what the control plane's faults affect, or returns `None` if it fully works.
-fn control_plane_impact(status: &ClusterStatus, open: &[&DiagnosisRule]) -> Option<&'static str> {
-    let has = |impact| has_impact(open, impact);
+fn control_plane_impact(status: &ClusterStatus, active_rules: &[&DiagnosisRule]) -> Option<&'static str> {
+    let has = |impact| has_impact(active_rules, impact);
     // Without quorum etcd serves no reads either.
     let no_quorum =
-        open.iter().any(|rule| rule.component == Component::EtcdQuorum && rule.severity == Severity::Outage);
+        active_rules.iter().any(|rule| rule.component == Component::EtcdQuorum && rule.severity == Severity::Outage);
     let no_vip = has(OutageImpact::VipUnreachable) || has(OutageImpact::VipUnusable);
     let no_api = health_level::all_apiservers_down(status)
         || has(OutageImpact::ClientsRejectApiServers)
         || has(OutageImpact::NoApiServer);
     let writes_or_controllers_down =
         has(OutageImpact::NoEtcdWrites) || has(OutageImpact::NoControllers) || has(OutageImpact::NoScheduling);
-    let fails_requests = |class| matches!(class, Severity::Outage | Severity::Degraded(NodeImpact::LosesApiServer));
+    let fails_requests =
+        |severity| matches!(severity, Severity::Outage | Severity::Degraded(NodeImpact::LosesApiServer));
     let mut flapping =
         status.currently_clear_flapping_findings.iter().filter_map(|key| diagnosis::find_rule(key.rule_name));
-    let has_slow_apiserver = open
+    let has_slow_apiserver = active_rules
         .iter()
         .any(|rule| rule.component == Component::Apiserver && rule.failure_mode == diagnosis::FailureMode::Slow);
     Some(if no_api || no_quorum || no_vip && writes_or_controllers_down {
@@ -109,7 +111,7 @@ fn control_plane_impact(status: &ClusterStatus, open: &[&DiagnosisRule]) -> Opti
         "the API is up"
     } else if status.recent_outage_count > 1 || flapping.any(|rule| fails_requests(rule.severity)) {
         "deployments and kubectl, which may fail intermittently"
-    } else if open.iter().any(|rule| rule.has_tag(RuleTag::RoutesAroundVip)) {
+    } else if active_rules.iter().any(|rule| rule.has_tag(RuleTag::RoutesAroundVip)) {
         "access to the VIP from defib's host and possibly from other clients"
     } else if has_slow_apiserver {
         "deployments and kubectl, which may be slow"

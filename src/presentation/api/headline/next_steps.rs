@@ -19,14 +19,15 @@ const READYZ_COMMAND: &str = "`kubectl get --raw /readyz`";
 /// a playbook is repairing.
 pub(super) fn build_next_steps(
     context: ClusterWithOperatingMode<'_>,
-    (state, status): (HealthLevel, &ClusterStatus),
-    root: Option<&FindingKey>,
+    health_level: HealthLevel,
+    status: &ClusterStatus,
+    root_cause: Option<&FindingKey>,
     other_problems: &[Vec<&FindingKey>],
 ) -> Vec<String> {
-    let target_node = status.active_run.as_ref().filter(|run| run.modifies_node).map(|run| &run.node);
+    let node_under_repair = status.active_run.as_ref().filter(|run| run.modifies_node).map(|run| &run.node);
     let steps_for = |key: &FindingKey| -> Vec<String> {
         let node = key.subject.node();
-        if node.is_some() && node == target_node {
+        if node.is_some() && node == node_under_repair {
             return Vec::new();
         }
         let with_node_prefix = |(template, step): (&str, String)| match node {
@@ -35,26 +36,27 @@ pub(super) fn build_next_steps(
         };
         outstanding_next_steps(context, status, key).into_iter().map(with_node_prefix).collect()
     };
-    let mut root_steps: Vec<String> = match root {
-        Some(root) => steps_for(root),
+    let mut root_steps: Vec<String> = match root_cause {
+        Some(root_cause) => steps_for(root_cause),
         None => Vec::new(),
     };
     // If the root cause has cleared, its remaining effects come first. Except for memory: a kill frees it only until
     // the next start.
-    let component = root.and_then(|root| diagnosis::find_rule(root.rule_name)).map(|rule| rule.component);
-    let is_root_open = status.findings.iter().any(|finding| Some(&finding.key) == root);
+    let component =
+        root_cause.and_then(|root_cause| diagnosis::find_rule(root_cause.rule_name)).map(|rule| rule.component);
+    let is_root_open = status.findings.iter().any(|finding| Some(&finding.key) == root_cause);
     let root_comes_first = is_root_open || component == Some(Component::Memory);
     // The root's own step may name the playbook.
     let names_playbook = root_comes_first && root_steps.first().is_some_and(|step| step.contains("--playbook"));
 
     let mut steps: Vec<String> = Vec::new();
-    // Nobody should change anything before they know whether the cluster fails.
-    if state == HealthLevel::Unknown {
+    // The operator should confirm that the cluster is failing before changing anything.
+    if health_level == HealthLevel::Unknown {
         let from_where = if status.is_own_network_down { " from another host" } else { " manually" };
         steps.push(format!("Check{from_where} whether the API responds: {READYZ_COMMAND}."));
     }
-    if let Some(node) = target_node
-        && state != HealthLevel::Healthy
+    if let Some(node) = node_under_repair
+        && health_level != HealthLevel::Healthy
     {
         steps.push(wait_step(status, node));
     } else if let Some(step) = approval_step(status) {
@@ -62,7 +64,7 @@ pub(super) fn build_next_steps(
     } else if !names_playbook && let Some(playbook) = playbook_awaiting_recover_command(context.mode, status) {
         steps.push(repair_step(&playbook, "Review and confirm: `defib recover`"));
     }
-    if status.fault_on_node_majority.is_some() && target_node.is_none() {
+    if status.fault_on_node_majority.is_some() && node_under_repair.is_none() {
         steps.push(SHARED_CAUSE_STEP.to_owned());
     }
     if root_comes_first && !root_steps.is_empty() {
@@ -75,26 +77,27 @@ pub(super) fn build_next_steps(
 
 /// Returns the step for a node that a playbook is repairing, or is about to repair.
 fn wait_step(status: &ClusterStatus, node: &str) -> String {
-    let is_announced = status.active_run.as_ref().is_some_and(|run| run.starts_at.is_some());
-    if is_announced {
+    let is_scheduled = status.active_run.as_ref().is_some_and(|run| run.starts_at.is_some());
+    if is_scheduled {
         "Wait for the repair, or cancel it: `defib pause --reason \"manual repair\"`.".to_owned()
     } else {
         format!("Wait while defib repairs {node}.")
     }
 }
 
-/// Returns the approval step for a proposed proven playbook. Unproven playbooks are never recommended.
+/// Returns the approval step for a proposed playbook. Playbooks tested only in simulation are never recommended.
 fn approval_step(status: &ClusterStatus) -> Option<String> {
     let proposal = status.proposed_run.as_ref()?;
     let plans = blockers::plans_by_readiness(status, status.evaluated_at.monotonic);
-    let is_proven = plans.iter().any(|plan| plan.playbook == proposal.playbook && !plan.is_only_tested_in_simulation);
-    if !is_proven {
+    let is_lab_tested =
+        plans.iter().any(|plan| plan.playbook == proposal.playbook && !plan.is_only_tested_in_simulation);
+    if !is_lab_tested {
         return None;
     }
     Some(repair_step(&proposal.playbook, &format!("Approve the repair: `defib approve {}`", proposal.run_id)))
 }
 
-/// Describes what a proven playbook does and how to start it. Only shipped playbooks are proven.
+/// Describes what a built-in playbook does and how to start it.
 fn repair_step(playbook: &str, instruction: &str) -> String {
     let purpose = defib_config::playbook::builtin_playbook_summary(playbook).map(|purpose| format!(" Plan: {purpose}"));
     format!("{RECOVER_SUGGESTION_PREFIX}{} {instruction}. Or repair it manually.", purpose.unwrap_or_default())

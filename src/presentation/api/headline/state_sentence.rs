@@ -17,18 +17,20 @@ use crate::api::{ClusterWithOperatingMode, group_by_key};
 
 pub(super) fn describe_state(
     context: ClusterWithOperatingMode<'_>,
-    state: HealthLevel,
+    level: HealthLevel,
     status: &ClusterStatus,
 ) -> SentenceParts {
-    let unstable = match status.recent_outage_count {
-        count if count > 1 => Some(format!("There were {count} recent outages.")),
-        _ if state != HealthLevel::Risk && !status.currently_clear_flapping_findings.is_empty() => {
-            Some("There were intermittent failures recently.".to_owned())
-        }
-        _ => None,
+    let instability_note = if status.recent_outage_count > 1 {
+        Some(format!("There were {} recent outages.", status.recent_outage_count))
+    } else if level != HealthLevel::Risk && !status.currently_clear_flapping_findings.is_empty() {
+        Some("There were intermittent failures recently.".to_owned())
+    } else {
+        None
     };
-    match state {
-        HealthLevel::Healthy if status.recent_outage_count > 1 => with_notes("The Kubernetes API is up", unstable),
+    match level {
+        HealthLevel::Healthy if status.recent_outage_count > 1 => {
+            with_notes("The Kubernetes API is up", instability_note)
+        }
         HealthLevel::Healthy => with_notes("All monitored components are healthy", monitoring_gaps(status)),
         HealthLevel::Unknown if status.is_own_network_down => with_notes(
             "defib has lost network connectivity",
@@ -52,10 +54,12 @@ pub(super) fn describe_state(
             parts
         }
         HealthLevel::Risk => {
-            let (first, others) = describe_risks(status).unzip();
-            api_is_up(first, [others.flatten(), unstable])
+            let (top_risk, other_risks_note) = describe_risks(status).unzip();
+            api_is_up(top_risk, [other_risks_note.flatten(), instability_note])
         }
-        HealthLevel::Degraded => api_is_up(describe_degradation(status), [describe_redundancy(status), unstable]),
+        HealthLevel::Degraded => {
+            api_is_up(describe_degradation(status), [describe_redundancy(status), instability_note])
+        }
         HealthLevel::Outage => describe_outage(context, status),
     }
 }
@@ -99,14 +103,15 @@ fn monitoring_gaps(status: &ClusterStatus) -> Vec<String> {
 /// What one more failure would mean, as far as that is known.
 fn describe_redundancy(status: &ClusterStatus) -> Option<String> {
     let quorum_at_risk = status.findings.iter().any(|finding| finding.key.rule_name == "etcd-quorum-thin");
+    if quorum_at_risk {
+        return Some("etcd has no failure tolerance.".to_owned());
+    }
+    let has_failure = status.present_findings().any(|finding| finding.severity.is_failure());
+    if !has_failure || health_level::has_unknown_apiserver(status) {
+        return None;
+    }
     let total = status.apiserver_nodes().count();
     Some(match health_level::working_apiserver_count(status) {
-        _ if quorum_at_risk => "etcd has no failure tolerance.".to_owned(),
-        _ if !status.present_findings().any(|finding| finding.severity.is_failure())
-            || health_level::has_unknown_apiserver(status) =>
-        {
-            return None;
-        }
         Some(1) if total > 1 => match status.api_route.ready_apiserver_nodes.as_slice() {
             [only] => format!("Only the API server on {only} is healthy, so do not restart {only}."),
             _ => "Only one API server is healthy. If it fails, the API goes down.".to_owned(),
@@ -125,10 +130,11 @@ fn describe_redundancy(status: &ClusterStatus) -> Option<String> {
 fn describe_outage(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> SentenceParts {
     let is_open = |rule: &&&DiagnosisRule| status.present_findings().any(|finding| finding.key.rule_name == rule.name);
     // Of two reasons for one impact, the higher component is closer to what users see.
-    let mut open: Vec<&DiagnosisRule> = diagnosis::ALL_RULES.iter().rev().filter(is_open).copied().collect();
-    open.sort_by_key(|rule| Reverse(rule.component));
-    let mut impacts: Vec<_> = open.into_iter().filter_map(|rule| Some((rule.outage_impact()?, rule.name))).collect();
-    // The loss of all API servers has no finding of its own.
+    let mut open_rules: Vec<&DiagnosisRule> = diagnosis::ALL_RULES.iter().rev().filter(is_open).copied().collect();
+    open_rules.sort_by_key(|rule| Reverse(rule.component));
+    let mut impacts: Vec<_> =
+        open_rules.into_iter().filter_map(|rule| Some((rule.outage_impact()?, rule.name))).collect();
+    // The loss of all API servers has no finding of its own, so its reason and rule name are empty.
     if health_level::all_apiservers_down(status) {
         impacts.push(((OutageImpact::NoApiServer, ""), ""));
     }
@@ -213,13 +219,13 @@ fn describe_risks(status: &ClusterStatus) -> Option<(String, Option<String>)> {
         |finding: &'_ Finding| (finding.key.rule_name, status.currently_clear_flapping_findings.contains(&finding.key));
     let risks =
         group_by_key(risk_findings_by_priority(status).into_iter().map(|finding| (by_finding(finding), &finding.key)));
-    let ((_, recurs), keys) = risks.first()?;
+    let ((_, is_intermittent), keys) = risks.first()?;
     let others = match risks.len() {
         1 => None,
         2 => Some("There is 1 other risk.".to_owned()),
         count => Some(format!("There are {} other risks.", count - 1)),
     };
-    Some((finding_title(keys) + if *recurs { " (intermittent)" } else { "" }, others))
+    Some((finding_title(keys) + if *is_intermittent { " (intermittent)" } else { "" }, others))
 }
 
 /// The present findings of a level, each as one sentence with all its nodes.

@@ -21,40 +21,41 @@ fn commands_name_the_cluster_if_several_are_configured() {
         has_other_clusters: true,
         ..MonitoredClusterInfo::default()
     };
-    let activity_with = |check, unblock_condition, proposal| {
+    let activity_with = |check_name, unblock_condition, proposed_run| {
         let blockers =
-            vec![Blocker { check_name: check, reason: ReasonMessage::new("It failed", Vec::new()), unblock_condition }];
+            vec![Blocker { check_name, reason: ReasonMessage::new("It failed", Vec::new()), unblock_condition }];
         let playbook = "restart-kubelet".to_owned();
         let node = "cp1".to_owned();
-        let finding = FindingKey { rule_name: "apiserver-down", subject: FindingSubject::Node(node.clone()) };
+        let trigger_finding = FindingKey { rule_name: "apiserver-down", subject: FindingSubject::Node(node.clone()) };
         let check_results = SafetyCheckResults { blockers, ..SafetyCheckResults::default() };
-        let decisions = vec![PlaybookDecision {
+        let playbook_decisions = vec![PlaybookDecision {
             playbook,
             node,
-            trigger_finding: finding,
+            trigger_finding,
             check_results,
             test_evidence: PlaybookTestEvidence::LabTested { test_name: "", success_rate: "" },
         }];
         build_headline(
             cluster_info.context_for_output_text(OperatingMode::Ask),
-            Some(&ClusterStatus { playbook_decisions: decisions, proposed_run: proposal, ..ClusterStatus::default() }),
+            Some(&ClusterStatus { playbook_decisions, proposed_run, ..ClusterStatus::default() }),
         )
         .current_activity_text
     };
     let failed = activity_with("when", UnblockCondition::OperatorAck, None);
     let expected = "Repair cp1 manually, then run `defib ack --playbook restart-kubelet --node cp1 --cluster prod`.";
     assert!(failed.ends_with(expected), "{failed}");
-    let run = "R-3".to_owned();
-    let until = UnixMs(0);
-    let proposal =
-        ProposedRun { run_id: run, playbook: "restart-kubelet".to_owned(), node: "cp1".to_owned(), expires_at: until };
-    let awaiting = activity_with(OPERATOR_PERMISSION_CHECK_NAME, UnblockCondition::OperatorApproval, Some(proposal));
+    let run_id = "R-3".to_owned();
+    let expires_at = UnixMs(0);
+    let proposed_run =
+        ProposedRun { run_id, playbook: "restart-kubelet".to_owned(), node: "cp1".to_owned(), expires_at };
+    let awaiting =
+        activity_with(OPERATOR_PERMISSION_CHECK_NAME, UnblockCondition::OperatorApproval, Some(proposed_run));
     assert!(awaiting.ends_with("restart-kubelet on cp1: `defib approve R-3 --cluster prod`."), "{awaiting}");
 }
 
 #[test]
 fn cause_lists_all_nodes_with_the_unexplained_finding() {
-    let key = |rule, node: &str| FindingKey { rule_name: rule, subject: FindingSubject::Node(node.to_owned()) };
+    let key = |rule_name, node: &str| FindingKey { rule_name, subject: FindingSubject::Node(node.to_owned()) };
     let finding = |node: &str, explained_by| Finding {
         key: key("apiserver-down", node),
         layer: StackLayer::Apiserver,
@@ -66,33 +67,33 @@ fn cause_lists_all_nodes_with_the_unexplained_finding() {
     };
     let findings =
         vec![finding("cp1", Vec::new()), finding("cp2", vec![key("kubelet-down", "cp2")]), finding("cp3", Vec::new())];
-    let incident = |root: FindingKey| Incident {
+    let incident = |root_cause: FindingKey| Incident {
         id: "I-1".to_owned(),
         last_opened_at: MonotonicTime(0),
-        root_cause: root,
+        root_cause,
         open_findings: findings.iter().map(|finding| finding.key.clone()).collect(),
         state: IncidentState::Open,
         times_opened: 1,
         first_opened_at: MonotonicTime(0),
     };
     let cause_of = |incident: Incident| {
-        let incidents = vec![incident];
-        let (cause, _) = describe_cause(&ClusterStatus {
-            findings: findings.clone(),
-            open_incidents: incidents,
-            ..ClusterStatus::default()
-        })
-        .unwrap();
+        let open_incidents = vec![incident];
+        let (cause, _) =
+            describe_cause(&ClusterStatus { findings: findings.clone(), open_incidents, ..ClusterStatus::default() })
+                .unwrap();
         cause_text(&cause)
     };
-    let cause_for_root = |root| cause_of(incident(root));
+    let cause_for_root = |root_cause| cause_of(incident(root_cause));
     let down = "the API server on cp1 and cp3 is not running";
     assert_eq!(cause_for_root(key("apiserver-down", "cp1")), format!("{down}: the port of cp1 is closed"));
     assert_eq!(cause_for_root(key("apiserver-down", "cp3")), format!("{down}: on cp3, the port of cp3 is closed"));
-    let gone = || incident(key("machine-memory-short", "cp2"));
-    assert_eq!(cause_of(gone()), "cp2 is low on memory. The cause is resolved, but the cluster has not recovered yet");
+    let incident_with_resolved_cause = || incident(key("machine-memory-short", "cp2"));
     assert_eq!(
-        cause_of(Incident { times_opened: 3, ..gone() }),
+        cause_of(incident_with_resolved_cause()),
+        "cp2 is low on memory. The cause is resolved, but the cluster has not recovered yet"
+    );
+    assert_eq!(
+        cause_of(Incident { times_opened: 3, ..incident_with_resolved_cause() }),
         "cp2 is low on memory. The problem is intermittent and is not occurring right now"
     );
 }
@@ -116,17 +117,17 @@ fn exactly_the_outage_rules_have_an_impact() {
 
 /// Parses `vip-lost` or `apiserver-down cp1`.
 fn finding_key(spec: &'static str) -> FindingKey {
-    let (rule, subject) = spec
-        .split_once(' ')
-        .map_or((spec, FindingSubject::Cluster), |(rule, node)| (rule, FindingSubject::Node(node.to_owned())));
-    FindingKey { rule_name: rule, subject }
+    let (rule_name, subject) = spec.split_once(' ').map_or((spec, FindingSubject::Cluster), |(rule_name, node)| {
+        (rule_name, FindingSubject::Node(node.to_owned()))
+    });
+    FindingKey { rule_name, subject }
 }
 
 /// Returns the status of three nodes with these findings. The first is the root cause.
-fn incident_status(open: &[&'static str]) -> ClusterStatus {
+fn incident_status(finding_specs: &[&'static str]) -> ClusterStatus {
     let finding = |spec: &&'static str| {
         let key = finding_key(spec);
-        let text = "evidence".to_owned();
+        let evidence_text = "evidence".to_owned();
         let explained_by = Vec::new();
         let rule = diagnosis::find_rule(key.rule_name).unwrap();
         Finding {
@@ -135,21 +136,21 @@ fn incident_status(open: &[&'static str]) -> ClusterStatus {
             severity: rule.severity,
             started_at: UnixMs(0),
             last_observed_at_if_stale: None,
-            evidence_text: text,
+            evidence_text,
             explained_by,
         }
     };
-    let incident = open.first().map(|root| Incident {
+    let incident = finding_specs.first().map(|root| Incident {
         id: "I-1".to_owned(),
         last_opened_at: MonotonicTime(0),
         root_cause: finding_key(root),
-        open_findings: open.iter().copied().map(finding_key).collect(),
+        open_findings: finding_specs.iter().copied().map(finding_key).collect(),
         state: IncidentState::Open,
         times_opened: 1,
         first_opened_at: MonotonicTime(0),
     });
     ClusterStatus {
-        findings: open.iter().map(finding).collect(),
+        findings: finding_specs.iter().map(finding).collect(),
         open_incidents: incident.into_iter().collect(),
         node_metrics: ["cp1", "cp2", "cp3"].map(|node| (node.to_owned(), NodeMetrics::default())).into(),
         ..ClusterStatus::default()
@@ -164,7 +165,7 @@ fn headline_of(status: &ClusterStatus) -> ClusterHeadline {
 fn impact_text_matches_open_findings() {
     let nothing_works = "API clients and pod scheduling. Existing pods keep running.";
     let all_apiservers_down = ["apiserver-down cp1", "apiserver-hung cp2", "machine-unreachable cp3"];
-    for (open, expected) in [
+    for (finding_specs, expected) in [
         (&all_apiservers_down[..], nothing_works),
         (&["certificate-expired"], nothing_works),
         (&["etcd-quorum-lost"], nothing_works),
@@ -192,11 +193,11 @@ fn impact_text_matches_open_findings() {
         (&["apiserver-slow cp1"], "may be slow"),
         (&["vip-hidden"], "access to the VIP from defib's host"),
     ] {
-        let affected = headline_of(&incident_status(open)).impact.unwrap();
+        let impact = headline_of(&incident_status(finding_specs)).impact.unwrap();
         let reassurances = [". Other pods and kubectl are", ". Existing pods keep", ". Workloads and kubectl are"]
-            .map(|text| affected.matches(text).count());
+            .map(|text| impact.matches(text).count());
         let sentences = 1 + reassurances.iter().sum::<usize>();
-        assert!(affected.contains(expected) && affected.matches('.').count() == sentences, "{open:?}: {affected}");
+        assert!(impact.contains(expected) && impact.matches('.').count() == sentences, "{finding_specs:?}: {impact}");
     }
     assert_eq!(headline_of(&incident_status(&[])).impact, None);
     assert_eq!(
@@ -217,9 +218,9 @@ fn impact_text_matches_open_findings() {
 fn outage_is_its_own_cause_only_if_it_states_a_reason() {
     let mut self_explaining = Vec::new();
     for rule in diagnosis::ALL_RULES.iter().filter(|rule| rule.severity == Severity::Outage) {
-        let ClusterHeadline { cause_description: cause, cause_confidence: confidence, impact: affected, .. } =
+        let ClusterHeadline { cause_description: cause, cause_confidence: confidence, impact, .. } =
             headline_of(&incident_status(&[rule.name]));
-        assert!(!affected.unwrap().starts_with("Workloads and kubectl are working"), "{}", rule.name);
+        assert!(!impact.unwrap().starts_with("Workloads and kubectl are working"), "{}", rule.name);
         let cause = cause.unwrap();
         if confidence.as_deref() == Some("certain") {
             self_explaining.push(rule.name);
@@ -264,14 +265,14 @@ fn unchecked_possible_cause_lowers_confidence_and_adds_hint() {
         let reason = UnknownVerdictReason::NotConfigured(ProbeKind::NodeServices);
         assert_eq!(cause_with(unknown, reason), (CauseConfidence::Likely, String::new()), "{unknown}");
     }
-    let mut old = incident_status(&["etcd-no-space"]);
-    old.findings[0].last_observed_at_if_stale = Some(UnixMs(0));
-    assert_eq!(CauseConfidence::from_status(&old), Some(CauseConfidence::Likely));
+    let mut stale = incident_status(&["etcd-no-space"]);
+    stale.findings[0].last_observed_at_if_stale = Some(UnixMs(0));
+    assert_eq!(CauseConfidence::from_status(&stale), Some(CauseConfidence::Likely));
 }
 
 /// Like `incident_status`, but without an incident.
-fn risk_status(open: &[&'static str]) -> ClusterStatus {
-    ClusterStatus { open_incidents: Vec::new(), ..incident_status(open) }
+fn risk_status(finding_specs: &[&'static str]) -> ClusterStatus {
+    ClusterStatus { open_incidents: Vec::new(), ..incident_status(finding_specs) }
 }
 
 #[test]
@@ -279,20 +280,20 @@ fn every_risk_has_a_reason_that_is_not_its_own_title() {
     for rule in diagnosis::ALL_RULES.iter().filter(|rule| rule.severity == Severity::Risk) {
         let mut status = risk_status(&[rule.name]);
         status.findings[0].key = rule.finding_key(&"cp1".to_owned());
-        let ClusterHeadline {
-            state_description: sentence, cause_description: cause, cause_confidence: confidence, ..
-        } = headline_of(&status);
+        let ClusterHeadline { state_description, cause_description: cause, cause_confidence: confidence, .. } =
+            headline_of(&status);
         let cause = cause.unwrap();
         let title = rule.render_title(&["cp1"]);
-        assert!(sentence.contains(&title) && !cause.contains(&title) && cause.contains("evidence"), "{cause}");
-        let is_open = cause.starts_with("root cause not identified yet: ") && cause.contains(". To investigate, ");
-        assert_eq!(confidence.as_deref(), Some(if is_open { "unsure" } else { "certain" }), "{cause}");
+        assert!(state_description.contains(&title) && !cause.contains(&title) && cause.contains("evidence"), "{cause}");
+        let is_unidentified =
+            cause.starts_with("root cause not identified yet: ") && cause.contains(". To investigate, ");
+        assert_eq!(confidence.as_deref(), Some(if is_unidentified { "unsure" } else { "certain" }), "{cause}");
     }
 }
 
 #[test]
 fn risk_reason_names_its_node() {
-    let risk_cause = |open| headline_of(&risk_status(open)).cause_description.unwrap();
+    let risk_cause = |finding_specs| headline_of(&risk_status(finding_specs)).cause_description.unwrap();
     assert_eq!(risk_cause(&["machine-memory-short cp1", "machine-memory-short cp2"]), "on cp1, evidence");
     assert!(
         risk_cause(&["machine-rebooted cp1"])
@@ -307,55 +308,59 @@ fn risk_reason_names_its_node() {
 
 #[test]
 fn title_and_steps_use_the_same_risk_and_workers_rank_first() {
-    let is_about = |status: &ClusterStatus, first: &'static str| {
-        let ClusterHeadline { state_description: sentence, next_steps: next, .. } = headline_of(status);
+    let assert_top_risk = |status: &ClusterStatus, first: &'static str| {
+        let ClusterHeadline { state_description, next_steps, .. } = headline_of(status);
         let key = finding_key(first);
-        assert!(sentence.contains(&format!("The API is up, but {}. There ", finding_title(&[&key]))), "{sentence}");
+        assert!(
+            state_description.contains(&format!("The API is up, but {}. There ", finding_title(&[&key]))),
+            "{state_description}"
+        );
         let cluster_info = MonitoredClusterInfo::default();
         assert!(
-            next[0].ends_with(
+            next_steps[0].ends_with(
                 &next_steps_for_finding(cluster_info.context_for_output_text(OperatingMode::Observe), status, &key)[0]
             ),
-            "{next:?}"
+            "{next_steps:?}"
         );
     };
-    is_about(&risk_status(&["machine-disk-low cp1", "nodes-lost"]), "nodes-lost");
-    is_about(
+    assert_top_risk(&risk_status(&["machine-disk-low cp1", "nodes-lost"]), "nodes-lost");
+    assert_top_risk(
         &risk_status(&["machine-disk-low cp1", "nodes-lost", "workers-starved", "workers-vm-ended"]),
         "workers-vm-ended",
     );
-    is_about(&risk_status(&["machine-memory-short cp1", "nodes-flapping"]), "machine-memory-short cp1");
-    let mut two = risk_status(&["etcd-slow-disk cp1", "host-starved cp1"]);
-    two.findings[0].explained_by.push(finding_key("host-starved cp1"));
-    is_about(&two, "host-starved cp1");
-    two.currently_clear_flapping_findings.insert(finding_key("host-starved cp1"));
-    is_about(&two, "etcd-slow-disk cp1");
+    assert_top_risk(&risk_status(&["machine-memory-short cp1", "nodes-flapping"]), "machine-memory-short cp1");
+    let mut two_risks = risk_status(&["etcd-slow-disk cp1", "host-starved cp1"]);
+    two_risks.findings[0].explained_by.push(finding_key("host-starved cp1"));
+    assert_top_risk(&two_risks, "host-starved cp1");
+    two_risks.currently_clear_flapping_findings.insert(finding_key("host-starved cp1"));
+    assert_top_risk(&two_risks, "etcd-slow-disk cp1");
 }
 
 #[test]
 fn the_approval_of_a_proven_playbook_is_the_first_step() {
     let playbook = "revive-vip".to_owned();
     let node = "cp1".to_owned();
-    let finding = finding_key("vip-lost");
+    let trigger_finding = finding_key("vip-lost");
     let check_results = SafetyCheckResults::default();
-    let proof = PlaybookTestEvidence::LabTested { test_name: "", success_rate: "" };
-    let decisions = vec![PlaybookDecision {
+    let test_evidence = PlaybookTestEvidence::LabTested { test_name: "", success_rate: "" };
+    let playbook_decisions = vec![PlaybookDecision {
         playbook: playbook.clone(),
         node: node.clone(),
-        trigger_finding: finding,
+        trigger_finding,
         check_results,
-        test_evidence: proof,
+        test_evidence,
     }];
-    let proposal = Some(ProposedRun { run_id: "R-3".to_owned(), playbook, node, expires_at: UnixMs(0) });
-    let mut status =
-        ClusterStatus { proposed_run: proposal, playbook_decisions: decisions, ..incident_status(&["vip-lost"]) };
-    let next = headline_of(&status).next_steps;
+    let proposed_run = Some(ProposedRun { run_id: "R-3".to_owned(), playbook, node, expires_at: UnixMs(0) });
+    let mut status = ClusterStatus { proposed_run, playbook_decisions, ..incident_status(&["vip-lost"]) };
+    let next_steps = headline_of(&status).next_steps;
     assert!(
-        next[0].contains("`defib approve R-3`.") && next[0].contains("Plan: Restart ") && next.len() > 1,
-        "{next:?}"
+        next_steps[0].contains("`defib approve R-3`.")
+            && next_steps[0].contains("Plan: Restart ")
+            && next_steps.len() > 1,
+        "{next_steps:?}"
     );
     status.playbook_decisions[0].test_evidence = PlaybookTestEvidence::SimulatedOnly;
-    assert_eq!(headline_of(&status).next_steps, next[1..]);
+    assert_eq!(headline_of(&status).next_steps, next_steps[1..]);
 }
 
 #[test]
@@ -369,30 +374,30 @@ fn first_step_in_unknown_state_is_to_verify_the_api() {
         reason,
     });
     assert!(headline_of(&status).next_steps[0].starts_with("Check manually"));
-    let next =
+    let next_steps =
         headline_of(&ClusterStatus { is_own_network_down: true, ..incident_status(&["observer-isolated"]) }).next_steps;
-    assert!(next[0].starts_with("Check from another host") && next[1].contains("`ip route`"), "{next:?}");
+    assert!(
+        next_steps[0].starts_with("Check from another host") && next_steps[1].contains("`ip route`"),
+        "{next_steps:?}"
+    );
 }
 
 #[test]
 fn repair_that_ended_outage_is_not_a_suspect_change() {
     let at = UnixMs(55_000);
-    let text = "defib ran it".to_owned();
-    let changes = [ClusterChange {
+    let description = "defib ran it".to_owned();
+    let recent_changes = [ClusterChange {
         kind: ClusterChangeKind::DefibAction,
         node: None,
         earliest_at: at,
         latest_at: at,
-        description: text,
+        description,
     }]
     .into();
-    let outage =
+    let latest_outage =
         Some(defib_engine::interface::status::OutagePeriod { started_at: UnixMs(0), ended_at: Some(UnixMs(60_000)) });
-    let aftermath = headline_of(&ClusterStatus {
-        recent_changes: changes,
-        latest_outage: outage,
-        ..incident_status(&["machine-unreachable cp3"])
-    });
+    let aftermath =
+        headline_of(&ClusterStatus { recent_changes, latest_outage, ..incident_status(&["machine-unreachable cp3"]) });
     assert_eq!((aftermath.since_ms, aftermath.recent_changes), (Some(60_000), None));
 }
 
@@ -432,18 +437,18 @@ fn advises_against_restart_while_defib_is_cut_off() {
 fn recover_step_is_not_duplicated() {
     let playbook = "reclaim-space".to_owned();
     let node = "cp1".to_owned();
-    let finding = finding_key("etcd-no-space");
-    let proof = PlaybookTestEvidence::LabTested { test_name: "", success_rate: "" };
-    let decisions = vec![PlaybookDecision {
+    let trigger_finding = finding_key("etcd-no-space");
+    let test_evidence = PlaybookTestEvidence::LabTested { test_name: "", success_rate: "" };
+    let playbook_decisions = vec![PlaybookDecision {
         playbook,
         node,
-        trigger_finding: finding,
+        trigger_finding,
         check_results: SafetyCheckResults::default(),
-        test_evidence: proof,
+        test_evidence,
     }];
     for root in ["etcd-no-space", "vip-lost"] {
-        let status = ClusterStatus { playbook_decisions: decisions.clone(), ..incident_status(&[root]) };
-        let next = build_headline(
+        let status = ClusterStatus { playbook_decisions: playbook_decisions.clone(), ..incident_status(&[root]) };
+        let next_steps = build_headline(
             MonitoredClusterInfo {
                 environment: defib_engine::diagnosis::ClusterEnvironment::TALOS_ON_PROXMOX,
                 ..MonitoredClusterInfo::default()
@@ -452,6 +457,9 @@ fn recover_step_is_not_duplicated() {
             Some(&status),
         )
         .next_steps;
-        assert!(next[0].contains("`defib recover") && !next[1].contains("`defib recover"), "{next:?}");
+        assert!(
+            next_steps[0].contains("`defib recover") && !next_steps[1].contains("`defib recover"),
+            "{next_steps:?}"
+        );
     }
 }

@@ -13,7 +13,6 @@ struct ThreadFixture {
     history: JournalHistory,
     state: ClusterStateJson,
     now_s: u64,
-    /// When the process began.
     process_started_at_s: u64,
 }
 
@@ -25,8 +24,8 @@ impl ThreadFixture {
     }
 
     fn starting_at(started_s: u64) -> ThreadFixture {
-        let watched = MonitoredClusterInfo { name: "prod".to_owned(), ..MonitoredClusterInfo::default() };
-        let state_context = ClusterStateContext { cluster: watched, ..ClusterStateContext::default() };
+        let cluster = MonitoredClusterInfo { name: "prod".to_owned(), ..MonitoredClusterInfo::default() };
+        let state_context = ClusterStateContext { cluster, ..ClusterStateContext::default() };
         ThreadFixture {
             thread: ClusterNotificationState::default(),
             history: JournalHistory::default(),
@@ -73,13 +72,14 @@ impl ThreadFixture {
 
     fn set_root_cause(&mut self, incident: &str, finding: &str) {
         let root = api::FindingKeyJson { finding: finding.to_owned(), scope: "cp1".to_owned() };
-        let chain = api::IncidentJson {
+        let open_incident = api::IncidentJson {
             incident: incident.to_owned(),
             root_cause: root.clone(),
             recurrence_text: None,
             findings: Vec::new(),
         };
-        (self.state.root_cause, self.state.incidents) = (Some(root), vec![chain]);
+        self.state.root_cause = Some(root);
+        self.state.incidents = vec![open_incident];
     }
 }
 
@@ -95,14 +95,13 @@ fn reports_outage_within_five_seconds_then_recovery() {
 #[test]
 fn messages_give_the_same_start_and_length_of_an_outage_as_status() {
     let mut fixture = ThreadFixture::new();
-    let began_ms = START_TIME.0 - 2_000;
+    let began_at_ms = START_TIME.0 - 2_000;
     let ended_ms = START_TIME.0 + 100_000;
-    fixture.state.headline.since_ms = Some(began_ms);
-    fixture.state.headline.recent_outage = Some(api::OutagePeriodJson { began_at_ms: began_ms, ended_at_ms: None });
+    fixture.state.headline.since_ms = Some(began_at_ms);
+    fixture.state.headline.recent_outage = Some(api::OutagePeriodJson { began_at_ms, ended_at_ms: None });
     assert_eq!(fixture.run_at_health_level(100, HealthLevel::Outage), [(4, NotificationEvent::Outage)]);
-    assert_eq!(fixture.thread.unresolved_notice().unwrap().outage_started_at_ms, began_ms);
-    fixture.state.headline.recent_outage =
-        Some(api::OutagePeriodJson { began_at_ms: began_ms, ended_at_ms: Some(ended_ms) });
+    assert_eq!(fixture.thread.unresolved_notice().unwrap().outage_started_at_ms, began_at_ms);
+    fixture.state.headline.recent_outage = Some(api::OutagePeriodJson { began_at_ms, ended_at_ms: Some(ended_ms) });
     assert_eq!(fixture.run_at_health_level(30, HealthLevel::Healthy), []);
     assert_eq!(fixture.poll().unwrap().title, "prod: Healthy, recovered after an outage of 1m42s");
 }
@@ -161,7 +160,7 @@ fn new_outage_joins_notification_of_another_cluster() {
     );
     let notice = fixture.thread.take_due_notification(&fixture.state, fixture.now(), &[NotificationEvent::Outage]);
     assert_eq!(notice.map(|notice| notice.event), Some(NotificationEvent::Outage));
-    assert_eq!(fixture.run_at_health_level(600, HealthLevel::Outage), [], "it counts as told");
+    assert_eq!(fixture.run_at_health_level(600, HealthLevel::Outage), [], "the outage was already reported");
 }
 
 #[test]
@@ -179,19 +178,19 @@ fn brief_problems_are_not_reported() {
 
 #[test]
 fn flapping_cluster_sends_few_notifications() {
-    for (bad_s, healthy_s) in [(5, 5), (60, 90), (60, 300), (600, 600), (60, 1_500)] {
+    for (outage_s, healthy_s) in [(5, 5), (60, 90), (60, 300), (600, 600), (60, 1_500)] {
         let mut fixture = ThreadFixture::new();
         let mut events = Vec::new();
         while fixture.now_s < 24 * 3_600 {
-            events.extend(fixture.run_at_health_level(bad_s, HealthLevel::Outage));
+            events.extend(fixture.run_at_health_level(outage_s, HealthLevel::Outage));
             events.extend(fixture.run_at_health_level(healthy_s, HealthLevel::Healthy));
         }
         let reminders = events.iter().filter(|(_, event)| *event == NotificationEvent::Reminder).count();
         assert!(
             events[0].1 == NotificationEvent::Outage && events.len() - reminders <= 8,
-            "{bad_s} {healthy_s}: {events:?}"
+            "{outage_s} {healthy_s}: {events:?}"
         );
-        assert!(reminders <= 6, "{bad_s} {healthy_s}: {events:?}");
+        assert!(reminders <= 6, "{outage_s} {healthy_s}: {events:?}");
     }
 }
 
@@ -206,10 +205,10 @@ fn reminders_back_off() {
 
 #[test]
 fn acknowledgement_stops_reminders_until_next_outage() {
-    let kim = Some(defib_journal::NotificationAck { operator_name: "Kim".to_owned(), at_ms: START_TIME.0 });
+    let operator_ack = Some(defib_journal::NotificationAck { operator_name: "Kim".to_owned(), at_ms: START_TIME.0 });
     let mut fixture = ThreadFixture::new();
     assert_eq!(fixture.run_at_health_level(400, HealthLevel::Degraded), [(300, NotificationEvent::Degraded)]);
-    fixture.state.outage_ack.clone_from(&kim);
+    fixture.state.outage_ack.clone_from(&operator_ack);
     let notice = fixture.poll().unwrap();
     assert_eq!(
         (notice.event, notice.title.as_str()),
@@ -217,14 +216,14 @@ fn acknowledgement_stops_reminders_until_next_outage() {
     );
     assert_eq!(fixture.run_at_health_level(3 * 3_600, HealthLevel::Degraded), []);
 
-    let mut next = ThreadFixture::starting_at(fixture.now_s);
-    next.thread.apply_record(
+    let mut restarted = ThreadFixture::starting_at(fixture.now_s);
+    restarted.thread.apply_record(
         &RecordBody::Notification(notice.clone()),
         None,
-        to_monotonic(notice.at_ms, next.now()),
+        to_monotonic(notice.at_ms, restarted.now()),
         0,
     );
-    assert_eq!(next.run_at_health_level(3 * 3_600, HealthLevel::Degraded), [], "after a restart, too");
+    assert_eq!(restarted.run_at_health_level(3 * 3_600, HealthLevel::Degraded), [], "the ack should survive a restart");
 
     assert_eq!(fixture.run_at_health_level(5, HealthLevel::Outage), [(4, NotificationEvent::Outage)]);
     let outage = fixture.thread.unresolved_notice().unwrap().clone();
@@ -234,12 +233,12 @@ fn acknowledgement_stops_reminders_until_next_outage() {
         Vec::from_iter(fixture.run_at_health_level(4 * 3_600, HealthLevel::Outage).iter().map(|entry| entry.1)),
         [NotificationEvent::Reminder]
     );
-    fixture.state.outage_ack = kim;
+    fixture.state.outage_ack = operator_ack;
     assert_eq!(fixture.run_at_health_level(24 * 3_600, HealthLevel::Outage), [(0, NotificationEvent::Acknowledged)]);
     assert_eq!(fixture.run_at_health_level(24 * 3_600, HealthLevel::Degraded), [(120, NotificationEvent::Degraded)]);
     assert_eq!(fixture.run_at_health_level(600, HealthLevel::Healthy), [(120, NotificationEvent::Recovered)]);
     assert_eq!(fixture.run_at_health_level(5, HealthLevel::Outage), [(4, NotificationEvent::Outage)]);
-    assert_eq!(fixture.thread.unresolved_notice().unwrap().ack, None, "an outage that returns needs somebody again");
+    assert_eq!(fixture.thread.unresolved_notice().unwrap().ack, None, "a recurring outage needs a new ack");
 }
 
 #[test]
@@ -254,7 +253,7 @@ fn defib_actions_are_notified_once() {
         assert_eq!(
             fixture.run_at_health_level(12, HealthLevel::Outage),
             [],
-            "half a minute after the last message at the earliest"
+            "actions should wait 30 s after the last notification"
         );
     }
     let notice = fixture.poll().unwrap();
@@ -275,7 +274,7 @@ fn defib_actions_are_notified_once() {
     assert_eq!(fixture.run_at_health_level(100, HealthLevel::Outage), [(0, NotificationEvent::NeedsOperator)]);
     fixture.append_record("incident", exhausted);
     fixture.append_record("run", json!({"run": "R-2", "state": "recovered"}));
-    assert_eq!(fixture.run_at_health_level(100, HealthLevel::Outage), [], "the same incident is written down again");
+    assert_eq!(fixture.run_at_health_level(100, HealthLevel::Outage), [], "a repeated record should not notify");
 }
 
 #[test]
@@ -317,8 +316,8 @@ fn proposal_is_reported_once_with_its_run() {
         (notice.event, notice.title.as_str()),
         (NotificationEvent::RunProposed, "prod: Degraded, R-3 needs approval - root cause unknown")
     );
-    assert!(!notice.is_urgent(), "people can use the cluster");
-    assert!(!notice.text.contains("http"), "no link acts: {}", notice.text);
+    assert!(!notice.is_urgent(), "a degraded cluster is still usable");
+    assert!(!notice.text.contains("http"), "a proposal should have no link: {}", notice.text);
     assert_eq!(fixture.run_at_health_level(1_800, HealthLevel::Degraded), []);
 }
 
@@ -341,7 +340,7 @@ fn stable_cause_change_is_reported_at_most_twice() {
     assert_eq!(
         (recoveries, fixture.thread.last_notice.as_ref().unwrap().1.outage_id.as_str()),
         (1, "I-7"),
-        "one thread"
+        "a cause change should continue the thread"
     );
 }
 
@@ -354,23 +353,23 @@ fn restart_neither_repeats_notification_nor_loses_recovery() {
     first.now_s = 5;
     let notice = first.poll().unwrap();
     // An hour later, another process reads the rows.
-    let mut next = ThreadFixture::starting_at(3_600);
-    let at = to_monotonic(notice.at_ms, next.now());
-    next.thread.apply_record(&RecordBody::Notification(notice.clone()), None, at, 0);
-    next.thread.apply_record(
+    let mut restarted = ThreadFixture::starting_at(3_600);
+    let at = to_monotonic(notice.at_ms, restarted.now());
+    restarted.thread.apply_record(&RecordBody::Notification(notice.clone()), None, at, 0);
+    restarted.thread.apply_record(
         &RecordBody::from_columns("run", &json!({"run": "R-1", "state": "failed"})),
         Some(RecordSignificance::RunFailed),
         at,
         0,
     );
-    assert_eq!(next.run_at_health_level(4, HealthLevel::Unknown), [], "what failed an hour ago is no news");
+    assert_eq!(restarted.run_at_health_level(4, HealthLevel::Unknown), [], "an old failure should not be reported");
     assert_eq!(
-        next.run_at_health_level(600, HealthLevel::Outage),
+        restarted.run_at_health_level(600, HealthLevel::Outage),
         [(1, NotificationEvent::Reminder)],
         "an hour after the first message"
     );
-    assert_eq!(next.run_at_health_level(30, HealthLevel::Healthy), []);
-    let recovery = next.poll().unwrap();
+    assert_eq!(restarted.run_at_health_level(30, HealthLevel::Healthy), []);
+    let recovery = restarted.poll().unwrap();
     assert_eq!(
         (recovery.event, recovery.outage_started_at_ms, &recovery.outage_id),
         (NotificationEvent::Recovered, notice.outage_started_at_ms, &notice.outage_id)

@@ -8,6 +8,7 @@ fn notice_row(key: &str) -> RecordRow {
     RecordRow::from_columns(0, 0, "prod", "notice", json!({ "key": key }))
 }
 
+/// Records a delivery up to the notification `key`. An empty key covers all earlier notifications.
 fn delivery_row(receiver: &str, key: &str) -> RecordRow {
     RecordRow::from_columns(0, 0, "", "delivered", json!({ "to": receiver, "key": key }))
 }
@@ -29,12 +30,12 @@ fn receiver_gets_notifications_after_its_cursor() {
     };
     assert_eq!(keys("phone").unwrap(), ["c", "d"]);
     assert_eq!(keys("team").unwrap(), ["d"]);
-    assert_eq!(keys("new"), None, "it is not told what happened before it was named");
+    assert_eq!(keys("new"), None, "a new receiver should get no earlier notifications");
 }
 
 #[test]
 fn jitter_is_within_25_percent() {
     let factors: Vec<f64> = (0..100).map(|_| random_jitter_factor()).collect();
     assert!(factors.iter().all(|factor| (0.75..=1.25).contains(factor)));
-    assert!(factors.iter().any(|wait| wait.to_bits() != factors[0].to_bits()));
+    assert!(factors.iter().any(|factor| factor.to_bits() != factors[0].to_bits()));
 }

@@ -35,7 +35,7 @@ enum ReceiverBehavior {
     Respond(&'static str),
     /// Sends this, and keeps the connection open.
     RespondAndHang(&'static str),
-    /// Sends the first text, then the second one for ever.
+    /// Sends the first text, then the second one forever.
     RepeatForever(&'static str, &'static str),
     /// Like `RepeatForever`, but slowly.
     Trickle(&'static str, &'static str),
@@ -117,7 +117,7 @@ fn quiet_hours_do_not_silence_outages_or_operator_requests() {
         quiet_hours: Some(always),
         ..NotificationReceiverConfig::default()
     };
-    for (event, state, sounds) in [
+    for (event, health_level, is_audible) in [
         (NotificationEvent::Outage, "outage", true),
         (NotificationEvent::NeedsOperator, "degraded", true),
         (NotificationEvent::Reminder, "outage", true),
@@ -125,8 +125,8 @@ fn quiet_hours_do_not_silence_outages_or_operator_requests() {
         (NotificationEvent::Degraded, "degraded", false),
         (NotificationEvent::Recovered, "well", false),
     ] {
-        let notice = NotificationBody { event, health_level: state.to_owned(), ..NotificationBody::default() };
-        assert_eq!(!should_send_silently(&receiver, &notice), sounds, "{event:?}");
+        let notice = NotificationBody { event, health_level: health_level.to_owned(), ..NotificationBody::default() };
+        assert_eq!(!should_send_silently(&receiver, &notice), is_audible, "{event:?}");
     }
 }
 
@@ -237,7 +237,7 @@ async fn self_signed_certificate_is_its_own_ca_until_expiry() {
     let expired = self_signed(2024);
     assert_eq!(send_with(&trusted, &trusted.0).await.as_deref(), Ok("ok"));
     assert!(send_with(&expired, &expired.0).await.unwrap_err().contains("expired"));
-    assert!(send_with(&untrusted, &trusted.0).await.is_err(), "it is another one");
+    assert!(send_with(&untrusted, &trusted.0).await.is_err(), "a different certificate should be rejected");
     assert!(
         send_with(&(trusted.0.clone(), untrusted.1), &trusted.0).await.is_err(),
         "the server does not have its key"
