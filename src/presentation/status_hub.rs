@@ -54,7 +54,7 @@ pub struct StatusHubSettings {
     /// Whether defib may act.
     pub mode: OperatingMode,
     pub clusters: Vec<MonitoredClusterInfo>,
-    /// Why there is no journal, in which case defib never acts. `None`: there is one.
+    /// Set if the journal is unavailable, in which case defib never acts.
     pub no_journal_reason: Option<String>,
     /// Whether the clusters are simulated. Every reader is informed of this.
     pub simulated: bool,
@@ -77,7 +77,6 @@ pub struct QueuedCommand {
 /// A request to reload the configuration.
 #[derive(Debug)]
 pub struct ReloadRequest {
-    /// Who requested it.
     pub requested_by: String,
     /// The reply channel. The requester may have disconnected.
     pub reply_tx: oneshot::Sender<CommandReply>,
@@ -92,7 +91,7 @@ pub struct StatusHub {
     settings: Mutex<Arc<StatusHubSettings>>,
     published: Mutex<PublishedState>,
     /// Increases with every status and every record.
-    changes: watch::Sender<u64>,
+    revision_tx: watch::Sender<u64>,
     commands_tx: mpsc::Sender<QueuedCommand>,
     reloads_tx: mpsc::Sender<ReloadRequest>,
     /// The receiver of reload requests, until the daemon takes it. A process that cannot reload leaves it here.
@@ -107,7 +106,7 @@ struct PublishedState {
     statuses: BTreeMap<String, (u64, Arc<ClusterStatus>)>,
     records: VecDeque<(u64, Arc<UnsavedRecord>)>,
     /// The outages for which notifications were sent, by cluster.
-    notified: BTreeMap<String, NotifiedOutage>,
+    notified_outages: BTreeMap<String, NotifiedOutage>,
 }
 
 /// An outage that an operator can acknowledge (`notify::acknowledge`).
@@ -118,10 +117,10 @@ struct NotifiedOutage {
 }
 
 impl NotifiedOutage {
-    /// Returns whether `tickets` contains this outage's ticket. Compares in constant time.
-    fn matches_any_ack_token(&self, tickets: &str) -> bool {
-        let differs = |ticket: &str| ticket.bytes().zip(self.ack_token.bytes()).fold(0, |diff, (a, b)| diff | (a ^ b));
-        tickets.split('-').any(|ticket| ticket.len() == self.ack_token.len() && differs(ticket) == 0)
+    /// Returns whether `ack_tokens` contains this outage's token. Compares in constant time.
+    fn matches_any_ack_token(&self, ack_tokens: &str) -> bool {
+        let differs = |token: &str| token.bytes().zip(self.ack_token.bytes()).fold(0, |diff, (a, b)| diff | (a ^ b));
+        ack_tokens.split('-').any(|token| token.len() == self.ack_token.len() && differs(token) == 0)
     }
 }
 
@@ -135,7 +134,7 @@ impl StatusHub {
             clock,
             settings: Mutex::new(Arc::new(settings)),
             published: Mutex::default(),
-            changes: watch::Sender::new(0),
+            revision_tx: watch::Sender::new(0),
             commands_tx,
             reloads_tx,
             reloads_rx: Mutex::new(Some(reloads_rx)),
@@ -156,7 +155,7 @@ impl StatusHub {
         Arc::clone(&self.settings.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Applies a newly loaded configuration, and removes the clusters that are no longer watched.
+    /// Applies a newly loaded configuration, and removes the clusters that are no longer monitored.
     pub fn reconfigure(&self, settings: StatusHubSettings) {
         let settings = Arc::new(settings);
         *self.settings.lock().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&settings);
@@ -174,7 +173,7 @@ impl StatusHub {
     ///
     /// # Errors
     /// [`CommandReplyError`]. After a timeout, the configuration may still have been loaded.
-    pub async fn request_reload(&self, by: String) -> Result<CommandReply, CommandReplyError> {
+    pub async fn request_reload(&self, requested_by: String) -> Result<CommandReply, CommandReplyError> {
         if self.reloads_rx.lock().unwrap_or_else(PoisonError::into_inner).is_some() {
             return Ok(CommandReply::Refused(
                 "this process cannot reload its configuration; restart it instead".to_owned(),
@@ -183,7 +182,7 @@ impl StatusHub {
         let (reply_tx, reply_rx) = oneshot::channel();
         let exchange = async {
             self.reloads_tx
-                .send(ReloadRequest { requested_by: by, reply_tx })
+                .send(ReloadRequest { requested_by, reply_tx })
                 .await
                 .map_err(|_| CommandReplyError::ShuttingDown)?;
             reply_rx.await.map_err(|_| CommandReplyError::MainLoopStopped)
@@ -225,9 +224,9 @@ impl StatusHub {
 
     fn update(&self, update: impl FnOnce(&mut PublishedState, u64)) {
         let mut published = self.lock_published();
-        let revision = *self.changes.borrow() + 1;
+        let revision = *self.revision_tx.borrow() + 1;
         update(&mut published, revision);
-        self.changes.send_replace(revision);
+        self.revision_tx.send_replace(revision);
     }
 
     /// The newest status with its revision; revision 0 if there is none yet.
@@ -236,64 +235,71 @@ impl StatusHub {
         published.statuses.get(cluster).map_or((0, None), |(revision, status)| (*revision, Some(Arc::clone(status))))
     }
 
-    /// The state of a watched cluster, in the form that readers get.
+    /// The state of a monitored cluster, in the form that readers get.
     pub fn cluster_state(&self, cluster: &MonitoredClusterInfo) -> ClusterStateJson {
         let now = self.clock.now();
         let loop_lag = self.time_since_main_loop_ran();
         let settings = self.settings();
-        let age_ms = u64::try_from(loop_lag.as_millis()).unwrap_or(u64::MAX);
+        let evaluation_age_ms = u64::try_from(loop_lag.as_millis()).unwrap_or(u64::MAX);
         let state_context = api::ClusterStateContext {
             process_id: self.process_instance_id.clone(),
             cluster: cluster.clone(),
             simulated: settings.simulated,
             mode: settings.mode,
             no_journal_reason: settings.no_journal_reason.clone(),
-            evaluated_at_ms: now.wall.0.saturating_sub(i64::try_from(age_ms).unwrap_or(i64::MAX)),
-            evaluation_age_ms: age_ms,
+            evaluated_at_ms: now.wall.0.saturating_sub(i64::try_from(evaluation_age_ms).unwrap_or(i64::MAX)),
+            evaluation_age_ms,
             now: now.monotonic,
         };
         let mut state = api::build_cluster_state(state_context, self.latest_status(&cluster.name).1.as_deref());
         if !matches!(state.headline.health_level, HealthLevel::Healthy | HealthLevel::Risk) {
-            state.outage_ack =
-                self.lock_published().notified.get(&cluster.name).and_then(|outage| outage.acknowledgement.clone());
+            state.outage_ack = self
+                .lock_published()
+                .notified_outages
+                .get(&cluster.name)
+                .and_then(|outage| outage.acknowledgement.clone());
         }
         state
     }
 
-    /// Registers the latest notice of every open outage. The tickets of all other outages expire.
+    /// Registers the latest notification of every open outage. The tokens of all other outages expire.
     pub(crate) fn set_open_outages(&self, open: &[NotificationBody]) {
         let mut published = self.lock_published();
-        let mut previous = std::mem::take(&mut published.notified);
-        for notice in open.iter().filter(|notice| !notice.ack_token.is_empty()) {
-            let outage = match previous.remove(&notice.cluster) {
-                Some(existing) if existing.ack_token == notice.ack_token => existing,
-                _ => NotifiedOutage { ack_token: notice.ack_token.clone(), acknowledgement: notice.ack.clone() },
+        let mut previous = std::mem::take(&mut published.notified_outages);
+        for notification in open.iter().filter(|notification| !notification.ack_token.is_empty()) {
+            let outage = match previous.remove(&notification.cluster) {
+                Some(existing) if existing.ack_token == notification.ack_token => existing,
+                _ => NotifiedOutage {
+                    ack_token: notification.ack_token.clone(),
+                    acknowledgement: notification.ack.clone(),
+                },
             };
-            published.notified.insert(notice.cluster.clone(), outage);
+            published.notified_outages.insert(notification.cluster.clone(), outage);
         }
     }
 
     /// Returns whether a notified outage has not been acknowledged yet.
     pub(crate) fn has_unacknowledged_outage(&self) -> bool {
-        self.lock_published().notified.values().any(|outage| outage.acknowledgement.is_none())
+        self.lock_published().notified_outages.values().any(|outage| outage.acknowledgement.is_none())
     }
 
-    /// Returns the cluster and acknowledgement of each outage whose ticket is in the hyphen-separated `tickets`.
-    pub(crate) fn outages_for_ack_tokens(&self, tickets: &str) -> Vec<(String, Option<NotificationAck>)> {
+    /// Returns the cluster and acknowledgement of each outage whose token is in the hyphen-separated `ack_tokens`.
+    pub(crate) fn outages_for_ack_tokens(&self, ack_tokens: &str) -> Vec<(String, Option<NotificationAck>)> {
         let published = self.lock_published();
-        let matching = published.notified.iter().filter(|(_, outage)| outage.matches_any_ack_token(tickets));
+        let matching = published.notified_outages.iter().filter(|(_, outage)| outage.matches_any_ack_token(ack_tokens));
         matching.map(|(cluster, outage)| (cluster.clone(), outage.acknowledgement.clone())).collect()
     }
 
-    /// Acknowledges the outages with these tickets. Only the first acknowledgement counts.
-    pub(crate) fn acknowledge_outages(&self, tickets: &str, by: &str) {
-        if self.outages_for_ack_tokens(tickets).iter().all(|(_, acknowledgement)| acknowledgement.is_some()) {
+    /// Acknowledges the outages with these tokens. Only the first acknowledgement counts.
+    pub(crate) fn acknowledge_outages(&self, ack_tokens: &str, operator_name: &str) {
+        if self.outages_for_ack_tokens(ack_tokens).iter().all(|(_, acknowledgement)| acknowledgement.is_some()) {
             return;
         }
-        let acknowledgement = NotificationAck { operator_name: by.to_owned(), at_ms: self.clock.now().wall.0 };
+        let acknowledgement =
+            NotificationAck { operator_name: operator_name.to_owned(), at_ms: self.clock.now().wall.0 };
         self.update(|published, revision| {
-            for (cluster, outage) in &mut published.notified {
-                if !outage.matches_any_ack_token(tickets) {
+            for (cluster, outage) in &mut published.notified_outages {
+                if !outage.matches_any_ack_token(ack_tokens) {
                     continue;
                 }
                 outage.acknowledgement.get_or_insert_with(|| acknowledgement.clone());
@@ -331,7 +337,7 @@ impl StatusHub {
 
     /// The newest revision of a cluster's status, or of everything if `cluster` is empty.
     pub fn latest_status_revision(&self, cluster: &str) -> u64 {
-        if cluster.is_empty() { *self.changes.borrow() } else { self.latest_status(cluster).0 }
+        if cluster.is_empty() { *self.revision_tx.borrow() } else { self.latest_status(cluster).0 }
     }
 
     /// The records after this revision, each with its own revision, the oldest first.
@@ -342,7 +348,7 @@ impl StatusHub {
 
     /// Notifies of every change from now on.
     pub fn subscribe(&self) -> watch::Receiver<u64> {
-        self.changes.subscribe()
+        self.revision_tx.subscribe()
     }
 
     /// Sends a command to the loop and waits for the reply, which comes after the command is durable.
@@ -351,20 +357,17 @@ impl StatusHub {
     /// [`CommandReplyError`]. After a timeout, the command may still have been executed.
     pub async fn send_command(
         &self,
-        by: String,
-        request: OperatorCommandPayload,
+        requested_by: String,
+        action: OperatorCommandPayload,
     ) -> Result<CommandReply, CommandReplyError> {
-        let preview_permit = match request {
+        let preview_permit = match action {
             OperatorCommandPayload::Preview(_) => Arc::clone(&self.preview_permits).acquire_owned().await.ok(),
             _ => None,
         };
-        let id = self.last_command_id.fetch_add(1, Ordering::Relaxed) + 1;
+        let request_id = self.last_command_id.fetch_add(1, Ordering::Relaxed) + 1;
         let (reply_tx, reply_rx) = oneshot::channel();
-        let queued = QueuedCommand {
-            command: OperatorCommand { request_id: id, requested_by: by, action: request },
-            reply_tx,
-            preview_permit,
-        };
+        let queued =
+            QueuedCommand { command: OperatorCommand { request_id, requested_by, action }, reply_tx, preview_permit };
         self.commands_tx.try_send(queued).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => CommandReplyError::QueueFull,
             mpsc::error::TrySendError::Closed(_) => CommandReplyError::ShuttingDown,
@@ -391,8 +394,8 @@ impl PendingReplies {
     }
 
     /// Sends a reply. The requester may have disconnected.
-    pub fn send_reply(&mut self, command: u64, reply: CommandReply) {
-        if let Some(reply_tx) = self.0.remove(&command) {
+    pub fn send_reply(&mut self, request_id: u64, reply: CommandReply) {
+        if let Some(reply_tx) = self.0.remove(&request_id) {
             let _ = reply_tx.send(reply);
         }
     }
@@ -427,42 +430,42 @@ mod tests {
             ));
         }
         let followed = hub.records_after_revision(revision);
-        assert_eq!(followed.len(), MAX_RECORDS, "what nobody reads is forgotten");
+        assert_eq!(followed.len(), MAX_RECORDS, "old records are dropped even if unread");
         assert_eq!(
             followed.last().unwrap().1.body,
             RecordBody::ShuttingDown(TextBody { text: (MAX_RECORDS + 4).to_string() })
         );
         assert!(hub.records_after_revision(followed.last().unwrap().0).is_empty());
-        assert_eq!(hub.latest_status("prod").0, revision, "a record is no change of a status");
+        assert_eq!(hub.latest_status("prod").0, revision, "a record does not change the status revision");
     }
 
     #[test]
-    fn ticket_acknowledges_only_its_own_outage_once() {
+    fn token_acknowledges_only_its_own_outage_once() {
         let (hub, _commands_rx) = test_hub();
-        let notice = |cluster: &str, ticket: &str| NotificationBody {
+        let notification = |cluster: &str, token: &str| NotificationBody {
             cluster: cluster.into(),
-            ack_token: ticket.into(),
+            ack_token: token.into(),
             ..NotificationBody::default()
         };
-        let by = |ticket: &str| {
+        let acked_by = |token: &str| {
             Vec::from_iter(
-                hub.outages_for_ack_tokens(ticket)
+                hub.outages_for_ack_tokens(token)
                     .into_iter()
                     .map(|(_, acknowledgement)| acknowledgement.map(|acknowledgement| acknowledgement.operator_name)),
             )
         };
-        hub.set_open_outages(&[notice("prod", "aa"), notice("edge", "bb"), notice("old", "")]);
-        for (tickets, by) in [("", "Eve"), ("a", "Eve"), ("aaa", "Eve"), ("cc-aa", "Kim"), ("aa", "Ann")] {
-            hub.acknowledge_outages(tickets, by);
+        hub.set_open_outages(&[notification("prod", "aa"), notification("edge", "bb"), notification("old", "")]);
+        for (ack_tokens, acked_by) in [("", "Eve"), ("a", "Eve"), ("aaa", "Eve"), ("cc-aa", "Kim"), ("aa", "Ann")] {
+            hub.acknowledge_outages(ack_tokens, acked_by);
         }
-        assert_eq!((by("aa"), by("bb"), by("")), (vec![Some("Kim".to_owned())], vec![None], vec![]));
-        hub.set_open_outages(&[notice("prod", "aa")]);
+        assert_eq!((acked_by("aa"), acked_by("bb"), acked_by("")), (vec![Some("Kim".to_owned())], vec![None], vec![]));
+        hub.set_open_outages(&[notification("prod", "aa")]);
         assert_eq!(
-            (by("aa"), by("bb"), hub.has_unacknowledged_outage()),
+            (acked_by("aa"), acked_by("bb"), hub.has_unacknowledged_outage()),
             (vec![Some("Kim".to_owned())], vec![], false)
         );
-        hub.set_open_outages(&[notice("prod", "dd")]);
-        assert_eq!((by("aa"), by("dd"), hub.has_unacknowledged_outage()), (vec![], vec![None], true));
+        hub.set_open_outages(&[notification("prod", "dd")]);
+        assert_eq!((acked_by("aa"), acked_by("dd"), hub.has_unacknowledged_outage()), (vec![], vec![None], true));
     }
 
     #[tokio::test]
@@ -523,7 +526,7 @@ mod tests {
         assert_eq!(
             waiting.join_next().await.unwrap().unwrap(),
             Err(CommandReplyError::MainLoopStopped),
-            "it was taken"
+            "the loop had already received the command"
         );
         assert_eq!(hub.send_command("a".into(), resume()).await, Err(CommandReplyError::ShuttingDown));
     }

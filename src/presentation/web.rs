@@ -68,20 +68,25 @@ pub struct WebServerSetup {
 }
 
 impl WebServerSetup {
-    /// Generates a new CSRF token. `names` are the dashboard's host names besides the loopback ones.
+    /// Generates a new CSRF token. `host_names` are the dashboard's host names besides the loopback ones.
     ///
     /// # Errors
     /// The listener's address is unavailable, or the system RNG fails.
-    pub fn new(listener: TcpListener, metrics: PrometheusHandle, names: &[String]) -> std::io::Result<WebServerSetup> {
+    pub fn new(
+        listener: TcpListener,
+        prometheus_handle: PrometheusHandle,
+        host_names: &[String],
+    ) -> std::io::Result<WebServerSetup> {
         let address = listener.local_addr()?;
-        let guard = RequestGuard::new(address.ip(), names);
-        let guard = guard.ok_or_else(|| std::io::Error::other("the system's random number generator failed"))?;
-        let logins = Arc::new(LoginTokens::new(address));
+        let request_guard = RequestGuard::new(address.ip(), host_names);
+        let request_guard =
+            request_guard.ok_or_else(|| std::io::Error::other("the system's random number generator failed"))?;
+        let login_tokens = Arc::new(LoginTokens::new(address));
         Ok(WebServerSetup {
             listener: listener.into_std()?,
-            prometheus_handle: metrics,
-            request_guard: guard,
-            login_tokens: logins,
+            prometheus_handle,
+            request_guard,
+            login_tokens,
             metrics_listener_config: None,
         })
     }
@@ -118,12 +123,12 @@ pub async fn serve_dashboard(listener: std::net::TcpListener, site: Arc<Dashboar
 /// Accepts connections forever.
 async fn accept_loop<C: Future<Output = ()> + Send + 'static>(
     listener: &TcpListener,
-    connection: impl Fn(TcpStream) -> C,
+    handle_connection: impl Fn(TcpStream) -> C,
 ) {
     let mut connections = ConnectionLimiter::new(MAX_CONNECTIONS);
     loop {
         match listener.accept().await {
-            Ok((stream, _)) => connections.spawn(connection(stream)).await,
+            Ok((stream, _)) => connections.spawn(handle_connection(stream)).await,
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection");
                 // Most likely there are no file descriptors left, so other connections must end first.

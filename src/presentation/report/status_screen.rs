@@ -3,7 +3,7 @@
 //!
 //! The same code renders a one-shot check (`check`) and the daemon's state (`status`, `explain`, `recover`). Anything
 //! that is identical on several nodes is shown once. A color always comes with a symbol: ✗ and ▼ are unhealthy, ✓ is
-//! healthy, ? is unknown.
+//! healthy, ? is unknown. `invocation` is the command line that starts defib, such as `defib --config lab.yaml`.
 
 mod cause_tree;
 mod check_footer;
@@ -14,7 +14,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 pub(crate) use cause_tree::CauseTree;
-use check_footer::{lacks_credential, next_command, probe_summary, push_missing_access, push_unchecked_risks};
+use check_footer::{
+    NextCommand, lacks_credential, next_command, probe_summary, push_missing_access, push_unchecked_risks,
+};
 use defib_engine::diagnosis;
 use defib_engine::reason::join_with_and;
 use defib_engine::time::HumanDuration;
@@ -68,9 +70,9 @@ impl ClusterStateJson {
         if let Some(affected) = &self.headline.impact {
             page.push_with_hanging_indent(&with_label("affects", affected, invocation), TEXT_COLUMN);
         }
-        let labeled = |form: &Vec<String>| {
+        let labeled = |paragraphs: &Vec<String>| {
             let labels = std::iter::once("why").chain(std::iter::repeat(""));
-            labels.zip(form).map(|(label, text)| with_label(label, text, invocation)).collect()
+            labels.zip(paragraphs).map(|(label, text)| with_label(label, text, invocation)).collect()
         };
         page.push_longest_fitting_variant(self.cause_texts_longest_first().iter().map(labeled).collect(), TEXT_COLUMN);
         for problem in &self.headline.other_problems {
@@ -126,7 +128,7 @@ impl ClusterStateJson {
 
     fn push_activity(&self, invocation: &str, page: &mut TerminalPage) {
         let visible = match self.source {
-            // No daemon is running. But a harm will block the next one too.
+            // No daemon is running. A harmful repair is still shown, because it will also block the next daemon.
             ClusterStateSource::Journal(_) => self.harmful_repair.is_some(),
             ClusterStateSource::Daemon | ClusterStateSource::OneOffCheck => {
                 self.headline.health_level != HealthLevel::Healthy || self.active_run.is_some()
@@ -160,8 +162,11 @@ impl ClusterStateJson {
 
     /// Returns the shortest path from a root cause to the most severe finding, without the root.
     fn causal_path(&self) -> Vec<&FindingKeyJson> {
-        let last_of_class = |class: &str| self.open_findings.iter().rposition(|finding| finding.severity == class);
-        let Some(worst) = last_of_class("outage").or_else(|| last_of_class("degraded")) else { return Vec::new() };
+        let last_with_severity =
+            |severity: &str| self.open_findings.iter().rposition(|finding| finding.severity == severity);
+        let Some(worst) = last_with_severity("outage").or_else(|| last_with_severity("degraded")) else {
+            return Vec::new();
+        };
         let mut effects: BTreeMap<usize, Option<usize>> = BTreeMap::from([(worst, None)]);
         let mut queue = VecDeque::from([worst]);
         while let Some(index) = queue.pop_front() {
@@ -203,12 +208,14 @@ impl ClusterStateJson {
             let causes = self.immediate_causes(&group);
             let because =
                 if causes.is_empty() { String::new() } else { format!(". Caused by {}", join_with_and(&causes)) };
-            let since = match group.iter().map(|finding| finding.opened_at_ms).min() {
-                _ if intermittent => ", intermittent".to_owned(),
-                Some(since) if self.source != ClusterStateSource::OneOffCheck => {
-                    format!(", open for {}", self.elapsed_since(since))
-                }
-                _ => String::new(),
+            let since = if intermittent {
+                ", intermittent".to_owned()
+            } else if self.source != ClusterStateSource::OneOffCheck
+                && let Some(opened_at_ms) = group.iter().map(|finding| finding.opened_at_ms).min()
+            {
+                format!(", open for {}", self.elapsed_since(opened_at_ms))
+            } else {
+                String::new()
             };
             let sign = if intermittent { "!" } else { severity_symbol(&first.severity) };
             let title = finding_title(name, &nodes);
@@ -304,25 +311,28 @@ impl ClusterStateJson {
             return recorded.playbook_decision_lines.clone();
         }
         let mut lines = Vec::new();
-        let is_running = |plan: &&PlaybookDecisionJson| {
-            self.active_run.as_ref().is_some_and(|run| (&run.playbook, &run.node) == (&plan.playbook, &plan.node))
+        let is_running = |decision: &&PlaybookDecisionJson| {
+            self.active_run
+                .as_ref()
+                .is_some_and(|run| (&run.playbook, &run.node) == (&decision.playbook, &decision.node))
         };
-        let expected =
-            || self.playbook_evaluations.iter().filter(|plan| !plan.is_inapplicable_or_read_only && !is_running(plan));
-        let ready = expected().filter(|plan| plan.lacks_only_operator_permission).map(|plan| {
-            let blockers: Vec<_> = plan.blockers.iter().map(|blocker| blocker.text.as_str()).collect();
-            ((plan.playbook.as_str(), blockers.join("; ")), plan.node.as_str())
+        let applicable = || {
+            self.playbook_evaluations
+                .iter()
+                .filter(|decision| !decision.is_inapplicable_or_read_only && !is_running(decision))
+        };
+        let ready = applicable().filter(|decision| decision.lacks_only_operator_permission).map(|decision| {
+            let blockers: Vec<_> = decision.blockers.iter().map(|blocker| blocker.text.as_str()).collect();
+            ((decision.playbook.as_str(), blockers.join("; ")), decision.node.as_str())
         });
         for ((playbook, blockers), nodes) in group_by_key(ready) {
             let blockers = if blockers.is_empty() { blockers } else { format!(", but {blockers}") };
             lines.push(format!("ready    {playbook} on {}{blockers}", join_with_and(&nodes)));
         }
-        let blocked_plans = expected().filter(|plan| !plan.lacks_only_operator_permission);
-        let blocked_plans =
-            blocked_plans.map(|plan| (plan.playbook.as_str(), plan.node.as_str(), plan.blockers.as_slice()));
-        lines.extend(
-            blocked_playbooks::render_lines_by_blocker(blocked_plans).iter().map(|text| format!("blocked  {text}")),
-        );
+        let blocked = applicable().filter(|decision| !decision.lacks_only_operator_permission);
+        let blocked =
+            blocked.map(|decision| (decision.playbook.as_str(), decision.node.as_str(), decision.blockers.as_slice()));
+        lines.extend(blocked_playbooks::render_lines_by_blocker(blocked).iter().map(|text| format!("blocked  {text}")));
         lines
     }
 }
@@ -356,11 +366,11 @@ pub fn render_check_screen(report: &CheckReport, invocation: &str, daemon_runnin
     }
     push_missing_access(report, &mut page);
     page.push_line(&probe_summary(report));
-    let (command, takes_cluster, description) = match report.next_command_override {
-        Some((command, description)) => (command, false, description),
+    let NextCommand { command, takes_cluster_flag, description } = match report.next_command_override {
+        Some((command, description)) => NextCommand::global(command, description),
         None => next_command(report, daemon_running),
     };
-    let cluster = if takes_cluster && report.has_other_clusters {
+    let cluster = if takes_cluster_flag && report.has_other_clusters {
         format!(" --cluster {}", state.cluster)
     } else {
         String::new()
@@ -379,9 +389,7 @@ pub fn render_status_screen(
 ) -> Vec<String> {
     let mut page = TerminalPage::new(max_lines);
     state.push_header(invocation, &mut page);
-    notices
-        .iter()
-        .for_each(|text| page.push_with_hanging_indent(&substitute_cli_invocation(text, invocation), TEXT_COLUMN));
+    push_notices(notices, invocation, &mut page);
     if let Some(plan) = &state.etcd_restore_plan {
         let hint = plan
             .source_node
@@ -405,9 +413,7 @@ pub fn render_status_screen(
 pub fn render_explain_screen(state: &ClusterStateJson, notices: &[String], invocation: &str) -> Vec<String> {
     let mut page = TerminalPage::new(usize::MAX);
     state.push_header(invocation, &mut page);
-    notices
-        .iter()
-        .for_each(|text| page.push_with_hanging_indent(&substitute_cli_invocation(text, invocation), TEXT_COLUMN));
+    push_notices(notices, invocation, &mut page);
     if let Some(plan) = &state.etcd_restore_plan {
         push_restore_plan(plan, &mut page);
     }
@@ -420,8 +426,7 @@ pub fn render_explain_screen(state: &ClusterStateJson, notices: &[String], invoc
     page.into_lines()
 }
 
-/// Renders only the header, for `recover`, with the daemon's `notices`. `omit_activity` omits what defib is doing by
-/// itself.
+/// Renders only the header, for `recover`, with the daemon's `notices`. `omit_activity` omits what defib is doing.
 pub fn render_status_header(
     state: &ClusterStateJson,
     notices: &[String],
@@ -434,16 +439,20 @@ pub fn render_status_header(
         state.push_activity(invocation, &mut page);
     }
     state.push_context(&mut page);
-    notices
-        .iter()
-        .for_each(|text| page.push_with_hanging_indent(&substitute_cli_invocation(text, invocation), TEXT_COLUMN));
+    push_notices(notices, invocation, &mut page);
     if let Some(plan) = &state.etcd_restore_plan {
         push_restore_plan(plan, &mut page);
     }
     page.into_lines()
 }
 
-/// How an operator would restore etcd. The commands are never wrapped.
+fn push_notices(notices: &[String], invocation: &str, page: &mut TerminalPage) {
+    for notice in notices {
+        page.push_with_hanging_indent(&substitute_cli_invocation(notice, invocation), TEXT_COLUMN);
+    }
+}
+
+/// Adds the manual procedure for restoring etcd. The commands are never wrapped.
 fn push_restore_plan(plan: &RestorePlanJson, page: &mut TerminalPage) {
     page.push_line("");
     plan.render_without_commands(wall_clock::format_utc_date_time)
@@ -472,7 +481,7 @@ impl ClusterStateJson {
         }
     }
 
-    /// Risks that explain no loss, and advice.
+    /// Lists the risks that cause no outage or degradation, and the recommendations.
     fn risks_and_advice(&self, invocation: &str) -> [TitledList; 2] {
         let risk =
             |finding: &OpenFindingJson| finding.severity == "risk" && !self.causes_degradation_or_outage(finding);
@@ -484,11 +493,11 @@ impl ClusterStateJson {
         ]
     }
 
-    /// Whether a risk explains a loss. Such a risk is listed with the causes.
+    /// Decides whether a risk is listed in the causal chain instead of with the other risks.
     fn causes_degradation_or_outage(&self, risk: &OpenFindingJson) -> bool {
-        let mut lost = self.open_findings.iter().filter(|finding| finding.is_degraded_or_worse());
+        let mut severe = self.open_findings.iter().filter(|finding| finding.is_degraded_or_worse());
         let same_rule = |cause: &FindingKeyJson| cause.finding == risk.key.finding;
-        risk.severity == "risk" && lost.any(|finding| finding.explained_by.iter().any(same_rule))
+        risk.severity == "risk" && severe.any(|finding| finding.explained_by.iter().any(same_rule))
     }
 }
 
@@ -510,8 +519,8 @@ fn common_reason(unknown: &UnevaluatedFindingJson) -> &str {
     }
 }
 
-fn severity_symbol(class: &str) -> &'static str {
-    match class {
+fn severity_symbol(severity: &str) -> &'static str {
+    match severity {
         "outage" | "degraded" => "✗",
         "risk" => "!",
         _ => "i",

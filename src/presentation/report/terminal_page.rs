@@ -20,10 +20,10 @@ pub(crate) struct TerminalPage {
 enum PagePart {
     Line(Vec<String>),
     List(TitledList),
-    /// The forms of a part that may get shorter; the one that is shown is last.
-    Shrinkable(Vec<Vec<String>>),
-    /// Like `Shrinkable`, but shortened after it. The shortest form always stays.
-    ShrinkLast(Vec<Vec<String>>),
+    /// The forms of a table, shortest first. The last form is shown.
+    Table(Vec<Vec<String>>),
+    /// Like `Table`, but shortened only after all tables. The shortest form always stays.
+    ShrinkableText(Vec<Vec<String>>),
     /// The line that lists what was omitted, and the command that shows it.
     OmissionNote(String),
 }
@@ -33,12 +33,12 @@ enum PagePart {
 pub(crate) struct TitledList {
     heading: &'static str,
     /// The plural name of the entries, for the line that says how many are missing.
-    noun: &'static str,
+    plural_noun: &'static str,
     entries: Vec<Vec<String>>,
     omitted: usize,
-    /// The number of missing entries means something to the reader.
-    is_counted: bool,
-    /// It loses entries only after everything else has been shortened.
+    /// Whether the omission note includes the number of omitted entries.
+    shows_omitted_count: bool,
+    /// The list loses entries only after everything else has been shortened.
     truncate_last: bool,
 }
 
@@ -75,20 +75,20 @@ impl TerminalPage {
         let full = wrap_words(text, indent, TERMINAL_COLUMNS);
         let mut forms: Vec<Vec<String>> = (0..full.len().min(narrow.len())).map(truncate).collect();
         forms.push(full);
-        self.parts.push(PagePart::ShrinkLast(forms));
+        self.parts.push(PagePart::ShrinkableText(forms));
     }
 
     /// Adds paragraphs in several forms, the longest first. A shorter form is used if nothing else can go.
     pub(crate) fn push_longest_fitting_variant(&mut self, forms: Vec<Vec<String>>, indent: usize) {
         let wrap_form =
             |form: &Vec<String>| form.iter().flat_map(|text| wrap_words(text, indent, TERMINAL_COLUMNS)).collect();
-        self.parts.push(PagePart::ShrinkLast(forms.iter().rev().map(wrap_form).collect()));
+        self.parts.push(PagePart::ShrinkableText(forms.iter().rev().map(wrap_form).collect()));
     }
 
     /// Adds a table with several forms, the longest first. After the shortest it is left out.
     pub(crate) fn push_table(&mut self, mut forms: Vec<Vec<String>>) {
         forms.reverse();
-        self.parts.push(PagePart::Shrinkable(forms));
+        self.parts.push(PagePart::Table(forms));
     }
 
     /// Adds a command. A long command continues with a backslash, so that a shell runs it as printed.
@@ -113,9 +113,9 @@ impl TerminalPage {
         self.push_list(TitledList { truncate_last: true, ..list });
     }
 
-    /// Marks the place of the line that says which entries are missing. `shown_by` names the command that shows them.
-    pub(crate) fn push_omission_note(&mut self, shown_by: &str) {
-        self.parts.push(PagePart::OmissionNote(shown_by.to_owned()));
+    /// Marks the place of the line that says which entries are missing. `hint` names the command that shows them.
+    pub(crate) fn push_omission_note(&mut self, hint: &str) {
+        self.parts.push(PagePart::OmissionNote(hint.to_owned()));
     }
 
     /// Like [`TerminalPage::into_lines`], but drops the blank lines instead if that makes everything fit.
@@ -139,9 +139,11 @@ impl TerminalPage {
                 continue;
             }
             // Drop the omission note too, if that saves the last list or nothing else is left.
-            let bare = self.render("");
-            if !priority_list_truncated && count_terminal_rows(&bare) <= self.max_lines || !self.remove_entry(true) {
-                return bare;
+            let without_note = self.render("");
+            if !priority_list_truncated && count_terminal_rows(&without_note) <= self.max_lines
+                || !self.remove_entry(true)
+            {
+                return without_note;
             }
             priority_list_truncated = true;
         }
@@ -167,25 +169,29 @@ impl TerminalPage {
 
     /// Shortens the page by one step. Returns `false` if only the `truncate_last` lists could still be shortened.
     fn shorten(&mut self) -> bool {
-        let shrink =
-            |part: &mut PagePart| if let PagePart::Shrinkable(forms) = part { forms.pop().is_some() } else { false };
-        let shrink_last = |part: &mut PagePart| match part {
-            PagePart::ShrinkLast(forms) => forms.len() > 1 && forms.pop().is_some(),
+        let shrink_table =
+            |part: &mut PagePart| if let PagePart::Table(forms) = part { forms.pop().is_some() } else { false };
+        let shrink_text = |part: &mut PagePart| match part {
+            PagePart::ShrinkableText(forms) => forms.len() > 1 && forms.pop().is_some(),
             _ => false,
         };
-        self.remove_entry(false) || self.parts.iter_mut().any(shrink) || self.parts.iter_mut().any(shrink_last)
+        self.remove_entry(false) || self.parts.iter_mut().any(shrink_table) || self.parts.iter_mut().any(shrink_text)
     }
 
     /// `2 risks, 5 playbooks`; empty if everything is shown.
     fn omitted_summary(&self) -> String {
         let omitted = self.parts.iter().filter_map(|part| match part {
-            PagePart::List(TitledList { omitted: 1.., is_counted: false, noun, .. }) => Some((*noun).to_owned()),
-            PagePart::List(TitledList { omitted: 1, noun, .. }) => {
-                let (first, rest) = noun.split_at(noun.find(' ').unwrap_or(noun.len()));
+            PagePart::List(TitledList { omitted: 1.., shows_omitted_count: false, plural_noun, .. }) => {
+                Some((*plural_noun).to_owned())
+            }
+            PagePart::List(TitledList { omitted: 1, plural_noun, .. }) => {
+                let (first, rest) = plural_noun.split_at(plural_noun.find(' ').unwrap_or(plural_noun.len()));
                 Some(format!("1 {}{rest}", first.trim_end_matches('s')))
             }
-            PagePart::List(TitledList { omitted, noun, .. }) if *omitted > 0 => Some(format!("{omitted} {noun}")),
-            PagePart::Shrinkable(forms) if forms.is_empty() => Some("the node table".to_owned()),
+            PagePart::List(TitledList { omitted, plural_noun, .. }) if *omitted > 0 => {
+                Some(format!("{omitted} {plural_noun}"))
+            }
+            PagePart::Table(forms) if forms.is_empty() => Some("the node table".to_owned()),
             _ => None,
         });
         omitted.collect::<Vec<_>>().join(", ")
@@ -196,7 +202,7 @@ impl PagePart {
     fn render(&self, omitted: &str) -> Vec<String> {
         match self {
             PagePart::Line(lines) => lines.clone(),
-            PagePart::Shrinkable(forms) | PagePart::ShrinkLast(forms) => forms.last().cloned().unwrap_or_default(),
+            PagePart::Table(forms) | PagePart::ShrinkableText(forms) => forms.last().cloned().unwrap_or_default(),
             PagePart::List(list) if list.entries.is_empty() => Vec::new(),
             PagePart::List(list) => {
                 let heading =
@@ -204,22 +210,27 @@ impl PagePart {
                 heading.into_iter().chain(list.entries.iter().flatten().cloned()).collect()
             }
             PagePart::OmissionNote(_) if omitted.is_empty() => Vec::new(),
-            PagePart::OmissionNote(shown_by) => {
-                wrap_words(&format!("  … not shown: {omitted}{shown_by}"), 4, TERMINAL_COLUMNS)
-            }
+            PagePart::OmissionNote(hint) => wrap_words(&format!("  … not shown: {omitted}{hint}"), 4, TERMINAL_COLUMNS),
         }
     }
 }
 
 impl TitledList {
     /// A list without entries. Without a heading it continues the part above it.
-    pub(crate) fn new(heading: &'static str, noun: &'static str) -> TitledList {
-        TitledList { heading, noun, entries: Vec::new(), omitted: 0, is_counted: true, truncate_last: false }
+    pub(crate) fn new(heading: &'static str, plural_noun: &'static str) -> TitledList {
+        TitledList {
+            heading,
+            plural_noun,
+            entries: Vec::new(),
+            omitted: 0,
+            shows_omitted_count: true,
+            truncate_last: false,
+        }
     }
 
     /// Like [`TitledList::new`], for entries that each group several items, so that their number is not shown.
-    pub(crate) fn uncounted(heading: &'static str, noun: &'static str) -> TitledList {
-        TitledList { is_counted: false, ..TitledList::new(heading, noun) }
+    pub(crate) fn uncounted(heading: &'static str, plural_noun: &'static str) -> TitledList {
+        TitledList { shows_omitted_count: false, ..TitledList::new(heading, plural_noun) }
     }
 
     /// Adds an entry. A long entry is wrapped.
@@ -249,13 +260,17 @@ fn blank_control_chars(text: &str) -> String {
 pub fn wrap_words(text: &str, indent: usize, columns: usize) -> Vec<String> {
     let mut rest = blank_control_chars(text).trim_end().to_owned();
     let mut lines = Vec::new();
-    while let Some((full, _)) = rest.char_indices().nth(columns) {
+    while let Some((limit, _)) = rest.char_indices().nth(columns) {
         let margin = rest.len() - rest.trim_start().len();
         let is_break = |at: &usize| rest.as_bytes()[*at] == b' ' && !in_command(&rest, *at);
-        let fit = (margin..=full).rev().find(is_break);
-        let is_command = fit.is_none() && rest[..full].contains('`') && rest[margin.min(full)..full].contains(' ');
-        let end =
-            if is_command { (full..rest.len()).find(is_break).unwrap_or(rest.len()) } else { fit.unwrap_or(full) };
+        let last_break = (margin..=limit).rev().find(is_break);
+        let is_command =
+            last_break.is_none() && rest[..limit].contains('`') && rest[margin.min(limit)..limit].contains(' ');
+        let end = if is_command {
+            (limit..rest.len()).find(is_break).unwrap_or(rest.len())
+        } else {
+            last_break.unwrap_or(limit)
+        };
         let line = rest[..end].trim_end();
         let excess = line.chars().count().saturating_sub(columns);
         match line.strip_prefix(&" ".repeat(excess)) {

@@ -24,9 +24,9 @@ use crate::report::{finding_title, journal_record_line};
 const SETTLE_DELAY: Duration = Duration::from_secs(5);
 /// A kubelet back-off gets an entry only if it is at least this many times the longest one so far.
 const BACKOFF_REPORT_FACTOR: u32 = 4;
-/// Guards whose first blocker explains why defib does nothing. The blockers of other guards follow from facts that the
-/// timeline already shows.
-const EXPLANATORY_GUARDS: [&str; 3] = ["quorum", "no-ready-apiserver", "vm-hangs"];
+/// Safety checks whose first failure explains why defib does nothing. Failures of other checks follow from facts that
+/// the timeline already shows.
+const EXPLANATORY_SAFETY_CHECKS: [&str; 3] = ["quorum", "no-ready-apiserver", "vm-hangs"];
 
 /// A finished timeline entry.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub struct TimelineEntry {
     /// Who acted: `cluster`, `defib` or `user`.
     pub actor: &'static str,
     pub text: String,
-    /// The rows of the journal that prove it; empty if they have no number yet.
+    /// The journal rows that support the entry. Empty if the records are not stored yet.
     pub(crate) cited_row_seqs: Vec<i64>,
 }
 
@@ -46,9 +46,9 @@ pub struct TimelineBuilder {
     pending: Vec<PendingEntry>,
     /// Sequence number of the record being applied.
     current_seq: Option<i64>,
-    /// Sentences since the last cue. They may appear again after the next cue.
+    /// Keys of the entries that appear at most once per scenario event.
     reported_since_scenario_event: BTreeSet<String>,
-    /// The findings, causes, guards and runs that the timeline already mentions.
+    /// The findings, causes, safety checks and runs that the timeline already mentions.
     reported: BTreeSet<String>,
     /// The longest back-off reported so far.
     longest_backoff: Duration,
@@ -57,7 +57,7 @@ pub struct TimelineBuilder {
     /// The layer of the last cause that was printed.
     emitted_cause_layer: Option<Option<StackLayer>>,
     /// Number of entries about the API route.
-    route_entries: u8,
+    route_entry_count: u8,
     /// Playbooks that change nothing. The timeline mentions each once.
     read_only_playbooks: BTreeSet<String>,
     /// Whether every blocker gets an entry.
@@ -87,18 +87,26 @@ enum TimelineEvent {
     Finding(String, Vec<String>),
     /// An intermittent finding, on these nodes.
     IntermittentFinding(String, Vec<String>),
-    /// The root of an incident, and how it relates to the one before it.
-    RootCause(&'static str, String, Vec<String>),
+    /// The root cause of an incident. `phrase` relates it to the previous root cause.
+    RootCause {
+        phrase: &'static str,
+        finding: String,
+        nodes: Vec<String>,
+    },
     /// A playbook that is ready to run on a node, and why it has no permission.
-    WouldRun(String, String, String),
+    WouldRun {
+        playbook: String,
+        node: String,
+        reason: String,
+    },
     /// Kubelets that wait before they start a container again.
     KubeletBackoff(Vec<String>, Duration),
 }
 
 impl TimelineBuilder {
-    /// `harmless` lists the playbooks that change nothing. `show_blockers` shows all blockers too.
-    pub fn new(harmless: BTreeSet<String>, show_blockers: bool) -> TimelineBuilder {
-        TimelineBuilder { read_only_playbooks: harmless, show_blockers, ..TimelineBuilder::default() }
+    /// With `show_blockers`, every safety check that blocks a playbook gets an entry.
+    pub fn new(read_only_playbooks: BTreeSet<String>, show_blockers: bool) -> TimelineBuilder {
+        TimelineBuilder { read_only_playbooks, show_blockers, ..TimelineBuilder::default() }
     }
 
     /// Removes and returns the entries that have settled by `now`.
@@ -115,7 +123,7 @@ impl TimelineBuilder {
     fn drain(&mut self, count: usize) -> Vec<TimelineEntry> {
         let entries: Vec<_> = self.pending.drain(..count).collect();
         let layer = |entry: &PendingEntry| match &entry.event {
-            TimelineEvent::RootCause(_, finding, _) => Some(diagnosis::find_rule(finding).map(|rule| rule.layer())),
+            TimelineEvent::RootCause { finding, .. } => Some(diagnosis::find_rule(finding).map(|rule| rule.layer())),
             _ => None,
         };
         self.emitted_cause_layer = entries.iter().rev().find_map(layer).or(self.emitted_cause_layer);
@@ -124,12 +132,12 @@ impl TimelineBuilder {
 
     /// Records that the rehearsal broke or repaired something. The effects count as new events, even if they occurred
     /// before.
-    pub fn on_scenario_event(&mut self, at: UnixMs, breaks: bool, text: &str) {
+    pub fn on_scenario_event(&mut self, at: UnixMs, injects_fault: bool, text: &str) {
         self.reported_since_scenario_event.clear();
-        if breaks {
+        if injects_fault {
             self.cause_layer = None;
         }
-        let sign = if breaks { "!" } else { "✓" };
+        let sign = if injects_fault { "!" } else { "✓" };
         self.push(at, TimelineEvent::Text("cluster", format!("{sign} {text}")));
     }
 
@@ -139,11 +147,11 @@ impl TimelineBuilder {
         match self.retract(&TimelineEvent::ApiLost) {
             None => self
                 .push(at, TimelineEvent::Text("cluster", format!("✓ the API is back up at the VIP, served by {node}"))),
-            Some(since) if self.reported_since_scenario_event.insert("moment".to_owned()) => {
+            Some(since) if self.reported_since_scenario_event.insert("brief outage".to_owned()) => {
                 let text = format!("✗ the API was down at the VIP for {}", HumanDuration(at.duration_since(since)));
                 self.insert(since, TimelineEvent::Text("cluster", text));
             }
-            Some(since) if self.reported_since_scenario_event.insert("moments".to_owned()) => {
+            Some(since) if self.reported_since_scenario_event.insert("intermittent outages".to_owned()) => {
                 let text = "✗ the API at the VIP is failing intermittently".to_owned();
                 self.insert(since, TimelineEvent::Text("cluster", text));
             }
@@ -164,11 +172,11 @@ impl TimelineBuilder {
 
     /// Records that the node's kubelet waits `wait` before it restarts the API server.
     pub fn on_apiserver_backoff(&mut self, at: UnixMs, node: &str, wait: Duration) {
-        let same = self.pending.iter_mut().find_map(|entry| match &mut entry.event {
+        let matching_entry = self.pending.iter_mut().find_map(|entry| match &mut entry.event {
             TimelineEvent::KubeletBackoff(nodes, length) if *length == wait => Some(nodes),
             _ => None,
         });
-        match same {
+        match matching_entry {
             Some(nodes) => nodes.push(node.to_owned()),
             None if wait >= self.longest_backoff * BACKOFF_REPORT_FACTOR => {
                 self.longest_backoff = wait;
@@ -190,9 +198,9 @@ impl TimelineBuilder {
         self.apply(row.into(), &row.cluster, &row.body);
     }
 
-    fn apply(&mut self, stamp: RecordSeqAndTime, cluster: &str, body: &RecordBody) {
-        let at = UnixMs(stamp.at_ms);
-        let event = self.history.apply_and_prune_finished(stamp, cluster, body);
+    fn apply(&mut self, seq_and_time: RecordSeqAndTime, cluster: &str, body: &RecordBody) {
+        let at = UnixMs(seq_and_time.at_ms);
+        let significance = self.history.apply_and_prune_finished(seq_and_time, cluster, body);
         match body {
             // Advice does not belong to an outage.
             RecordBody::Finding(finding)
@@ -200,7 +208,7 @@ impl TimelineBuilder {
             {
                 self.omitted_event_count += 1;
             }
-            RecordBody::Finding(finding) if matches!(event, Some(RecordSignificance::FindingRaised { .. })) => {
+            RecordBody::Finding(finding) if matches!(significance, Some(RecordSignificance::FindingRaised { .. })) => {
                 self.on_finding(at, &finding.finding, &finding.node_or_cluster, finding.flapping)
             }
             RecordBody::Incident(incident) if !incident.has_state(IncidentState::Closed) => {
@@ -215,7 +223,7 @@ impl TimelineBuilder {
             RecordBody::ProcessStart(_) => {}
             // Reports list changes separately, with the suspects marked.
             RecordBody::ClusterChange(change) if change.kind == "workloads" && self.current_seq.is_none() => {
-                self.push_defib(at, format!("detected a change: {}", change.text))
+                self.push_defib_entry(at, format!("detected a change: {}", change.text))
             }
             RecordBody::Blocker(blocker) if self.on_permission_blocker(at, cluster, blocker) => {}
             RecordBody::Blocker(blocker) if blocker.change == ConditionChange::Raised => {
@@ -225,16 +233,18 @@ impl TimelineBuilder {
                     format!("did not run {} on {} because {}", blocker.playbook, blocker.node, blocker.text)
                 };
                 let is_first = self.show_blockers
-                    || EXPLANATORY_GUARDS.contains(&blocker.check.as_str())
+                    || EXPLANATORY_SAFETY_CHECKS.contains(&blocker.check.as_str())
                         && self.reported.insert(blocker.check.clone());
-                self.push_if_first(is_first, at, text);
+                self.push_or_omit(is_first, at, text);
             }
-            RecordBody::RunAnnounced(announced) => self
-                .push_defib(at, format!("scheduled {} on {}: {}", announced.playbook, announced.node, announced.text)),
-            RecordBody::RunSelected(decision) => self.on_decision(at, decision),
+            RecordBody::RunAnnounced(announced) => self.push_defib_entry(
+                at,
+                format!("scheduled {} on {}: {}", announced.playbook, announced.node, announced.text),
+            ),
+            RecordBody::RunSelected(decision) => self.on_run_start(at, decision),
             RecordBody::RunEnd(run) => self.on_run_end(at, run),
-            RecordBody::PostStepRegression(harm) => {
-                self.push_defib(at, format!("stopped acting because the cluster got worse: {}", harm.text))
+            RecordBody::PostStepRegression(regression) => {
+                self.push_defib_entry(at, format!("stopped acting because the cluster got worse: {}", regression.text))
             }
             RecordBody::ApiRoute(route) => {
                 let text = match route.ready_apiservers.first() {
@@ -245,9 +255,9 @@ impl TimelineBuilder {
                 };
                 // The change to the direct route gets one sentence, and so does the change back.
                 let is_first =
-                    !route.ready_apiservers.is_empty() && self.route_entries == u8::from(!route.bypasses_vip);
-                self.route_entries += u8::from(is_first);
-                self.push_if_first(is_first, at, text);
+                    !route.ready_apiservers.is_empty() && self.route_entry_count == u8::from(!route.bypasses_vip);
+                self.route_entry_count += u8::from(is_first);
+                self.push_or_omit(is_first, at, text);
             }
             RecordBody::OperatorCommand(_) => {
                 let text = journal_record_line::render_record_line(body).map_or_else(String::new, |line| line.text);
@@ -259,24 +269,24 @@ impl TimelineBuilder {
 
     fn on_finding(&mut self, at: UnixMs, finding: &str, scope: &str, intermittent: bool) {
         let node = if scope == "cluster" { None } else { Some(scope.to_owned()) };
-        let same = self.pending.iter_mut().find_map(|entry| match &mut entry.event {
+        let matching_entry = self.pending.iter_mut().find_map(|entry| match &mut entry.event {
             TimelineEvent::Finding(name, nodes)
             | TimelineEvent::IntermittentFinding(name, nodes)
-            | TimelineEvent::RootCause(_, name, nodes)
+            | TimelineEvent::RootCause { finding: name, nodes, .. }
                 if name == finding =>
             {
                 Some((nodes, &mut entry.cited_row_seqs))
             }
             _ => None,
         });
-        match same {
-            Some((nodes, rows)) => {
+        match matching_entry {
+            Some((nodes, cited_row_seqs)) => {
                 if let Some(node) = node
                     && !nodes.contains(&node)
                 {
                     nodes.push(node);
                 }
-                rows.extend(self.current_seq);
+                cited_row_seqs.extend(self.current_seq);
             }
             None if self.reported.insert(finding.to_owned()) => {
                 let kind = if intermittent { TimelineEvent::IntermittentFinding } else { TimelineEvent::Finding };
@@ -295,19 +305,19 @@ impl TimelineBuilder {
         }
         self.cause_layer = layer;
         let mut nodes = if scope == "cluster" { Vec::new() } else { vec![scope.to_owned()] };
-        let mut rows: Vec<i64> = Vec::new();
+        let mut cited_row_seqs: Vec<i64> = Vec::new();
         self.pending.retain(|entry| match &entry.event {
-            TimelineEvent::RootCause(..) => false,
+            TimelineEvent::RootCause { .. } => false,
             TimelineEvent::Finding(name, finding_nodes) | TimelineEvent::IntermittentFinding(name, finding_nodes)
                 if name == finding =>
             {
                 nodes.clone_from(finding_nodes);
-                rows.extend(&entry.cited_row_seqs);
+                cited_row_seqs.extend(&entry.cited_row_seqs);
                 false
             }
             _ => true,
         });
-        rows.extend(self.current_seq);
+        cited_row_seqs.extend(self.current_seq);
         let phrase = match self.emitted_cause_layer {
             None => "found the root cause",
             Some(before) if layer < before => "found a deeper root cause",
@@ -315,40 +325,40 @@ impl TimelineBuilder {
         };
         self.pending.push(PendingEntry {
             at,
-            event: TimelineEvent::RootCause(phrase, finding.to_owned(), nodes),
-            cited_row_seqs: rows,
+            event: TimelineEvent::RootCause { phrase, finding: finding.to_owned(), nodes },
+            cited_row_seqs,
         });
     }
 
-    fn on_decision(&mut self, at: UnixMs, record: &RunSelectedBody) {
-        let RunSelectedBody { playbook, node, passed_checks: passed, .. } = record;
+    fn on_run_start(&mut self, at: UnixMs, record: &RunSelectedBody) {
+        let RunSelectedBody { playbook, node, passed_checks, .. } = record;
         if !self.read_only_playbooks.contains(playbook) {
             self.reported.insert(record.run.clone());
-            // A guard that let defib act once needs no explanation later.
-            self.reported.extend(passed.iter().map(|result| result.check.clone()));
-            self.push_defib(
+            // A safety check that has passed once needs no explanation later.
+            self.reported.extend(passed_checks.iter().map(|result| result.check.clone()));
+            self.push_defib_entry(
                 at,
-                format!("started playbook {playbook} on {node} (all {} safety checks passed)", passed.len()),
+                format!("started playbook {playbook} on {node} (all {} safety checks passed)", passed_checks.len()),
             );
         } else {
             let is_first = self.reported.insert(format!("evidence {playbook}"));
-            self.push_if_first(is_first, at, format!("started saving logs from {node} (read-only)"));
+            self.push_or_omit(is_first, at, format!("started saving logs from {node} (read-only)"));
         }
     }
 
-    fn on_run_end(&mut self, at: UnixMs, run: &RunEndBody) {
-        let text = match run.outcome() {
-            Some(RunOutcome::Recovered) => format!("verified that {}", run.text),
-            Some(RunOutcome::PartiallyRecovered) => format!("partially fixed the problem: {}", run.text),
+    fn on_run_end(&mut self, at: UnixMs, run_end: &RunEndBody) {
+        let text = match run_end.outcome() {
+            Some(RunOutcome::Recovered) => format!("verified that {}", run_end.text),
+            Some(RunOutcome::PartiallyRecovered) => format!("partially fixed the problem: {}", run_end.text),
             Some(RunOutcome::ReadOnlyStepsDispatched) => return,
             _ => format!(
                 "reported that the repair {}: {}",
-                super::journal_record_line::describe_run_outcome(run),
-                run.text
+                super::journal_record_line::describe_run_outcome(run_end),
+                run_end.text
             ),
         };
-        let is_first = self.reported.contains(&run.run);
-        self.push_if_first(is_first, at, text);
+        let is_start_reported = self.reported.contains(&run_end.run);
+        self.push_or_omit(is_start_reported, at, text);
     }
 
     /// Whether a playbook lacks only a permission and would otherwise run now. The timeline reports that once. The
@@ -364,12 +374,14 @@ impl TimelineBuilder {
         };
         let key = format!("would {playbook}");
         let is_planned = |entry: &PendingEntry| {
-            let TimelineEvent::WouldRun(entry_playbook, entry_node, _) = &entry.event else { return false };
+            let TimelineEvent::WouldRun { playbook: entry_playbook, node: entry_node, .. } = &entry.event else {
+                return false;
+            };
             entry_playbook == playbook && entry_node == node
         };
         match reason {
             Some(reason) if self.reported.insert(key.clone()) => {
-                self.push(at, TimelineEvent::WouldRun(playbook.clone(), node.clone(), reason));
+                self.push(at, TimelineEvent::WouldRun { playbook: playbook.clone(), node: node.clone(), reason });
                 true
             }
             Some(_) => true,
@@ -384,11 +396,11 @@ impl TimelineBuilder {
         }
     }
 
-    fn push_if_first(&mut self, is_first: bool, at: UnixMs, text: String) {
-        if is_first { self.push_defib(at, text) } else { self.omitted_event_count += 1 }
+    fn push_or_omit(&mut self, should_report: bool, at: UnixMs, text: String) {
+        if should_report { self.push_defib_entry(at, text) } else { self.omitted_event_count += 1 }
     }
 
-    fn push_defib(&mut self, at: UnixMs, text: String) {
+    fn push_defib_entry(&mut self, at: UnixMs, text: String) {
         self.push(at, TimelineEvent::Text("defib", text));
     }
 
@@ -416,7 +428,7 @@ fn is_about_defib(finding: &str) -> bool {
 }
 
 /// Renders a pending entry.
-fn render_entry(PendingEntry { at, event, cited_row_seqs: rows }: PendingEntry) -> TimelineEntry {
+fn render_entry(PendingEntry { at, event, cited_row_seqs }: PendingEntry) -> TimelineEntry {
     let title = |finding: &str, nodes: &[String]| {
         let nodes: BTreeSet<&str> = nodes.iter().map(String::as_str).collect();
         finding_title(finding, &Vec::from_iter(nodes))
@@ -432,8 +444,10 @@ fn render_entry(PendingEntry { at, event, cited_row_seqs: rows }: PendingEntry) 
         TimelineEvent::IntermittentFinding(finding, nodes) => {
             ("defib", format!("detected an intermittent problem: {}", title(&finding, &nodes)))
         }
-        TimelineEvent::RootCause(phrase, finding, nodes) => ("defib", format!("{phrase}: {}", title(&finding, &nodes))),
-        TimelineEvent::WouldRun(playbook, node, reason) => {
+        TimelineEvent::RootCause { phrase, finding, nodes } => {
+            ("defib", format!("{phrase}: {}", title(&finding, &nodes)))
+        }
+        TimelineEvent::WouldRun { playbook, node, reason } => {
             ("defib", format!("would have run {playbook} on {node}, but {reason}"))
         }
         TimelineEvent::KubeletBackoff(nodes, wait) => {
@@ -447,7 +461,7 @@ fn render_entry(PendingEntry { at, event, cited_row_seqs: rows }: PendingEntry) 
             )
         }
     };
-    TimelineEntry { at, actor, text, cited_row_seqs: rows }
+    TimelineEntry { at, actor, text, cited_row_seqs }
 }
 
 #[cfg(test)]

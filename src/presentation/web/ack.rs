@@ -1,7 +1,7 @@
-//! `/seen/TICKET`: the acknowledgement link in a notification.
+//! `/seen/TOKEN`: the acknowledgement link in a notification.
 //!
 //! Chat clients fetch links for previews, so a GET only shows a form. The first POST acknowledges the outage, and later
-//! requests show who did. The ticket is the only credential, and it allows nothing else (`notify::acknowledge`).
+//! requests show who did. The token is the only credential, and it allows nothing else (`notify::acknowledge`).
 
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ pub(super) async fn handle_ack_request(
 }
 
 async fn handle_ack(hub: &StatusHub, head: &Parts, body: Incoming) -> HttpResponse {
-    let tickets = head.uri.path().trim_start_matches(ACK_PATH_PREFIX);
+    let ack_tokens = head.uri.path().trim_start_matches(ACK_PATH_PREFIX);
     if head.method == Method::POST {
         let read =
             tokio::time::timeout(FORM_TIMEOUT, Limited::new(body, request_guard::MAX_FORM_BYTES).collect()).await;
@@ -51,11 +51,11 @@ async fn handle_ack(hub: &StatusHub, head: &Parts, body: Incoming) -> HttpRespon
         };
         let form = FormData::parse(&String::from_utf8_lossy(&bytes.to_bytes()));
         hub.acknowledge_outages(
-            tickets,
+            ack_tokens,
             sanitize_operator_name(form.get_or_empty("name")).as_deref().unwrap_or("an operator via the link"),
         );
     }
-    let outages = hub.outages_for_ack_tokens(tickets);
+    let outages = hub.outages_for_ack_tokens(ack_tokens);
     let clusters = outages.iter().map(|(cluster, _)| cluster.as_str()).collect::<Vec<_>>().join(", ");
     if outages.iter().any(|(_, ack)| ack.is_none()) {
         let form = html! {
@@ -73,7 +73,9 @@ async fn handle_ack(hub: &StatusHub, head: &Parts, body: Incoming) -> HttpRespon
         return page_response(StatusCode::GONE, "This link has expired", &content);
     };
     let content = html! {
-        p { "Acknowledged at " (wall_clock::format_utc_date_time(ack.at_ms)) ". Reminders for this outage have stopped." }
+        p {
+            "Acknowledged at " (wall_clock::format_utc_date_time(ack.at_ms)) ". Reminders for this outage have stopped."
+        }
         p { a href="/" { "Open the dashboard" } }
     };
     page_response(StatusCode::OK, &format!("{} acknowledged the outage in {clusters}", ack.operator_name), &content)

@@ -3,19 +3,15 @@
 //! | request | answer |
 //! |---|---|
 //! | `GET /api/v1/status[?cluster=NAME]` | what is known: a list of `api::ClusterStateJson` |
-//! | `GET /api/v1/clusters/NAME/plans[?playbook=P&node=N]` | what defib would do, or why not: an `api::CommandResponse`
-//! |
+//! | `GET /api/v1/clusters/NAME/plans[?playbook=P&node=N]` | what defib would do, or why not |
 //! | `GET /api/v1/history[?after=REVISION]` | the latest records: a list of `api::EventRecordJson`, 500 at most |
-//! | `GET /api/v1/events[?after=REVISION]` | the same as it happens: server-sent events `status`, `record`, `beat` |
-//! | `POST /api/v1/{recover,pause,resume,ack}` | a command as JSON; answered by an `api::CommandResponse` once it is
-//! durable |
-//! | `POST /api/v1/reload` | loads the configuration anew: an `api::CommandResponse` once it is in force; only over the
-//! socket |
-//! | `POST /api/v1/dashboard` | a link that lets a browser act, as an `api::CommandResponse`'s text; only over the
-//! socket |
+//! | `GET /api/v1/events[?after=REVISION]` | live server-sent events: `status`, `record` and `beat` (heartbeat) |
+//! | `POST /api/v1/{recover,pause,resume,ack,approve}` | an `api::CommandResponse`, once the command is durable |
+//! | `POST /api/v1/reload` (socket only) | an `api::CommandResponse`, once the configuration is reloaded |
+//! | `POST /api/v1/dashboard` (socket only) | an `api::CommandResponse` whose text is a login link |
 //!
-//! A command is a JSON object. Slow responses are built off the server's event loop (`workers`). Authorization happens
-//! elsewhere: the file mode protects the socket, and the TCP listener's guard runs before [`handle_get`].
+//! A command is a JSON object. Slow responses are built off the server's event loop (`blocking_pool`). Callers check
+//! access: the file mode protects the socket, and the TCP listener's guard runs before [`handle_get`].
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -53,18 +49,18 @@ pub type ApiResponse = Response<BoxBody<Bytes, Infallible>>;
 /// Handles a GET below [`API_PATH_PREFIX`].
 pub(super) async fn handle_get(
     hub: &Arc<StatusHub>,
-    workers: &BlockingPool,
+    blocking_pool: &BlockingPool,
     user: String,
     path: &str,
     query: &BTreeMap<String, String>,
 ) -> ApiResponse {
     let Some(rest) = path.strip_prefix(API_PATH_PREFIX) else { return not_found(hub) };
-    let after = || query.get("after").and_then(|text| text.parse().ok());
+    let after_revision = || query.get("after").and_then(|text| text.parse().ok());
     match rest.split('/').collect::<Vec<_>>().as_slice() {
         ["status"] => {
             let name = query.get("cluster").cloned();
             let shared_hub = Arc::clone(hub);
-            on_worker(hub, workers, move || status_response(&shared_hub, name.as_deref())).await
+            respond_on_blocking_pool(hub, blocking_pool, move || status_response(&shared_hub, name.as_deref())).await
         }
         ["clusters", name, "plans"] => {
             let recover = RecoveryRequest {
@@ -76,26 +72,26 @@ pub(super) async fn handle_get(
             submit_command(hub, user, OperatorCommandPayload::Preview(recover)).await
         }
         ["history"] => {
-            let records = hub.records_after_revision(after().unwrap_or(0));
+            let records = hub.records_after_revision(after_revision().unwrap_or(0));
             let shared_hub = Arc::clone(hub);
             let records = move || {
                 records.iter().map(|(revision, record)| api::record_to_json(*revision, record)).collect::<Vec<_>>()
             };
-            on_worker(hub, workers, move || json_response(&shared_hub, &records())).await
+            respond_on_blocking_pool(hub, blocking_pool, move || json_response(&shared_hub, &records())).await
         }
         ["openapi.json"] => super::openapi::openapi_response(),
-        ["events"] => stream_events(hub, after().unwrap_or_else(|| hub.latest_status_revision(""))),
+        ["events"] => stream_events(hub, after_revision().unwrap_or_else(|| hub.latest_status_revision(""))),
         _ => not_found(hub),
     }
 }
 
-async fn on_worker(
+async fn respond_on_blocking_pool(
     hub: &StatusHub,
-    workers: &BlockingPool,
-    make: impl FnOnce() -> ApiResponse + Send + 'static,
+    blocking_pool: &BlockingPool,
+    build_response: impl FnOnce() -> ApiResponse + Send + 'static,
 ) -> ApiResponse {
     let failed = || error_response(hub, StatusCode::INTERNAL_SERVER_ERROR, "failed to generate the response");
-    workers.run(make).await.unwrap_or_else(failed)
+    blocking_pool.run(build_response).await.unwrap_or_else(failed)
 }
 
 fn status_response(hub: &StatusHub, cluster: Option<&str>) -> ApiResponse {
@@ -129,14 +125,14 @@ fn parse_command(
     name: &str,
     request: OperatorCommandRequest,
 ) -> Result<Option<OperatorCommandPayload>, String> {
-    let config = hub.settings();
-    let watched = &config.clusters;
+    let settings = hub.settings();
+    let clusters = &settings.clusters;
     if let Some(cluster) = &request.cluster
-        && !watched.iter().any(|known| known.name == *cluster)
+        && !clusters.iter().any(|known| known.name == *cluster)
     {
         return Err(format!("unknown cluster {cluster}"));
     }
-    let resolve_cluster = |cluster: Option<String>| match (cluster, watched.as_slice()) {
+    let resolve_cluster = |cluster: Option<String>| match (cluster, clusters.as_slice()) {
         (Some(cluster), _) => Ok(cluster),
         (None, [only]) => Ok(only.name.clone()),
         (None, several) => {
@@ -210,12 +206,12 @@ fn command_response(
 
 /// Returns the state of every cluster.
 pub fn all_cluster_states(hub: &StatusHub) -> Vec<ClusterStateJson> {
-    hub.settings().clusters.iter().map(|watched| hub.cluster_state(watched)).collect()
+    hub.settings().clusters.iter().map(|cluster| hub.cluster_state(cluster)).collect()
 }
 
-/// Returns the state of one cluster, or `None` if it is not watched.
+/// Returns the state of one cluster, or `None` if it is not monitored.
 pub fn cluster_state(hub: &StatusHub, name: &str) -> Option<ClusterStateJson> {
-    hub.settings().clusters.iter().find(|watched| watched.name == name).map(|watched| hub.cluster_state(watched))
+    hub.settings().clusters.iter().find(|cluster| cluster.name == name).map(|cluster| hub.cluster_state(cluster))
 }
 
 fn json_response(hub: &StatusHub, value: &impl Serialize) -> ApiResponse {
@@ -232,7 +228,7 @@ pub(super) fn error_response(hub: &StatusHub, status: StatusCode, text: impl Int
 /// Builds a response with only a message. In a rehearsal, every response, even an error, is marked as simulated.
 fn message_response(hub: &StatusHub, status: StatusCode, outcome: CommandOutcome, text: String) -> ApiResponse {
     let simulated = hub.settings().simulated;
-    let answer = CommandResponse {
+    let response = CommandResponse {
         api_version: api::API_VERSION,
         outcome,
         text,
@@ -240,10 +236,10 @@ fn message_response(hub: &StatusHub, status: StatusCode, outcome: CommandOutcome
         started_run_id: None,
         plans: Vec::new(),
     };
-    raw_json_response(status, &serde_json::to_string(&answer).unwrap_or_default())
+    raw_json_response(status, &serde_json::to_string(&response).unwrap_or_default())
 }
 
-/// A link, or the reason why there is none.
+/// Responds with a dashboard login link. `Ok(None)` means that no random token could be generated.
 pub(super) fn login_link_response(hub: &StatusHub, link: Result<Option<String>, &str>) -> ApiResponse {
     match link {
         Ok(Some(link)) => message_response(hub, StatusCode::OK, CommandOutcome::Done, link),
@@ -282,7 +278,7 @@ impl Body for ApiEventStream {
     }
 }
 
-fn stream_events(hub: &Arc<StatusHub>, mut after: u64) -> ApiResponse {
+fn stream_events(hub: &Arc<StatusHub>, mut after_revision: u64) -> ApiResponse {
     let (sender, events) = mpsc::channel(1);
     let hub = Arc::clone(hub);
     tokio::spawn(async move {
@@ -290,7 +286,7 @@ fn stream_events(hub: &Arc<StatusHub>, mut after: u64) -> ApiResponse {
         let until = tokio::time::Instant::now() + MAX_STREAM_AGE;
         let mut sent_revisions: BTreeMap<String, u64> = BTreeMap::new();
         while tokio::time::Instant::now() < until {
-            let text = pending_events(&hub, &mut after, &mut sent_revisions);
+            let text = pending_events(&hub, &mut after_revision, &mut sent_revisions);
             if sender.send_timeout(Bytes::from(text), 2 * HEARTBEAT_INTERVAL).await.is_err() {
                 return;
             }
@@ -302,8 +298,8 @@ fn stream_events(hub: &Arc<StatusHub>, mut after: u64) -> ApiResponse {
     response
 }
 
-/// Returns everything new since the last call as events, followed by a beat.
-fn pending_events(hub: &StatusHub, after: &mut u64, sent_revisions: &mut BTreeMap<String, u64>) -> String {
+/// Returns everything new since the last call as events, followed by a heartbeat.
+fn pending_events(hub: &StatusHub, after_revision: &mut u64, sent_revisions: &mut BTreeMap<String, u64>) -> String {
     let mut text = String::new();
     let mut event = |name: &str, id: u64, value: serde_json::Result<String>| {
         text.push_str(&format!(
@@ -311,19 +307,19 @@ fn pending_events(hub: &StatusHub, after: &mut u64, sent_revisions: &mut BTreeMa
             escape_invisible_chars(&value.unwrap_or_default())
         ));
     };
-    for (revision, record) in hub.records_after_revision(*after) {
+    for (revision, record) in hub.records_after_revision(*after_revision) {
         event("record", revision, serde_json::to_string(&api::record_to_json(revision, &record)));
-        *after = revision;
+        *after_revision = revision;
     }
-    for watched in &hub.settings().clusters {
-        let (revision, _) = hub.latest_status(&watched.name);
-        if sent_revisions.insert(watched.name.clone(), revision) != Some(revision) {
-            event("status", revision, serde_json::to_string(&hub.cluster_state(watched)));
+    for cluster in &hub.settings().clusters {
+        let (revision, _) = hub.latest_status(&cluster.name);
+        if sent_revisions.insert(cluster.name.clone(), revision) != Some(revision) {
+            event("status", revision, serde_json::to_string(&hub.cluster_state(cluster)));
         }
     }
-    let late_ms = u64::try_from(hub.time_since_main_loop_ran().as_millis()).unwrap_or(u64::MAX);
-    let beat = serde_json::json!({"at_ms": hub.clock().now().wall.0, "late_ms": late_ms});
-    event("beat", *after, Ok(beat.to_string()));
+    let loop_lag_ms = u64::try_from(hub.time_since_main_loop_ran().as_millis()).unwrap_or(u64::MAX);
+    let beat = serde_json::json!({"at_ms": hub.clock().now().wall.0, "late_ms": loop_lag_ms});
+    event("beat", *after_revision, Ok(beat.to_string()));
     text
 }
 
@@ -348,8 +344,9 @@ mod tests {
     #[tokio::test]
     async fn rejects_invalid_commands_and_marks_simulation() {
         for simulated in [false, true] {
-            let config = StatusHubSettings { mode: OperatingMode::Observe, simulated, ..StatusHubSettings::default() };
-            let (hub, commands) = StatusHub::new(Clock::start(), config);
+            let settings =
+                StatusHubSettings { mode: OperatingMode::Observe, simulated, ..StatusHubSettings::default() };
+            let (hub, commands) = StatusHub::new(Clock::start(), settings);
             let hub = Arc::new(hub);
             drop(commands);
             let pause = r#"{"reason": "racks", "for_ms": 60000}"#;
@@ -370,9 +367,9 @@ mod tests {
                 let reply =
                     handle_post(&hub, "ann".to_owned(), &format!("{API_PATH_PREFIX}{name}"), body.as_bytes()).await;
                 let body = reply.into_body().collect().await.unwrap().to_bytes();
-                let answer: CommandResponse = serde_json::from_slice(&body).unwrap();
-                assert!(answer.text.contains(expected), "{expected}: {answer:?}");
-                assert_eq!((answer.outcome, answer.simulated), (CommandOutcome::Refused, simulated), "{expected}");
+                let response: CommandResponse = serde_json::from_slice(&body).unwrap();
+                assert!(response.text.contains(expected), "{expected}: {response:?}");
+                assert_eq!((response.outcome, response.simulated), (CommandOutcome::Refused, simulated), "{expected}");
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Runs slow work off the server thread, so that a day's page, or the state of hundreds of clusters, does not delay
+//! Runs slow work off the server thread, so that a 24-hour chart, or the state of hundreds of clusters, does not delay
 //! smaller requests.
 
 use std::sync::Arc;
@@ -41,25 +41,25 @@ mod tests {
 
     #[tokio::test]
     async fn cancelled_request_keeps_its_permit() {
-        let workers = Arc::new(BlockingPool::default());
+        let pool = Arc::new(BlockingPool::default());
         let (started_tx, started_rx) = sync_channel(MAX_CONCURRENT + 1);
         let mut releases = Vec::new();
         for _ in 0..=MAX_CONCURRENT {
             let (release, released) = sync_channel::<()>(0);
             releases.push(release);
-            let workers = Arc::clone(&workers);
+            let pool = Arc::clone(&pool);
             let started_tx = started_tx.clone();
             let work = move || {
                 let _ = (started_tx.send(()), released.recv());
             };
-            let request = tokio::spawn(async move { workers.run(work).await });
+            let request = tokio::spawn(async move { pool.run(work).await });
             tokio::task::yield_now().await;
             request.abort();
         }
         for _ in 0..MAX_CONCURRENT {
             started_rx.recv_timeout(Duration::from_secs(20)).unwrap();
         }
-        assert_eq!(workers.0.available_permits(), 0, "the work goes on, and holds its place");
+        assert_eq!(pool.0.available_permits(), 0, "running work keeps its permit");
         drop(releases);
     }
 }

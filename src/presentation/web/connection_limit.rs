@@ -14,12 +14,12 @@ pub(super) struct ConnectionLimiter {
     limit: usize,
     tasks: VecDeque<AbortHandle>,
     /// Connections that were added since the other tasks last ran.
-    since_yield: usize,
+    spawned_since_yield: usize,
 }
 
 impl ConnectionLimiter {
     pub(super) fn new(limit: usize) -> ConnectionLimiter {
-        ConnectionLimiter { limit, tasks: VecDeque::new(), since_yield: 0 }
+        ConnectionLimiter { limit, tasks: VecDeque::new(), spawned_since_yield: 0 }
     }
 
     /// Serves one more connection. If there are too many, the oldest is closed.
@@ -33,9 +33,9 @@ impl ConnectionLimiter {
         self.tasks.push_back(tokio::spawn(connection).abort_handle());
         // Yield well before the new connections are evicted, so that they get read and closed ones release their file
         // descriptors. Yielding after every connection would make the next one wait for all busy tasks.
-        self.since_yield += 1;
-        if self.since_yield > self.limit / 4 {
-            self.since_yield = 0;
+        self.spawned_since_yield += 1;
+        if self.spawned_since_yield > self.limit / 4 {
+            self.spawned_since_yield = 0;
             tokio::task::yield_now().await;
         }
     }
@@ -61,9 +61,9 @@ mod tests {
                 })
                 .await;
         }
-        assert!((&mut tasks[0]).await.is_err(), "the oldest has ended");
+        assert!((&mut tasks[0]).await.is_err(), "the oldest connection is evicted");
         connections.spawn(async {}).await;
-        assert!((&mut tasks[1]).await.is_err(), "so has the next");
+        assert!((&mut tasks[1]).await.is_err(), "the second connection is evicted next");
         // A finished connection does not occupy a slot.
         tokio::task::yield_now().await;
         connections.spawn(async {}).await;

@@ -51,14 +51,14 @@ impl ControlSocket {
     ///
     /// # Errors
     /// The system's error.
-    pub fn bind(journal: &Path) -> std::io::Result<ControlSocket> {
-        let path = api::control_socket_path(journal);
+    pub fn bind(journal_dir: &Path) -> std::io::Result<ControlSocket> {
+        let path = api::control_socket_path(journal_dir);
         match std::fs::remove_file(&path) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
         // A new socket's mode depends on the umask, so bind it in a private directory and move it once its mode is set.
-        let staging_dir = journal.join(STAGING_DIR);
+        let staging_dir = journal_dir.join(STAGING_DIR);
         match std::fs::remove_dir_all(&staging_dir) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
             _ => {}
@@ -75,14 +75,14 @@ impl ControlSocket {
     }
 
     /// Serves until dropped. Recreates the socket file if it is deleted.
-    pub async fn serve(mut self, hub: Arc<StatusHub>, logins: Option<Arc<LoginTokens>>) {
+    pub async fn serve(mut self, hub: Arc<StatusHub>, login_tokens: Option<Arc<LoginTokens>>) {
         let mut listener = match self.tokio_listener() {
             Ok(listener) => listener,
             Err(error) => {
                 return tracing::error!(%error, "cannot serve the control socket, so commands cannot reach this daemon");
             }
         };
-        let state = Arc::new(SocketState { hub, login_tokens: logins, workers: BlockingPool::default() });
+        let state = Arc::new(SocketState { hub, login_tokens, blocking_pool: BlockingPool::default() });
         let mut connections = ConnectionLimiter::new(MAX_CONNECTIONS);
         let mut file_check = tokio::time::interval(FILE_CHECK_INTERVAL);
         file_check.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -122,7 +122,7 @@ impl ControlSocket {
         if defib_journal::writer_pid(dir) != Some(std::process::id()) {
             return None;
         }
-        // The old listener keeps its inode until now, so the new file has another one, and is not removed with it.
+        // The old listener still holds its inode, so the new file gets a different inode and survives the drop.
         *self = ControlSocket::bind(dir).ok()?;
         self.tokio_listener().ok()
     }
@@ -132,7 +132,7 @@ impl ControlSocket {
 struct SocketState {
     hub: Arc<StatusHub>,
     login_tokens: Option<Arc<LoginTokens>>,
-    workers: BlockingPool,
+    blocking_pool: BlockingPool,
 }
 
 async fn handle_connection(stream: UnixStream, state: Arc<SocketState>) {
@@ -164,22 +164,25 @@ impl Drop for ControlSocket {
 }
 
 async fn respond(state: &SocketState, username: String, request: Request<Incoming>) -> api_routes::ApiResponse {
-    let SocketState { hub, login_tokens: logins, workers } = state;
+    let SocketState { hub, login_tokens, blocking_pool } = state;
     let (head, body) = request.into_parts();
     let path = head.uri.path();
     match head.method {
         Method::POST if path.strip_prefix(api::API_PATH_PREFIX) == Some("dashboard") => {
-            let absent = "this daemon does not serve the dashboard";
+            let no_dashboard_message = "this daemon does not serve the dashboard";
             api_routes::login_link_response(
                 hub,
-                logins.as_ref().map(|logins| logins.issue_login_link(&username)).ok_or(absent),
+                login_tokens
+                    .as_ref()
+                    .map(|login_tokens| login_tokens.issue_login_link(&username))
+                    .ok_or(no_dashboard_message),
             )
         }
         Method::POST if path.strip_prefix(api::API_PATH_PREFIX) == Some("reload") => {
             api_routes::handle_reload(hub, username).await
         }
         Method::GET => {
-            api_routes::handle_get(hub, workers, username, path, &api_routes::parse_query(head.uri.query())).await
+            api_routes::handle_get(hub, blocking_pool, username, path, &api_routes::parse_query(head.uri.query())).await
         }
         Method::POST => {
             let read_body = Limited::new(body, api_routes::MAX_COMMAND_BYTES).collect();
@@ -208,6 +211,6 @@ mod tests {
         let mode = std::fs::metadata(api::control_socket_path(dir.path())).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         drop(socket);
-        assert!(!api::control_socket_path(dir.path()).exists(), "it goes with the daemon");
+        assert!(!api::control_socket_path(dir.path()).exists(), "dropping the socket removes its file");
     }
 }

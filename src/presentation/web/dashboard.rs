@@ -2,17 +2,17 @@
 //!
 //! | path | what |
 //! |---|---|
-//! | `/metrics`, `/healthz`, `/readyz` | for programs, under any name |
+//! | `/metrics`, `/healthz`, `/readyz` | monitoring endpoints, served under any host name |
 //! | `/` | all clusters; with a single cluster, its page |
-//! | `/findings#NAME` | what each finding means, and what a person can do: alerts link to it |
+//! | `/findings#NAME` | what each finding means, and how to fix it: alerts link to it |
 //! | `/clusters/NAME?window=15m` | one cluster |
 //! | `/clusters/NAME/logs/NODE?grep=oom` | the newest lines that a node has sent |
 //! | `/clusters/NAME/incidents/ID?as=markdown` | the report of an incident, as a page or as text |
 //! | `/api/v1/…` | the API's GETs, see `api`; its events and commands are served only over the socket |
 //! | `/events?cluster=NAME&window=15m` | events that keep an open page up to date, see `server_sent_events` |
 //! | `/assets/…` | the style sheet, the script, the icons, see `assets` |
-//! | `/open?key=KEY` | lets a browser act, see `login` |
-//! | `/seen/TICKET` | the link "I have seen it" of a message, see `ack` |
+//! | `/open?key=KEY` | the login link, see `login` |
+//! | `/seen/TOKEN` | the acknowledgement link in a notification, see `ack` |
 //! | `POST /clusters/NAME/{pause,resume,recover}` | a dashboard form, see `forms` |
 //! | `/clusters/NAME/recover?waive_for=yes&pass_limits=yes` | what a recovery would do |
 //!
@@ -58,9 +58,9 @@ const RESULT_EXPIRED_TEXT: &str = "The request was submitted. See Events below f
 
 /// How many rows are read for the timeline.
 const MAX_TIMELINE_ROWS: usize = 400;
-/// How many rows are read for the strips: more than a day with a change every five seconds.
+/// Enough for a health history chart of more than a day, with a change every five seconds.
 const MAX_LAYER_HISTORY_ROWS: usize = 20_000;
-/// With more clusters, the overview omits the uptime strips: a live page gets the whole list on every change.
+/// With more clusters, the overview omits the uptime charts: a live page gets the whole list on every change.
 const MAX_CLUSTERS_WITH_UPTIME: usize = 24;
 /// The kinds of row in the timeline.
 const TIMELINE_KINDS: [&str; 11] =
@@ -73,7 +73,7 @@ pub struct DashboardSite {
     monitoring: Arc<MonitoringEndpoints>,
     journal_dir: PathBuf,
     guard: RequestGuard,
-    logins: Arc<LoginTokens>,
+    login_tokens: Arc<LoginTokens>,
     submissions: FormSubmissionLog,
     last_outages: LastOutageReportCache,
     /// Pages are rendered on these threads.
@@ -85,38 +85,31 @@ pub struct DashboardSite {
 /// What a live page shows.
 #[derive(Clone, Debug)]
 pub(super) struct PageSubscription {
-    /// The cluster; empty: all clusters.
+    /// Empty for the overview of all clusters.
     pub(super) cluster: String,
     pub(super) window: HistoryWindow,
-    /// The browser may act.
     pub(super) can_submit_commands: bool,
 }
 
-/// Rows of the journal: for the strips, and for the timeline.
 type LayerHistoryAndTimelineRows = Result<(Vec<RecordRow>, Vec<RecordRow>), String>;
 
 impl DashboardSite {
-    /// Called once, before the listener serves. `journal` is the journal directory.
     pub fn new(
         hub: Arc<StatusHub>,
         monitoring: Arc<MonitoringEndpoints>,
-        (guard, logins): (RequestGuard, Arc<LoginTokens>),
-        journal: PathBuf,
+        (guard, login_tokens): (RequestGuard, Arc<LoginTokens>),
+        journal_dir: PathBuf,
     ) -> DashboardSite {
-        let stream_permits = Arc::new(Semaphore::new(server_sent_events::MAX_EVENT_STREAMS));
-        let submissions = FormSubmissionLog::default();
-        let last_outages = LastOutageReportCache::default();
-        let workers = BlockingPool::default();
         DashboardSite {
             hub,
             monitoring,
-            journal_dir: journal,
+            journal_dir,
             guard,
-            logins,
-            submissions,
-            last_outages,
-            render_pool: workers,
-            stream_permits,
+            login_tokens,
+            submissions: FormSubmissionLog::default(),
+            last_outages: LastOutageReportCache::default(),
+            render_pool: BlockingPool::default(),
+            stream_permits: Arc::new(Semaphore::new(server_sent_events::MAX_EVENT_STREAMS)),
         }
     }
 
@@ -165,7 +158,7 @@ impl DashboardSite {
                 self.event_stream(PageSubscription {
                     cluster,
                     window,
-                    can_submit_commands: self.logins.session_user(headers).is_some(),
+                    can_submit_commands: self.login_tokens.session_user(headers).is_some(),
                 })
             }
             // Other clients follow the events over the socket.
@@ -187,15 +180,16 @@ impl DashboardSite {
             ["", "clusters", name, "incidents", id] => {
                 let name = url_decode(name);
                 let id = url_decode(id);
-                let markdown = query.get_or_empty("as") == "markdown";
-                self.render_on_worker(move |site| site.incident_page(&name, &id, markdown)).await
+                let as_markdown = query.get_or_empty("as") == "markdown";
+                self.render_on_worker(move |site| site.incident_page(&name, &id, as_markdown)).await
             }
             ["", "clusters", name] => {
                 let window = HistoryWindow::from_name(query.get_or_empty("window"));
-                let flash = query.get_or_empty("said").to_owned();
+                let result_nonce = query.get_or_empty("said").to_owned();
                 let token = self.form_token(headers);
-                let view = PageSubscription { cluster: url_decode(name), window, can_submit_commands: token.is_some() };
-                self.render_on_worker(move |site| site.cluster_page(&view, &flash, token.as_ref())).await
+                let subscription =
+                    PageSubscription { cluster: url_decode(name), window, can_submit_commands: token.is_some() };
+                self.render_on_worker(move |site| site.cluster_page(&subscription, &result_nonce, token.as_ref())).await
             }
             _ => self.not_found(),
         }
@@ -217,57 +211,63 @@ impl DashboardSite {
         }
         html_response(
             StatusCode::OK,
-            page::render_overview_page(&self.cluster_summaries(), &self.uptime_days(), self.page_timestamps()),
+            page::render_overview_page(
+                &self.cluster_summaries(),
+                &self.daily_uptime_by_cluster(),
+                self.page_timestamps(),
+            ),
         )
     }
 
-    /// The last days of every cluster, as far as the journal can be read.
-    fn uptime_days(&self) -> DailyUptimeByCluster {
-        let config = self.hub.settings();
+    /// Omits the clusters whose uptime cannot be read from the journal.
+    fn daily_uptime_by_cluster(&self) -> DailyUptimeByCluster {
+        let settings = self.hub.settings();
         let now_ms = self.page_timestamps().evaluated_at_ms;
         let mut days_by_cluster = DailyUptimeByCluster::new();
         let Ok(reader) = JournalReader::open(&self.journal_dir) else { return days_by_cluster };
-        if config.clusters.len() > MAX_CLUSTERS_WITH_UPTIME {
+        if settings.clusters.len() > MAX_CLUSTERS_WITH_UPTIME {
             return days_by_cluster;
         }
-        for watched in &config.clusters {
-            if let Ok(days) = long_term_history::read_daily_uptime(&reader, &watched.name, now_ms) {
-                days_by_cluster.insert(watched.name.clone(), days);
+        for cluster in &settings.clusters {
+            if let Ok(days) = long_term_history::read_daily_uptime(&reader, &cluster.name, now_ms) {
+                days_by_cluster.insert(cluster.name.clone(), days);
             }
         }
         days_by_cluster
     }
 
-    fn incident_page(&self, name: &str, id: &str, markdown: bool) -> HttpResponse {
-        let config = self.hub.settings();
-        let age = self.page_timestamps();
-        let Some(watched) = config.clusters.iter().find(|watched| watched.name == name) else {
+    fn incident_page(&self, name: &str, id: &str, as_markdown: bool) -> HttpResponse {
+        let settings = self.hub.settings();
+        let timestamps = self.page_timestamps();
+        let Some(cluster) = settings.clusters.iter().find(|cluster| cluster.name == name) else {
             return self.not_found();
         };
         let read = JournalReader::open(&self.journal_dir).and_then(|reader| {
-            let incidents = long_term_history::read_incidents(&reader, watched)?;
+            let incidents = long_term_history::read_incidents(&reader, cluster)?;
             let Some(entry) = incidents.iter().find(|entry| entry.id.eq_ignore_ascii_case(id)) else { return Ok(None) };
-            Ok(long_term_history::build_incident_report(&reader, (watched, &config), entry, age.evaluated_at_ms)?
-                .map(|report| (report, incidents)))
+            Ok(long_term_history::build_incident_report(
+                &reader,
+                cluster,
+                &settings,
+                entry,
+                timestamps.evaluated_at_ms,
+            )?
+            .map(|report| (report, incidents)))
         });
-        let back = format!("/clusters/{}", url_encode(name));
+        let back_url = format!("/clusters/{}", url_encode(name));
         match read {
-            Ok(Some((report, _))) if markdown => {
+            Ok(Some((report, _))) if as_markdown => {
                 let lines = postmortem::render_markdown(&report, "defib");
-                text_response(
-                    StatusCode::OK,
-                    TEXT,
-                    lines
-                        .iter()
-                        .map(|line| format!("{}\n", sanitize::escape_invisible_chars(line)))
-                        .collect::<String>(),
-                )
+                let lines = lines.iter().map(|line| format!("{}\n", sanitize::escape_invisible_chars(line)));
+                text_response(StatusCode::OK, TEXT, lines.collect::<String>())
             }
             Ok(Some((report, incidents))) => html_response(
                 StatusCode::OK,
                 page::render_incident_page(
-                    (watched, config.mode),
-                    (&self.cluster_summaries(), age),
+                    cluster,
+                    settings.mode,
+                    &self.cluster_summaries(),
+                    timestamps,
                     &report,
                     &incidents,
                 ),
@@ -277,11 +277,11 @@ impl DashboardSite {
                     "The journal has no incident {id} for {name}. If the incident just started, reload this page in \
                      5 seconds."
                 );
-                html_response(StatusCode::NOT_FOUND, self.message_page("Incident not found", &message, &back))
+                html_response(StatusCode::NOT_FOUND, self.message_page("Incident not found", &message, &back_url))
             }
             Err(error) => html_response(
                 StatusCode::SERVICE_UNAVAILABLE,
-                self.message_page("Cannot read the journal", &error.to_string(), &back),
+                self.message_page("Cannot read the journal", &error.to_string(), &back_url),
             ),
         }
     }
@@ -289,27 +289,24 @@ impl DashboardSite {
     /// Reads the history shown on the page of a usable cluster.
     fn uptime_history(
         &self,
-        watched: &MonitoredClusterInfo,
-        config: &StatusHubSettings,
+        cluster: &MonitoredClusterInfo,
+        settings: &StatusHubSettings,
     ) -> Result<UptimeHistory, JournalError> {
         let reader = JournalReader::open(&self.journal_dir)?;
         let now_ms = self.page_timestamps().evaluated_at_ms;
-        let last_outage = self.last_outages.get_or_build(&reader, (watched, config), now_ms)?;
+        let last_outage_report = self.last_outages.get_or_build(&reader, cluster, settings, now_ms)?;
         Ok(UptimeHistory {
-            daily_uptime: long_term_history::read_daily_uptime(&reader, &watched.name, now_ms)?,
-            last_outage_report: last_outage,
+            daily_uptime: long_term_history::read_daily_uptime(&reader, &cluster.name, now_ms)?,
+            last_outage_report,
         })
     }
 
     fn cluster_summaries(&self) -> Vec<ClusterSummary> {
-        let tab = |watched: &MonitoredClusterInfo| {
-            page::summarize_cluster(
-                watched,
-                self.hub.settings().mode,
-                self.hub.latest_status(&watched.name).1.as_deref(),
-            )
+        let summarize = |cluster: &MonitoredClusterInfo| {
+            let (_, status) = self.hub.latest_status(&cluster.name);
+            page::summarize_cluster(cluster, self.hub.settings().mode, status.as_deref())
         };
-        self.hub.settings().clusters.iter().map(tab).collect()
+        self.hub.settings().clusters.iter().map(summarize).collect()
     }
 
     fn page_timestamps(&self) -> PageTimestamps {
@@ -323,8 +320,8 @@ impl DashboardSite {
         }
     }
 
-    fn message_page(&self, title: &str, text: &str, back: &str) -> String {
-        page::render_message_page(title, text, back, self.hub.settings().simulated)
+    fn message_page(&self, title: &str, text: &str, back_url: &str) -> String {
+        page::render_message_page(title, text, back_url, self.hub.settings().simulated)
     }
 
     /// A one-line plain-text error, for requests that do not come from the dashboard's pages.
@@ -342,7 +339,8 @@ impl DashboardSite {
 
     /// Exchanges a `defib dashboard` link for a session cookie.
     fn redeem_login_link(&self, key: &str) -> HttpResponse {
-        let Some(cookie) = self.logins.redeem_login_link(key).and_then(|cookie| HeaderValue::from_str(&cookie).ok())
+        let Some(cookie) =
+            self.login_tokens.redeem_login_link(key).and_then(|cookie| HeaderValue::from_str(&cookie).ok())
         else {
             let message = "This link has already been used or is more than 5 minutes old. Run `defib dashboard` to \
                 get a new link.";
@@ -353,16 +351,16 @@ impl DashboardSite {
         response
     }
 
-    fn cluster_page(&self, view: &PageSubscription, nonce: &str, token: Option<&FormToken>) -> HttpResponse {
-        let flash = if nonce.is_empty() {
+    fn cluster_page(&self, subscription: &PageSubscription, nonce: &str, token: Option<&FormToken>) -> HttpResponse {
+        let result_message = if nonce.is_empty() {
             None
         } else {
             Some(self.submissions.result(nonce).unwrap_or_else(|| RESULT_EXPIRED_TEXT.to_owned()))
         };
-        let page = self.with_page_context(view, |ctx| {
+        let page = self.with_page_context(subscription, |ctx| {
             page::render_cluster_page(&ClusterPageContext {
                 form_token: token,
-                form_result_message: flash.as_deref(),
+                form_result_message: result_message.as_deref(),
                 ..ctx
             })
         });
@@ -372,16 +370,18 @@ impl DashboardSite {
         }
     }
 
-    async fn logs_page(self: &Arc<Self>, cluster: String, node: String, grep: String) -> HttpResponse {
+    async fn logs_page(self: &Arc<Self>, cluster_name: String, node: String, grep: String) -> HttpResponse {
         let site = Arc::clone(self);
         let page = move || {
-            let config = site.hub.settings();
-            let watched = config.clusters.iter().find(|watched| watched.name == cluster)?;
+            let settings = site.hub.settings();
+            let cluster = settings.clusters.iter().find(|cluster| cluster.name == cluster_name)?;
             page::logs::render_log_page(
                 &site.journal_dir,
-                (watched, &node),
+                cluster,
+                &node,
                 &grep,
-                (&site.cluster_summaries(), site.page_timestamps()),
+                &site.cluster_summaries(),
+                site.page_timestamps(),
             )
         };
         match self.render_pool.run(page).await {
@@ -391,17 +391,17 @@ impl DashboardSite {
     }
 
     /// Renders the current content of a live page. `None` if there is no such cluster.
-    pub(super) async fn page_update(self: Arc<Self>, view: PageSubscription) -> Option<PageUpdate> {
+    pub(super) async fn page_update(self: Arc<Self>, subscription: PageSubscription) -> Option<PageUpdate> {
         let site = Arc::clone(&self);
         let render = move || {
-            if view.cluster.is_empty() {
+            if subscription.cluster.is_empty() {
                 Some(page::render_overview_update(
                     &site.cluster_summaries(),
-                    &site.uptime_days(),
+                    &site.daily_uptime_by_cluster(),
                     site.page_timestamps(),
                 ))
             } else {
-                site.with_page_context(&view, |ctx| {
+                site.with_page_context(&subscription, |ctx| {
                     page::render_cluster_page_update(&ClusterPageContext {
                         has_times_updated_by_javascript: true,
                         ..ctx
@@ -416,34 +416,34 @@ impl DashboardSite {
     /// journal, so it must not run on the server thread.
     fn with_page_context<T>(
         &self,
-        view: &PageSubscription,
+        subscription: &PageSubscription,
         render: impl FnOnce(ClusterPageContext<'_>) -> T,
     ) -> Option<T> {
-        let config = self.hub.settings();
-        let watched = config.clusters.iter().find(|watched| watched.name == view.cluster)?;
-        let rows = self.read_rows(&watched.name, view.window);
-        let (layer_history_rows, records) = match &rows {
-            Ok((layer_history_rows, records)) => (Ok(layer_history_rows.as_slice()), records.as_slice()),
+        let settings = self.hub.settings();
+        let cluster = settings.clusters.iter().find(|cluster| cluster.name == subscription.cluster)?;
+        let rows = self.read_rows(&cluster.name, subscription.window);
+        let (layer_history_rows, timeline_rows) = match &rows {
+            Ok((layer_history_rows, timeline_rows)) => (Ok(layer_history_rows.as_slice()), timeline_rows.as_slice()),
             Err(message) => (Err(message.as_str()), &[][..]),
         };
-        let state = self.hub.cluster_state(watched);
-        // If the journal cannot be read, the strips say why.
+        let state = self.hub.cluster_state(cluster);
+        // If the journal cannot be read, the health history chart shows the error.
         let is_usable = matches!(state.headline.health_level, HealthLevel::Healthy | HealthLevel::Risk);
-        let history = if is_usable { self.uptime_history(watched, &config).ok() } else { None };
-        let link = |node: &str| page::logs::log_url_and_time(&self.journal_dir, &watched.name, node);
-        let logs: Vec<_> = watched.nodes.iter().filter_map(|node| Some((node, link(node)?))).collect();
+        let history = if is_usable { self.uptime_history(cluster, &settings).ok() } else { None };
+        let link = |node: &str| page::logs::log_url_and_time(&self.journal_dir, &cluster.name, node);
+        let logs: Vec<_> = cluster.nodes.iter().filter_map(|node| Some((node, link(node)?))).collect();
         Some(render(ClusterPageContext {
-            cluster: watched,
+            cluster,
             state: &state,
             uptime_history: history.as_ref(),
-            mode: config.mode,
+            mode: settings.mode,
             timestamps: self.page_timestamps(),
-            history_window: view.window,
+            history_window: subscription.window,
             layer_health_history_rows: layer_history_rows,
-            timeline_rows: records,
+            timeline_rows,
             node_log_links: &logs,
             cluster_summaries: &self.cluster_summaries(),
-            can_submit_commands: view.can_submit_commands,
+            can_submit_commands: subscription.can_submit_commands,
             has_times_updated_by_javascript: false,
             form_token: None,
             form_result_message: None,
@@ -452,14 +452,14 @@ impl DashboardSite {
 
     /// Returns the token for one page's forms. `None` for a read-only browser.
     fn form_token(&self, headers: &HeaderMap) -> Option<FormToken> {
-        self.logins.session_user(headers)?;
+        self.login_tokens.session_user(headers)?;
         Some(FormToken { csrf_token: self.guard.csrf_token().to_owned(), nonce: request_guard::random_token()? })
     }
 
     /// Shows what a recovery would do. The main loop evaluates the preview like a real recovery.
     async fn recovery_page(&self, name: &str, query: &FormData, headers: &HeaderMap) -> HttpResponse {
-        let config = self.hub.settings();
-        let Some(watched) = config.clusters.iter().find(|watched| watched.name == name) else {
+        let settings = self.hub.settings();
+        let Some(cluster) = settings.clusters.iter().find(|cluster| cluster.name == name) else {
             return self.not_found();
         };
         let token = self.form_token(headers);
@@ -481,14 +481,14 @@ impl DashboardSite {
             Err(error) => Err(error.to_string()),
         };
         let (_, status) = self.hub.latest_status(name);
-        let tabs = self.cluster_summaries();
-        let age = self.page_timestamps();
         let preview = preview.as_ref().map(|preview| *preview).map_err(String::as_str);
         html_response(
             StatusCode::OK,
             page::render_recovery_page(
-                (watched, &*config),
-                (&tabs, age),
+                cluster,
+                &settings,
+                &self.cluster_summaries(),
+                self.page_timestamps(),
                 status.as_deref(),
                 (preview, options),
                 token.as_ref(),
@@ -502,30 +502,30 @@ impl DashboardSite {
         let ["", "clusters", name, action] = parts.iter().map(String::as_str).collect::<Vec<_>>()[..] else {
             return self.not_found();
         };
-        let back = format!("/clusters/{}", url_encode(name));
+        let back_url = format!("/clusters/{}", url_encode(name));
         let reject =
-            |status, message: String| html_response(status, self.message_page("No action taken", &message, &back));
+            |status, message: String| html_response(status, self.message_page("No action taken", &message, &back_url));
         let read =
             tokio::time::timeout(FORM_TIMEOUT, Limited::new(body, request_guard::MAX_FORM_BYTES).collect()).await;
         let Ok(Ok(bytes)) = read else {
             return reject(StatusCode::BAD_REQUEST, "the form was too large or the request timed out".to_owned());
         };
         let form = FormData::parse(&String::from_utf8_lossy(&bytes.to_bytes()));
-        let session_user = self.logins.session_user(headers).ok_or(RequestRejection::NotLoggedIn);
+        let session_user = self.login_tokens.session_user(headers).ok_or(RequestRejection::NotLoggedIn);
         let user = match self.guard.check_csrf(headers, &form).and(session_user) {
             Ok(user) => format!("{user} {}", forms::DASHBOARD_USER_SUFFIX),
             Err(error) => return reject(StatusCode::FORBIDDEN, error.to_string()),
         };
-        if !self.hub.settings().clusters.iter().any(|watched| watched.name == name) {
+        if !self.hub.settings().clusters.iter().any(|cluster| cluster.name == name) {
             return self.not_found();
         }
         let command = match forms::parse_command_form(action, name, &form) {
             Ok(command) => command,
             Err(message) if action == "recover" => {
-                let review = format!("{back}/recover{}", RecoverOptions::from_form(&form).query_string());
+                let review_url = format!("{back_url}/recover{}", RecoverOptions::from_form(&form).query_string());
                 return html_response(
                     StatusCode::UNPROCESSABLE_ENTITY,
-                    self.message_page("No action taken", &message, &review),
+                    self.message_page("No action taken", &message, &review_url),
                 );
             }
             Err(message) => return reject(StatusCode::UNPROCESSABLE_ENTITY, message),
@@ -535,43 +535,36 @@ impl DashboardSite {
             return reject(StatusCode::UNPROCESSABLE_ENTITY, "the form has no valid ID; reload the page".to_owned());
         }
         if self.submissions.try_claim_nonce(nonce) {
-            let flash = match self.hub.send_command(user, command).await {
+            let result_message = match self.hub.send_command(user, command).await {
                 Ok(reply) => forms::reply_text(&reply),
                 Err(error) => error.to_string(),
             };
-            self.submissions.set_result(nonce, &flash);
+            self.submissions.set_result(nonce, &result_message);
         }
-        redirect(&format!("{back}?said={}", url_encode(nonce)))
+        redirect(&format!("{back_url}?said={}", url_encode(nonce)))
     }
 
-    /// The rows for the strips and the timeline, and no others.
     fn read_rows(&self, cluster: &str, window: HistoryWindow) -> LayerHistoryAndTimelineRows {
         let since_ms = self.hub.clock().now().wall.0.saturating_sub(window.max_duration_ms());
         let reader = JournalReader::open(&self.journal_dir).map_err(|error| error.to_string())?;
         let filter =
             RecordFilter { cluster: Some(cluster), include_clusterless_records: true, ..RecordFilter::default() };
-        let read = |limit, wanted| reader.query_records(limit, &wanted).map_err(|error| error.to_string());
+        let read = |limit, filter| reader.query_records(limit, &filter).map_err(|error| error.to_string());
         let since = Some((since_ms, layer_health_history::INITIAL_STATE_RECORD_KINDS));
-        let layer_history_rows = read(
-            MAX_LAYER_HISTORY_ROWS,
-            RecordFilter {
-                kinds: &layer_health_history::LAYER_HISTORY_RECORD_KINDS,
-                since_ms_and_lookback_kinds: since,
-                ..filter
-            },
-        )?
-        .rows;
-        let records = read(MAX_TIMELINE_ROWS, RecordFilter { kinds: &TIMELINE_KINDS, ..filter })?.rows;
-        Ok((layer_history_rows, records))
+        let kinds = &layer_health_history::LAYER_HISTORY_RECORD_KINDS;
+        let layer_history_filter = RecordFilter { kinds, since_ms_and_lookback_kinds: since, ..filter };
+        let layer_history_rows = read(MAX_LAYER_HISTORY_ROWS, layer_history_filter)?.rows;
+        let timeline_rows = read(MAX_TIMELINE_ROWS, RecordFilter { kinds: &TIMELINE_KINDS, ..filter })?.rows;
+        Ok((layer_history_rows, timeline_rows))
     }
 
-    fn event_stream(self: &Arc<Self>, view: PageSubscription) -> HttpResponse {
+    fn event_stream(self: &Arc<Self>, subscription: PageSubscription) -> HttpResponse {
         let Ok(permit) = Arc::clone(&self.stream_permits).try_acquire_owned() else {
             let message =
                 format!("too many live pages are open (limit {}); close one", server_sent_events::MAX_EVENT_STREAMS);
             return self.plain_error(StatusCode::SERVICE_UNAVAILABLE, &message);
         };
-        let stream = PageUpdateStream::start(Arc::clone(self), Arc::clone(&self.hub), view, permit);
+        let stream = PageUpdateStream::start(Arc::clone(self), Arc::clone(&self.hub), subscription, permit);
         let mut response = Response::new(stream.boxed());
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
         response

@@ -19,7 +19,7 @@ pub(super) const RUN_STARTED_SUFFIX: &str = " is in progress";
 /// Number of results kept for resubmitted forms.
 const MAX_RESULTS: usize = 64;
 
-/// The results of submitted forms, the newest last.
+/// The nonce and result of each submitted form, the newest last.
 #[derive(Debug, Default)]
 pub(super) struct FormSubmissionLog(Mutex<VecDeque<(String, Option<String>)>>);
 
@@ -53,9 +53,9 @@ impl FormSubmissionLog {
 /// Options of a recovery. They change the plan, because other checks pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct RecoverOptions {
-    /// Do not wait for the playbook's `for`.
+    /// Do not wait until the finding has lasted for the playbook's `for` duration. The form field is `waive_for`.
     pub(super) skip_trigger_wait: bool,
-    /// Ignore the limits.
+    /// Ignore the limits on how often playbooks may run. The form field is `pass_limits`.
     pub(super) ignore_limits: bool,
 }
 
@@ -103,19 +103,17 @@ pub(super) fn parse_command_form(
         "recover" => {
             let playbook = field("playbook").ok_or("no playbook was specified")?;
             let node = field("node").ok_or("no node was specified")?;
-            let plan = field("plan").ok_or("the request does not include the reviewed plan; review the plan again")?;
+            let plan_fingerprint =
+                field("plan").ok_or("the request does not include the reviewed plan; review the plan again")?;
             if form.get_or_empty("confirm") != node {
                 return Err(format!("to confirm, type the node name ({node}) next to the button"));
             }
             let RecoverOptions { skip_trigger_wait, ignore_limits } = RecoverOptions::from_form(form);
-            let playbook = Some(playbook);
-            let node = Some(node);
-            let plan = Some(plan);
             Ok(OperatorCommandPayload::Recover(RecoveryRequest {
                 cluster,
-                playbook,
-                node,
-                plan_fingerprint: plan,
+                playbook: Some(playbook),
+                node: Some(node),
+                plan_fingerprint: Some(plan_fingerprint),
                 skip_trigger_wait,
                 ignore_limits,
             }))
@@ -134,7 +132,7 @@ pub(super) fn reply_text(reply: &CommandReply) -> String {
     match reply {
         CommandReply::Done(text) | CommandReply::NothingToDo(text) | CommandReply::Refused(text) => text.clone(),
         CommandReply::Preview(_) => "no action was requested".to_owned(),
-        CommandReply::RunStarted { run_id: run } => format!("{run}{RUN_STARTED_SUFFIX}"),
+        CommandReply::RunStarted { run_id } => format!("{run_id}{RUN_STARTED_SUFFIX}"),
         CommandReply::Blocked(preview) => {
             let blockers = preview
                 .plans
@@ -163,7 +161,7 @@ mod tests {
         for nonce in 0..MAX_RESULTS {
             log.try_claim_nonce(&nonce.to_string());
         }
-        assert_eq!(log.result("a"), None, "what is kept is bounded");
+        assert_eq!(log.result("a"), None, "the oldest result is evicted");
     }
 
     #[test]
@@ -189,7 +187,7 @@ mod tests {
         let Ok(OperatorCommandPayload::Recover(recover)) =
             parse("playbook=p&node=cp1&plan=f&confirm=cp1&waive_for=yes")
         else {
-            panic!("it is a recovery");
+            panic!("expected a recover command");
         };
         assert_eq!(
             (recover.plan_fingerprint.as_deref(), recover.skip_trigger_wait, recover.ignore_limits),

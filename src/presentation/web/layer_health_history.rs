@@ -1,5 +1,5 @@
-//! Layer levels over time, from the journal. Unobserved periods are gaps, and a gap is never healthy. Rendering is in
-//! `page::layer_history_chart`.
+//! The health of each stack layer (machine, etcd, API server and so on) over time, from the journal. Unobserved
+//! periods are gaps, and a gap is never healthy. Rendering is in `page::layer_history_chart`.
 
 use defib_engine::finding::StackLayer;
 use defib_journal::{RecordBody, RecordRow, StepIntentOutcome};
@@ -7,13 +7,13 @@ use defib_journal::{RecordBody, RecordRow, StepIntentOutcome};
 use crate::api::HealthLevel;
 use crate::journal_replay::JournalHistory;
 
-/// The record kinds that a strip is built from.
+/// The record kinds that the chart is built from.
 pub(super) const LAYER_HISTORY_RECORD_KINDS: [&str; 4] = ["layers", "start", "stop", "outcome"];
 
 /// The kinds of row that show the state before a window began.
 pub(super) const INITIAL_STATE_RECORD_KINDS: &[&str] = &["layers", "start", "stop"];
 
-/// How far a strip looks back.
+/// How far the chart looks back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum HistoryWindow {
     /// As far as the current problem needs, and at most an hour.
@@ -50,7 +50,6 @@ impl HistoryWindow {
         HistoryWindow::ALL.into_iter().find(|window| window.name() == name).unwrap_or_default()
     }
 
-    /// How far it looks back at most.
     pub(super) fn max_duration_ms(self) -> i64 {
         60_000
             * match self {
@@ -62,7 +61,7 @@ impl HistoryWindow {
     }
 }
 
-/// A period at one level, which is `None` if defib was not watching. Times are Unix milliseconds, end exclusive.
+/// A period at one level, which is `None` if defib was not running. Times are Unix milliseconds, end exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct HealthLevelPeriod {
     pub(super) from_ms: i64,
@@ -78,7 +77,7 @@ pub(super) fn layer_periods(
     now_ms: i64,
 ) -> Vec<HealthLevelPeriod> {
     let mut points: Vec<(i64, Option<HealthLevel>)> = vec![(i64::MIN, None)];
-    // The rows are the newest first.
+    // The rows are sorted newest first.
     JournalHistory::replay(rows.iter().rev(), |history, at_ms, _| {
         let levels = history.clusters.values().find_map(|cluster| cluster.health_level_by_layer.as_ref());
         points.push((at_ms, levels.and_then(|levels| HealthLevel::from_name(levels.get(layer.name())?))));
@@ -99,7 +98,7 @@ pub(super) fn layer_periods(
     periods
 }
 
-/// When actions ended, Unix milliseconds, within the window. Withdrawn actions are not included.
+/// Returns the end time and label of each action since `from_ms`, except those canceled before they started.
 pub(super) fn action_markers(rows: &[RecordRow], from_ms: i64) -> Vec<(i64, String)> {
     let to_marker = |row: &RecordRow| match &row.body {
         RecordBody::StepOutcome(outcome) if outcome.outcome() != Some(StepIntentOutcome::CancelledBeforeStart) => {
@@ -159,10 +158,10 @@ mod tests {
         assert_eq!(periods_of(&rows, 100, 300), [(100, 300, None)]);
         let rows = [row(120, "layers", json!({"etcd": "fine"}))];
         assert_eq!(periods_of(&rows, 100, 300), [(100, 300, None)]);
-        let absurd =
+        let future_liveness =
             [row(200, "start", json!({"lived_until_ms": i64::MAX})), row(120, "layers", json!({"etcd": "well"}))];
         assert_eq!(
-            periods_of(&absurd, 100, 300),
+            periods_of(&future_liveness, 100, 300),
             [(100, 120, None), (120, 200, Some(HealthLevel::Healthy)), (200, 300, None)]
         );
     }

@@ -128,7 +128,7 @@ mod tests {
         assert_eq!(logins.redeem_login_link("0"), None);
         let cookie = logins.redeem_login_link(key).unwrap();
         assert!(cookie.ends_with("; HttpOnly; SameSite=Lax"), "{cookie}");
-        assert_eq!(logins.redeem_login_link(key), None, "a link serves once");
+        assert_eq!(logins.redeem_login_link(key), None, "a link can be used only once");
         let pair = cookie.split(';').next().unwrap();
         assert!(pair.starts_with("defib-9870="));
         assert_eq!(logins.session_user(&with_cookie(&format!("a=b; {pair}"))).as_deref(), Some("ann@ops"));
@@ -137,7 +137,11 @@ mod tests {
         }
         assert_eq!(logins.session_user(&HeaderMap::new()), None);
         let other_process = LoginTokens::new(([127, 0, 0, 1], 9870).into());
-        assert_eq!(other_process.session_user(&with_cookie(pair)), None, "another process knows nobody");
+        assert_eq!(
+            other_process.session_user(&with_cookie(pair)),
+            None,
+            "sessions are valid only in the process that issued them"
+        );
     }
 
     #[test]

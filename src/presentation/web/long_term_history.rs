@@ -15,7 +15,7 @@ use crate::status_hub::StatusHubSettings;
 pub(super) const UPTIME_DAYS_SHOWN: i64 = 30;
 pub(super) const DAY_MS: i64 = 86_400_000;
 
-/// The days of a cluster that a page shows at this time, the oldest first. A day that defib did not watch is missing.
+/// Returns the last [`UPTIME_DAYS_SHOWN`] days, oldest first. Days on which defib did not run are missing.
 pub(super) fn read_daily_uptime(
     reader: &JournalReader,
     cluster: &str,
@@ -23,7 +23,7 @@ pub(super) fn read_daily_uptime(
 ) -> Result<Vec<DailyClusterAvailability>, JournalError> {
     let today = now_ms.div_euclid(DAY_MS);
     let mut days = reader.daily_uptime_since(cluster, today - UPTIME_DAYS_SHOWN + 1)?;
-    // A clock that was set back has left days in the future.
+    // If the clock was set back, the journal may contain future days.
     days.retain(|entry| entry.days_since_epoch <= today);
     Ok(days)
 }
@@ -31,29 +31,30 @@ pub(super) fn read_daily_uptime(
 /// The incidents of a cluster, the newest first.
 pub(super) fn read_incidents(
     reader: &JournalReader,
-    watched: &MonitoredClusterInfo,
+    cluster: &MonitoredClusterInfo,
 ) -> Result<Vec<IncidentListEntry>, JournalError> {
-    Ok(incidents::list_incidents(reader, Some(&watched.name), |_| Some(watched.clone()))?.0)
+    Ok(incidents::list_incidents(reader, Some(&cluster.name), |_| Some(cluster.clone()))?.0)
 }
 
 /// Builds the report that `defib report` would write at `now_ms`.
 pub(super) fn build_incident_report(
     reader: &JournalReader,
-    (watched, config): (&MonitoredClusterInfo, &StatusHubSettings),
+    cluster: &MonitoredClusterInfo,
+    settings: &StatusHubSettings,
     incident: &IncidentListEntry,
     now_ms: i64,
 ) -> Result<Option<IncidentReport>, JournalError> {
     let records = incidents::read_incident_records(reader, incident)?;
     Ok(postmortem::build_postmortem(PostmortemInput {
-        context: watched.context_for_output_text(config.mode),
+        context: cluster.context_for_output_text(settings.mode),
         incident: &incident.id,
         rows: &records.rows,
         unreadable_journal_row_ids: &records.unreadable_rows.newest_row_ids,
         journal_end_ms: records.rows.last().map_or(now_ms, |row| row.at_ms.max(now_ms)),
         daemon_running: true,
-        simulated: config.simulated,
-        has_network_checks: config.has_network_checks,
-        read_only_playbooks: &config.read_only_playbooks,
+        simulated: settings.simulated,
+        has_network_checks: settings.has_network_checks,
+        read_only_playbooks: &settings.read_only_playbooks,
     }))
 }
 
@@ -68,7 +69,7 @@ pub(super) struct LastOutageReportCache(Mutex<BTreeMap<String, CachedReport>>);
 #[derive(Clone, Debug)]
 struct CachedReport {
     /// The number of the cluster's newest incident row when the report was made.
-    seq: Option<i64>,
+    newest_incident_seq: Option<i64>,
     report: OptionalIncidentReport,
 }
 
@@ -77,26 +78,28 @@ impl LastOutageReportCache {
     pub(super) fn get_or_build(
         &self,
         reader: &JournalReader,
-        (watched, config): (&MonitoredClusterInfo, &StatusHubSettings),
+        cluster: &MonitoredClusterInfo,
+        settings: &StatusHubSettings,
         now_ms: i64,
     ) -> Result<OptionalIncidentReport, JournalError> {
         let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let seq = reader.recent_records(1, Some(&watched.name), &["incident"])?.rows.first().map(|row| row.seq);
-        let cached = lock().get(&watched.name).cloned();
+        let newest_incident_seq =
+            reader.recent_records(1, Some(&cluster.name), &["incident"])?.rows.first().map(|row| row.seq);
+        let cached = lock().get(&cluster.name).cloned();
         // The report of an incident that is not closed changes with other rows, too.
         if let Some(cached) = cached
-            && cached.seq == seq
+            && cached.newest_incident_seq == newest_incident_seq
             && cached.report.as_ref().is_none_or(|report| report.ended_at_ms.is_some())
         {
             return Ok(cached.report);
         }
-        let report = match read_incidents(reader, watched)?.iter().find(|incident| incident.had_outage) {
-            Some(incident) => build_incident_report(reader, (watched, config), incident, now_ms)?.map(Arc::new),
+        let report = match read_incidents(reader, cluster)?.iter().find(|incident| incident.had_outage) {
+            Some(incident) => build_incident_report(reader, cluster, settings, incident, now_ms)?.map(Arc::new),
             None => None,
         };
         let mut cache = lock();
-        cache.retain(|name, _| config.clusters.iter().any(|cluster| cluster.name == *name));
-        cache.insert(watched.name.clone(), CachedReport { seq, report: report.clone() });
+        cache.retain(|name, _| settings.clusters.iter().any(|monitored| monitored.name == *name));
+        cache.insert(cluster.name.clone(), CachedReport { newest_incident_seq, report: report.clone() });
         Ok(report)
     }
 }

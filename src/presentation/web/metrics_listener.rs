@@ -24,17 +24,17 @@ use super::write_timeout::WriteTimeoutStream;
 use super::{HEADER_READ_TIMEOUT, HttpResponse, accept_loop, request_guard, serve_connection, text_response};
 
 struct MetricsListener {
-    listen: MetricsListenerConfig,
+    config: MetricsListenerConfig,
     endpoints: Arc<MonitoringEndpoints>,
-    /// Its files are read on these threads.
-    workers: BlockingPool,
+    /// Reads the certificate, key and token files.
+    blocking_pool: BlockingPool,
     /// The last logged error about the files.
     last_error: Mutex<Option<String>>,
 }
 
 /// Serves until it is dropped.
-pub async fn serve_metrics(listen: MetricsListenerConfig, endpoints: Arc<MonitoringEndpoints>) {
-    let address = listen.address;
+pub async fn serve_metrics(config: MetricsListenerConfig, endpoints: Arc<MonitoringEndpoints>) {
+    let address = config.address;
     let health = SubsystemHealthReporter::new(SubsystemKind::MetricsListener, &address.to_string());
     let on_bind_error = |error| {
         health.set_failure_reason(Some(format!("cannot listen ({error})")));
@@ -46,37 +46,42 @@ pub async fn serve_metrics(listen: MetricsListenerConfig, endpoints: Arc<Monitor
     };
     let listener = bind_with_retry(address, on_bind_error).await;
     drop(health);
-    let server =
-        Arc::new(MetricsListener { listen, endpoints, workers: BlockingPool::default(), last_error: Mutex::default() });
+    let server = Arc::new(MetricsListener {
+        config,
+        endpoints,
+        blocking_pool: BlockingPool::default(),
+        last_error: Mutex::default(),
+    });
     accept_loop(&listener, |stream| Arc::clone(&server).handle_connection(stream)).await;
 }
 
 impl MetricsListener {
     async fn handle_connection(self: Arc<MetricsListener>, stream: TcpStream) {
-        let Some(MetricsAuth { tls_config: tls, bearer_token: token }) = self.load_tls_and_token().await else {
+        let Some(MetricsAuth { tls_config, bearer_token }) = self.load_tls_and_token().await else {
             return;
         };
         let handler = move |request: Request<Incoming>| {
-            std::future::ready(handle_request(&self.endpoints, token.as_deref(), &request))
+            std::future::ready(handle_request(&self.endpoints, bearer_token.as_deref(), &request))
         };
         let stream = WriteTimeoutStream::new(stream);
-        let Some(tls) = tls else { return serve_connection(stream, handler).await };
-        match timeout(HEADER_READ_TIMEOUT, TlsAcceptor::from(tls).accept(stream)).await {
+        let Some(tls_config) = tls_config else { return serve_connection(stream, handler).await };
+        match timeout(HEADER_READ_TIMEOUT, TlsAcceptor::from(tls_config).accept(stream)).await {
             Ok(Ok(stream)) => serve_connection(stream, handler).await,
             Ok(Err(error)) => tracing::debug!(%error, "TLS handshake failed for a scrape"),
             Err(_) => {}
         }
     }
 
-    /// Reads the current keys from their files. Logs the error and returns `None` if a file is unusable.
+    /// Reads the files again for every connection. Logs the error and returns `None` if a file is unusable.
     async fn load_tls_and_token(&self) -> Option<MetricsAuth> {
-        let listen = self.listen.clone();
+        let config = self.config.clone();
         let read =
-            timeout(HEADER_READ_TIMEOUT, self.workers.run(move || metrics_auth::load_metrics_auth(&listen))).await;
+            timeout(HEADER_READ_TIMEOUT, self.blocking_pool.run(move || metrics_auth::load_metrics_auth(&config)))
+                .await;
         let message = match read {
-            Ok(Some(Ok(keys))) => {
+            Ok(Some(Ok(auth))) => {
                 *self.last_error.lock().unwrap_or_else(PoisonError::into_inner) = None;
-                return Some(keys);
+                return Some(auth);
             }
             Ok(Some(Err(error))) => format_error_chain(&error),
             _ => format!("reading its files timed out after {} s", HEADER_READ_TIMEOUT.as_secs()),

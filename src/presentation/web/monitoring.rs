@@ -36,10 +36,12 @@ impl MonitoringEndpoints {
 
     /// Returns the response, or `None` for any other path.
     pub(super) fn respond(&self, method: &Method, path: &str) -> Option<HttpResponse> {
+        if !matches!(path, "/metrics" | "/healthz" | "/readyz") {
+            return None;
+        }
         // hyper omits the body of a response to HEAD.
         let method = if method == Method::HEAD { &Method::GET } else { method };
         let response = match (method, path) {
-            (_, path) if !matches!(path, "/metrics" | "/healthz" | "/readyz") => return None,
             (&Method::GET, "/metrics") => {
                 text_response(StatusCode::OK, "text/plain; version=0.0.4", self.render_metrics())
             }
@@ -90,15 +92,15 @@ fn drop_closed_series(metrics: &str) -> String {
 
 /// Returns why defib would not act if needed, or `None` if it would.
 fn not_ready_reason(hub: &StatusHub) -> Option<String> {
-    let config = hub.settings();
-    if let Some(reason) = &config.no_journal_reason {
+    let settings = hub.settings();
+    if let Some(reason) = &settings.no_journal_reason {
         return Some(format!("defib is only observing. Reason: {reason}"));
     }
     let ready = |cluster: &str| hub.latest_status(cluster).1.is_some_and(|status| status.is_journal_available);
-    let names = config.clusters.iter().map(|watched| watched.name.as_str());
-    let missing: Vec<&str> = names.filter(|name| !ready(name)).collect();
-    if missing.is_empty() {
+    let names = settings.clusters.iter().map(|cluster| cluster.name.as_str());
+    let not_ready: Vec<&str> = names.filter(|name| !ready(name)).collect();
+    if not_ready.is_empty() {
         return None;
     }
-    Some(format!("not checked yet, or the journal is unavailable: {}", missing.join(", ")))
+    Some(format!("not checked yet, or the journal is unavailable: {}", not_ready.join(", ")))
 }

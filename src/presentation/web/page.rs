@@ -66,7 +66,7 @@ pub(super) struct ClusterSummary {
 /// The long-term history shown while the cluster is usable.
 #[derive(Debug)]
 pub(super) struct UptimeHistory {
-    /// The last days that defib watched, the oldest first.
+    /// The most recent monitored days, oldest first.
     pub(super) daily_uptime: Vec<DailyClusterAvailability>,
     pub(super) last_outage_report: OptionalIncidentReport,
 }
@@ -96,11 +96,11 @@ pub(super) struct ClusterPageContext<'a> {
     pub(super) mode: OperatingMode,
     pub(super) timestamps: PageTimestamps,
     pub(super) history_window: HistoryWindow,
-    /// Records for the strips, newest first, or the error message if the journal cannot be read.
+    /// Records for the health history chart, newest first, or the error if the journal cannot be read.
     pub(super) layer_health_history_rows: Result<&'a [RecordRow], &'a str>,
     /// Rows for the timeline, newest first.
     pub(super) timeline_rows: &'a [RecordRow],
-    /// The nodes that have sent log lines, each with the address of their page and the time of the last one.
+    /// The nodes that have sent log lines, each with the URL of its log page and the time of its last line.
     pub(super) node_log_links: &'a [(&'a String, (String, i64))],
     /// Every cluster, including this one.
     pub(super) cluster_summaries: &'a [ClusterSummary],
@@ -124,9 +124,9 @@ pub(super) struct PageUpdate {
 }
 
 /// Renders a cluster page from `state` alone, without history, tabs or forms.
-pub fn render_state_only_page(watched: &MonitoredClusterInfo, state: &ClusterStateJson) -> String {
+pub fn render_state_only_page(cluster: &MonitoredClusterInfo, state: &ClusterStateJson) -> String {
     render_cluster_page(&ClusterPageContext {
-        cluster: watched,
+        cluster,
         state,
         uptime_history: None,
         mode: OperatingMode::Observe,
@@ -151,14 +151,14 @@ pub fn render_state_only_page(watched: &MonitoredClusterInfo, state: &ClusterSta
 pub(super) fn render_cluster_page(ctx: &ClusterPageContext<'_>) -> String {
     // The flash message of a run disappears when the run ends: here on page load, and by the script while the page is
     // open.
-    let run = ctx.form_result_message.and_then(|flash| flash.strip_suffix(super::forms::RUN_STARTED_SUFFIX));
-    let run_finished = run.is_some() && run != next_steps::current_run_id(ctx);
-    let flash = if run_finished { None } else { ctx.form_result_message };
+    let run_id = ctx.form_result_message.and_then(|message| message.strip_suffix(super::forms::RUN_STARTED_SUFFIX));
+    let run_finished = run_id.is_some() && run_id != next_steps::current_run_id(ctx);
+    let message = if run_finished { None } else { ctx.form_result_message };
     let sections = sections(ctx);
     let sections_with_ids =
         |ids: &[&str]| html! { @for (id, section) in &sections { @if ids.contains(id) { (section) } } };
     let main = html! {
-        @if let Some(flash) = flash { p.said role="status" data-said-of=[run] { (flash) } }
+        @if let Some(message) = message { p.said role="status" data-said-of=[run_id] { (message) } }
         (sections_with_ids(&["headline", "pauses"]))
         div.split {
             div.lead {
@@ -211,15 +211,14 @@ fn sections(ctx: &ClusterPageContext<'_>) -> Vec<(&'static str, Markup)> {
 
 /// Summarizes a cluster for the cluster list.
 pub(super) fn summarize_cluster(
-    watched: &MonitoredClusterInfo,
+    cluster: &MonitoredClusterInfo,
     mode: OperatingMode,
     status: Option<&ClusterStatus>,
 ) -> ClusterSummary {
-    let ClusterHeadline {
-        health_level: level, state_description: sentence, cause_description: cause, since_ms, ..
-    } = build_headline(watched.context_for_output_text(mode), status);
-    let environment = status.map_or(watched.environment, |status| watched.environment_at(status));
-    ClusterSummary { name: watched.name.clone(), level, state_description: sentence, cause, since_ms, environment }
+    let ClusterHeadline { health_level: level, state_description, cause_description: cause, since_ms, .. } =
+        build_headline(cluster.context_for_output_text(mode), status);
+    let environment = status.map_or(cluster.environment, |status| cluster.environment_at(status));
+    ClusterSummary { name: cluster.name.clone(), level, state_description, cause, since_ms, environment }
 }
 
 /// A section that a script replaces as a whole.

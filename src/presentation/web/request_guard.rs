@@ -62,33 +62,33 @@ pub(super) fn add_security_headers(headers: &mut HeaderMap) {
 #[derive(Debug)]
 pub struct RequestGuard {
     /// The accepted host names: lower-case names and addresses without ports.
-    hosts: Vec<String>,
-    token: String,
+    allowed_hosts: Vec<String>,
+    csrf_token: String,
 }
 
 impl RequestGuard {
     /// Creates the guard for a listener at `address`, with the configured extra host names. `None` if the system RNG
     /// fails.
-    pub(super) fn new(address: IpAddr, names: &[String]) -> Option<RequestGuard> {
-        let mut hosts = vec!["localhost".to_owned(), "127.0.0.1".to_owned(), "[::1]".to_owned()];
-        hosts.push(match address {
+    pub(super) fn new(address: IpAddr, extra_hosts: &[String]) -> Option<RequestGuard> {
+        let mut allowed_hosts = vec!["localhost".to_owned(), "127.0.0.1".to_owned(), "[::1]".to_owned()];
+        allowed_hosts.push(match address {
             IpAddr::V4(address) => address.to_string(),
             IpAddr::V6(address) => format!("[{address}]"),
         });
-        hosts.extend(names.iter().map(|name| name.to_ascii_lowercase()));
-        Some(RequestGuard { hosts, token: random_token()? })
+        allowed_hosts.extend(extra_hosts.iter().map(|name| name.to_ascii_lowercase()));
+        Some(RequestGuard { allowed_hosts, csrf_token: random_token()? })
     }
 
     /// The token for the forms of our own pages.
     pub(super) fn csrf_token(&self) -> &str {
-        &self.token
+        &self.csrf_token
     }
 
     /// Checks that the request uses one of our host names.
     pub(super) fn check_host(&self, headers: &HeaderMap) -> Result<(), RequestRejection> {
         let host = unique_header_value(headers, &header::HOST).ok_or(RequestRejection::UnknownHost)?;
         let name = without_port(host).to_ascii_lowercase();
-        if self.hosts.contains(&name) { Ok(()) } else { Err(RequestRejection::UnknownHost) }
+        if self.allowed_hosts.contains(&name) { Ok(()) } else { Err(RequestRejection::UnknownHost) }
     }
 
     /// Checks that the request may change something: it must come from one of our pages, and carry our token.
@@ -96,13 +96,13 @@ impl RequestGuard {
         self.check_host(headers)?;
         let host = unique_header_value(headers, &header::HOST).ok_or(RequestRejection::UnknownHost)?;
         let origin = unique_header_value(headers, &header::ORIGIN).ok_or(RequestRejection::ForeignOrigin)?;
-        let rest = origin.strip_prefix("http://").or_else(|| origin.strip_prefix("https://"));
+        let origin_host = origin.strip_prefix("http://").or_else(|| origin.strip_prefix("https://"));
         let site = HeaderName::from_static("sec-fetch-site");
         let same_origin = !headers.contains_key(&site) || unique_header_value(headers, &site) == Some("same-origin");
-        if !same_origin || !rest.is_some_and(|rest| rest.eq_ignore_ascii_case(host)) {
+        if !same_origin || !origin_host.is_some_and(|origin_host| origin_host.eq_ignore_ascii_case(host)) {
             return Err(RequestRejection::ForeignOrigin);
         }
-        if constant_time_eq(form.get_or_empty("token"), &self.token) {
+        if constant_time_eq(form.get_or_empty("token"), &self.csrf_token) {
             Ok(())
         } else {
             Err(RequestRejection::InvalidToken)

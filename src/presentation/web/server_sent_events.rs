@@ -25,7 +25,7 @@ pub(super) const MAX_EVENT_STREAMS: usize = 16;
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a beat waits for the page to render. A slower result is sent with the next beat.
 const RENDER_WAIT: Duration = Duration::from_millis(500);
-/// The timeline strips advance even if nothing changes.
+/// The health history chart advances even if nothing changes.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// A silently broken connection releases its slot after this time at the latest.
 const MAX_STREAM_AGE: Duration = Duration::from_secs(5 * 60);
@@ -40,7 +40,7 @@ impl PageUpdateStream {
     pub(super) fn start(
         site: Arc<DashboardSite>,
         hub: Arc<StatusHub>,
-        view: PageSubscription,
+        subscription: PageSubscription,
         permit: OwnedSemaphorePermit,
     ) -> PageUpdateStream {
         let (sender, events) = mpsc::channel(1);
@@ -48,21 +48,21 @@ impl PageUpdateStream {
             let mut sent = SentSections::default();
             let deadline = Instant::now() + MAX_STREAM_AGE;
             let mut text = "retry: 1000\n".to_owned();
-            // The revision of the newest parts, and when their creation started.
-            let mut newest: Option<(u64, Instant)> = None;
+            // The status revision and start time of the last render.
+            let mut last_render: Option<(u64, Instant)> = None;
             let mut rendering = None;
             while Instant::now() < deadline {
-                let revision = hub.latest_status_revision(&view.cluster);
-                let due = newest.is_none_or(|(known, at)| known != revision || at.elapsed() >= REFRESH_INTERVAL);
+                let revision = hub.latest_status_revision(&subscription.cluster);
+                let due = last_render.is_none_or(|(known, at)| known != revision || at.elapsed() >= REFRESH_INTERVAL);
                 if due && rendering.is_none() {
-                    newest = Some((revision, Instant::now()));
-                    rendering = Some(Box::pin(Arc::clone(&site).page_update(view.clone())));
+                    last_render = Some((revision, Instant::now()));
+                    rendering = Some(Box::pin(Arc::clone(&site).page_update(subscription.clone())));
                 }
                 if let Some(future) = &mut rendering
-                    && let Ok(parts) = tokio::time::timeout(RENDER_WAIT, future).await
+                    && let Ok(update) = tokio::time::timeout(RENDER_WAIT, future).await
                 {
                     rendering = None;
-                    text.extend(parts.map(|parts| sent.diff_event(&parts)));
+                    text.extend(update.map(|update| sent.diff_event(&update)));
                 }
                 text.push_str(&heartbeat_event(&hub));
                 // If the channel is full, the client has not taken the last event: it is too slow for live updates.
@@ -89,14 +89,14 @@ struct SentSections(BTreeMap<&'static str, u64>);
 
 impl SentSections {
     /// Returns the event with everything that changed since the last call, or an empty string.
-    fn diff_event(&mut self, parts: &PageUpdate) -> String {
-        let browser_tab_changed = self.changed("", &parts.browser_tab_markup);
-        let sections = parts.sections.iter().filter(|(id, text)| self.changed(id, text));
+    fn diff_event(&mut self, update: &PageUpdate) -> String {
+        let browser_tab_changed = self.changed("", &update.browser_tab_markup);
+        let sections = update.sections.iter().filter(|(id, text)| self.changed(id, text));
         let sections: String = sections.map(|(_, text)| text.as_str()).collect();
         if !browser_tab_changed && sections.is_empty() {
             return String::new();
         }
-        let lines = format!("{}{sections}", parts.browser_tab_markup)
+        let lines = format!("{}{sections}", update.browser_tab_markup)
             .lines()
             .map(|line| format!("data: {line}\n"))
             .collect::<String>();

@@ -14,9 +14,9 @@ use crate::report::status_screen::finding_title;
 impl<'a> PostmortemBuilder<'a> {
     /// Lists what is still wrong, how to prevent a recurrence, and what defib is waiting for.
     pub(super) fn action_items(&self) -> Vec<ReportStatement> {
-        let metrics = vm_metrics::vm_metrics_by_node(self.input.rows.iter().map(|row| &row.body));
+        let node_metrics = vm_metrics::vm_metrics_by_node(self.input.rows.iter().map(|row| &row.body));
         let recorded = self.history.status_without_findings(self.input.context, self.incident_began_at_ms);
-        let status = ClusterStatus { node_metrics: metrics, ..recorded };
+        let status = ClusterStatus { node_metrics, ..recorded };
         let mut lines: Vec<ReportStatement> = Vec::new();
         let mut push_item =
             |text: String, key: &FindingKey, rows: Vec<i64>| {
@@ -56,16 +56,16 @@ impl<'a> PostmortemBuilder<'a> {
 
     /// Returns the item that asks for an acknowledgement, if an action made things worse.
     fn harmful_repair_action_item(&self) -> Option<ReportStatement> {
-        let (row, harm) = self
+        let (row, harmful_repair) = self
             .history
             .unacknowledged_harmful_repairs
             .values()
             .find(|(row, _)| row.at_ms >= self.incident_began_at_ms)?;
-        let text = format!("defib has stopped acting. Check the cluster, then run `{}`", harm.ack_command);
+        let text = format!("defib has stopped acting. Check the cluster, then run `{}`", harmful_repair.ack_command);
         Some(statement_citing_journal_rows(text, [row.seq]))
     }
 
-    /// The losses that are open at the end of the journal, without their effects; empty if the incident is over.
+    /// Returns the outages and degradations that are still open and that no other one explains.
     fn unresolved_findings(&self) -> Vec<(FindingKey, RaisedFinding)> {
         if self.ended_at_ms.is_some() {
             return Vec::new();

@@ -22,23 +22,23 @@ const MAX_REASONS: usize = 8;
 /// A run that started during the incident.
 #[derive(Debug)]
 pub(super) struct IncidentRun<'a> {
-    run: &'a RunHistory,
-    /// Its playbook may change something.
-    mutating: bool,
+    history: &'a RunHistory,
+    /// Whether the playbook can modify the cluster.
+    is_mutating: bool,
 }
 
 impl IncidentRun<'_> {
     pub(super) fn playbook(&self) -> &str {
-        &self.run.decision.1.playbook
+        &self.history.decision.1.playbook
     }
 
     pub(super) fn node(&self) -> &str {
-        &self.run.decision.1.node
+        &self.history.decision.1.node
     }
 
     /// Whether the run resolved its finding. `None` if the run is in progress or was interrupted.
-    fn helped(&self) -> Option<bool> {
-        let (_, result) = self.run.result.as_ref()?;
+    fn succeeded(&self) -> Option<bool> {
+        let (_, result) = self.history.result.as_ref()?;
         match result.outcome()? {
             RunOutcome::Interrupted => None,
             RunOutcome::Recovered | RunOutcome::PartiallyRecovered => Some(true),
@@ -46,10 +46,10 @@ impl IncidentRun<'_> {
         }
     }
 
-    /// The rows of its decision and its end.
-    pub(super) fn rows(&self) -> Vec<i64> {
-        let mut rows = vec![self.run.decision.0.seq];
-        if let Some((row, _)) = &self.run.result {
+    /// Returns the sequence numbers of the journal rows that started and ended the run.
+    pub(super) fn row_seqs(&self) -> Vec<i64> {
+        let mut rows = vec![self.history.decision.0.seq];
+        if let Some((row, _)) = &self.history.result {
             rows.push(row.seq);
         }
         rows
@@ -57,7 +57,7 @@ impl IncidentRun<'_> {
 
     /// Describes the run in one statement, with its actions and result nested below.
     fn statements(&self, incident: &str) -> Vec<ReportStatement> {
-        let (row, decision) = &self.run.decision;
+        let (row, decision) = &self.history.decision;
         let prefix = match &decision.requested_by {
             Some(by) => format!("At the request of {by}, defib ran"),
             None => "defib ran".to_owned(),
@@ -78,10 +78,10 @@ impl IncidentRun<'_> {
             indent_level: 1,
             ..statement_citing_journal_rows(text, [row.seq])
         };
-        for (row, step) in self.run.step_outcomes.iter().filter(|(_, step)| !step.is_evidence_collection()) {
+        for (row, step) in self.history.step_outcomes.iter().filter(|(_, step)| !step.is_evidence_collection()) {
             lines.push(nested(describe_step(step), row));
         }
-        lines.push(match &self.run.result {
+        lines.push(match &self.history.result {
             Some((row, run)) => match run.outcome() {
                 Some(RunOutcome::Recovered) => nested(format!("Verified: {}", run.text), row),
                 Some(RunOutcome::PartiallyRecovered) => nested(format!("Partially fixed: {}", run.text), row),
@@ -99,28 +99,29 @@ impl IncidentRun<'_> {
             },
             None => nested("The journal has no result for this run".to_owned(), row),
         });
-        if let Some((row, harm)) = &self.run.harmful_repair {
+        if let Some((row, harm)) = &self.history.harmful_repair {
             lines.push(nested(format!("The cluster got worse afterward: {}", harm.text), row));
         }
         lines
     }
 }
 
-/// Returns the runs since `from_ms` (Unix milliseconds). `harmless` lists the playbooks that change nothing.
+/// Returns the runs since `from_ms` (Unix milliseconds).
 pub(super) fn runs_since<'a>(
     cluster: &'a ClusterHistory,
     from_ms: i64,
     read_only_playbooks: &BTreeSet<String>,
 ) -> Vec<IncidentRun<'a>> {
     let runs = cluster.runs.iter().filter(|run| run.decision.0.at_ms >= from_ms);
-    runs.map(|run| IncidentRun { run, mutating: !read_only_playbooks.contains(&run.decision.1.playbook) }).collect()
+    runs.map(|run| IncidentRun { history: run, is_mutating: !read_only_playbooks.contains(&run.decision.1.playbook) })
+        .collect()
 }
 
-/// Summarizes defib's runs in one sentence. Failures before a successful run are omitted. `fallback_rows` are the rows
-/// to cite if defib did nothing.
-pub(super) fn summarize_runs(runs: &[IncidentRun<'_>], fallback_rows: [i64; 2]) -> ReportStatement {
-    let mutating_runs = || runs.iter().filter(|run| run.mutating).enumerate();
-    let last_success = mutating_runs().filter(|(_, run)| run.helped() == Some(true)).map(|(index, _)| index).last();
+/// Summarizes defib's runs in one sentence. Failures before a successful run are omitted. `fallback_row_seqs` are
+/// cited if defib did nothing.
+pub(super) fn summarize_runs(runs: &[IncidentRun<'_>], fallback_row_seqs: [i64; 2]) -> ReportStatement {
+    let mutating_runs = || runs.iter().filter(|run| run.is_mutating).enumerate();
+    let last_success = mutating_runs().filter(|(_, run)| run.succeeded() == Some(true)).map(|(index, _)| index).last();
     let outcomes = [
         (Some(true), "the run succeeded", "all runs succeeded"),
         (Some(false), "the run did not fix the problem", "none of the runs fixed the problem"),
@@ -128,9 +129,9 @@ pub(super) fn summarize_runs(runs: &[IncidentRun<'_>], fallback_rows: [i64; 2]) 
     ];
     let mut clauses = Vec::new();
     let mut rows = Vec::new();
-    for (helped, singular, plural) in outcomes {
-        let is_relevant = |index: usize| helped != Some(false) || last_success.is_none_or(|last| index > last);
-        let matching = mutating_runs().filter(|(index, run)| run.helped() == helped && is_relevant(*index));
+    for (succeeded, singular, plural) in outcomes {
+        let is_relevant = |index: usize| succeeded != Some(false) || last_success.is_none_or(|last| index > last);
+        let matching = mutating_runs().filter(|(index, run)| run.succeeded() == succeeded && is_relevant(*index));
         let matching: Vec<&IncidentRun<'_>> = matching.map(|(_, run)| run).collect();
         if matching.is_empty() {
             continue;
@@ -142,31 +143,31 @@ pub(super) fn summarize_runs(runs: &[IncidentRun<'_>], fallback_rows: [i64; 2]) 
         });
         let outcome = if matching.len() == 1 { singular } else { plural };
         clauses.push(format!("{} ({outcome})", Vec::from_iter(playbooks).join("; ")));
-        rows.extend(matching.iter().flat_map(|run| run.rows()));
+        rows.extend(matching.iter().flat_map(|run| run.row_seqs()));
     }
     if clauses.is_empty() {
-        return statement_citing_journal_rows("defib made no changes to the cluster".to_owned(), fallback_rows);
+        return statement_citing_journal_rows("defib made no changes to the cluster".to_owned(), fallback_row_seqs);
     }
     statement_citing_journal_rows(format!("defib ran {}", clauses.join(". It also ran ")), rows)
 }
 
-/// Lists what defib did. `fallback_rows` are the rows to cite if it did nothing.
+/// Lists what defib did. `fallback_row_seqs` are the rows to cite if it did nothing.
 pub(super) fn run_statements(
     runs: &[IncidentRun<'_>],
     incident: &str,
-    fallback_rows: [i64; 2],
+    fallback_row_seqs: [i64; 2],
 ) -> Vec<ReportStatement> {
     let mut lines: Vec<ReportStatement> =
-        runs.iter().filter(|run| run.mutating).flat_map(|run| run.statements(incident)).collect();
+        runs.iter().filter(|run| run.is_mutating).flat_map(|run| run.statements(incident)).collect();
     if lines.is_empty() {
-        lines.push(statement_citing_journal_rows("defib made no changes to the cluster".to_owned(), fallback_rows));
+        lines.push(statement_citing_journal_rows("defib made no changes to the cluster".to_owned(), fallback_row_seqs));
     }
     let mut nodes = BTreeSet::new();
     let mut rows = Vec::new();
-    for entry in runs {
-        for (row, step) in &entry.run.step_outcomes {
+    for run in runs {
+        for (row, step) in &run.history.step_outcomes {
             if step.is_evidence_collection() && step.outcome() == Some(StepIntentOutcome::Done) {
-                nodes.insert(entry.node());
+                nodes.insert(run.node());
                 rows.push(row.seq);
             }
         }
@@ -197,7 +198,7 @@ struct BlockerSummary<'a> {
     longest_ms: i64,
     /// The total time on each node.
     blocked_ms_by_node: BTreeMap<&'a str, i64>,
-    rows: Vec<i64>,
+    row_seqs: Vec<i64>,
 }
 
 impl BlockerSummary<'_> {
@@ -209,48 +210,49 @@ impl BlockerSummary<'_> {
 /// Shorter blockers are not reported: they mean that one repair waited for another.
 const MIN_BLOCKED_MS: i64 = 10_000;
 
-/// Lists what blocked playbooks during `time` (Unix milliseconds). Reports only the most significant check per
+/// Lists what blocked playbooks during `time_range_ms` (Unix milliseconds). Reports only the most significant check per
 /// playbook.
 pub(super) fn blocked_playbook_statements(
     cluster: &ClusterHistory,
-    time: (i64, i64),
+    time_range_ms: (i64, i64),
     read_only_playbooks: &BTreeSet<String>,
 ) -> Vec<ReportStatement> {
     let mut reasons: BTreeMap<(&str, &str), BlockerSummary<'_>> = BTreeMap::new();
-    for TimedBlocker { duration_ms, seq, blocker } in timed_blockers(cluster, time, read_only_playbooks) {
+    for TimedBlocker { duration_ms, seq, blocker } in timed_blockers(cluster, time_range_ms, read_only_playbooks) {
         let reason = reasons.entry((blocker.playbook.as_str(), blocker.check.as_str())).or_default();
         *reason.blocked_ms_by_node.entry(&blocker.node).or_default() += duration_ms;
-        reason.rows.push(seq);
+        reason.row_seqs.push(seq);
         if duration_ms > reason.longest_ms {
             reason.longest_ms = duration_ms;
             reason.text = blocker.text.as_str();
         }
     }
     let playbooks: BTreeSet<&str> = reasons.keys().map(|(playbook, _)| *playbook).collect();
-    let shared = |check: &str| reasons.keys().filter(|(_, other_check)| *other_check == check).count();
-    let main = playbooks.into_iter().filter_map(|playbook| {
+    let blocked_playbook_count = |check: &str| reasons.keys().filter(|(_, other_check)| *other_check == check).count();
+    let main_reasons = playbooks.into_iter().filter_map(|playbook| {
         let playbook_checks = || reasons.iter().filter(move |((other_playbook, _), _)| *other_playbook == playbook);
         let longest_ms = playbook_checks().map(|(_, reason)| reason.duration_ms()).max()?;
         // Only checks that blocked for at least half of the longest time count. Among them, the check that blocked most
         // playbooks explains most.
         let candidates = playbook_checks().filter(|(_, reason)| reason.duration_ms() * 2 >= longest_ms);
-        let (_, reason) = candidates.max_by_key(|((_, check), reason)| (shared(check), reason.duration_ms()))?;
+        let (_, reason) =
+            candidates.max_by_key(|((_, check), reason)| (blocked_playbook_count(check), reason.duration_ms()))?;
         Some((reason.text, (playbook, reason)))
     });
-    let mut main = group_by_key(main);
-    let max_duration = |plans: &[(&str, &BlockerSummary<'_>)]| {
-        plans.iter().map(|(_, summary)| summary.duration_ms()).max().unwrap_or_default()
+    let mut main_reasons = group_by_key(main_reasons);
+    let max_duration = |blocked: &[(&str, &BlockerSummary<'_>)]| {
+        blocked.iter().map(|(_, summary)| summary.duration_ms()).max().unwrap_or_default()
     };
-    main.sort_by_key(|(_, plans)| std::cmp::Reverse(max_duration(plans)));
-    main.retain(|(_, plans)| max_duration(plans) >= MIN_BLOCKED_MS);
-    let lines = main.iter().take(MAX_REASONS).map(|(text, plans)| {
+    main_reasons.sort_by_key(|(_, blocked)| std::cmp::Reverse(max_duration(blocked)));
+    main_reasons.retain(|(_, blocked)| max_duration(blocked) >= MIN_BLOCKED_MS);
+    let lines = main_reasons.iter().take(MAX_REASONS).map(|(text, blocked)| {
         let nodes = |summary: &BlockerSummary<'_>| join_with_and(&Vec::from_iter(summary.blocked_ms_by_node.keys()));
         let labels: Vec<String> =
-            plans.iter().map(|(playbook, summary)| format!("{playbook} on {}", nodes(summary))).collect();
-        let rows = plans.iter().flat_map(|(_, summary)| summary.rows.clone());
+            blocked.iter().map(|(playbook, summary)| format!("{playbook} on {}", nodes(summary))).collect();
+        let row_seqs = blocked.iter().flat_map(|(_, summary)| summary.row_seqs.clone());
         statement_citing_journal_rows(
-            format!("{}: blocked for {} because {text}", labels.join("; "), format_duration(max_duration(plans))),
-            rows,
+            format!("{}: blocked for {} because {text}", labels.join("; "), format_duration(max_duration(blocked))),
+            row_seqs,
         )
     });
     lines.collect()
@@ -273,9 +275,9 @@ fn timed_blockers<'a>(
 ) -> Vec<TimedBlocker<'a>> {
     // A repair in progress counts against its own limit. If it succeeded, that blocked nothing.
     let is_self_blocked = |row: &RecordSeqAndTime, blocker: &BlockerRecordBody| {
-        let same =
+        let is_same_playbook_and_node =
             |run: &&RunHistory| (&run.decision.1.playbook, &run.decision.1.node) == (&blocker.playbook, &blocker.node);
-        let mut ends = cluster.runs.iter().filter(same).filter_map(|run| run.result.as_ref());
+        let mut ends = cluster.runs.iter().filter(is_same_playbook_and_node).filter_map(|run| run.result.as_ref());
         blocker.check == RATE_LIMIT_CHECK_NAME
             && ends.any(|(end, run)| {
                 row.at_ms <= end.at_ms

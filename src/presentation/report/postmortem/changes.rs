@@ -14,7 +14,7 @@ const MAX_LISTED_CHANGES: usize = 20;
 /// If the time of a change is less precise than this (milliseconds), the report says so.
 const MAX_UNCERTAINTY_MS: i64 = 15_000;
 
-/// A change, and the number of its row.
+/// The sequence number of a journal row, and the change that it records.
 type ChangeRow = (i64, ClusterChange);
 
 fn change_from_row(row: &RecordRow) -> Option<ClusterChange> {
@@ -25,13 +25,13 @@ fn change_from_row(row: &RecordRow) -> Option<ClusterChange> {
                 && matches!(record.outcome(), Some(StepIntentOutcome::Done | StepIntentOutcome::Unknown)) =>
         {
             let at = UnixMs(row.at_ms);
-            let text = format!("defib ran {}", record.action);
+            let description = format!("defib ran {}", record.action);
             Some(ClusterChange {
                 kind: ClusterChangeKind::DefibAction,
                 node: None,
                 earliest_at: at,
                 latest_at: at,
-                description: text,
+                description,
             })
         }
         _ => None,
@@ -50,14 +50,14 @@ impl PostmortemBuilder<'_> {
         changes
     }
 
-    fn fault(&self) -> FaultOnset<'_> {
-        let finding = self.root_cause.as_ref().map_or("", |root| root.finding.as_str());
-        let nodes = self.findings.keys().filter(|key| key.rule_name == finding).filter_map(node_name).collect();
-        FaultOnset { root_finding: finding, nodes, began_at: UnixMs(self.incident_began_at_ms) }
+    fn fault_onset(&self) -> FaultOnset<'_> {
+        let root_finding = self.root_cause.as_ref().map_or("", |root| root.finding.as_str());
+        let nodes = self.findings.keys().filter(|key| key.rule_name == root_finding).filter_map(node_name).collect();
+        FaultOnset { root_finding, nodes, began_at: UnixMs(self.incident_began_at_ms) }
     }
 
-    fn change_statement(&self, (seq, change): &ChangeRow, suspect: bool) -> ReportStatement {
-        let suspect = if suspect { "Possible trigger: " } else { "" };
+    fn change_statement(&self, (seq, change): &ChangeRow, is_possible_trigger: bool) -> ReportStatement {
+        let prefix = if is_possible_trigger { "Possible trigger: " } else { "" };
         let is_imprecise = change.latest_at.0.saturating_sub(change.earliest_at.0) > MAX_UNCERTAINTY_MS;
         let since = if is_imprecise {
             format!(" (sometime after {})", self.format_time(change.earliest_at.0))
@@ -66,16 +66,16 @@ impl PostmortemBuilder<'_> {
         };
         ReportStatement {
             at_ms: Some(change.latest_at.0),
-            ..statement_citing_journal_rows(format!("{suspect}{}{since}", change.description), [*seq])
+            ..statement_citing_journal_rows(format!("{prefix}{}{since}", change.description), [*seq])
         }
     }
 
     /// Returns the summary's sentence about the most suspicious change, if there is one.
     pub(super) fn suspect_change_statement(&self) -> Option<ReportStatement> {
-        let fault = self.fault();
+        let onset = self.fault_onset();
         let changes =
-            self.changes(|change| change.may_be_in_hour_before(fault.began_at) && fault.may_be_caused_by(change));
-        let (seq, first) = fault.most_relevant_change(&changes, |(_, change)| change)?;
+            self.changes(|change| change.may_be_in_hour_before(onset.began_at) && onset.may_be_caused_by(change));
+        let (seq, first) = onset.most_relevant_change(&changes, |(_, change)| change)?;
         let others = match changes.len() - 1 {
             0 => String::new(),
             count => {
@@ -85,23 +85,23 @@ impl PostmortemBuilder<'_> {
         let text = format!(
             "Possible trigger (unconfirmed): {}, {}{others}",
             first.description,
-            fault.format_time_before_fault(first)
+            onset.format_time_before_fault(first)
         );
         Some(statement_citing_journal_rows(text, [*seq]))
     }
 
-    /// Lists the changes of the hour before. If there are too many, the latest suspects are kept.
+    /// Lists the changes of the hour before. If there are too many, the latest possible triggers are kept.
     pub(super) fn changes_before_incident(&self) -> Vec<ReportStatement> {
-        let fault = self.fault();
-        let mut changes = self.changes(|change| change.may_be_in_hour_before(fault.began_at));
-        changes.sort_by_key(|(_, change)| fault.may_be_caused_by(change));
+        let onset = self.fault_onset();
+        let mut changes = self.changes(|change| change.may_be_in_hour_before(onset.began_at));
+        changes.sort_by_key(|(_, change)| onset.may_be_caused_by(change));
         let omitted: Vec<ChangeRow> = changes.drain(..changes.len().saturating_sub(MAX_LISTED_CHANGES)).collect();
         let mut lines = Vec::new();
         if !omitted.is_empty() {
             let text = format!("{} not shown; see `defib history`", pluralize(omitted.len() as u64, "more change"));
             lines.push(statement_citing_journal_rows(text, omitted.iter().map(|(seq, _)| *seq)));
         }
-        lines.extend(changes.iter().map(|row| self.change_statement(row, fault.may_be_caused_by(&row.1))));
+        lines.extend(changes.iter().map(|row| self.change_statement(row, onset.may_be_caused_by(&row.1))));
         lines
     }
 

@@ -40,8 +40,9 @@ impl PostmortemBuilder<'_> {
             let text = format!("Open since {} UTC: {}", self.format_time(since), finding_title(rule, &nodes));
             statement_citing_journal_rows(text, raised.iter().map(|finding| finding.journal_row_seq))
         });
-        let hour = earlier.iter().copied().filter(|row| row.at_ms >= from_ms);
-        let mut lines = [self.narrate([].into_iter(), hour), self.changes_before_incident()].concat();
+        let last_hour_rows = earlier.iter().copied().filter(|row| row.at_ms >= from_ms);
+        let mut lines =
+            [self.timeline_statements([].into_iter(), last_hour_rows), self.changes_before_incident()].concat();
         lines.sort_by_key(|line| line.at_ms);
         lines.splice(..0, long_open);
         if lines.is_empty() {
@@ -54,21 +55,22 @@ impl PostmortemBuilder<'_> {
         lines
     }
 
-    /// Renders `rows` as timeline statements, omitting what the rows in `prior` already said.
-    fn narrate<'r>(
+    /// Renders `rows` as timeline statements, omitting repetitions of the events in `already_reported`.
+    fn timeline_statements<'r>(
         &self,
-        prior: impl Iterator<Item = &'r RecordRow>,
+        already_reported: impl Iterator<Item = &'r RecordRow>,
         rows: impl Iterator<Item = &'r RecordRow>,
     ) -> Vec<ReportStatement> {
-        let mut timeline = TimelineBuilder::new(self.input.read_only_playbooks.clone(), false);
-        prior.for_each(|row| timeline.apply_stored_row(row));
+        let show_blockers = false;
+        let mut timeline = TimelineBuilder::new(self.input.read_only_playbooks.clone(), show_blockers);
+        already_reported.for_each(|row| timeline.apply_stored_row(row));
         timeline.drain_all();
         let mut lines: Vec<ReportStatement> = Vec::new();
-        let to_statement = |sentence: TimelineEntry| {
-            let subject = if sentence.actor == "defib" { "defib " } else { "" };
+        let to_statement = |entry: TimelineEntry| {
+            let subject = if entry.actor == "defib" { "defib " } else { "" };
             ReportStatement {
-                at_ms: Some(sentence.at.0),
-                ..statement_citing_journal_rows(format!("{subject}{}", sentence.text), sentence.cited_row_seqs)
+                at_ms: Some(entry.at.0),
+                ..statement_citing_journal_rows(format!("{subject}{}", entry.text), entry.cited_row_seqs)
             }
         };
         for row in rows {
@@ -90,32 +92,33 @@ impl PostmortemBuilder<'_> {
         lines
     }
 
-    /// From the first finding to the end of the incident, and to the end of its runs.
+    /// Lists the events from the first finding until the incident and all of its runs have ended.
     pub(super) fn timeline(&self, periods: &[ClusterStatePeriod], outages: &[OutageSpan]) -> Vec<ReportStatement> {
         let until_ms = self.report_end_ms();
-        let belongs = |row: &&RecordRow| row.at_ms <= until_ms || row.body.run_id().is_some();
-        let during = self.input.rows.iter().filter(|row| row.at_ms >= self.incident_began_at_ms).filter(belongs);
+        let is_in_incident = |row: &&RecordRow| row.at_ms <= until_ms || row.body.run_id().is_some();
+        let during = self.input.rows.iter().filter(|row| row.at_ms >= self.incident_began_at_ms).filter(is_in_incident);
         let earlier = || self.input.rows.iter().take_while(|row| row.at_ms < self.incident_began_at_ms);
         let open: BTreeSet<i64> = self.findings_open_at_start().values().map(|raised| raised.journal_row_seq).collect();
-        let mut lines = self.narrate(earlier().filter(|row| open.contains(&row.seq)), during);
+        let mut lines = self.timeline_statements(earlier().filter(|row| open.contains(&row.seq)), during);
         lines.extend(self.changes_during_incident());
         let statement_at = |ms: i64, text: String, rows: &[i64]| ReportStatement {
             at_ms: Some(ms),
             ..statement_citing_journal_rows(text, rows.iter().copied())
         };
         for outage in outages {
-            let again = if outage.outage_count > 1 { " (first of several)" } else { "" };
+            let repeat_note = if outage.outage_count > 1 { " (first of several)" } else { "" };
             let ended = if outage.outage_count > 1 { "Last outage" } else { "Outage" };
-            let begins = periods.iter().find(|period| period.from_ms == outage.from_ms);
-            if let Some(first) = begins {
+            let first_period = periods.iter().find(|period| period.from_ms == outage.from_ms);
+            if let Some(first) = first_period {
                 lines.push(statement_at(
                     outage.from_ms,
-                    format!("✗ Outage started{again}. {}", first.state_description),
+                    format!("✗ Outage started{repeat_note}. {}", first.state_description),
                     &first.cited_journal_row_numbers,
                 ));
             }
-            let over = periods.iter().find(|period| period.from_ms == outage.until_ms && period.level.is_some());
-            if let Some(next) = over {
+            let period_after =
+                periods.iter().find(|period| period.from_ms == outage.until_ms && period.level.is_some());
+            if let Some(next) = period_after {
                 lines.push(statement_at(
                     outage.until_ms,
                     format!("✓ {ended} ended. {}", next.state_description),

@@ -1,4 +1,4 @@
-//! Log lines that the machines sent around an incident: the few most informative per node.
+//! Log lines that the nodes sent around an incident: the few most informative per node.
 //!
 //! They come from the copy saved with the incident, not from the journal, so they cite no rows.
 
@@ -18,15 +18,16 @@ const MAX_LINE_CHARS: usize = 240;
 /// Lines written earlier than this before the incident are not quoted. Talos sends old lines when it connects.
 const LOOKBACK_MS: i64 = 15 * 60_000;
 
-/// Returns what the machines logged around the report's incident. Empty if no lines were saved.
-pub fn node_log_statements(journal: &Path, report: &IncidentReport) -> Vec<ReportStatement> {
+/// Returns what the nodes logged around the report's incident. Empty if no lines were saved.
+pub fn node_log_statements(journal_dir: &Path, report: &IncidentReport) -> Vec<ReportStatement> {
     let read = || {
-        let saved = ReceivedLogsRoot::in_journal_dir(journal).list_incident_logs(&report.cluster, &report.incident)?;
+        let saved =
+            ReceivedLogsRoot::in_journal_dir(journal_dir).list_incident_logs(&report.cluster, &report.incident)?;
         saved.iter().map(|(node, log)| node_statements(node, log, report.began_at_ms)).collect::<io::Result<Vec<_>>>()
     };
     let mut nodes: Vec<(LogRelevance, Vec<ReportStatement>)> = match read() {
         Ok(nodes) => nodes.into_iter().flatten().collect(),
-        Err(error) => return vec![uncited(format!("defib cannot read the saved logs: {error}."))],
+        Err(error) => return vec![uncited_statement(format!("defib cannot read the saved logs: {error}."))],
     };
     if nodes.is_empty() {
         return Vec::new();
@@ -43,7 +44,7 @@ pub fn node_log_statements(journal: &Path, report: &IncidentReport) -> Vec<Repor
     );
     let mut statements: Vec<ReportStatement> =
         nodes.into_iter().take(MAX_QUOTED_NODES).flat_map(|(_, statements)| statements).collect();
-    statements.push(uncited(footer));
+    statements.push(uncited_statement(footer));
     statements
 }
 
@@ -58,8 +59,10 @@ enum LogRelevance {
 }
 
 fn relevance(line: &LogLine) -> LogRelevance {
+    if is_kernel_fault_line(line) {
+        return LogRelevance::KernelFault;
+    }
     match line.level.as_str() {
-        _ if is_kernel_fault_line(line) => LogRelevance::KernelFault,
         "error" | "dpanic" | "panic" | "fatal" => LogRelevance::Error,
         "warn" => LogRelevance::Warning,
         _ => LogRelevance::Other,
@@ -75,7 +78,7 @@ fn node_statements(
     let mut lines = log.read_all().collect::<io::Result<Vec<LogLine>>>()?;
     let Some(last) = lines.last().cloned() else { return Ok(None) };
     let count = if lines.len() == 1 { "1 line".to_owned() } else { format!("{} lines", lines.len()) };
-    let head =
+    let heading =
         format!("{node}: {count} saved, the last received at {}.", format_timestamp(last.received_at_ms, began_ms));
     lines.retain(|line| relevance(line) < LogRelevance::Other && line.event_time_ms() >= began_ms - LOOKBACK_MS);
     lines.sort_by_cached_key(|line| (relevance(line), line.event_time_ms().abs_diff(began_ms)));
@@ -88,7 +91,7 @@ fn node_statements(
         lines.push(last);
     }
     lines.sort_by_key(LogLine::event_time_ms);
-    let mut statements = vec![uncited(head)];
+    let mut statements = vec![uncited_statement(heading)];
     statements.extend(lines.iter().map(quote));
     Ok(Some((top_relevance, statements)))
 }
@@ -101,6 +104,6 @@ fn quote(line: &LogLine) -> ReportStatement {
     ReportStatement { at_ms: Some(line.event_time_ms()), indent_level: 1, text, cited_journal_row_numbers: Vec::new() }
 }
 
-fn uncited(text: String) -> ReportStatement {
+fn uncited_statement(text: String) -> ReportStatement {
     ReportStatement { text, ..ReportStatement::default() }
 }

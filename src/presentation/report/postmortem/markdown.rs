@@ -15,10 +15,10 @@ const BACKTICK_MASK: &str = "\u{e000}";
 
 /// Renders the report as lines. `invocation` is the command that invokes this binary.
 pub fn render_markdown(report: &IncidentReport, invocation: &str) -> Vec<String> {
-    let IncidentReport { cluster, incident, worst_level: worst, began_at_ms: began_ms, .. } = report;
-    let date = wall_clock::format_utc_date_time(*began_ms);
+    let IncidentReport { cluster, incident, worst_level, began_at_ms, .. } = report;
+    let date = wall_clock::format_utc_date_time(*began_at_ms);
     let date = date.split('T').next().unwrap_or_default();
-    let mut lines = vec![format!("# Incident {incident} in cluster {cluster} on {date}: {worst}"), String::new()];
+    let mut lines = vec![format!("# Incident {incident} in cluster {cluster} on {date}: {worst_level}"), String::new()];
     if report.simulated {
         lines.extend([SIMULATION_NOTICE.to_owned(), String::new()]);
     }
@@ -51,14 +51,14 @@ pub fn render_markdown(report: &IncidentReport, invocation: &str) -> Vec<String>
 }
 
 /// `- 00:06:42 defib detected that … [#36]`. Continuation lines are indented.
-fn bullet(statement: &ReportStatement, is_log: bool, began_ms: i64, invocation: &str) -> Vec<String> {
+fn bullet(statement: &ReportStatement, is_log: bool, began_at_ms: i64, invocation: &str) -> Vec<String> {
     let indent = 2 * statement.indent_level;
-    let at = statement.at_ms.map_or_else(String::new, |ms| format!("{} ", format_timestamp(ms, began_ms)));
+    let at = statement.at_ms.map_or_else(String::new, |ms| format!("{} ", format_timestamp(ms, began_at_ms)));
     let rows: Vec<String> = statement.cited_journal_row_numbers.iter().map(|seq| format!("#{seq}")).collect();
     let text = escape_markdown(&substitute_cli_invocation(&statement.text, invocation));
     let rows = if rows.is_empty() { String::new() } else { format!(" [{}]", rows.join(", ")) };
     let text = format!("{at}{text}{rows}");
-    // A quoted log line is code, but no command: it is wrapped between words, without a shell's line continuations.
+    // A quoted log line is code, but not a command: it is wrapped between words, without a shell's line continuations.
     if is_log && statement.indent_level > 0 {
         let lines = list_item(&text.replace('`', BACKTICK_MASK), indent);
         return lines.iter().map(|line| line.replace(BACKTICK_MASK, "`")).collect();
@@ -74,7 +74,7 @@ fn list_item(text: &str, indent: usize) -> Vec<String> {
     let wrapped =
         |hanging| wrap_words(&format!("{:indent$}- {before}{escape}{after}", ""), indent + hanging, TERMINAL_COLUMNS);
     let lines = wrapped(2);
-    // With four more blanks, a line only continues its paragraph. A backslash would show between backticks.
+    // With four more spaces, a line only continues its paragraph. A backslash would show between backticks.
     if lines.iter().skip(1).any(|line| block_marker(line.trim_start()).is_some()) { wrapped(6) } else { lines }
 }
 
@@ -85,7 +85,7 @@ fn block_marker(line: &str) -> Option<usize> {
     let starts_block = if digits > 0 {
         rest.strip_prefix(['.', ')']).is_some_and(|rest| rest.chars().next().is_none_or(char::is_whitespace))
     } else if let Some(after_hash) = line.strip_prefix('#') {
-        // The number of a row, such as `#12`, is no heading.
+        // A row number such as `#12` is not a heading.
         !after_hash.starts_with(|ch: char| ch.is_ascii_digit())
     } else {
         line.starts_with(['>', '+', '-', '*', '=', '_', '~', '|', ':', '<']) || line.starts_with("```")
@@ -97,7 +97,7 @@ fn block_marker(line: &str) -> Option<usize> {
 /// needs no escapes.
 fn escape_markdown(text: &str) -> String {
     let parts: Vec<&str> = text.split('`').collect();
-    // A backtick without a partner quotes nothing.
+    // An unmatched backtick does not start a code span.
     let balanced = parts.len() % 2 == 1;
     let mut escaped = Vec::new();
     for (index, part) in parts.into_iter().enumerate() {
@@ -116,7 +116,7 @@ fn escape_prose(text: &str) -> String {
         }
         escaped.push(ch);
     }
-    // GitHub's Markdown makes links of bare addresses.
+    // GitHub autolinks bare URLs.
     escaped.replace("://", "\\://").replace("www.", "www\\.")
 }
 
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bare_address_is_no_link() {
+    fn bare_url_is_not_autolinked() {
         assert_eq!(escape_markdown("see https://a.example, www.b.example"), r"see https\://a.example, www\.b.example");
         assert_eq!(escape_markdown("`kubectl -s https://192.0.2.1`"), "`kubectl -s https://192.0.2.1`");
     }

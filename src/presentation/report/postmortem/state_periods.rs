@@ -21,11 +21,10 @@ pub(super) struct ClusterStatePeriod {
     /// `None` if defib was not running, or could not tell whether the cluster was usable.
     pub(super) level: Option<HealthLevel>,
     pub(super) state_description: String,
-    /// defib's own network was broken.
-    isolated: bool,
+    is_own_network_down: bool,
     /// defib was running and had evaluated the cluster.
-    is_watched: bool,
-    /// The rows that raised the findings behind the sentence, and the row that ended the period.
+    is_monitored: bool,
+    /// The rows that raised the findings behind this state, and the row that ended the period.
     pub(super) cited_journal_row_numbers: Vec<i64>,
 }
 
@@ -37,15 +36,18 @@ pub(super) struct OutageSpan {
     /// The total time without service.
     pub(super) downtime_ms: i64,
     pub(super) outage_count: u32,
-    /// Each sentence of `defib status`, and how long it was shown.
-    sentences: BTreeMap<String, i64>,
+    /// How long `defib status` showed each state description.
+    duration_ms_by_description: BTreeMap<String, i64>,
     pub(super) cited_journal_row_numbers: Vec<i64>,
 }
 
 impl OutageSpan {
-    /// The sentence that `defib status` showed longest.
+    /// Returns the description that `defib status` showed longest.
     pub(super) fn longest_state_description(&self) -> &str {
-        self.sentences.iter().max_by_key(|(_, duration)| **duration).map_or("", |(sentence, _)| sentence)
+        self.duration_ms_by_description
+            .iter()
+            .max_by_key(|(_, duration)| **duration)
+            .map_or("", |(state_description, _)| state_description)
     }
 
     /// Combines several outages into one.
@@ -55,7 +57,7 @@ impl OutageSpan {
             until_ms: outages.iter().map(|outage| outage.until_ms).max().unwrap_or_default(),
             downtime_ms: outages.iter().map(|outage| outage.downtime_ms).sum(),
             outage_count: outages.iter().map(|outage| outage.outage_count).sum(),
-            sentences: BTreeMap::new(),
+            duration_ms_by_description: BTreeMap::new(),
             cited_journal_row_numbers: outages
                 .iter()
                 .flat_map(|outage| outage.cited_journal_row_numbers.clone())
@@ -64,7 +66,7 @@ impl OutageSpan {
     }
 }
 
-/// Returns the cluster's states from the first record on. Adjacent periods differ.
+/// Returns the cluster's states, starting at the first record. Adjacent periods differ.
 pub(super) fn build_state_periods(input: PostmortemInput<'_>) -> Vec<ClusterStatePeriod> {
     let mut periods: Vec<ClusterStatePeriod> = Vec::new();
     JournalHistory::replay(input.rows, |history, at_ms, seq| {
@@ -88,8 +90,9 @@ pub(super) fn build_state_periods(input: PostmortemInput<'_>) -> Vec<ClusterStat
 /// Moves the start of an outage back to `since_ms`, from which `defib status` counted it. The row was written only when
 /// the outage was confirmed. The outage overlaps neither an earlier one nor the time in which defib did not run.
 fn backdate(periods: &mut Vec<ClusterStatePeriod>, next: &mut ClusterStatePeriod, since_ms: i64) {
-    let can_overwrite =
-        |last: &ClusterStatePeriod| last.level != Some(HealthLevel::Outage) && !last.isolated && last.is_watched;
+    let can_overwrite = |last: &ClusterStatePeriod| {
+        last.level != Some(HealthLevel::Outage) && !last.is_own_network_down && last.is_monitored
+    };
     while let Some(last) = periods.last()
         && can_overwrite(last)
         && since_ms < next.from_ms
@@ -104,7 +107,7 @@ fn backdate(periods: &mut Vec<ClusterStatePeriod>, next: &mut ClusterStatePeriod
 /// Returns the period that starts at this record.
 fn observed_period(cluster: &ClusterHistory, input: PostmortemInput<'_>, at_ms: i64, seq: i64) -> ClusterStatePeriod {
     let status = cluster.status_from_findings(input.context, input.has_network_checks, at_ms);
-    let (level, sentence) = match &cluster.last_recorded_state {
+    let (level, state_description) = match &cluster.last_recorded_state {
         Some((_, recorded)) => (HealthLevel::from_name(&recorded.health_level), recorded.summary.clone()),
         None => {
             let headline = build_headline(input.context, Some(&status));
@@ -120,27 +123,28 @@ fn observed_period(cluster: &ClusterHistory, input: PostmortemInput<'_>, at_ms: 
     if rows.is_empty() {
         rows.push(seq);
     }
-    let sentence = if level.is_some() || status.is_own_network_down { sentence } else { String::new() };
+    let state_description =
+        if level.is_some() || status.is_own_network_down { state_description } else { String::new() };
     ClusterStatePeriod {
         from_ms: at_ms,
         until_ms: at_ms,
         level,
-        state_description: sentence,
-        isolated: status.is_own_network_down,
-        is_watched: true,
+        state_description,
+        is_own_network_down: status.is_own_network_down,
+        is_monitored: true,
         cited_journal_row_numbers: rows,
     }
 }
 
-/// Returns a period in which defib was not watching.
+/// Returns a period in which defib was not monitoring the cluster.
 fn unobserved_period(at_ms: i64, seq: i64) -> ClusterStatePeriod {
     ClusterStatePeriod {
         from_ms: at_ms,
         until_ms: at_ms,
         level: None,
         state_description: String::new(),
-        isolated: false,
-        is_watched: false,
+        is_own_network_down: false,
+        is_monitored: false,
         cited_journal_row_numbers: vec![seq],
     }
 }
@@ -151,9 +155,9 @@ fn start_period(periods: &mut Vec<ClusterStatePeriod>, mut next: ClusterStatePer
     let isolation_detected_at_ms = next.from_ms;
     let is_false_alarm = |last: &mut ClusterStatePeriod| {
         let unhealthy = [HealthLevel::Outage, HealthLevel::Degraded].map(Some).contains(&last.level);
-        unhealthy && !last.isolated && isolation_detected_at_ms - last.from_ms <= ISOLATION_DETECTION_MS
+        unhealthy && !last.is_own_network_down && isolation_detected_at_ms - last.from_ms <= ISOLATION_DETECTION_MS
     };
-    while next.isolated
+    while next.is_own_network_down
         && let Some(last) = periods.pop_if(is_false_alarm)
     {
         next.from_ms = last.from_ms;
@@ -183,13 +187,12 @@ pub(super) fn find_outages(periods: &[ClusterStatePeriod]) -> Vec<OutageSpan> {
     for period in periods.iter().filter(|period| period.level == Some(HealthLevel::Outage)) {
         if outages.last().is_none_or(|last| period.from_ms - last.until_ms > OUTAGE_MERGE_GAP_MS) {
             let from_ms = period.from_ms;
-            let sentences = BTreeMap::new();
             outages.push(OutageSpan {
                 from_ms,
                 until_ms: from_ms,
                 downtime_ms: 0,
                 outage_count: 0,
-                sentences,
+                duration_ms_by_description: BTreeMap::new(),
                 cited_journal_row_numbers: Vec::new(),
             });
         }
@@ -198,7 +201,8 @@ pub(super) fn find_outages(periods: &[ClusterStatePeriod]) -> Vec<OutageSpan> {
         outage.until_ms = period.until_ms;
         outage.downtime_ms += period.until_ms - period.from_ms;
         outage.cited_journal_row_numbers.extend(&period.cited_journal_row_numbers);
-        *outage.sentences.entry(period.state_description.clone()).or_default() += period.until_ms - period.from_ms;
+        *outage.duration_ms_by_description.entry(period.state_description.clone()).or_default() +=
+            period.until_ms - period.from_ms;
     }
     outages
 }

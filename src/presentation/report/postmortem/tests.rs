@@ -13,13 +13,13 @@ fn row(seq: i64, at_s: i64, kind: &str, body: Value) -> RecordRow {
     RecordRow::from_columns(seq, at_s * 1_000, "prod", kind, body)
 }
 
-fn finding(seq: i64, at_s: i64, finding: &str, scope: &str, change: &str) -> RecordRow {
+fn finding_row(seq: i64, at_s: i64, finding: &str, scope: &str, change: &str) -> RecordRow {
     let body = json!({"finding": finding, "scope": scope, "change": change, "text": "evidence"});
     row(seq, at_s, "finding", body)
 }
 
-/// An incident with these findings, the first of them its root; without findings it is over.
-fn incident(seq: i64, at_s: i64, findings: &[(&str, &str)]) -> RecordRow {
+/// Builds an incident row whose root cause is the first finding. Without findings, the incident is closed.
+fn incident_row(seq: i64, at_s: i64, findings: &[(&str, &str)]) -> RecordRow {
     let named: Vec<Value> = findings.iter().map(|(name, scope)| json!({"finding": name, "scope": scope})).collect();
     let (state, root) = if findings.is_empty() { ("closed", None) } else { ("open", findings.first()) };
     let (root, scope) = (root.map(|first| first.0), root.map(|first| first.1));
@@ -27,9 +27,9 @@ fn incident(seq: i64, at_s: i64, findings: &[(&str, &str)]) -> RecordRow {
     row(seq, at_s, "incident", body)
 }
 
-fn report(rows: &[RecordRow], damaged: &[i64]) -> Option<IncidentReport> {
+fn postmortem_from_rows(rows: &[RecordRow], corrupt_row_seqs: &[i64]) -> Option<IncidentReport> {
     let nodes = NODES.map(str::to_owned).to_vec();
-    let watched = MonitoredClusterInfo {
+    let cluster = MonitoredClusterInfo {
         name: "prod".to_owned(),
         node_addresses: nodes.clone(),
         nodes,
@@ -38,10 +38,10 @@ fn report(rows: &[RecordRow], damaged: &[i64]) -> Option<IncidentReport> {
         ..MonitoredClusterInfo::default()
     };
     let postmortem = build_postmortem(PostmortemInput {
-        context: watched.context_for_output_text(OperatingMode::Act),
+        context: cluster.context_for_output_text(OperatingMode::Act),
         incident: "I-1",
         rows,
-        unreadable_journal_row_ids: damaged,
+        unreadable_journal_row_ids: corrupt_row_seqs,
         journal_end_ms: rows.last()?.at_ms,
         daemon_running: false,
         simulated: false,
@@ -69,7 +69,7 @@ fn report(rows: &[RecordRow], damaged: &[i64]) -> Option<IncidentReport> {
     Some(postmortem)
 }
 
-fn texts(statements: &[ReportStatement]) -> String {
+fn joined_text(statements: &[ReportStatement]) -> String {
     statements.iter().map(|statement| statement.text.as_str()).collect::<Vec<_>>().join("\n")
 }
 
@@ -77,25 +77,25 @@ fn texts(statements: &[ReportStatement]) -> String {
 fn reports_gap_when_defib_crashes_during_outage() {
     let lost = [("vip-lost", "cluster")];
     let rows = [
-        finding(1, 10_000, "vip-lost", "cluster", "raised"),
-        incident(2, 10_005, &lost),
+        finding_row(1, 10_000, "vip-lost", "cluster", "raised"),
+        incident_row(2, 10_005, &lost),
         // The process was killed after 10_060, as its liveness timestamp shows.
         row(3, 10_200, "start", json!({"mode": "act", "version": "1", "lived_until_ms": 10_060_000})),
-        finding(4, 10_210, "vip-lost", "cluster", "raised"),
-        finding(5, 10_250, "vip-lost", "cluster", "cleared"),
-        incident(6, 10_250, &[]),
+        finding_row(4, 10_210, "vip-lost", "cluster", "raised"),
+        finding_row(5, 10_250, "vip-lost", "cluster", "cleared"),
+        incident_row(6, 10_250, &[]),
     ];
-    let postmortem = report(&rows, &[]).unwrap();
+    let postmortem = postmortem_from_rows(&rows, &[]).unwrap();
     assert_eq!(
         (postmortem.began_at_ms, postmortem.ended_at_ms, postmortem.outage_duration_ms),
         (10_000_000, Some(10_250_000), 100_000)
     );
     assert!(
-        texts(&postmortem.journal_gaps).contains("has no data from 02:47:40 to 02:50:10 UTC"),
+        joined_text(&postmortem.journal_gaps).contains("has no data from 02:47:40 to 02:50:10 UTC"),
         "{:#?}",
         postmortem.journal_gaps
     );
-    let summary = texts(&postmortem.summary);
+    let summary = joined_text(&postmortem.summary);
     assert!(summary.contains("2 outages from 02:46:40 to 02:50:50 UTC, 1 minute 40 seconds in total"), "{summary}");
     assert!(
         summary.contains("\"The Kubernetes API is unreachable at 192.0.2.100\"")
@@ -108,17 +108,17 @@ fn reports_gap_when_defib_crashes_during_outage() {
 fn observer_isolation_is_a_gap_not_an_outage() {
     let isolated = ("observer-isolated", "cluster");
     let rows = [
-        finding(1, 1_000, "vip-lost", "cluster", "raised"),
-        finding(2, 1_003, "observer-isolated", "cluster", "raised"),
-        incident(3, 1_005, &[isolated, ("vip-lost", "cluster")]),
-        finding(4, 1_100, "vip-lost", "cluster", "cleared"),
-        finding(5, 1_100, "observer-isolated", "cluster", "cleared"),
-        incident(6, 1_110, &[]),
+        finding_row(1, 1_000, "vip-lost", "cluster", "raised"),
+        finding_row(2, 1_003, "observer-isolated", "cluster", "raised"),
+        incident_row(3, 1_005, &[isolated, ("vip-lost", "cluster")]),
+        finding_row(4, 1_100, "vip-lost", "cluster", "cleared"),
+        finding_row(5, 1_100, "observer-isolated", "cluster", "cleared"),
+        incident_row(6, 1_110, &[]),
     ];
-    let postmortem = report(&rows, &[]).unwrap();
+    let postmortem = postmortem_from_rows(&rows, &[]).unwrap();
     assert_eq!(postmortem.outage_duration_ms, 0, "{postmortem:#?}");
     assert!(
-        texts(&postmortem.journal_gaps).contains("has no data from 00:16:40 to 00:18:20 UTC"),
+        joined_text(&postmortem.journal_gaps).contains("has no data from 00:16:40 to 00:18:20 UTC"),
         "{:#?}",
         postmortem.journal_gaps
     );
@@ -126,50 +126,55 @@ fn observer_isolation_is_a_gap_not_an_outage() {
 
 #[test]
 fn reports_missing_start_of_journal() {
-    let postmortem = report(&[incident(9, 500, &[])], &[3, 4]).unwrap();
-    assert!(texts(&postmortem.cause_statements).contains("no longer in the journal"), "{postmortem:#?}");
-    assert!(texts(&postmortem.summary).contains("does not show whether the cluster was available"), "{postmortem:#?}");
+    let postmortem = postmortem_from_rows(&[incident_row(9, 500, &[])], &[3, 4]).unwrap();
+    assert!(joined_text(&postmortem.cause_statements).contains("no longer in the journal"), "{postmortem:#?}");
     assert!(
-        texts(&postmortem.journal_gaps).contains("corrupt")
+        joined_text(&postmortem.summary).contains("does not show whether the cluster was available"),
+        "{postmortem:#?}"
+    );
+    assert!(
+        joined_text(&postmortem.journal_gaps).contains("corrupt")
             && postmortem.journal_gaps[0].cited_journal_row_numbers == [3, 4],
         "{postmortem:#?}"
     );
     assert!(postmortem.follow_ups.is_empty() && postmortem.causal_chain.is_empty(), "{postmortem:#?}");
-    assert!(report(&[finding(1, 1, "vip-lost", "cluster", "raised")], &[]).is_none(), "no incident");
+    assert!(postmortem_from_rows(&[finding_row(1, 1, "vip-lost", "cluster", "raised")], &[]).is_none(), "no incident");
 }
 
 #[test]
 fn residual_finding_is_not_the_root_cause() {
     let rows = [
-        finding(1, 100, "machine-unreachable", "cp3", "raised"),
-        finding(2, 101, "apiserver-crash-looping", "cp1", "raised"),
-        incident(3, 105, &[("machine-unreachable", "cp3"), ("apiserver-crash-looping", "cp1")]),
-        finding(4, 400, "machine-unreachable", "cp3", "cleared"),
-        incident(5, 405, &[("apiserver-crash-looping", "cp1")]),
-        incident(6, 420, &[]),
+        finding_row(1, 100, "machine-unreachable", "cp3", "raised"),
+        finding_row(2, 101, "apiserver-crash-looping", "cp1", "raised"),
+        incident_row(3, 105, &[("machine-unreachable", "cp3"), ("apiserver-crash-looping", "cp1")]),
+        finding_row(4, 400, "machine-unreachable", "cp3", "cleared"),
+        incident_row(5, 405, &[("apiserver-crash-looping", "cp1")]),
+        incident_row(6, 420, &[]),
     ];
-    let postmortem = report(&rows, &[]).unwrap();
-    assert!(texts(&postmortem.summary).contains("Root cause: cp3 is unreachable."), "{postmortem:#?}");
+    let postmortem = postmortem_from_rows(&rows, &[]).unwrap();
+    assert!(joined_text(&postmortem.summary).contains("Root cause: cp3 is unreachable."), "{postmortem:#?}");
     assert!(
-        texts(&postmortem.follow_ups).starts_with("If the problem returns (cp3 is unreachable), follow"),
+        joined_text(&postmortem.follow_ups).starts_with("If the problem returns (cp3 is unreachable), follow"),
         "{postmortem:#?}"
     );
 }
 
 #[test]
 fn unknown_finding_is_shown_by_name() {
-    let postmortem =
-        report(&[finding(1, 1, "api-moonstruck", "cp1", "raised"), incident(2, 2, &[("api-moonstruck", "cp1")])], &[]);
+    let postmortem = postmortem_from_rows(
+        &[finding_row(1, 1, "api-moonstruck", "cp1", "raised"), incident_row(2, 2, &[("api-moonstruck", "cp1")])],
+        &[],
+    );
     let postmortem = postmortem.unwrap();
-    assert!(texts(&postmortem.cause_statements).contains("api-moonstruck on cp1"), "{postmortem:#?}");
-    assert!(texts(&postmortem.preceding_changes).contains("api-moonstruck on cp1"), "{postmortem:#?}");
+    assert!(joined_text(&postmortem.cause_statements).contains("api-moonstruck on cp1"), "{postmortem:#?}");
+    assert!(joined_text(&postmortem.preceding_changes).contains("api-moonstruck on cp1"), "{postmortem:#?}");
 }
 
 #[test]
 fn unacknowledged_regression_needs_follow_up() {
     let mut rows = vec![
-        finding(1, 100, "apiserver-down", "cp1", "raised"),
-        incident(2, 105, &[("apiserver-down", "cp1")]),
+        finding_row(1, 100, "apiserver-down", "cp1", "raised"),
+        incident_row(2, 105, &[("apiserver-down", "cp1")]),
         row(3, 110, "decision", json!({"run": "R-1", "incident": "I-1", "playbook": "restart-kubelet", "node": "cp1"})),
         row(
             4,
@@ -184,12 +189,15 @@ fn unacknowledged_regression_needs_follow_up() {
             json!({"run": "R-1", "playbook": "restart-kubelet", "node": "cp1", "text": "etcd fell", "acknowledged_by": "defib ack x"}),
         ),
     ];
-    let postmortem = report(&rows, &[]).unwrap();
-    assert!(texts(&postmortem.actions_taken).contains("The cluster got worse afterward: etcd fell"), "{postmortem:#?}");
-    assert!(texts(&postmortem.actions_taken).contains("has no result for this run"), "{postmortem:#?}");
-    assert!(texts(&postmortem.follow_ups).contains("`defib ack x`"), "{postmortem:#?}");
+    let postmortem = postmortem_from_rows(&rows, &[]).unwrap();
     assert!(
-        texts(&postmortem.follow_ups).contains("Unresolved: the API server on cp1 is not running"),
+        joined_text(&postmortem.actions_taken).contains("The cluster got worse afterward: etcd fell"),
+        "{postmortem:#?}"
+    );
+    assert!(joined_text(&postmortem.actions_taken).contains("has no result for this run"), "{postmortem:#?}");
+    assert!(joined_text(&postmortem.follow_ups).contains("`defib ack x`"), "{postmortem:#?}");
+    assert!(
+        joined_text(&postmortem.follow_ups).contains("Unresolved: the API server on cp1 is not running"),
         "{postmortem:#?}"
     );
     rows.push(row(
@@ -198,31 +206,31 @@ fn unacknowledged_regression_needs_follow_up() {
         "command",
         json!({"command": "ack", "by": "root", "playbook": "restart-kubelet", "node": "cp1"}),
     ));
-    let postmortem = report(&rows, &[]).unwrap();
-    assert!(!texts(&postmortem.follow_ups).contains("defib ack x"), "{postmortem:#?}");
-    assert!(texts(&postmortem.timeline).contains("root acknowledged restart-kubelet on cp1"), "{postmortem:#?}");
+    let postmortem = postmortem_from_rows(&rows, &[]).unwrap();
+    assert!(!joined_text(&postmortem.follow_ups).contains("defib ack x"), "{postmortem:#?}");
+    assert!(joined_text(&postmortem.timeline).contains("root acknowledged restart-kubelet on cp1"), "{postmortem:#?}");
 }
 
 #[test]
 fn long_standing_risk_does_not_start_the_incident() {
     let rows = [
-        finding(1, 100, "machine-memory-short", "cp1", "raised"),
-        finding(2, 200_000, "apiserver-down", "cp1", "raised"),
-        incident(3, 200_005, &[("machine-memory-short", "cp1"), ("apiserver-down", "cp1")]),
+        finding_row(1, 100, "machine-memory-short", "cp1", "raised"),
+        finding_row(2, 200_000, "apiserver-down", "cp1", "raised"),
+        incident_row(3, 200_005, &[("machine-memory-short", "cp1"), ("apiserver-down", "cp1")]),
     ];
-    let postmortem = report(&rows, &[]).unwrap();
+    let postmortem = postmortem_from_rows(&rows, &[]).unwrap();
     assert_eq!(postmortem.began_at_ms, 200_000_000);
     assert!(
-        texts(&postmortem.preceding_changes).contains("Open since 1970-01-01 00:01:40 UTC: cp1 is low on memory"),
+        joined_text(&postmortem.preceding_changes).contains("Open since 1970-01-01 00:01:40 UTC: cp1 is low on memory"),
         "{postmortem:#?}"
     );
-    assert!(texts(&postmortem.impact).contains("The cluster remained available"), "{postmortem:#?}");
+    assert!(joined_text(&postmortem.impact).contains("The cluster remained available"), "{postmortem:#?}");
 }
 
 #[test]
 fn unfinished_run_is_unknown_and_last_run_is_always_listed() {
     let unknown = "(the result is not known yet)";
-    for (ends, expected) in [
+    for (run_outcomes, expected) in [
         (&[""][..], format!("defib ran p0 on cp1 {unknown}")),
         (&["cut-off"], format!("defib ran p0 on cp1 {unknown}")),
         (
@@ -239,23 +247,25 @@ fn unfinished_run_is_unknown_and_last_run_is_always_listed() {
         ),
     ] {
         let down = [("apiserver-down", "cp1")];
-        let mut rows = vec![finding(1, 100, "apiserver-down", "cp1", "raised"), incident(2, 105, &down)];
-        for (number, end) in (0..).zip(ends) {
+        let mut rows = vec![finding_row(1, 100, "apiserver-down", "cp1", "raised"), incident_row(2, 105, &down)];
+        for (number, outcome) in (0..).zip(run_outcomes) {
             let run = format!("R-{number}");
             let seq = 3 + 2 * number;
             let decided = json!({"run": run, "incident": "I-1", "playbook": format!("p{number}"), "node": "cp1"});
             rows.push(row(seq, 110 + seq, "decision", decided));
-            rows.extend((!end.is_empty()).then(|| row(seq + 1, 111 + seq, "run", json!({"run": run, "state": end}))));
+            if !outcome.is_empty() {
+                rows.push(row(seq + 1, 111 + seq, "run", json!({"run": run, "state": outcome})));
+            }
         }
-        let postmortem = report(&rows, &[]).unwrap();
+        let postmortem = postmortem_from_rows(&rows, &[]).unwrap();
         assert!(
-            texts(&postmortem.summary).lines().any(|line| line == format!("{expected}.")),
-            "{ends:?}: {:#?}",
+            joined_text(&postmortem.summary).lines().any(|line| line == format!("{expected}.")),
+            "{run_outcomes:?}: {:#?}",
             postmortem.summary
         );
         assert_eq!(
-            texts(&postmortem.actions_taken).contains("did not fix the problem"),
-            ends.contains(&"failed"),
+            joined_text(&postmortem.actions_taken).contains("did not fix the problem"),
+            run_outcomes.contains(&"failed"),
             "{:#?}",
             postmortem.actions_taken
         );
@@ -264,31 +274,33 @@ fn unfinished_run_is_unknown_and_last_run_is_always_listed() {
 
 #[test]
 fn lists_changes_and_marks_suspects() {
-    let changed = |seq, (from_s, until_s): (i64, i64), sort: &str, text: &str| {
-        let body = json!({"sort": sort, "node": "cp2", "earliest_ms": from_s * 1_000, "latest_ms": until_s * 1_000, "text": text});
+    let change_row = |seq, (from_s, until_s): (i64, i64), kind: &str, text: &str| {
+        let body = json!({
+            "sort": kind, "node": "cp2", "earliest_ms": from_s * 1_000, "latest_ms": until_s * 1_000, "text": text
+        });
         row(seq, until_s, "changed", body)
     };
     let outcome = json!({"run": "R-1", "action": "restart-service kubelet on cp3", "outcome": "done"});
     let rows = [
-        changed(1, (6_000, 6_060), "workloads", "new namespace old"),
+        change_row(1, (6_000, 6_060), "workloads", "new namespace old"),
         row(2, 7_000, "outcome", outcome),
-        changed(3, (9_220, 9_280), "workloads", "new Helm release a/b"),
-        changed(4, (9_900, 9_900), "configuration", "cp2 got one"),
-        changed(5, (9_901, 9_901), "configuration", "cp2 got one"),
-        finding(6, 10_000, "apiserver-down", "cp1", "raised"),
-        incident(7, 10_005, &[("apiserver-down", "cp1")]),
-        changed(8, (9_960, 10_020), "workloads", "new namespace late"),
-        changed(9, (10_100, 10_110), "member", "cp4 joined"),
-        incident(10, 10_200, &[]),
+        change_row(3, (9_220, 9_280), "workloads", "new Helm release a/b"),
+        change_row(4, (9_900, 9_900), "configuration", "cp2 got one"),
+        change_row(5, (9_901, 9_901), "configuration", "cp2 got one"),
+        finding_row(6, 10_000, "apiserver-down", "cp1", "raised"),
+        incident_row(7, 10_005, &[("apiserver-down", "cp1")]),
+        change_row(8, (9_960, 10_020), "workloads", "new namespace late"),
+        change_row(9, (10_100, 10_110), "member", "cp4 joined"),
+        incident_row(10, 10_200, &[]),
     ];
-    let postmortem = report(&rows, &[]).unwrap();
+    let postmortem = postmortem_from_rows(&rows, &[]).unwrap();
     let before = [
         "Possible trigger: defib ran restart-service kubelet on cp3.",
         "Possible trigger: new Helm release a/b (sometime after 02:33:40).",
         "cp2 got one.",
         "Possible trigger: new namespace late (sometime after 02:46:00).",
     ];
-    assert_eq!(texts(&postmortem.preceding_changes), before.join("\n"));
+    assert_eq!(joined_text(&postmortem.preceding_changes), before.join("\n"));
     let suspect = "Possible trigger (unconfirmed): new Helm release a/b, 12m before the problem. \"Events before the \
         incident\" lists 2 more possible triggers.";
     assert!(
@@ -300,7 +312,8 @@ fn lists_changes_and_marks_suspects() {
         postmortem.summary
     );
     assert!(
-        texts(&postmortem.timeline).contains("cp4 joined.") && !texts(&postmortem.timeline).contains("late"),
+        joined_text(&postmortem.timeline).contains("cp4 joined.")
+            && !joined_text(&postmortem.timeline).contains("late"),
         "{postmortem:#?}"
     );
 }

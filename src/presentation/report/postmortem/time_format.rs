@@ -6,16 +6,16 @@ use defib_system::wall_clock;
 
 use crate::plural::pluralize;
 
-/// `00:06:42`, in UTC, with the date if it differs from the date of `day_ms`. Both are Unix milliseconds.
-pub(super) fn format_timestamp(at_ms: i64, day_ms: i64) -> String {
+/// Formats Unix milliseconds as `00:06:42` in UTC. Adds the date if `reference_ms` is on another day.
+pub(super) fn format_timestamp(at_ms: i64, reference_ms: i64) -> String {
     let at = wall_clock::format_utc_date_time(at_ms);
-    let day = wall_clock::format_utc_date_time(day_ms);
+    let day = wall_clock::format_utc_date_time(reference_ms);
     let (date, time) = at.split_once('T').unwrap_or(("", &at));
     let time = time.trim_end_matches('Z');
     if day.starts_with(date) { time.to_owned() } else { format!("{date} {time}") }
 }
 
-/// `6 minutes 12 seconds`: the two greatest units.
+/// Formats a duration with its two largest units, such as `6 minutes 12 seconds`.
 pub(super) fn format_duration(ms: i64) -> String {
     let mut rest = Duration::from_millis(u64::try_from(ms).unwrap_or(0)).as_secs();
     let units = [(86_400, "day"), (3_600, "hour"), (60, "minute"), (1, "second")].map(|(length, unit)| {

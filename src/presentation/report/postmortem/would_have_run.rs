@@ -1,5 +1,5 @@
-//! The playbooks that passed every safety check and lacked only the mode or a permission. Operators decide by this
-//! list whether to allow repairs.
+//! The playbooks that passed every safety check and lacked only the mode or a permission. Operators use this
+//! list to decide whether to allow repairs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,18 +49,18 @@ fn first_opportunity<'a>(intervals: &'a [BlockedInterval<'a>]) -> Option<(i64, &
     opportunities.filter(|(at_ms, _)| is_safe(*at_ms)).min_by_key(|(at_ms, _)| *at_ms)
 }
 
-/// One statement for each playbook that would have run within this time (Unix milliseconds), the earliest first.
+/// Lists the playbooks that would have run in the time range (Unix milliseconds), earliest first.
 pub(super) fn would_have_run_statements(
     cluster: &ClusterHistory,
-    time: (i64, i64),
-    harmless_playbooks: &BTreeSet<String>,
+    (from_ms, until_ms): (i64, i64),
+    read_only_playbooks: &BTreeSet<String>,
 ) -> Vec<ReportStatement> {
     let mut intervals: BTreeMap<(&str, &str), Vec<BlockedInterval<'_>>> = BTreeMap::new();
     let ended = cluster.cleared_blockers.iter().map(|(blocker, end_ms)| (blocker, *end_ms));
-    for ((row, blocker), end_ms) in ended.chain(cluster.active_blockers.values().map(|blocker| (blocker, time.1))) {
+    for ((row, blocker), end_ms) in ended.chain(cluster.active_blockers.values().map(|blocker| (blocker, until_ms))) {
         let interval = BlockedInterval {
-            from_ms: row.at_ms.max(time.0),
-            until_ms: end_ms.min(time.1),
+            from_ms: row.at_ms.max(from_ms),
+            until_ms: end_ms.min(until_ms),
             journal_seq: row.seq,
             blocker,
         };
@@ -68,9 +68,9 @@ pub(super) fn would_have_run_statements(
     }
     let has_run = |playbook: &str, node: &str| {
         let mut decisions = cluster.runs.iter().map(|run| &run.decision);
-        decisions.any(|(row, run)| row.at_ms >= time.0 && run.playbook == playbook && run.node == node)
+        decisions.any(|(row, run)| row.at_ms >= from_ms && run.playbook == playbook && run.node == node)
     };
-    intervals.retain(|(playbook, node), _| !harmless_playbooks.contains(*playbook) && !has_run(playbook, node));
+    intervals.retain(|(playbook, node), _| !read_only_playbooks.contains(*playbook) && !has_run(playbook, node));
     let mut opportunities: Vec<_> = intervals.values().filter_map(|intervals| first_opportunity(intervals)).collect();
     opportunities.sort_by_key(|(at_ms, _)| *at_ms);
     let playbooks = group_by_key(

@@ -35,9 +35,9 @@ impl ClusterStateJson {
             (name, (instances, causes))
         };
         let groups: BTreeMap<&str, FindingGroup<'a>> = by_name.into_iter().map(group).collect();
-        let explains =
+        let explains_another =
             |name: &str| groups.iter().any(|(other_name, (_, causes))| *other_name != name && causes.contains(&name));
-        let rank = |name: &str| {
+        let severity_rank = |name: &str| {
             let first = groups.get(name).and_then(|(instances, _)| instances.first());
             match first.map(|open| open.severity.as_str()) {
                 Some("outage") => 0,
@@ -45,8 +45,8 @@ impl ClusterStateJson {
                 _ => 2,
             }
         };
-        // Findings that explain no other finding come first. If causes form a circle, there is none.
-        names.sort_by_key(|name| (explains(name), rank(name)));
+        // Findings that explain no other finding come first. If causes form a cycle, there is none.
+        names.sort_by_key(|name| (explains_another(name), severity_rank(name)));
         let mut shown = BTreeSet::new();
         let mut trees = Vec::new();
         for name in names {
@@ -67,27 +67,27 @@ fn build_tree<'a>(
     let (&finding, (instances, causes)) = groups.get_key_value(name)?;
     let nodes: Vec<&str> = instances.iter().map(|open| node_name_or_empty(&open.key)).collect();
     let since_ms = instances.iter().map(|open| open.opened_at_ms).min()?;
-    let shown_above = !shown.insert(finding);
-    let mut branch = CauseTree {
+    let is_shown_above = !shown.insert(finding);
+    let mut tree = CauseTree {
         finding,
         title: finding_title(finding, &nodes),
         evidence: Vec::new(),
         since_ms,
         causes: Vec::new(),
-        is_shown_above: shown_above,
+        is_shown_above,
     };
-    if shown_above {
-        return Some(branch);
+    if is_shown_above {
+        return Some(tree);
     }
     let same_text = instances.iter().all(|open| Some(&open.evidence) == instances.first().map(|first| &first.evidence));
     let distinct =
         instances.iter().take(if same_text { 1 } else { instances.len() }).filter(|open| !open.evidence.is_empty());
-    branch.evidence = distinct
+    tree.evidence = distinct
         .map(|open| match node_name_or_empty(&open.key) {
             node if same_text || node.is_empty() => open.evidence.clone(),
             node => format!("{node}: {}", open.evidence),
         })
         .collect();
-    branch.causes = causes.iter().filter_map(|cause| build_tree(cause, groups, shown)).collect();
-    Some(branch)
+    tree.causes = causes.iter().filter_map(|cause| build_tree(cause, groups, shown)).collect();
+    Some(tree)
 }

@@ -15,27 +15,45 @@ use crate::plural::pluralize;
 /// How many of the risks that a one-shot check cannot evaluate are named.
 const MAX_UNCHECKED_NAMED: usize = 6;
 
-/// The command to run next, whether it is about one cluster, and what it does.
-pub(super) fn next_command(report: &CheckReport, daemon_running: bool) -> (&'static str, bool, &'static str) {
+/// The defib subcommand that the operator should run next.
+pub(super) struct NextCommand {
+    pub(super) command: &'static str,
+    pub(super) takes_cluster_flag: bool,
+    pub(super) description: &'static str,
+}
+
+impl NextCommand {
+    pub(super) fn global(command: &'static str, description: &'static str) -> NextCommand {
+        NextCommand { command, takes_cluster_flag: false, description }
+    }
+
+    fn per_cluster(command: &'static str, description: &'static str) -> NextCommand {
+        NextCommand { command, takes_cluster_flag: true, description }
+    }
+}
+
+pub(super) fn next_command(report: &CheckReport, daemon_running: bool) -> NextCommand {
     match report.state.headline.health_level {
         HealthLevel::Healthy | HealthLevel::Risk if daemon_running => {
-            ("status", false, "shows the status from the running daemon")
+            NextCommand::global("status", "shows the status from the running daemon")
         }
-        HealthLevel::Healthy | HealthLevel::Risk => ("run", false, "monitors continuously and records a journal"),
+        HealthLevel::Healthy | HealthLevel::Risk => {
+            NextCommand::global("run", "monitors continuously and records a journal")
+        }
         HealthLevel::Outage | HealthLevel::Degraded
             if !daemon_running && report.missing_credentials.iter().any(|missing| missing.config_key == "talos") =>
         {
-            ("run", false, "monitors the cluster while you repair it and reports when it recovers")
+            NextCommand::global("run", "monitors the cluster while you repair it and reports when it recovers")
         }
         HealthLevel::Outage | HealthLevel::Degraded
-            if report.state.playbook_evaluations.iter().any(|plan| plan.lacks_only_operator_permission) =>
+            if report.state.playbook_evaluations.iter().any(|decision| decision.lacks_only_operator_permission) =>
         {
-            ("recover", true, "shows the repair plan and asks for confirmation")
+            NextCommand::per_cluster("recover", "shows the repair plan and asks for confirmation")
         }
         HealthLevel::Outage | HealthLevel::Degraded => {
-            ("recover --dry-run", true, "shows each playbook's safety checks without making changes")
+            NextCommand::per_cluster("recover --dry-run", "shows each playbook's safety checks without making changes")
         }
-        HealthLevel::Unknown => ("check -o json", false, "shows all probe results, checks and metrics"),
+        HealthLevel::Unknown => NextCommand::global("check -o json", "shows all probe results, checks and metrics"),
     }
 }
 
@@ -108,7 +126,7 @@ pub(super) fn push_unchecked_risks(report: &CheckReport, page: &mut TerminalPage
         .filter(|unknown| !unknown.is_degraded_or_worse() && !lacks_credential(unknown))
         .map(|unknown| unknown.key.finding.as_str())
         .collect();
-    let verb = match unchecked.len() {
+    let noun = match unchecked.len() {
         0 => return,
         1 => "risk",
         _ => "risks",
@@ -116,7 +134,7 @@ pub(super) fn push_unchecked_risks(report: &CheckReport, page: &mut TerminalPage
     let listed: Vec<_> = unchecked.iter().take(MAX_UNCHECKED_NAMED).copied().collect();
     let more = if unchecked.len() > listed.len() { ", …" } else { "" };
     page.push_line(&format!(
-        "? A one-time check cannot evaluate {} {verb}: {}{more}",
+        "? A one-time check cannot evaluate {} {noun}: {}{more}",
         unchecked.len(),
         listed.join(", ")
     ));

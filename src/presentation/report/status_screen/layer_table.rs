@@ -9,7 +9,7 @@ use crate::report::{TERMINAL_COLUMNS, wrap_words};
 
 /// With more nodes than this, or with names that are too long for a column, nodes are shown as rows.
 const MAX_NODE_COLUMNS: usize = 4;
-/// The least width of a node's column, with a gap.
+/// Includes the gap between columns.
 const MIN_COLUMN_WIDTH: usize = 16;
 
 impl ClusterStateJson {
@@ -69,9 +69,9 @@ impl ClusterStateJson {
             && root.scope == "cluster"
         {
             // A cluster-scoped root cause has no column, and a ✓ on every node would contradict it.
-            let blamed =
+            let root_cause_layer =
                 layers().find(|layer| is_finding_in_layer(&root.finding, *layer) && self.is_present(&root.finding));
-            if let Some(layer) = blamed {
+            if let Some(layer) = root_cause_layer {
                 rows.push((false, format!("{:<10} {}", "cluster", self.status_cell(layer, "cluster"))));
             }
         }
@@ -85,7 +85,7 @@ impl ClusterStateJson {
         (header, rows)
     }
 
-    /// Whether a finding is open and currently present.
+    /// Whether a finding is open and not in the clear phase of flapping.
     fn is_present(&self, finding: &str) -> bool {
         self.open_findings.iter().any(|open| open.key.finding == finding && !open.is_flapping_and_currently_clear)
     }

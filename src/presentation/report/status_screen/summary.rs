@@ -13,19 +13,21 @@ impl ClusterStateJson {
     /// Returns the headline, such as `✗ OUTAGE prod for 48s: the Kubernetes API is down`, which has only the first
     /// sentence of the summary. If that does not fit on one line, its second half is returned separately, with a label.
     pub(super) fn status_line(&self) -> (String, Option<(&'static str, &str)>) {
-        let (state, title, sentences) = self.headline.level_title_and_sentence();
-        let when = match self.headline.since_ms {
-            _ if self.source == ClusterStateSource::OneOffCheck => String::new(),
-            Some(since) => format!(" for {}", self.elapsed_since(since)),
-            None => format!(" at {}", wall_clock::format_utc_time_of_day(self.evaluated_at_ms)),
+        let (level, title, sentences) = self.headline.level_title_and_sentence();
+        let when = if self.source == ClusterStateSource::OneOffCheck {
+            String::new()
+        } else if let Some(since_ms) = self.headline.since_ms {
+            format!(" for {}", self.elapsed_since(since_ms))
+        } else {
+            format!(" at {}", wall_clock::format_utc_time_of_day(self.evaluated_at_ms))
         };
-        let prefix = format!("{} {} {}{when}", state.symbol(), title.to_uppercase(), self.cluster);
+        let prefix = format!("{} {} {}{when}", level.symbol(), title.to_uppercase(), self.cluster);
         let line = |sentence: &str| format!("{prefix}: {}", self.uncapitalize(sentence));
         let Some(parts) = self.headline.displayed_parts() else { return (line(sentences.trim_end_matches('.')), None) };
         let is_long = line(&parts.first).chars().count() > TERMINAL_COLUMNS;
         match (&parts.problem, &parts.reason) {
-            // A risk is the news, not that the API is up.
-            (Some(problem), _) if is_long && state == HealthLevel::Risk => (line(problem), None),
+            // Keep the risk, and drop the statement that the API is up.
+            (Some(problem), _) if is_long && level == HealthLevel::Risk => (line(problem), None),
             (Some(problem), _) if is_long => (line(&parts.statement), Some(("problem", problem))),
             (_, Some(reason)) if is_long => (line(&parts.statement), Some(("reason", reason))),
             _ => (line(&parts.first), None),
@@ -35,7 +37,7 @@ impl ClusterStateJson {
     /// Returns the sentences of the summary that the [status line](Self::status_line) omits.
     pub(super) fn summary_after_status_line(&self) -> Option<String> {
         let notes = &self.headline.displayed_parts()?.notes;
-        (!notes.is_empty()).then(|| notes.join(" "))
+        if notes.is_empty() { None } else { Some(notes.join(" ")) }
     }
 
     /// Lowercases the first word, unless it is an acronym or a node name.
@@ -54,16 +56,16 @@ impl ClusterStateJson {
     /// The longest has the root cause with its confidence, the evidence below it, and a list of consequences. The next
     /// omits the consequences. The shortest is a single paragraph.
     pub fn cause_texts_longest_first(&self) -> Vec<Vec<String>> {
-        let Some(whole) = &self.headline.cause_description else { return Vec::new() };
+        let Some(description) = &self.headline.cause_description else { return Vec::new() };
         let parts = self.headline.cause_parts.as_ref();
-        let (heading, detail) = parts.map_or_else(|| (whole.clone(), String::new()), cause_heading_and_detail);
+        let (heading, detail) = parts.map_or_else(|| (description.clone(), String::new()), cause_heading_and_detail);
         let (prefix, compact) = match parts {
-            Some(parts) if parts.is_only_symptom => ("", whole.clone()),
+            Some(parts) if parts.is_only_symptom => ("", description.clone()),
             // The confidence already ends with a colon.
             Some(parts) if parts.title.is_some() && !parts.evidence.is_empty() => {
                 (self.confidence_prefix(), format!("{heading}; {detail}"))
             }
-            _ => (self.confidence_prefix(), whole.clone()),
+            _ => (self.confidence_prefix(), description.clone()),
         };
         let short: Vec<String> =
             [format!("{prefix}{heading}"), detail].into_iter().filter(|text| !text.is_empty()).collect();

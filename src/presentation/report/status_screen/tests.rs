@@ -32,7 +32,7 @@ fn finding(finding: &str, scope: &str, text: &str, explained_by: &[FindingKeyJso
     }
 }
 
-fn unknown(finding: &str, scope: &str, reason_text: &str) -> UnevaluatedFindingJson {
+fn unevaluated_finding(finding: &str, scope: &str, reason_text: &str) -> UnevaluatedFindingJson {
     UnevaluatedFindingJson {
         key: finding_key(finding, scope),
         layer: "apiserver".to_owned(),
@@ -43,23 +43,23 @@ fn unknown(finding: &str, scope: &str, reason_text: &str) -> UnevaluatedFindingJ
 }
 
 fn blocker(check: &'static str, text: &str) -> BlockerJson {
-    let unblock_condition = "when talos.services answers".to_owned();
+    let unblock_text = "when talos.services answers".to_owned();
     BlockerJson {
         safety_check_name: check.to_owned(),
         text: text.to_owned(),
         message_values: Value::Null,
-        unblock_text: unblock_condition,
+        unblock_text,
         unblock_category: UnblockCategory::StateChanges,
         unblock_condition: UnblockConditionJson::Other,
     }
 }
 
-fn report(nodes: &[&str]) -> CheckReport {
+fn outage_report(nodes: &[&str]) -> CheckReport {
     let nodes = nodes.iter().map(|node| (*node).to_owned()).collect();
     let vip = Some("10.0.0.100:6443".to_owned());
-    let watched = MonitoredClusterInfo { name: "prod".to_owned(), nodes, vip, ..MonitoredClusterInfo::default() };
+    let cluster = MonitoredClusterInfo { name: "prod".to_owned(), nodes, vip, ..MonitoredClusterInfo::default() };
     let mut report = crate::api::build_check_report(
-        watched.context_for_output_text(OperatingMode::Observe),
+        cluster.context_for_output_text(OperatingMode::Observe),
         &ClusterStatus::default(),
         &[],
         Vec::new(),
@@ -86,7 +86,7 @@ fn screen(report: &CheckReport) -> String {
 
 #[test]
 fn shows_direct_route_while_vip_is_lost() {
-    let mut report = report(&["cp1", "cp2"]);
+    let mut report = outage_report(&["cp1", "cp2"]);
     report.state.api_route.ready_apiservers = vec!["cp2".to_owned(), "cp1".to_owned()];
     assert!(!screen(&report).contains("ROUTE"));
     report.state.api_route.bypasses_vip = true;
@@ -97,9 +97,9 @@ fn shows_direct_route_while_vip_is_lost() {
     );
 }
 
-/// No machine answers: nothing that runs on the machines is known, and several checks block every playbook.
-fn all_down(nodes: &[&str]) -> CheckReport {
-    let mut report = report(nodes);
+/// No node responds, so the state of every component is unknown, and several checks block every playbook.
+fn all_nodes_down_report(nodes: &[&str]) -> CheckReport {
+    let mut report = outage_report(nodes);
     let machines: Vec<_> = nodes.iter().map(|node| finding_key("machine-unreachable", node)).collect();
     report.state.root_cause = machines.first().cloned();
     set_cause(&mut report, &finding_title("machine-unreachable", nodes), UNRESPONSIVE);
@@ -113,7 +113,11 @@ fn all_down(nodes: &[&str]) -> CheckReport {
             ("apiserver-crash-looping", "talos.containers"),
             ("kubelet-down", "talos.services"),
         ] {
-            report.state.unknown_findings.push(unknown(rule, node, &format!("{probe}: no answer within 2s")));
+            report.state.unknown_findings.push(unevaluated_finding(
+                rule,
+                node,
+                &format!("{probe}: no answer within 2s"),
+            ));
         }
         report.state.playbook_evaluations.push(PlaybookDecisionJson {
             playbook: "restart-kubelet".to_owned(),
@@ -157,7 +161,7 @@ fn unwrap_lines(text: &str) -> String {
 
 #[test]
 fn three_nodes_down_fit_on_one_screen_with_every_reason() {
-    let text = screen(&all_down(&["cp1", "cp2", "cp3"]));
+    let text = screen(&all_nodes_down_report(&["cp1", "cp2", "cp3"]));
     assert_fits(&text);
     let flat = unwrap_lines(&text);
     for part in [
@@ -176,7 +180,7 @@ fn three_nodes_down_fit_on_one_screen_with_every_reason() {
 
 #[test]
 fn next_steps_displace_node_table() {
-    let mut state = all_down(&["cp1", "cp2", "cp3"]).state;
+    let mut state = all_nodes_down_report(&["cp1", "cp2", "cp3"]).state;
     let headline = &mut state.headline;
     (headline.impact, headline.cause_confidence) = (Some("Everybody.".to_owned()), Some("likely".to_owned()));
     headline.next_steps = (1..=6).map(|number| format!("Step {number}, {}", "which is long, ".repeat(6))).collect();
@@ -207,7 +211,7 @@ fn next_steps_displace_node_table() {
 #[test]
 fn omitted_entries_are_counted() {
     let nodes: Vec<_> = (1..=9).map(|number| format!("control-plane-{number}")).collect();
-    let mut report = all_down(&nodes.iter().map(String::as_str).collect::<Vec<_>>());
+    let mut report = all_nodes_down_report(&nodes.iter().map(String::as_str).collect::<Vec<_>>());
     for (number, unknown) in report.state.unknown_findings.iter_mut().enumerate() {
         unknown.message = format!("reason {number}");
     }
@@ -219,7 +223,7 @@ fn omitted_entries_are_counted() {
 
 #[test]
 fn ready_playbook_is_listed_once_and_next_command_is_runnable() {
-    let mut report = report(&["cp1", "cp2"]);
+    let mut report = outage_report(&["cp1", "cp2"]);
     for node in ["cp1", "cp2"] {
         report.state.playbook_evaluations.push(PlaybookDecisionJson {
             playbook: "restart-kubelet".to_owned(),
@@ -239,16 +243,16 @@ fn ready_playbook_is_listed_once_and_next_command_is_runnable() {
 
 #[test]
 fn risk_precedes_advice_and_neither_is_an_outage() {
-    let mut report = report(&["cp1", "cp2"]);
+    let mut report = outage_report(&["cp1", "cp2"]);
     report.state.headline.health_level = HealthLevel::Risk;
-    let risk = |rule: &str, class: &str| OpenFindingJson {
-        severity: class.to_owned(),
+    let risk = |rule: &str, severity: &str| OpenFindingJson {
+        severity: severity.to_owned(),
         ..finding(rule, "cp1", "steal 40 % (limit 20 %)", &[])
     };
     report.state.open_findings = vec![risk("host-starved", "risk"), risk("etcd-fragmented", "advice")];
     report.state.unknown_findings = vec![UnevaluatedFindingJson {
         severity: "risk".to_owned(),
-        ..unknown("etcd-slow-disk", "cp1", "needs two scrapes")
+        ..unevaluated_finding("etcd-slow-disk", "cp1", "needs two scrapes")
     }];
     let text = screen(&report);
     assert!(text.starts_with("! AT RISK prod: "));
@@ -269,16 +273,18 @@ fn risk_precedes_advice_and_neither_is_an_outage() {
     let text = screen(&report);
     assert!(
         text.contains("CAUSAL CHAIN") && !text.contains("RISKS"),
-        "a risk that explains stands among the causes: {text}"
+        "a risk that causes an outage belongs in the causal chain: {text}"
     );
 }
 
 #[test]
 fn a_member_without_a_leader_is_not_ok() {
-    let mut report = report(&["cp1", "cp2", "cp3"]);
+    let mut report = outage_report(&["cp1", "cp2", "cp3"]);
     report.state.open_findings = vec![finding("etcd-no-leader", "cluster", "", &[])];
-    report.state.unknown_findings =
-        vec![UnevaluatedFindingJson { layer: "etcd".to_owned(), ..unknown("etcd-member-down", "cp2", "port closed") }];
+    report.state.unknown_findings = vec![UnevaluatedFindingJson {
+        layer: "etcd".to_owned(),
+        ..unevaluated_finding("etcd-member-down", "cp2", "port closed")
+    }];
     let screen = screen(&report);
     let row = screen.lines().find(|line| line.starts_with("etcd ")).unwrap();
     let cells: Vec<_> = row.split("  ").map(str::trim).filter(|cell| !cell.is_empty()).collect();
@@ -287,7 +293,7 @@ fn a_member_without_a_leader_is_not_ok() {
 
 #[test]
 fn names_vip_holder_if_known() {
-    let mut report = report(&["cp1", "cp2"]);
+    let mut report = outage_report(&["cp1", "cp2"]);
     report.state.vip_holder = Some("cp2".to_owned());
     assert!(screen(&report).contains("vip        ✓ ok on cp2\n"));
     report.state.vip_holder = None;
@@ -296,7 +302,7 @@ fn names_vip_holder_if_known() {
 
 #[test]
 fn why_section_shows_shortest_causal_path() {
-    let mut report = report(&["cp1", "cp2"]);
+    let mut report = outage_report(&["cp1", "cp2"]);
     let short = finding_key("machine-memory-short", "cp1");
     let down = finding_key("apiserver-down", "cp1");
     let lost = finding_key("vip-lost", "cluster");
@@ -321,7 +327,7 @@ fn why_section_shows_shortest_causal_path() {
 
 #[test]
 fn state_from_an_older_version_is_shown_whole() {
-    let mut state = all_down(&["cp1"]).state;
+    let mut state = all_nodes_down_report(&["cp1"]).state;
     (state.headline.sentence_parts, state.headline.cause_parts) = (None, None);
     state.headline.state_description = "It is down. Wait.".to_owned();
     assert_eq!(state.status_line(), ("✗ OUTAGE prod: it is down. Wait".to_owned(), None));
@@ -330,7 +336,7 @@ fn state_from_an_older_version_is_shown_whole() {
 
 #[test]
 fn the_table_stays_aligned_and_has_a_row_for_a_cause_in_the_whole_cluster() {
-    let mut state = report(&["cp1", "cp2"]).state;
+    let mut state = outage_report(&["cp1", "cp2"]).state;
     let layer_finding =
         |layer: &str, rule, scope| OpenFindingJson { layer: layer.to_owned(), ..finding(rule, scope, "seen", &[]) };
     state.open_findings = vec![
@@ -340,7 +346,7 @@ fn the_table_stays_aligned_and_has_a_row_for_a_cause_in_the_whole_cluster() {
     state.root_cause = Some(finding_key("etcd-no-space", "cluster"));
     let lines = render_status_screen(&state, &[], "defib", 40);
     let row = |prefix: &str| lines.iter().find(|line| line.starts_with(prefix)).expect(prefix);
-    let column = |begin, text| row(begin).split(text).next().unwrap().chars().count();
+    let column = |prefix, text| row(prefix).split(text).next().unwrap().chars().count();
     assert_eq!(column("COMPONENT", "cp2"), column("apiserver", "✓"), "{lines:#?}");
     assert!(row("cluster").ends_with("✗ no-space"), "{lines:#?}");
 }

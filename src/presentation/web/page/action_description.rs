@@ -46,9 +46,9 @@ const PLAYBOOK_PURPOSES: [(&str, &str); 7] = [
 pub(super) struct PlanDescription {
     /// Such as `Reboot cp1`.
     pub(super) title: String,
-    /// What each step that matters does.
+    /// The effect of each described step.
     pub(super) step_effects: Vec<&'static str>,
-    /// Whether it can be undone, for each such step.
+    /// Whether those steps can be undone.
     pub(super) reversibility_notes: Vec<&'static str>,
 }
 
@@ -61,16 +61,17 @@ impl PlanDescription {
         let texts = || steps().filter_map(|step| ACTION_TEXTS.iter().find(|(name, ..)| step.starts_with(name)));
         let titles: Vec<String> = texts().map(|(_, title, _)| title.replace("{node}", &plan.node)).collect();
         let specs = steps().filter_map(|step| action::find_action_spec(step.split(' ').next()?));
-        // "Nothing to undo" must not stand beside a step that cannot be undone.
-        let mut undo: Vec<&str> = texts().map(|(.., undo)| *undo).filter(|undo| *undo != NOTHING_TO_UNDO).collect();
-        if undo.is_empty() {
-            undo.push(NOTHING_TO_UNDO);
+        // "Nothing to undo" must not appear next to a step that cannot be undone.
+        let mut reversibility_notes: Vec<&str> =
+            texts().map(|(.., note)| *note).filter(|note| *note != NOTHING_TO_UNDO).collect();
+        if reversibility_notes.is_empty() {
+            reversibility_notes.push(NOTHING_TO_UNDO);
         }
         let purpose = PLAYBOOK_PURPOSES.iter().find(|(playbook, _)| plan.playbook == *playbook);
         PlanDescription {
             title: titles.join(". ") + purpose.map_or("", |(_, purpose)| purpose),
             step_effects: specs.map(|spec| spec.description).collect(),
-            reversibility_notes: undo,
+            reversibility_notes,
         }
     }
 }
@@ -81,8 +82,8 @@ mod tests {
 
     #[test]
     fn every_action_has_a_description() {
-        for form in action::ACTION_SPECS {
-            assert!(ACTION_TEXTS.iter().any(|(name, ..)| *name == form.name), "{}", form.name);
+        for spec in action::ACTION_SPECS {
+            assert!(ACTION_TEXTS.iter().any(|(name, ..)| *name == spec.name), "{}", spec.name);
         }
     }
 }

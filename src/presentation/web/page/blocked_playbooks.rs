@@ -1,5 +1,4 @@
-//! The blocked playbooks and what blocks them, the nearest to running first. The section is collapsed until somebody
-//! opens it.
+//! The blocked playbooks and what blocks them, closest to running first. The section starts collapsed.
 
 use maud::{Markup, html};
 
@@ -7,13 +6,14 @@ use super::{ClusterPageContext, auto_updated_collapsed_section, components, empt
 use crate::report::blocked_playbooks;
 
 pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
-    let plans = ctx
+    let decisions = ctx
         .state
         .playbook_evaluations
         .iter()
-        .filter(|plan| !plan.is_inapplicable_or_read_only && !plan.lacks_only_operator_permission);
-    let plans = plans.map(|plan| (plan.playbook.as_str(), plan.node.as_str(), plan.blockers.as_slice()));
-    let blocked = blocked_playbooks::group_by_playbook(plans);
+        .filter(|decision| !decision.is_inapplicable_or_read_only && !decision.lacks_only_operator_permission);
+    let decisions =
+        decisions.map(|decision| (decision.playbook.as_str(), decision.node.as_str(), decision.blockers.as_slice()));
+    let blocked = blocked_playbooks::group_by_playbook(decisions);
     if blocked.is_empty() {
         return empty_section_placeholder("blocked");
     }

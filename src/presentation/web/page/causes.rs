@@ -11,10 +11,10 @@ use crate::report::status_screen::CauseTree;
 
 pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
     let state = ctx.state;
-    let worst = |incident: &&IncidentJson| Some(&incident.root_cause) == state.root_cause.as_ref();
-    let (worst, rest): (Vec<&IncidentJson>, Vec<&IncidentJson>) = state.incidents.iter().partition(worst);
+    let has_main_root_cause = |incident: &&IncidentJson| Some(&incident.root_cause) == state.root_cause.as_ref();
+    let (worst, rest): (Vec<&IncidentJson>, Vec<&IncidentJson>) = state.incidents.iter().partition(has_main_root_cause);
     let incidents: Vec<&IncidentJson> = worst.into_iter().chain(rest).collect();
-    let risks = standalone_findings(state, false);
+    let risks = standalone_findings(state, |finding| !is_advice(finding));
     let unchecked = state.outages_not_ruled_out();
     if incidents.is_empty() && risks.is_empty() && unchecked.is_empty() {
         return empty_section_placeholder("why");
@@ -22,7 +22,10 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
     let content = html! {
         @for incident in &incidents {
             @if incidents.len() > 1 || incident.recurrence_text.is_some() {
-                h3 { "Incident " (incident.incident) @if let Some(again) = &incident.recurrence_text { ", " (again) } }
+                h3 {
+                    "Incident " (incident.incident)
+                    @if let Some(recurrence) = &incident.recurrence_text { ", " (recurrence) }
+                }
             }
             @let root = Some(&incident.root_cause).filter(|root| !only_restates_cluster_state(&root.finding));
             (render_trees(state, &incident.findings, root))
@@ -51,7 +54,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
 }
 
 pub(super) fn render_advice_section(ctx: &ClusterPageContext<'_>) -> Markup {
-    let advice = standalone_findings(ctx.state, true);
+    let advice = standalone_findings(ctx.state, is_advice);
     if advice.is_empty() {
         return empty_section_placeholder("advice");
     }
@@ -59,15 +62,15 @@ pub(super) fn render_advice_section(ctx: &ClusterPageContext<'_>) -> Markup {
     auto_updated_collapsed_section("advice", &summary, &render_trees(ctx.state, &advice, None))
 }
 
-/// Returns the findings that belong to no incident: only advice, or everything but advice.
-fn standalone_findings(state: &ClusterStateJson, advice: bool) -> Vec<FindingKeyJson> {
+fn is_advice(finding: &OpenFindingJson) -> bool {
+    finding.severity == Severity::Advice.name()
+}
+
+/// Returns the matching findings that belong to no incident.
+fn standalone_findings(state: &ClusterStateJson, include: fn(&OpenFindingJson) -> bool) -> Vec<FindingKeyJson> {
     let is_standalone =
         |finding: &&OpenFindingJson| !state.incidents.iter().any(|incident| incident.findings.contains(&finding.key));
-    let matching = state
-        .open_findings
-        .iter()
-        .filter(is_standalone)
-        .filter(|finding| (finding.severity == Severity::Advice.name()) == advice);
+    let matching = state.open_findings.iter().filter(is_standalone).filter(|finding| include(finding));
     matching.map(|finding| finding.key.clone()).collect()
 }
 
@@ -87,8 +90,13 @@ fn tree_item(tree: &CauseTree<'_>, root: Option<&FindingKeyJson>, is_cause: bool
                     Some(level) => (components::level_symbol(level)),
                     None => span.sign { "i" },
                 }
-                " " span.title { (if is_cause { tree.title.clone() } else { components::capitalize(&tree.title) }) } " " code { (tree.finding) }
-                @if tree.is_shown_above { " " span.quiet { "(see above)" } } @else if is_root { " " b.tag { "root cause" } }
+                " " span.title { (if is_cause { tree.title.clone() } else { components::capitalize(&tree.title) }) } " "
+                code { (tree.finding) }
+                @if tree.is_shown_above {
+                    " " span.quiet { "(see above)" }
+                } @else if is_root {
+                    " " b.tag { "root cause" }
+                }
             }
             @if !tree.is_shown_above {
                 p.evidence {

@@ -28,9 +28,9 @@ pub(super) fn format_date(unix_ms: i64) -> String {
     wall_clock::format_utc_date_time(unix_ms).split('T').next().unwrap_or_default().to_owned()
 }
 
-/// How long ago something was. In `live` sections the text is empty, because a script fills it in and updates it.
-pub(super) fn render_time_ago(unix_ms: i64, timestamps: PageTimestamps, live: bool) -> Markup {
-    let text = if live {
+/// Renders how long ago `unix_ms` was. The text is left empty if the page's script keeps it up to date.
+pub(super) fn render_time_ago(unix_ms: i64, timestamps: PageTimestamps, is_updated_by_script: bool) -> Markup {
+    let text = if is_updated_by_script {
         String::new()
     } else {
         format_whole_seconds(saturating_duration_between(unix_ms, timestamps.evaluated_at_ms))
@@ -67,7 +67,9 @@ pub(super) fn render_title_and_evidence(title: &str, evidence: &str) -> Markup {
     html! {
         p.cause {
             (render_inline_code(&capitalize(title)))
-            @if !evidence.is_empty() { span.screen-reader-only { ": " } span.evidence { (render_inline_code(evidence)) } }
+            @if !evidence.is_empty() {
+                span.screen-reader-only { ": " } span.evidence { (render_inline_code(evidence)) }
+            }
         }
     }
 }
@@ -85,12 +87,12 @@ pub(super) fn render_operator_step(text: &str) -> Markup {
     let mut parts = text.split('`');
     let mut before = parts.next().unwrap_or_default();
     let mut fragments = vec![html! { (before) }];
-    let mut announced = false;
+    let mut follows_colon = false;
     while let Some(code) = parts.next() {
         let after = parts.next().unwrap_or_default();
         let colon = before.trim_end().ends_with(':');
-        announced = colon || (announced && !before.contains('.'));
-        let copyable = (announced || is_instruction(before, code, after)) && code.contains(' ');
+        follows_colon = colon || (follows_colon && !before.contains('.'));
+        let copyable = (follows_colon || is_instruction(before, code, after)) && code.contains(' ');
         let after_punctuation = if copyable { after.strip_prefix(['.', ',']) } else { None };
         fragments.push(html! {
             @if copyable { (render_copyable_command(code, after_punctuation.is_some())) } @else { code { (code) } }
@@ -121,7 +123,7 @@ pub(super) fn render_copyable_command(command: &str, own_line: bool) -> Markup {
     }
 }
 
-/// The time between two time stamps; zero if the second is earlier.
+/// The time between two timestamps; zero if the second is earlier.
 pub(super) fn saturating_duration_between(from_ms: i64, until_ms: i64) -> Duration {
     Duration::from_millis(u64::try_from(until_ms.saturating_sub(from_ms)).unwrap_or(0))
 }

@@ -1,4 +1,4 @@
-//! The commands with which an operator restores etcd while quorum is lost, in the words of the command line.
+//! The manual procedure for restoring etcd after quorum loss, as `defib explain` prints it.
 
 use defib_system::wall_clock;
 use maud::{Markup, html};

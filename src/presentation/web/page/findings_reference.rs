@@ -1,5 +1,5 @@
-//! Reference page: what each finding means and what an operator can do. Alerts link here. It needs no network but the
-//! dashboard's, and always matches the running binary.
+//! Reference page: what each finding means and what an operator can do. Alerts link here. It works without internet
+//! access, and always matches the running binary.
 
 use defib_engine::diagnosis::{self, ClusterEnvironment, DiagnosisRule, TemplateVars};
 use defib_engine::finding::StackLayer;
@@ -8,8 +8,8 @@ use maud::{Markup, html};
 use super::{ClusterSummary, PageTimestamps, components, layout};
 use crate::api::{HealthLevel, group_by_key};
 
-/// The page: each finding at `#NAME`.
-pub(in super::super) fn render_reference_page(tabs: &[ClusterSummary], age: PageTimestamps) -> String {
+/// Renders the page, with each finding at the anchor `#NAME`.
+pub(in super::super) fn render_reference_page(clusters: &[ClusterSummary], timestamps: PageTimestamps) -> String {
     let mut rules: Vec<&DiagnosisRule> = diagnosis::ALL_RULES.to_vec();
     rules.sort_by_key(|rule| rule.layer());
     let layers: Vec<(StackLayer, Vec<&DiagnosisRule>)> = group_by_key(rules.iter().map(|rule| (rule.layer(), *rule)));
@@ -22,17 +22,18 @@ pub(in super::super) fn render_reference_page(tabs: &[ClusterSummary], age: Page
                 }
             }
         }
-        div.finding-list { @for rule in &rules { (finding_card(rule, tabs)) } }
+        div.finding-list { @for rule in &rules { (finding_card(rule, clusters)) } }
     };
-    layout::render_page("findings", tabs, None, age, None, &main)
+    layout::render_page("findings", clusters, None, timestamps, None, &main)
 }
 
 /// Returns the possible causes in the rule's own component and in those that it depends on.
 fn adjacent_causes(rule: &DiagnosisRule) -> impl Iterator<Item = &DiagnosisRule> {
-    let needed = |part| {
-        part == rule.component || rule.component.spec().dependencies.iter().any(|(_, parts)| parts.contains(&part))
+    let is_adjacent = |component| {
+        component == rule.component
+            || rule.component.spec().dependencies.iter().any(|(_, required)| required.contains(&component))
     };
-    let causes = diagnosis::causal_map::possible_causes(rule).filter(move |(cause, _)| needed(cause.component));
+    let causes = diagnosis::causal_map::possible_causes(rule).filter(move |(cause, _)| is_adjacent(cause.component));
     causes.map(|(cause, _)| cause)
 }
 
@@ -59,14 +60,14 @@ fn steps_by_cluster<'a>(
 }
 
 fn finding_card(rule: &DiagnosisRule, clusters: &[ClusterSummary]) -> Markup {
-    let fill = |text: &str| TemplateVars::default().render(text);
+    let fill_placeholders = |text: &str| TemplateVars::default().render(text);
     let causes = nearest_causes(rule);
     let groups = steps_by_cluster(rule, clusters);
     html! {
         section.card id=(rule.name) {
             h2 {
                 @if let Some(level) = HealthLevel::from_rule_name(rule.name) { (components::level_symbol(level)) " " }
-                (components::capitalize(&fill(rule.title))) " " code { (rule.name) }
+                (components::capitalize(&fill_placeholders(rule.title))) " " code { (rule.name) }
             }
             p { (components::render_inline_code(&components::capitalize(rule.description))) "." }
             @if groups.is_empty() && rule.needs_talos_credential() {
@@ -74,7 +75,7 @@ fn finding_card(rule: &DiagnosisRule, clusters: &[ClusterSummary]) -> Markup {
             }
             @for (steps, names) in &groups {
                 @if names.len() < clusters.len() { p { "On " (names.join(", ")) ":" } }
-                ol { @for step in steps { li { (components::render_inline_code(&fill(step))) } } }
+                ol { @for step in steps { li { (components::render_inline_code(&fill_placeholders(step))) } } }
             }
             @if !causes.is_empty() {
                 small {
@@ -130,8 +131,9 @@ mod tests {
             assert_eq!(page.matches(&format!("id=\"{}\"", rule.name)).count(), 1, "{}", rule.name);
         }
         let links = page.split("href=\"#").skip(1).filter_map(|rest| rest.split('"').next());
-        let wrong: Vec<&str> = links.filter(|name| *name != "main" && diagnosis::find_rule(name).is_none()).collect();
-        assert!(wrong.is_empty(), "{wrong:?}");
+        let broken_links: Vec<&str> =
+            links.filter(|name| *name != "main" && diagnosis::find_rule(name).is_none()).collect();
+        assert!(broken_links.is_empty(), "{broken_links:?}");
         assert!(page.len() < 128 * 1024, "{} bytes", page.len());
         assert!(!page.contains("{node}") && !page.contains("{address}"));
     }

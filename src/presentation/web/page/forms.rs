@@ -27,7 +27,8 @@ pub(super) fn render_active_pauses(ctx: &ClusterPageContext<'_>) -> Markup {
         section #pauses data-live="" aria-label="Pauses" {
             @for pause in pauses {
                 p {
-                    b.label { "‖ Paused " } "by " (pause.requested_by) ": " (pause.reason) " (since " (components::render_time(pause.since_ms))
+                    b.label { "‖ Paused " } "by " (pause.requested_by) ": " (pause.reason)
+                    " (since " (components::render_time(pause.since_ms))
                     @match pause.expires_at_ms {
                         Some(until) => { ", until " (components::render_time(until)) }
                         None => ", until the pause file is removed",
@@ -55,7 +56,9 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
                         button type="submit" { "Pause " (name) }
                     }))
                 }
-                form #resume method="post" action={ (urls::cluster_url(name)) "/resume" } hidden="" { (token_fields("resume", token)) }
+                form #resume method="post" action={ (urls::cluster_url(name)) "/resume" } hidden="" {
+                    (token_fields("resume", token))
+                }
             } @else {
                 (read_only_notice())
             }

@@ -6,24 +6,26 @@ use super::{ClusterPageContext, components, urls};
 use crate::api::{ClusterHeadline, ClusterStateJson, HealthLevel};
 
 pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
-    let ClusterHeadline { health_level: state, impact: affected, since_ms, .. } = &ctx.state.headline;
+    let ClusterHeadline { health_level, impact, since_ms, .. } = &ctx.state.headline;
     let (level, title, sentence) = ctx.state.headline.level_title_and_sentence();
     let (sentence, details) = match ctx.state.headline.displayed_parts() {
         Some(parts) => (format!("{}.", parts.first), parts.notes.join(" ")),
         None => (sentence.to_owned(), String::new()),
     };
-    let affected = affected.as_ref().map(|affected| format!("Impact: {affected}"));
-    let impact = format!("{details} {}", affected.unwrap_or_default());
-    let unhealthy_since_ms = if *state == HealthLevel::Healthy { None } else { *since_ms };
+    let impact = impact.as_ref().map(|impact| format!("Impact: {impact}"));
+    let impact = format!("{details} {}", impact.unwrap_or_default());
+    let unhealthy_since_ms = if *health_level == HealthLevel::Healthy { None } else { *since_ms };
     html! {
-        section #headline class={ "headline " (state) } data-live="" aria-label="State" {
+        section #headline class={ "headline " (health_level) } data-live="" aria-label="State" {
             h1 #verdict aria-live="polite" {
                 span.state { (components::level_symbol(level)) " " span.word { (title) } }
                 " " span.sentence { (sentence) }
             }
             @if let Some(since) = unhealthy_since_ms {
                 p.since {
-                    span.screen-reader-only { "For " } (components::render_time_ago(since, ctx.timestamps, ctx.has_times_updated_by_javascript)) span.screen-reader-only { ", " }
+                    span.screen-reader-only { "For " }
+                    (components::render_time_ago(since, ctx.timestamps, ctx.has_times_updated_by_javascript))
+                    span.screen-reader-only { ", " }
                     span.from { "since " (components::render_time(since)) }
                 }
             }
@@ -37,17 +39,20 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
 
 /// Renders the acknowledgement, the owner, and links to the runbook and the report.
 fn contact_links(state: &ClusterStateJson) -> Markup {
-    let ClusterHeadline { owner_contact: owner, runbook, .. } = &state.headline;
-    let worst = state.incidents.iter().find(|incident| Some(&incident.root_cause) == state.root_cause.as_ref());
+    let ClusterHeadline { owner_contact, runbook, .. } = &state.headline;
+    let main_incident = state.incidents.iter().find(|incident| Some(&incident.root_cause) == state.root_cause.as_ref());
     let items = [
-        state
-            .outage_ack
-            .as_ref()
-            .map(|ack| html! { "Acknowledged by " b { (ack.operator_name) } " at " (components::render_time(ack.at_ms)) }),
-        owner.as_ref().map(|owner| html! { "Owner: " b { (owner) } }),
+        state.outage_ack.as_ref().map(|ack| {
+            html! { "Acknowledged by " b { (ack.operator_name) } " at " (components::render_time(ack.at_ms)) }
+        }),
+        owner_contact.as_ref().map(|owner_contact| html! { "Owner: " b { (owner_contact) } }),
         runbook.as_deref().map(runbook_link),
-        worst.map(|incident| {
-            html! { a href=(urls::incident_url(&state.cluster, &incident.incident)) { "Incident report " (incident.incident) } }
+        main_incident.map(|incident| {
+            html! {
+                a href=(urls::incident_url(&state.cluster, &incident.incident)) {
+                    "Incident report " (incident.incident)
+                }
+            }
         }),
     ];
     html! {

@@ -19,8 +19,10 @@ const EVENTS_SHOWN: usize = 6;
 
 /// Renders the page. `incidents` are the cluster's incidents, newest first.
 pub(in super::super) fn render_incident_page(
-    (watched, mode): (&MonitoredClusterInfo, OperatingMode),
-    (cluster_summaries, timestamps): (&[ClusterSummary], PageTimestamps),
+    cluster: &MonitoredClusterInfo,
+    mode: OperatingMode,
+    cluster_summaries: &[ClusterSummary],
+    timestamps: PageTimestamps,
     report: &IncidentReport,
     incidents: &[IncidentListEntry],
 ) -> String {
@@ -49,26 +51,38 @@ pub(in super::super) fn render_incident_page(
                 section #events.card {
                     h2 { "Timeline (UTC)" }
                     (statement_list("events", first))
-                    @if !later.is_empty() { (collapsed_details("later", &html! { "Later events (" (later.len()) ")" }, &statement_list("events", later))) }
+                    @if !later.is_empty() {
+                        (collapsed_details(
+                            "later", &html! { "Later events (" (later.len()) ")" }, &statement_list("events", later)
+                        ))
+                    }
                 }
                 div.folds {
                     (collapsed("impact", "Impact details", "plain", &report.impact))
                     (collapsed("done", "Actions taken", "commands", &report.actions_taken))
-                    (collapsed("would-have-run", "Playbooks that would have run if allowed", "plain", &report.playbooks_lacking_permission))
-                    (collapsed("not-done", "Playbooks blocked by a safety check or a pause", "plain", &report.blocked_playbooks))
+                    (collapsed(
+                        "would-have-run",
+                        "Playbooks that would have run if allowed",
+                        "plain",
+                        &report.playbooks_lacking_permission,
+                    ))
+                    (collapsed(
+                        "not-done", "Playbooks blocked by a safety check or a pause", "plain", &report.blocked_playbooks
+                    ))
                     (collapsed("chain", "Causal chain", "plain", &report.causal_chain))
                     (collapsed("before", "Events before the incident", "plain", &report.preceding_changes))
                     @if !other_incidents.is_empty() {
-                        section { (collapsed_details("others", &html! { "Other incidents in " (watched.name) }, &incident_links(&other_incidents))) }
+                        @let heading = html! { "Other incidents in " (cluster.name) };
+                        section { (collapsed_details("others", &heading, &incident_links(&other_incidents))) }
                     }
                 }
             }
         }
     };
     layout::render_page(
-        &format!("{} in {}", report.incident, watched.name),
+        &format!("{} in {}", report.incident, cluster.name),
         cluster_summaries,
-        Some((watched, mode)),
+        Some((cluster, mode)),
         timestamps,
         None,
         &main,
@@ -77,33 +91,27 @@ pub(in super::super) fn render_incident_page(
 
 /// Renders the incident's name and duration.
 fn header(report: &IncidentReport, timestamps: PageTimestamps) -> Markup {
-    let IncidentReport {
-        cluster,
-        incident,
-        worst_level: worst,
-        began_at_ms: began_ms,
-        ended_at_ms: ended_ms,
-        outage_duration_ms: outage_ms,
-        ..
-    } = report;
-    let (length, unit) = match outage_ms {
+    let IncidentReport { cluster, incident, worst_level, began_at_ms, ended_at_ms, outage_duration_ms, .. } = report;
+    let (duration, caption) = match outage_duration_ms {
         0 => (
-            components::saturating_duration_between(*began_ms, ended_ms.unwrap_or(timestamps.evaluated_at_ms)),
-            if ended_ms.is_some() { "in total" } else { "elapsed" },
+            components::saturating_duration_between(*began_at_ms, ended_at_ms.unwrap_or(timestamps.evaluated_at_ms)),
+            if ended_at_ms.is_some() { "in total" } else { "elapsed" },
         ),
-        _ => (Duration::from_millis(*outage_ms), "of downtime"),
+        _ => (Duration::from_millis(*outage_duration_ms), "of downtime"),
     };
     html! {
-        section class={ "headline incident " (worst) } aria-label="Incident" {
+        section class={ "headline incident " (worst_level) } aria-label="Incident" {
             h1 {
                 span.state { span.word { "Incident " (incident) } }
                 " " span.sentence {
-                    (components::level_symbol(*worst)) " " (worst.display_name()) " (cluster " (cluster) ", " (components::format_date(*began_ms)) ") "
-                    span.tag { @if ended_ms.is_some() { "resolved" } @else { "ongoing" } }
+                    (components::level_symbol(*worst_level)) " " (worst_level.display_name()) " (cluster " (cluster)
+                    ", " (components::format_date(*began_at_ms)) ") "
+                    span.tag { @if ended_at_ms.is_some() { "resolved" } @else { "ongoing" } }
                 }
             }
             p.since {
-                span.ago { (components::format_whole_seconds(length)) } " " span.from { (unit) @if ended_ms.is_none() { " so far" } }
+                span.ago { (components::format_whole_seconds(duration)) } " "
+                span.from { (caption) @if ended_at_ms.is_none() { " so far" } }
             }
             ul.about {
                 li.scripted { button.link type="button" data-copy-address="" { "Copy link" } }
@@ -115,16 +123,19 @@ fn header(report: &IncidentReport, timestamps: PageTimestamps) -> Markup {
 }
 
 fn summary_card(report: &IncidentReport) -> Markup {
-    let IncidentKeyFacts { what_happened, impact: affected, cause, suspect_change: suspect, resolution } =
-        &report.key_facts;
-    let end = if report.ended_at_ms.is_some() { "Resolution" } else { "Response so far" };
-    let facts = [("Summary", std::slice::from_ref(what_happened)), ("Impact", affected.as_slice()), (end, resolution)];
+    let IncidentKeyFacts { what_happened, impact, cause, suspect_change, resolution } = &report.key_facts;
+    let resolution_label = if report.ended_at_ms.is_some() { "Resolution" } else { "Response so far" };
+    let facts = [
+        ("Summary", std::slice::from_ref(what_happened)),
+        ("Impact", impact.as_slice()),
+        (resolution_label, resolution),
+    ];
     let title = cause.as_ref().map_or("", |statement| statement.text.trim_end_matches('.'));
     html! {
         section #summary.card {
             h2 { "Root cause" }
             @for statement in &report.cause_statements { (components::render_cause(&statement.text, title)) }
-            @if let Some(statement) = suspect { p.beside { (components::render_inline_code(&statement.text)) } }
+            @if let Some(statement) = suspect_change { p.beside { (components::render_inline_code(&statement.text)) } }
             dl.facts {
                 @for (label, values) in &facts {
                     @if !values.is_empty() { dt { (label) } dd { (statement_list("plain", values)) } }
@@ -147,7 +158,13 @@ fn statement_list(class: &str, statements: &[ReportStatement]) -> Markup {
                     @let starts_sentence = statement.indent_level == 0 && statement.at_ms.is_none();
                     @let text = &statement.text;
                     @let text = if starts_sentence { components::capitalize(text) } else { text.clone() };
-                    span { @if class == "commands" { (components::render_operator_step(&text)) } @else { (components::render_inline_code(&text)) } }
+                    span {
+                        @if class == "commands" {
+                            (components::render_operator_step(&text))
+                        } @else {
+                            (components::render_inline_code(&text))
+                        }
+                    }
                 }
             }
         }
@@ -160,7 +177,8 @@ fn incident_links(other_incidents: &[&IncidentListEntry]) -> Markup {
             @for incident in other_incidents {
                 li {
                     a href=(urls::incident_url(&incident.cluster, &incident.id)) { (incident.id) }
-                    " on " (components::format_date(incident.first_record_at_ms)) @if incident.had_outage { " (outage)" }
+                    " on " (components::format_date(incident.first_record_at_ms))
+                    @if incident.had_outage { " (outage)" }
                 }
             }
         }

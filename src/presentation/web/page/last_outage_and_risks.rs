@@ -34,10 +34,14 @@ fn last_outage(report: Option<&IncidentReport>, ctx: &ClusterPageContext<'_>) ->
     };
     let value = html! {
         (components::render_time_ago(report.began_at_ms, ctx.timestamps, ctx.has_times_updated_by_javascript)) " ago"
-        @if report.outage_duration_ms > 0 { ", lasted " (components::format_whole_seconds(Duration::from_millis(report.outage_duration_ms))) }
+        @if report.outage_duration_ms > 0 {
+            ", lasted " (components::format_whole_seconds(Duration::from_millis(report.outage_duration_ms)))
+        }
     };
     let detail = html! {
-        @if let Some(root) = &report.root_cause { "Root cause: " (finding_title_with_nodes(&root.finding, [root.scope.as_str()])) ". " }
+        @if let Some(root) = &report.root_cause {
+            "Root cause: " (finding_title_with_nodes(&root.finding, [root.scope.as_str()])) ". "
+        }
         a href=(urls::incident_url(&report.cluster, &report.incident)) { "Incident report " (report.incident) }
     };
     fact_card(HEADING, &value, &detail)
@@ -47,13 +51,15 @@ fn last_outage(report: Option<&IncidentReport>, ctx: &ClusterPageContext<'_>) ->
 fn next_certificate(state: &ClusterStateJson, now_ms: i64) -> Markup {
     let expiries =
         state.node_metrics.iter().filter_map(|(node, metrics)| Some((metrics.certificate_not_after_ms?, node)));
-    let Some((until_ms, node)) = expiries.min() else { return html! {} };
-    let value = match until_ms.saturating_sub(now_ms) {
+    let Some((expires_at_ms, node)) = expiries.min() else { return html! {} };
+    let value = match expires_at_ms.saturating_sub(now_ms) {
         ..=0 => "Expired".to_owned(),
         1..DAY_MS => "Expires within 24 hours".to_owned(),
         left_ms => format!("Expires in {}", pluralize(left_ms / DAY_MS, "day")),
     };
-    let detail = html! { "The certificate on " (node) " has the earliest expiry date, " (components::format_date(until_ms)) "." };
+    let detail = html! {
+        "The certificate on " (node) " has the earliest expiry date, " (components::format_date(expires_at_ms)) "."
+    };
     fact_card("API server certificate", &html! { (value) }, &detail)
 }
 
@@ -61,7 +67,7 @@ fn next_certificate(state: &ClusterStateJson, now_ms: i64) -> Markup {
 fn next_risk(state: &ClusterStateJson) -> Markup {
     const HEADING: &str = "Top risk";
     let findings_with_severity =
-        |class: Severity| state.open_findings.iter().filter(move |finding| finding.severity == class.name());
+        |severity: Severity| state.open_findings.iter().filter(move |finding| finding.severity == severity.name());
     let title_of = |finding: &OpenFindingJson| {
         let same_rule = state.open_findings.iter().filter(|open| open.key.finding == finding.key.finding);
         finding_title_with_nodes(&finding.key.finding, same_rule.map(|open| open.key.scope.as_str()))

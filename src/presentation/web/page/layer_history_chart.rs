@@ -1,5 +1,5 @@
-//! Each layer's level over time. Shape repeats the color: healthy is a thin line, unhealthy a tall bar, unknown a
-//! hollow bar, and unobserved time a hairline.
+//! The health history chart: one horizontal strip per stack layer. Shape conveys the same as color: healthy is a thin
+//! line, unhealthy a tall bar, unknown a hollow bar, and unobserved time a hairline.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -100,7 +100,10 @@ fn render_layer_timelines(ctx: &ClusterPageContext<'_>, rows: &[RecordRow]) -> M
             @if !actions.is_empty() { (draw_markers(&actions, from_ms, now_ms)) }
             p.axis {
                 span { (wall_clock::format_utc_time_of_day(from_ms)) }
-                span.span { " last " (components::format_whole_seconds(components::saturating_duration_between(from_ms, now_ms))) " " }
+                span.span {
+                    " last "
+                    (components::format_whole_seconds(components::saturating_duration_between(from_ms, now_ms))) " "
+                }
                 span { (wall_clock::format_utc_time_of_day(now_ms)) }
             }
         }
@@ -110,7 +113,7 @@ fn render_layer_timelines(ctx: &ClusterPageContext<'_>, rows: &[RecordRow]) -> M
 
 fn draw_layer_timeline(layer: StackLayer, periods: &[HealthLevelPeriod], from_ms: i64, now_ms: i64) -> Markup {
     let span_ms = now_ms - from_ms;
-    // A bar that was widened covers its milder neighbours.
+    // Draw the worst periods last, so that a widened bar covers its less severe neighbors.
     let mut worst_last = periods.to_vec();
     worst_last.sort_by_key(|period| period.level);
     html! {

@@ -15,7 +15,7 @@ pub(super) const STALE_AFTER: std::time::Duration = std::time::Duration::from_se
 
 /// What the script of a live page keeps up to date.
 pub(super) struct PageUpdateScope<'a> {
-    /// The cluster; empty: all clusters.
+    /// Empty for the overview of all clusters.
     pub(super) cluster: &'a str,
     pub(super) history_window: HistoryWindow,
 }
@@ -32,12 +32,15 @@ impl BrowserTabAppearance {
     fn new(
         title: &str,
         current_cluster: &str,
-        tabs: &[ClusterSummary],
+        clusters: &[ClusterSummary],
         timestamps: PageTimestamps,
     ) -> BrowserTabAppearance {
-        let shown_tabs = tabs.iter().filter(|tab| current_cluster.is_empty() || tab.name == current_cluster);
-        let level =
-            shown_tabs.map(|tab| tab.level).max_by_key(|level| level.urgency_rank()).unwrap_or(HealthLevel::Unknown);
+        let shown_clusters =
+            clusters.iter().filter(|cluster| current_cluster.is_empty() || cluster.name == current_cluster);
+        let level = shown_clusters
+            .map(|cluster| cluster.level)
+            .max_by_key(|level| level.urgency_rank())
+            .unwrap_or(HealthLevel::Unknown);
         let prefix = if timestamps.simulated { "SIMULATION " } else { "" };
         BrowserTabAppearance {
             level,
@@ -50,18 +53,18 @@ impl BrowserTabAppearance {
 /// Renders a whole page. Without `live_scope` the script does not update it, because the user may be filling in forms.
 pub(super) fn render_page(
     title: &str,
-    tabs: &[ClusterSummary],
-    watched: Option<(&MonitoredClusterInfo, OperatingMode)>,
+    clusters: &[ClusterSummary],
+    cluster_and_mode: Option<(&MonitoredClusterInfo, OperatingMode)>,
     timestamps: PageTimestamps,
     live_scope: Option<PageUpdateScope<'_>>,
     main: &Markup,
 ) -> String {
-    let current_cluster = watched.map_or("", |(watched, _)| watched.name.as_str());
-    let mut chrome = BrowserTabAppearance::new(title, current_cluster, tabs, timestamps);
+    let current_cluster = cluster_and_mode.map_or("", |(cluster, _)| cluster.name.as_str());
+    let mut browser_tab = BrowserTabAppearance::new(title, current_cluster, clusters, timestamps);
     let stale = timestamps.loop_iteration_age > STALE_AFTER;
     if stale {
-        chrome.title = format!("stale: {title} · defib");
-        chrome.icon = assets::asset_url(assets::STALE_PAGE_ICON);
+        browser_tab.title = format!("stale: {title} · defib");
+        browser_tab.icon = assets::asset_url(assets::STALE_PAGE_ICON);
     }
     let cluster = live_scope.as_ref().map(|live_scope| live_scope.cluster);
     let window = live_scope.as_ref().map(|live_scope| live_scope.history_window.name());
@@ -70,14 +73,15 @@ pub(super) fn render_page(
         header {
             div.bar {
                 (brand())
-                @if !current_cluster.is_empty() { (cluster_nav(tabs, current_cluster)) }
-                @if let Some((watched, effective_mode)) = watched { (mode(watched, effective_mode)) }
+                @if !current_cluster.is_empty() { (cluster_nav(clusters, current_cluster)) }
+                @if let Some((cluster, mode)) = cluster_and_mode { (mode_badge(cluster, mode)) }
                 (age_label(timestamps))
             }
             (simulation_banner(timestamps.simulated))
             p #stale role="alert" class=(if stale { "stale" } else { "stale off" }) {
                 @if stale {
-                    "✗ Stale data. The daemon's main loop has been stalled since " (wall_clock::format_utc_date_time(timestamps.evaluated_at_ms))
+                    "✗ Stale data. The daemon's main loop has been stalled since "
+                    (wall_clock::format_utc_date_time(timestamps.evaluated_at_ms))
                 }
             }
         }
@@ -91,30 +95,30 @@ pub(super) fn render_page(
             p #copied role="status" {}
         }
     };
-    document(&chrome, &body)
+    document(&browser_tab, &body)
 }
 
 /// Renders the fragments with which the script updates such a page.
 pub(super) fn render_page_update(
     title: &str,
     current_cluster: &str,
-    tabs: &[ClusterSummary],
+    clusters: &[ClusterSummary],
     timestamps: PageTimestamps,
     mut sections: Vec<(&'static str, Markup)>,
 ) -> PageUpdate {
     let BrowserTabAppearance { level, title, icon } =
-        BrowserTabAppearance::new(title, current_cluster, tabs, timestamps);
+        BrowserTabAppearance::new(title, current_cluster, clusters, timestamps);
     let script = assets::asset_url("page.js");
-    let chrome = html! { main class=(level) data-title=(title) data-icon=(icon) data-script=(script) {} };
-    if tabs.len() > 1 && !current_cluster.is_empty() {
-        sections.insert(0, ("tabs", cluster_nav(tabs, current_cluster)));
+    let browser_tab = html! { main class=(level) data-title=(title) data-icon=(icon) data-script=(script) {} };
+    if clusters.len() > 1 && !current_cluster.is_empty() {
+        sections.insert(0, ("tabs", cluster_nav(clusters, current_cluster)));
     }
     let sections = sections.into_iter().map(|(id, section)| (id, sanitize(section))).collect();
-    PageUpdate { browser_tab_markup: sanitize(chrome), sections }
+    PageUpdate { browser_tab_markup: sanitize(browser_tab), sections }
 }
 
 /// A page with one message.
-pub(in super::super) fn render_message_page(title: &str, text: &str, back: &str, simulated: bool) -> String {
+pub(in super::super) fn render_message_page(title: &str, text: &str, back_url: &str, simulated: bool) -> String {
     let body = html! {
         header {
             div.bar { (brand()) }
@@ -124,7 +128,7 @@ pub(in super::super) fn render_message_page(title: &str, text: &str, back: &str,
             section.card.narrow {
                 h1 { (title) }
                 p { (text) }
-                p { a href=(back) { "Back" } }
+                p { a href=(back_url) { "Back" } }
             }
         }
     };
@@ -152,7 +156,7 @@ fn simulation_banner(simulated: bool) -> Markup {
     html! { @if simulated { p #model.model { (SIMULATION_NOTICE) } } }
 }
 
-fn document(chrome: &BrowserTabAppearance, body: &Markup) -> String {
+fn document(browser_tab: &BrowserTabAppearance, body: &Markup) -> String {
     sanitize(html! {
         (DOCTYPE)
         html lang="en" {
@@ -160,12 +164,12 @@ fn document(chrome: &BrowserTabAppearance, body: &Markup) -> String {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta name="color-scheme" content="light dark";
-                title { (chrome.title) }
+                title { (browser_tab.title) }
                 link rel="stylesheet" href=(assets::asset_url("page.css"));
-                link rel="icon" type="image/svg+xml" href=(chrome.icon);
+                link rel="icon" type="image/svg+xml" href=(browser_tab.icon);
                 script src=(assets::asset_url("page.js")) defer="" {}
             }
-            body class=(chrome.level) data-stale=(assets::asset_url(assets::STALE_PAGE_ICON)) { (body) }
+            body class=(browser_tab.level) data-stale=(assets::asset_url(assets::STALE_PAGE_ICON)) { (body) }
         }
     })
 }
@@ -176,18 +180,18 @@ fn sanitize(markup: Markup) -> String {
     sanitize::escape_invisible_chars(&markup.into_string()).replace('\'', "&#39;")
 }
 
-fn cluster_nav(tabs: &[ClusterSummary], current_cluster: &str) -> Markup {
-    if tabs.len() < 2 {
+fn cluster_nav(clusters: &[ClusterSummary], current_cluster: &str) -> Markup {
+    if clusters.len() < 2 {
         return html! { a.where href=(urls::cluster_url(current_cluster)) { (current_cluster) } };
     }
     html! {
         nav #tabs aria-label="Clusters" data-live="" {
             ul {
-                @for tab in tabs {
-                    @let current = if tab.name == current_cluster { "page" } else { "false" };
+                @for cluster in clusters {
+                    @let current = if cluster.name == current_cluster { "page" } else { "false" };
                     li {
-                        a href=(urls::cluster_url(&tab.name)) aria-current=(current) {
-                            (components::level_symbol(tab.level)) " " (tab.name)
+                        a href=(urls::cluster_url(&cluster.name)) aria-current=(current) {
+                            (components::level_symbol(cluster.level)) " " (cluster.name)
                         }
                     }
                 }
@@ -196,8 +200,8 @@ fn cluster_nav(tabs: &[ClusterSummary], current_cluster: &str) -> Markup {
     }
 }
 
-fn mode(watched: &MonitoredClusterInfo, mode: OperatingMode) -> Markup {
-    let capability = match (mode, watched.allowed_playbooks.as_slice()) {
+fn mode_badge(cluster: &MonitoredClusterInfo, mode: OperatingMode) -> Markup {
+    let capability = match (mode, cluster.allowed_playbooks.as_slice()) {
         (OperatingMode::Observe, _) => "defib reports what it would do and changes nothing".to_owned(),
         (_, []) => "no playbooks are allowed for this cluster".to_owned(),
         (_, allowed) => format!("allowed playbooks: {}", allowed.join(", ")),

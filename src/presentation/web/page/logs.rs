@@ -17,26 +17,29 @@ const MAX_SEARCH_BYTES: u64 = 4 << 20;
 
 /// Returns the URL of a node's log page, and the time of its last line in Unix milliseconds. `None` if there is no
 /// line.
-pub(in super::super) fn log_url_and_time(journal: &Path, cluster: &str, node: &str) -> Option<(String, i64)> {
-    let last_ms = ReceivedLogsRoot::in_journal_dir(journal).node_log(cluster, node).last_received_at_ms().ok()??;
+pub(in super::super) fn log_url_and_time(journal_dir: &Path, cluster: &str, node: &str) -> Option<(String, i64)> {
+    let last_ms =
+        ReceivedLogsRoot::in_journal_dir(journal_dir).node_log(cluster, node).last_received_at_ms().ok()??;
     Some((format!("/clusters/{}/logs/{}", url_encode(cluster), url_encode(node)), last_ms))
 }
 
 /// Renders a node's page with the lines that contain `grep`. `None` if there is no such node.
 pub(in super::super) fn render_log_page(
-    journal: &Path,
-    (watched, node): (&MonitoredClusterInfo, &str),
+    journal_dir: &Path,
+    cluster_info: &MonitoredClusterInfo,
+    node: &str,
     grep: &str,
-    (cluster_summaries, timestamps): (&[ClusterSummary], PageTimestamps),
+    cluster_summaries: &[ClusterSummary],
+    timestamps: PageTimestamps,
 ) -> Option<String> {
-    let cluster = &watched.name;
-    let store = ReceivedLogsRoot::in_journal_dir(journal);
-    let node_link = log_url_and_time(journal, cluster, node);
-    if node.is_empty() || node_link.is_none() && !watched.nodes.iter().any(|name| name == node) {
+    let cluster = &cluster_info.name;
+    let logs_root = ReceivedLogsRoot::in_journal_dir(journal_dir);
+    let node_link = log_url_and_time(journal_dir, cluster, node);
+    if node.is_empty() || node_link.is_none() && !cluster_info.nodes.iter().any(|name| name == node) {
         return None;
     }
-    let other_nodes = watched.nodes.iter().filter(|name| *name != node);
-    let other_nodes = other_nodes.filter_map(|name| Some((name, log_url_and_time(journal, cluster, name)?.0)));
+    let other_nodes = cluster_info.nodes.iter().filter(|name| *name != node);
+    let other_nodes = other_nodes.filter_map(|name| Some((name, log_url_and_time(journal_dir, cluster, name)?.0)));
     let main = html! {
         section.card #logs {
             h1 { "Logs for " (node) }
@@ -47,7 +50,7 @@ pub(in super::super) fn render_log_page(
                         Talos patch that enables log shipping. " }
                 }
                 a href={ "/clusters/" (url_encode(cluster)) } { "Back to " (cluster) }
-                @for (name, address) in other_nodes { " · " a href=(address) { (name) } }
+                @for (name, url) in other_nodes { " · " a href=(url) { (name) } }
             }
             form method="get" {
                 label { "Filter " input type="text" name="grep" value=(grep); }
@@ -58,7 +61,7 @@ pub(in super::super) fn render_log_page(
                 code { "defib logs " (node) " --cluster " (cluster) } ". Log lines are not authenticated, so any \
                     host on the network can send them."
             }
-            @match newest_lines(&store.node_log(cluster, node), grep) {
+            @match newest_lines(&logs_root.node_log(cluster, node), grep) {
                 Ok(lines) if lines.is_empty() => p { "No matching lines." },
                 Ok(lines) => pre { @for line in lines { (line) "\n" } },
                 Err(error) => p role="alert" { "Cannot read the logs: " (error) },

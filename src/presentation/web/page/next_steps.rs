@@ -15,7 +15,6 @@ pub(super) const SECTION_ID: &str = "now";
 /// The causal chain further down lists all consequences.
 const MAX_CONSEQUENCES: usize = 3;
 
-/// The id of the run under way.
 pub(super) fn current_run_id<'a>(ctx: &ClusterPageContext<'a>) -> Option<&'a str> {
     ctx.state.active_run.as_ref().map(|run| run.run.as_str())
 }
@@ -23,12 +22,7 @@ pub(super) fn current_run_id<'a>(ctx: &ClusterPageContext<'a>) -> Option<&'a str
 /// A separate section, because its values change every second while the user may be selecting a command in the steps.
 pub(super) fn render_cause_section(ctx: &ClusterPageContext<'_>) -> Markup {
     let ClusterHeadline {
-        cause_description: cause,
-        cause_parts,
-        cause_confidence: confidence,
-        other_problems,
-        recent_changes,
-        ..
+        cause_description: cause, cause_parts, cause_confidence, other_problems, recent_changes, ..
     } = &ctx.state.headline;
     if cause.is_none() && other_problems.is_empty() && recent_changes.is_none() {
         return empty_section_placeholder("cause");
@@ -36,14 +30,16 @@ pub(super) fn render_cause_section(ctx: &ClusterPageContext<'_>) -> Markup {
     html! {
         section #cause data-live="" aria-label="Root cause" {
             @if let Some(cause) = cause {
-                h2 { (cause_heading(ctx.state, confidence.as_deref())) }
+                h2 { (cause_heading(ctx.state, cause_confidence.as_deref())) }
                 @let (title, detail) = cause_parts
                     .as_ref()
                     .map_or_else(|| (cause.clone(), String::new()), cause_heading_and_detail);
                 (components::render_title_and_evidence(&title, &detail))
                 (consequences(ctx.state))
             }
-            @for problem in other_problems { p.beside { b.label { "Other problem: " } (components::render_inline_code(problem)) "." } }
+            @for problem in other_problems {
+                p.beside { b.label { "Other problem: " } (components::render_inline_code(problem)) "." }
+            }
             @if let Some(changes) = recent_changes {
                 p.beside { b.label { "Recent changes: " } (components::render_inline_code(changes)) }
             }
@@ -53,9 +49,13 @@ pub(super) fn render_cause_section(ctx: &ClusterPageContext<'_>) -> Markup {
 
 /// Words the heading according to defib's confidence. A risk without an incident has only evidence.
 fn cause_heading(state: &ClusterStateJson, confidence: Option<&str>) -> &'static str {
+    if state.headline.cause_parts.as_ref().is_some_and(|cause| cause.is_only_symptom) {
+        return "Diagnosis";
+    }
+    if state.headline.health_level == HealthLevel::Risk && state.incidents.is_empty() {
+        return "Evidence";
+    }
     match confidence {
-        _ if state.headline.cause_parts.as_ref().is_some_and(|cause| cause.is_only_symptom) => "Diagnosis",
-        _ if state.headline.health_level == HealthLevel::Risk && state.incidents.is_empty() => "Evidence",
         Some(name) if name == CauseConfidence::Likely.name() => "Likely root cause",
         Some(name) if name == CauseConfidence::Unsure.name() => "Possible root cause",
         _ => "Root cause",
@@ -97,7 +97,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
         && state
             .playbook_evaluations
             .iter()
-            .any(|plan| plan.lacks_only_operator_permission && !plan.is_inapplicable_or_read_only);
+            .any(|decision| decision.lacks_only_operator_permission && !decision.is_inapplicable_or_read_only);
     html! {
         section id=(SECTION_ID) data-live="" data-run=[current_run_id(ctx)] aria-label="Next steps" {
             @if recommends_repair || !headline.next_steps.is_empty() {
@@ -115,7 +115,9 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
             div.defib {
                 h2 { "What defib is doing" }
                 p.doing { (components::render_operator_step(&headline.activity_sentences.join(" "))) }
-                @for reason in observe_reasons { p.warning { "! defib is only observing. " (components::capitalize(reason)) } }
+                @for reason in observe_reasons {
+                    p.warning { "! defib is only observing. " (components::capitalize(reason)) }
+                }
                 @if journal_down { p.warning { "! The journal is unavailable, so defib takes no action until it \
                     recovers." } }
             }

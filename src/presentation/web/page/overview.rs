@@ -1,4 +1,4 @@
-//! All clusters on one page, the worst first, each with its cause, its duration and its last days.
+//! All clusters on one page, the worst first, each with its cause, its duration and its recent uptime.
 
 use std::collections::BTreeMap;
 
@@ -12,12 +12,12 @@ use crate::plural::pluralize;
 
 const TITLE: &str = "clusters";
 
-/// The last days of each cluster. A cluster that is missing has no strip.
+/// A cluster without an entry gets no uptime chart.
 pub(in super::super) type DailyUptimeByCluster = BTreeMap<String, Vec<DailyClusterAvailability>>;
 
 pub(in super::super) fn render_overview_page(
     cluster_summaries: &[ClusterSummary],
-    days: &DailyUptimeByCluster,
+    daily_uptime: &DailyUptimeByCluster,
     timestamps: PageTimestamps,
 ) -> String {
     let live_scope = layout::PageUpdateScope { cluster: "", history_window: HistoryWindow::default() };
@@ -27,14 +27,14 @@ pub(in super::super) fn render_overview_page(
         None,
         timestamps,
         Some(live_scope),
-        &section(cluster_summaries, days, timestamps, false),
+        &section(cluster_summaries, daily_uptime, timestamps, false),
     )
 }
 
 /// The parts of the page that change.
 pub(in super::super) fn render_overview_update(
     cluster_summaries: &[ClusterSummary],
-    days: &DailyUptimeByCluster,
+    daily_uptime: &DailyUptimeByCluster,
     timestamps: PageTimestamps,
 ) -> PageUpdate {
     layout::render_page_update(
@@ -42,13 +42,13 @@ pub(in super::super) fn render_overview_update(
         "",
         cluster_summaries,
         timestamps,
-        vec![("overview", section(cluster_summaries, days, timestamps, true))],
+        vec![("overview", section(cluster_summaries, daily_uptime, timestamps, true))],
     )
 }
 
 fn section(
     cluster_summaries: &[ClusterSummary],
-    days: &DailyUptimeByCluster,
+    daily_uptime: &DailyUptimeByCluster,
     timestamps: PageTimestamps,
     is_updated_by_script: bool,
 ) -> Markup {
@@ -60,7 +60,7 @@ fn section(
             ul.overview {
                 @for summary in sorted {
                     li class=(summary.level) {
-                        (cluster_row(summary, days.get(&summary.name), timestamps, is_updated_by_script))
+                        (cluster_row(summary, daily_uptime.get(&summary.name), timestamps, is_updated_by_script))
                     }
                 }
             }
@@ -77,7 +77,12 @@ fn cluster_row(
     let unhealthy_since = if cluster_summary.level == HealthLevel::Healthy { None } else { cluster_summary.since_ms };
     html! {
         a href=(urls::cluster_url(&cluster_summary.name)) {
-            span.name { b { (cluster_summary.name) } " " span.state { (components::level_symbol(cluster_summary.level)) " " (cluster_summary.level.display_name()) } }
+            span.name {
+                b { (cluster_summary.name) } " "
+                span.state {
+                    (components::level_symbol(cluster_summary.level)) " " (cluster_summary.level.display_name())
+                }
+            }
             span.what {
                 span.sentence { (cluster_summary.state_description) }
                 @if let Some(cause) = &cluster_summary.cause {
@@ -85,7 +90,10 @@ fn cluster_row(
                 }
             }
             @if let Some(since) = unhealthy_since {
-                span.since { span.screen-reader-only { "for " } (components::render_time_ago(since, timestamps, is_updated_by_script)) }
+                span.since {
+                    span.screen-reader-only { "for " }
+                    (components::render_time_ago(since, timestamps, is_updated_by_script))
+                }
             }
             @if let Some(recent_days) = recent_days {
                 span.past {

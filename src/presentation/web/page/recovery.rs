@@ -32,40 +32,45 @@ struct RecoveryPage<'a> {
 type IndexedPlan<'a> = (usize, &'a RecoveryPlan);
 
 pub(in super::super) fn render_recovery_page(
-    (watched, config): (&MonitoredClusterInfo, &StatusHubSettings),
-    (tabs, timestamps): (&[ClusterSummary], PageTimestamps),
+    cluster: &MonitoredClusterInfo,
+    settings: &StatusHubSettings,
+    cluster_summaries: &[ClusterSummary],
+    timestamps: PageTimestamps,
     status: Option<&ClusterStatus>,
     (preview, options): (Result<&RecoveryPreview, &str>, RecoverOptions),
     token: Option<&FormToken>,
 ) -> String {
     let recovery_page = RecoveryPage {
-        cluster: &watched.name,
-        context: watched.context_for_output_text(config.mode),
+        cluster: &cluster.name,
+        context: cluster.context_for_output_text(settings.mode),
         engine_time: timestamps.monotonic_now,
         options,
         token,
     };
     let plans = preview.map_or(&[][..], |preview| preview.plans.as_slice());
-    let first = best_plan(plans, options);
-    let rest = plans.iter().enumerate().filter(|(index, _)| first.is_none_or(|(first, _)| first != *index));
+    let recommended = best_plan(plans, options);
+    let rest =
+        plans.iter().enumerate().filter(|(index, _)| recommended.is_none_or(|(recommended, _)| recommended != *index));
     let (triggered, untriggered): (Vec<IndexedPlan<'_>>, Vec<IndexedPlan<'_>>) =
         rest.partition(|(_, plan)| plan.trigger_finding.is_some());
     let headline = build_headline(recovery_page.context, status);
     // The top card replaces the step that invokes defib.
     let manual_steps =
-        headline.next_steps.iter().filter(|step| first.is_none() || !step.starts_with(RECOVER_SUGGESTION_PREFIX));
+        headline.next_steps.iter().filter(|step| recommended.is_none() || !step.starts_with(RECOVER_SUGGESTION_PREFIX));
     let manual_steps: Vec<&String> = manual_steps.collect();
     let main = html! {
         div.narrow {
             div.intro {
-                h1.title { "Recover cluster " (watched.name) }
+                h1.title { "Recover cluster " (cluster.name) }
                 p { (components::level_symbol(headline.health_level)) " " (headline.state_description) }
-                @if let Some(label) = options_label(options) { p.warning { "This preview shows what would run " (label) "." } }
+                @if let Some(label) = options_label(options) {
+                    p.warning { "This preview shows what would run " (label) "." }
+                }
             }
             section #recommended.card aria-label="Recommended action" {
-                @match (preview, first) {
+                @match (preview, recommended) {
                     (Err(reason), _) => p.warning { (reason) },
-                    (_, Some(first)) => (recovery_page.top_card(first, plans)),
+                    (_, Some(recommended)) => (recovery_page.top_card(recommended, plans)),
                     _ => {
                         h2.action-title { "No automatic repair available" }
                         p { "None of the playbooks applies right now." }
@@ -79,16 +84,16 @@ pub(in super::super) fn render_recovery_page(
                 (recovery_page.collapsed_plans("called", "Other actions for the current problem", &triggered))
                 (recovery_page.collapsed_plans("others", "Actions that do not apply now", &untriggered))
             }
-            p { a href=(urls::cluster_url(&watched.name)) { "Cancel" } }
+            p { a href=(urls::cluster_url(&cluster.name)) { "Cancel" } }
         }
     };
-    layout::render_page("recovery", tabs, Some((watched, config.mode)), timestamps, None, &main)
+    layout::render_page("recovery", cluster_summaries, Some((cluster, settings.mode)), timestamps, None, &main)
 }
 
 /// Returns the first plan that would run and repair the problem, or else the one closest to running. Saving logs
 /// repairs nothing, and defib never recommends erasing a node.
 fn best_plan(plans: &[RecoveryPlan], options: RecoverOptions) -> Option<IndexedPlan<'_>> {
-    let repairs = |(_, plan): &IndexedPlan<'_>| {
+    let is_repair = |(_, plan): &IndexedPlan<'_>| {
         let not_applicable = plan
             .check_results
             .blockers
@@ -99,13 +104,13 @@ fn best_plan(plans: &[RecoveryPlan], options: RecoverOptions) -> Option<IndexedP
             && ![ActionRiskLevel::ReadOnly, ActionRiskLevel::ErasesMachine].contains(&plan.action_class)
     };
     // `None` sorts first, so a plan that would run wins.
-    let distance = |(_, plan): &IndexedPlan<'_>| {
+    let distance_from_running = |(_, plan): &IndexedPlan<'_>| {
         if plan.has_no_blockers() {
             return None;
         }
         Some((unblocking_options(plan, options).is_none(), plan.action_class, plan.check_results.blockers.len()))
     };
-    plans.iter().enumerate().filter(repairs).min_by_key(distance)
+    plans.iter().enumerate().filter(is_repair).min_by_key(distance_from_running)
 }
 
 impl RecoveryPage<'_> {
@@ -127,7 +132,8 @@ impl RecoveryPage<'_> {
                     ". If the cluster is still unhealthy afterward, return to this page."
                 }
             }
-            (collapsed_details("checks", &html! { "Passed safety checks (" (plan.check_results.passed_checks.len()) ")" }, &passed_checks(plan)))
+            @let checks_heading = html! { "Passed safety checks (" (plan.check_results.passed_checks.len()) ")" };
+            (collapsed_details("checks", &checks_heading, &passed_checks(plan)))
         }
     }
 
@@ -143,7 +149,11 @@ impl RecoveryPage<'_> {
                 }
             }
         };
-        html! { @if !plans.is_empty() { section { (collapsed_details(id, &html! { (heading) " (" (plans.len()) ")" }, &content)) } } }
+        html! {
+            @if !plans.is_empty() {
+                section { (collapsed_details(id, &html! { (heading) " (" (plans.len()) ")" }, &content)) }
+            }
+        }
     }
 
     /// Renders why the plan applies, what it does, whether it can be undone, and what blocks it.
@@ -155,7 +165,8 @@ impl RecoveryPage<'_> {
                     @let node = key.subject.node().map_or("", String::as_str);
                     dt { "Reason" } dd { (components::capitalize(&finding_title(key.rule_name, &[node]))) "." }
                 }
-                dt { "Effect" } dd { @for effect in effects { (components::render_inline_code(&components::capitalize(effect))) ". " } }
+                dt { "Effect" }
+                dd { @for effect in effects { (components::render_inline_code(&components::capitalize(effect))) ". " } }
                 dt { "Can it be undone?" } dd { (components::render_inline_code(&undo.join(" "))) }
                 @if !plan.playbook_test_evidence.is_tested_or_harmless() {
                     dt { "Warning" }
@@ -203,7 +214,9 @@ impl RecoveryPage<'_> {
                 div.shell {
                     p { b { "To start the repair, run this command on the defib host. " } "It shows the plan and \
                         asks for confirmation." }
-                    (components::render_copyable_command(&self.context.add_cluster_flag_if_needed("defib recover"), true))
+                    (components::render_copyable_command(
+                        &self.context.add_cluster_flag_if_needed("defib recover"), true
+                    ))
                     (forms::read_only_notice())
                 }
             },
@@ -244,7 +257,8 @@ fn passed_checks(plan: &RecoveryPlan) -> Markup {
             }
         }
         p.quiet {
-            "Playbook " code { (plan.playbook) } ": " (plan.steps.join(", then ")) ". Rate limits: " (plan.remaining_runs_text)
+            "Playbook " code { (plan.playbook) } ": " (plan.steps.join(", then ")) ". Rate limits: "
+            (plan.remaining_runs_text)
             ". Verification: " (plan.verification_text) "."
         }
     }

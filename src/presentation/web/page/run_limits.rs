@@ -1,5 +1,5 @@
-//! The limits that are partly used: a gauge for each window with runs in it. `defib explain --playbook NAME` shows the
-//! others.
+//! The playbook rate limits: a gauge for each time window that contains runs. `defib explain --playbook NAME` also
+//! shows the unused limits.
 
 use std::time::Duration;
 

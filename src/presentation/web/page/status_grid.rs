@@ -51,7 +51,7 @@ fn layer_row(ctx: &ClusterPageContext<'_>, layer: StackLayer) -> Markup {
     }
 }
 
-/// Returns the lowest layer of the root cause. `None` if defib is unsure or nothing is lost.
+/// Returns the lowest layer of the root cause. `None` if defib is unsure or there is no outage or degradation.
 fn cause_layer(state: &ClusterStateJson) -> Option<StackLayer> {
     let root = state.root_cause.as_ref()?;
     let is_unsure = state.headline.cause_confidence.as_deref() == Some(CauseConfidence::Unsure.name());
@@ -77,8 +77,9 @@ fn logs_row(ctx: &ClusterPageContext<'_>) -> Markup {
             th scope="row" { "logs" }
             @for node in &ctx.cluster.nodes {
                 @match ctx.node_log_links.iter().find(|(name, _)| *name == node) {
-                    Some((_, (address, last_ms))) => td {
-                        a href=(address) title={ "last log line at about " (wall_clock::format_utc_time_of_day(last_ms - last_ms % 60_000)) } {
+                    Some((_, (url, last_ms))) => td {
+                        @let last_minute = wall_clock::format_utc_time_of_day(last_ms - last_ms % 60_000);
+                        a href=(url) title={ "last log line at about " (last_minute) } {
                             "view" span.screen-reader-only { " logs for " (node) }
                         }
                     },
@@ -96,7 +97,9 @@ fn vip_row(ctx: &ClusterPageContext<'_>) -> Markup {
     let holder = ctx.state.vip_holder.as_ref().filter(|holder| nodes.contains(holder));
     html! {
         tr.vip {
-            th scope="row" title=(vip) data-cause[cause_layer(ctx.state) == Some(StackLayer::Vip)] { (StackLayer::Vip.name()) }
+            th scope="row" title=(vip) data-cause[cause_layer(ctx.state) == Some(StackLayer::Vip)] {
+                (StackLayer::Vip.name())
+            }
             @if let Some(holder) = holder {
                 @for node in nodes {
                     @if node == holder {

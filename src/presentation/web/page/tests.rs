@@ -24,8 +24,14 @@ use crate::api::{ClusterStateContext, build_cluster_state};
 use crate::status_hub::StatusHubSettings;
 
 const NOW_MS: i64 = 1_795_662_847_000;
+const PAGE_TIMESTAMPS: PageTimestamps = PageTimestamps {
+    evaluated_at_ms: NOW_MS,
+    loop_iteration_age: Duration::ZERO,
+    monotonic_now: MonotonicTime(0),
+    simulated: false,
+};
 
-fn watched_cluster() -> MonitoredClusterInfo {
+fn prod_cluster() -> MonitoredClusterInfo {
     MonitoredClusterInfo {
         name: "prod".to_owned(),
         nodes: ["cp1", "cp2", "cp3"].map(str::to_owned).to_vec(),
@@ -42,26 +48,22 @@ fn reason(text: &str) -> ReasonMessage {
     ReasonMessage::new("{text}", vec![("text", MessageValue::Text(text.to_owned()))])
 }
 
-fn finding_key(rule: &'static str, node: Option<&str>) -> FindingKey {
+fn finding_key(rule_name: &'static str, node: Option<&str>) -> FindingKey {
     FindingKey {
-        rule_name: rule,
+        rule_name,
         subject: node.map_or(FindingSubject::Cluster, |node| FindingSubject::Node(node.to_owned())),
     }
 }
 
-fn finding(key: FindingKey, layer: StackLayer, since_s: i64, text: &str, causes: &[FindingKey]) -> Finding {
-    let since = UnixMs(NOW_MS - since_s * 1_000);
-    let class = Severity::Outage;
-    let text = text.to_owned();
-    let explained_by = causes.to_vec();
+fn finding(key: FindingKey, layer: StackLayer, age_s: i64, text: &str, causes: &[FindingKey]) -> Finding {
     Finding {
         key,
         layer,
-        severity: class,
-        started_at: since,
+        severity: Severity::Outage,
+        started_at: UnixMs(NOW_MS - age_s * 1_000),
         last_observed_at_if_stale: None,
-        evidence_text: text,
-        explained_by,
+        evidence_text: text.to_owned(),
+        explained_by: causes.to_vec(),
     }
 }
 
@@ -128,7 +130,7 @@ fn outage_status() -> ClusterStatus {
 
 fn blocked_decisions() -> Vec<PlaybookDecision> {
     let blocker =
-        |check, text: &str, unblock_condition| Blocker { check_name: check, reason: reason(text), unblock_condition };
+        |check_name, text: &str, unblock_condition| Blocker { check_name, reason: reason(text), unblock_condition };
     let decision = |node: &str, blockers| PlaybookDecision {
         playbook: "restart-kubelet".to_owned(),
         node: node.to_owned(),
@@ -193,31 +195,32 @@ fn sample_journal_rows() -> Vec<RecordRow> {
 
 /// Builds the context that the page tests share, and passes it to `render`.
 fn with_page_context<T>(
-    (watched, status): (&MonitoredClusterInfo, Option<&ClusterStatus>),
+    cluster: &MonitoredClusterInfo,
+    status: Option<&ClusterStatus>,
     rows: &[RecordRow],
     loop_lag: Duration,
     render: impl FnOnce(ClusterPageContext<'_>) -> T,
 ) -> T {
-    let age = PageTimestamps {
+    let timestamps = PageTimestamps {
         evaluated_at_ms: NOW_MS,
         loop_iteration_age: loop_lag,
         monotonic_now: MonotonicTime(900_000),
         simulated: false,
     };
-    let cluster_summaries = [summarize_cluster(watched, OperatingMode::Observe, status)];
+    let cluster_summaries = [summarize_cluster(cluster, OperatingMode::Observe, status)];
     let state_context = ClusterStateContext {
-        cluster: MonitoredClusterInfo { environment: ClusterEnvironment::TALOS_ON_PROXMOX, ..watched.clone() },
+        cluster: MonitoredClusterInfo { environment: ClusterEnvironment::TALOS_ON_PROXMOX, ..cluster.clone() },
         evaluated_at_ms: NOW_MS,
         evaluation_age_ms: u64::try_from(loop_lag.as_millis()).unwrap(),
-        now: age.monotonic_now,
+        now: timestamps.monotonic_now,
         ..ClusterStateContext::default()
     };
     render(ClusterPageContext {
-        cluster: watched,
+        cluster,
         state: &build_cluster_state(state_context, status),
         uptime_history: None,
         mode: OperatingMode::Observe,
-        timestamps: age,
+        timestamps,
         history_window: HistoryWindow::default(),
         layer_health_history_rows: Ok(rows),
         timeline_rows: rows,
@@ -231,13 +234,13 @@ fn with_page_context<T>(
 }
 
 fn render_page(
-    watched: &MonitoredClusterInfo,
+    cluster: &MonitoredClusterInfo,
     status: Option<&ClusterStatus>,
     rows: &[RecordRow],
     loop_lag: Duration,
 ) -> String {
     let token = form_token();
-    with_page_context((watched, status), rows, loop_lag, |ctx| {
+    with_page_context(cluster, status, rows, loop_lag, |ctx| {
         render_cluster_page(&ClusterPageContext { form_token: Some(&token), ..ctx })
     })
 }
@@ -263,24 +266,24 @@ fn strip_tags(page: &str) -> String {
 
 #[test]
 fn healthy_page_shows_state_and_timestamp() {
-    let page = render_page(&watched_cluster(), Some(&healthy_status()), &sample_journal_rows(), Duration::ZERO);
+    let page = render_page(&prod_cluster(), Some(&healthy_status()), &sample_journal_rows(), Duration::ZERO);
     let text = strip_tags(&page);
     assert!(text.contains("✓ Healthy All monitored components are healthy"), "{text}");
     assert!(text.contains("as of 03:14:07Z"), "{text}");
     assert!(text.contains("vip✓ ok"), "{text}");
     for id in ["now", "why", "blocked", "limits"] {
         let absent = format!(r#"<section id="{id}" data-live="" hidden="""#);
-        assert!(page.contains(&absent), "{id} has nothing to say where nothing is wrong: {page}");
+        assert!(page.contains(&absent), "{id} must be hidden on a healthy cluster: {page}");
     }
     assert!(
         !page.contains("style=") && !page.contains("<script>") && !page.contains("onclick"),
-        "nothing that the policy forbids"
+        "the page must comply with its Content-Security-Policy"
     );
 }
 
 #[test]
 fn an_outage_names_its_root_since_when_and_why_nothing_is_done() {
-    let page = render_page(&watched_cluster(), Some(&outage_status()), &sample_journal_rows(), Duration::ZERO);
+    let page = render_page(&prod_cluster(), Some(&outage_status()), &sample_journal_rows(), Duration::ZERO);
     let text = strip_tags(&page);
     for expected in [
         "✗ Outage The Kubernetes API is unreachable at 192.0.2.100:6443 because etcd has lost quorum.",
@@ -301,26 +304,24 @@ fn an_outage_names_its_root_since_when_and_why_nothing_is_done() {
     let order = ["vip-lost", "apiserver-crash-looping", "etcd-quorum-lost", "machine-unreachable"];
     let tree = page.split("class=\"tree\"").nth(1).unwrap();
     let positions: Vec<_> = order.iter().map(|rule| tree.find(&format!("<code>{rule}</code>")).unwrap()).collect();
-    assert!(positions.is_sorted(), "causes stand beneath what they explain: {positions:?}");
+    assert!(positions.is_sorted(), "causes are nested below their effects: {positions:?}");
     assert_eq!(tree.matches("root cause</b>").count(), 1);
-    let page = with_page_context(
-        (&watched_cluster(), Some(&outage_status())),
-        &sample_journal_rows(),
-        Duration::ZERO,
-        |ctx| render_cluster_page(&ClusterPageContext { history_window: HistoryWindow::FifteenMinutes, ..ctx }),
-    );
+    let page =
+        with_page_context(&prod_cluster(), Some(&outage_status()), &sample_journal_rows(), Duration::ZERO, |ctx| {
+            render_cluster_page(&ClusterPageContext { history_window: HistoryWindow::FifteenMinutes, ..ctx })
+        });
     assert!(page.contains("etcd: outage for 2m40s, unknown for 10s, healthy for 9m15s, not monitored for 2m55s"));
     assert!(page.contains("03:13:07Z restart-service kubelet done"));
 }
 
 #[test]
 fn unevaluated_or_unknown_is_never_green() {
-    let unevaluated = render_page(&watched_cluster(), None, &[], Duration::ZERO);
+    let unevaluated = render_page(&prod_cluster(), None, &[], Duration::ZERO);
     assert!(strip_tags(&unevaluated).contains("? Unknown Waiting for the first probe results"));
     assert!(!unevaluated.contains(r#"<td class="well""#));
     let unknown_only =
         ClusterStatus { findings_with_unknown_state: outage_status().findings_with_unknown_state, ..healthy_status() };
-    let page = render_page(&watched_cluster(), Some(&unknown_only), &sample_journal_rows(), Duration::ZERO);
+    let page = render_page(&prod_cluster(), Some(&unknown_only), &sample_journal_rows(), Duration::ZERO);
     let text = strip_tags(&page);
     assert!(
         text.contains(
@@ -334,8 +335,7 @@ fn unevaluated_or_unknown_is_never_green() {
 
 #[test]
 fn stale_page_shows_warning() {
-    let page =
-        render_page(&watched_cluster(), Some(&healthy_status()), &sample_journal_rows(), Duration::from_secs(30));
+    let page = render_page(&prod_cluster(), Some(&healthy_status()), &sample_journal_rows(), Duration::from_secs(30));
     assert!(
         strip_tags(&page)
             .contains("✗ Stale data. The daemon&#39;s main loop has been stalled since 2026-11-26T03:14:07Z"),
@@ -354,29 +354,29 @@ fn run_is_shown_while_in_progress() {
         starts_at: None,
         modifies_node: true,
     };
-    let flash = "R-3 is in progress";
+    let form_result = "R-3 is in progress";
     let page = |run| {
         let status = ClusterStatus { active_run: run, ..outage_status() };
-        with_page_context((&watched_cluster(), Some(&status)), &[], Duration::ZERO, |ctx| {
-            render_cluster_page(&ClusterPageContext { form_result_message: Some(flash), ..ctx })
+        with_page_context(&prod_cluster(), Some(&status), &[], Duration::ZERO, |ctx| {
+            render_cluster_page(&ClusterPageContext { form_result_message: Some(form_result), ..ctx })
         })
     };
     let during = page(Some(run));
     let after = page(None);
     assert!(strip_tags(&during).contains("defib acts (restart-kubelet on cp1, run R-3)."));
-    assert!(during.contains(flash) && !after.contains(flash));
+    assert!(during.contains(form_result) && !after.contains(form_result));
     assert!(during.contains(r#"data-said-of="R-3""#) && during.contains(r#"data-run="R-3""#), "for the script");
 }
 
 #[test]
 fn shows_restore_commands_while_quorum_is_lost() {
     use defib_engine::incident::etcd_restore_plan::{EtcdCopySource, EtcdDataCopy, EtcdRestorePlan};
-    let copy = |node: &str, source| EtcdDataCopy {
+    let copy = |node: &str, readable_from| EtcdDataCopy {
         node: node.into(),
         last_raft_index: Some((1_200, UnixMs(NOW_MS))),
-        readable_from: source,
+        readable_from,
     };
-    let restoration = EtcdRestorePlan {
+    let restore_plan = EtcdRestorePlan {
         voters_short_of_quorum: 1,
         unresponsive_nodes: vec!["cp2".into(), "cp3".into()],
         data_copies: vec![
@@ -386,12 +386,12 @@ fn shows_restore_commands_while_quorum_is_lost() {
         ],
         source_node: Ok("cp1".into()),
     };
-    let status = ClusterStatus { etcd_restore_plan: Some(restoration), ..outage_status() };
-    let page = strip_tags(&render_page(&watched_cluster(), Some(&status), &[], Duration::ZERO));
+    let status = ClusterStatus { etcd_restore_plan: Some(restore_plan), ..outage_status() };
+    let page = strip_tags(&render_page(&prod_cluster(), Some(&status), &[], Duration::ZERO));
     assert!(page.contains("Restore etcd if quorum cannot be recovered"), "{page}");
     assert!(page.contains("talosctl -n 192.0.2.11 -e 192.0.2.11 etcd snapshot ./etcd-cp1.db"), "{page}");
     assert!(
-        !strip_tags(&render_page(&watched_cluster(), Some(&outage_status()), &[], Duration::ZERO))
+        !strip_tags(&render_page(&prod_cluster(), Some(&outage_status()), &[], Duration::ZERO))
             .contains("Restore etcd if quorum cannot be recovered")
     );
 }
@@ -399,11 +399,11 @@ fn shows_restore_commands_while_quorum_is_lost() {
 #[test]
 fn escapes_names_and_evidence() {
     const HOSTILE: &str = "<script>alert(1)</script>\"'><img src=x onerror=alert(2)>";
-    let watched = MonitoredClusterInfo {
+    let cluster = MonitoredClusterInfo {
         name: HOSTILE.to_owned(),
         nodes: vec![HOSTILE.to_owned()],
         vip: Some(HOSTILE.to_owned()),
-        ..watched_cluster()
+        ..prod_cluster()
     };
     let mut status = outage_status();
     for finding in &mut status.findings {
@@ -444,23 +444,17 @@ fn escapes_names_and_evidence() {
     }
     rows.push(RecordRow::from_columns(11, NOW_MS, "prod", HOSTILE, json!({"text": HOSTILE})));
     let cluster_summaries = [
-        summarize_cluster(&watched, OperatingMode::Observe, Some(&status)),
-        summarize_cluster(&watched, OperatingMode::Observe, None),
+        summarize_cluster(&cluster, OperatingMode::Observe, Some(&status)),
+        summarize_cluster(&cluster, OperatingMode::Observe, None),
     ];
-    let age = PageTimestamps {
-        evaluated_at_ms: NOW_MS,
-        loop_iteration_age: Duration::ZERO,
-        monotonic_now: MonotonicTime(0),
-        simulated: false,
-    };
-    let full_page = render_page(&watched, Some(&status), &rows, Duration::ZERO);
+    let full_page = render_page(&cluster, Some(&status), &rows, Duration::ZERO);
     let live =
-        with_page_context((&watched, Some(&status)), &rows, Duration::ZERO, |ctx| render_cluster_page_update(&ctx));
+        with_page_context(&cluster, Some(&status), &rows, Duration::ZERO, |ctx| render_cluster_page_update(&ctx));
     let live = live.sections.into_iter().map(|(_, text)| text).chain([live.browser_tab_markup]).collect();
     for page in [
         full_page,
         live,
-        render_overview_page(&cluster_summaries, &DailyUptimeByCluster::new(), age),
+        render_overview_page(&cluster_summaries, &DailyUptimeByCluster::new(), PAGE_TIMESTAMPS),
         render_message_page(HOSTILE, HOSTILE, "/", false),
     ] {
         assert!(!page.contains("<img") && !page.contains("<script>") && !page.contains("\"'>"), "{page}");
@@ -478,15 +472,10 @@ fn invisible_characters_are_made_visible() {
 
 #[test]
 fn simulated_pages_show_banner() {
-    let cluster_summaries = [summarize_cluster(&watched_cluster(), OperatingMode::Observe, Some(&healthy_status()))];
-    let age = PageTimestamps {
-        evaluated_at_ms: NOW_MS,
-        loop_iteration_age: Duration::ZERO,
-        monotonic_now: MonotonicTime(0),
-        simulated: true,
-    };
+    let cluster_summaries = [summarize_cluster(&prod_cluster(), OperatingMode::Observe, Some(&healthy_status()))];
+    let timestamps = PageTimestamps { simulated: true, ..PAGE_TIMESTAMPS };
     for page in [
-        render_overview_page(&cluster_summaries, &DailyUptimeByCluster::new(), age),
+        render_overview_page(&cluster_summaries, &DailyUptimeByCluster::new(), timestamps),
         render_message_page("Not here", "There is no such page.", "/", true),
     ] {
         assert!(page.contains(crate::api::SIMULATION_NOTICE), "{page}");
@@ -495,7 +484,7 @@ fn simulated_pages_show_banner() {
         !render_overview_page(
             &cluster_summaries,
             &DailyUptimeByCluster::new(),
-            PageTimestamps { simulated: false, ..age }
+            PageTimestamps { simulated: false, ..timestamps }
         )
         .contains("SIMULATION")
     );
@@ -503,18 +492,12 @@ fn simulated_pages_show_banner() {
 
 #[test]
 fn clusters_are_sorted_worst_first() {
-    let home = MonitoredClusterInfo { name: "home".to_owned(), ..watched_cluster() };
+    let home = MonitoredClusterInfo { name: "home".to_owned(), ..prod_cluster() };
     let cluster_summaries = [
         summarize_cluster(&home, OperatingMode::Observe, Some(&healthy_status())),
-        summarize_cluster(&watched_cluster(), OperatingMode::Observe, Some(&outage_status())),
+        summarize_cluster(&prod_cluster(), OperatingMode::Observe, Some(&outage_status())),
     ];
-    let age = PageTimestamps {
-        evaluated_at_ms: NOW_MS,
-        loop_iteration_age: Duration::ZERO,
-        monotonic_now: MonotonicTime(0),
-        simulated: false,
-    };
-    let page = render_overview_page(&cluster_summaries, &DailyUptimeByCluster::new(), age);
+    let page = render_overview_page(&cluster_summaries, &DailyUptimeByCluster::new(), PAGE_TIMESTAMPS);
     assert!(strip_tags(&page).contains("2 clusters: 1 outage, 1 healthy"));
     let list = page.split("<ul class=\"overview\">").nth(1).unwrap();
     assert!(list.find("/clusters/prod").unwrap() < list.find("/clusters/home").unwrap());
@@ -531,12 +514,12 @@ fn a_pause_is_shown_with_its_author_its_reason_and_its_end() {
         expires_at: Some(UnixMs(NOW_MS + 600_000)),
     };
     let status = ClusterStatus { active_pauses: vec![pause], ..healthy_status() };
-    let page = render_page(&watched_cluster(), Some(&status), &[], Duration::ZERO);
+    let page = render_page(&prod_cluster(), Some(&status), &[], Duration::ZERO);
     let expected =
         "Paused by ann@ops &lt;b&gt;: host &lt;i&gt;maintenance&lt;/i&gt; (since 03:13:07Z, until 03:24:07Z)";
     assert!(strip_tags(&page).contains(expected), "{page}");
     assert!(page.contains(r#"form="resume">Resume prod"#) && page.contains(r#"<form id="resume""#));
-    let unpaused = render_page(&watched_cluster(), Some(&healthy_status()), &[], Duration::ZERO);
+    let unpaused = render_page(&prod_cluster(), Some(&healthy_status()), &[], Duration::ZERO);
     assert!(!unpaused.contains("Resume prod") && unpaused.contains("Pause prod"));
 }
 
@@ -551,8 +534,8 @@ fn restart_kubelet_plan(node: &str, blocked_by: Option<(&'static str, UnblockCon
         check_results: SafetyCheckResults {
             passed_checks: vec![("fresh", reason("7 probes"))],
             blockers: blocked_by
-                .map(|(check, unblock_condition)| Blocker {
-                    check_name: check,
+                .map(|(check_name, unblock_condition)| Blocker {
+                    check_name,
                     reason: reason("no room"),
                     unblock_condition,
                 })
@@ -576,17 +559,13 @@ fn recovery_page_offers_only_unblocked_plans() {
         restart_kubelet_plan("cp5", Some(("when", later))),
     ];
     let preview = RecoveryPreview { cluster: "prod".to_owned(), plans };
-    let config = StatusHubSettings::default();
-    let age = PageTimestamps {
-        evaluated_at_ms: NOW_MS,
-        loop_iteration_age: Duration::ZERO,
-        monotonic_now: MonotonicTime(0),
-        simulated: false,
-    };
+    let settings = StatusHubSettings::default();
     let page = |options, token: Option<&FormToken>| {
         render_recovery_page(
-            (&watched_cluster(), &config),
-            (&[], age),
+            &prod_cluster(),
+            &settings,
+            &[],
+            PAGE_TIMESTAMPS,
             Some(&outage_status()),
             (Ok(&preview), options),
             token,
@@ -595,22 +574,24 @@ fn recovery_page_offers_only_unblocked_plans() {
     let first = page(RecoverOptions::default(), Some(&form_token()));
     assert_eq!(first.matches(r#"action="/clusters/prod/recover""#).count(), 1, "{first}");
     assert!(first.contains("Type cp1 to confirm") && !first.contains("Type cp3 to confirm"));
-    assert!(first.contains(r#"href="/clusters/prod/recover?pass_limits=yes""#), "cp3, reviewed as it would be done");
+    assert!(first.contains(r#"href="/clusters/prod/recover?pass_limits=yes""#), "cp3 links to a preview");
     assert!(first.contains(r#"href="/clusters/prod/recover?waive_for=yes""#), "cp5");
     assert_eq!(first.matches("These checks cannot be overridden from the dashboard.").count(), 2, "cp2 and cp4");
-    assert!(!first.contains("data-cluster"), "a form that is being filled in is not swapped");
+    assert!(!first.contains("data-cluster"), "a form that is being filled in is not replaced");
 
     let options = RecoverOptions { skip_trigger_wait: true, ignore_limits: true };
     let with_options = page(options, Some(&form_token()));
     assert!(with_options.contains("This preview shows what would run without the waiting period or rate limits."));
     let posted = |name: &str| with_options.contains(&format!(r#"<input type="hidden" name="{name}" value="yes">"#));
-    assert!(posted("waive_for") && posted("pass_limits"), "what was reviewed is what is asked for");
+    assert!(posted("waive_for") && posted("pass_limits"), "the form submits the previewed options");
 
     let read_only = page(RecoverOptions::default(), None);
     assert!(!read_only.contains("<form") && !read_only.contains("secret") && read_only.contains("defib dashboard"));
     let refused = render_recovery_page(
-        (&watched_cluster(), &config),
-        (&[], age),
+        &prod_cluster(),
+        &settings,
+        &[],
+        PAGE_TIMESTAMPS,
         None,
         (Err("the daemon is ending"), RecoverOptions::default()),
         Some(&form_token()),
@@ -621,10 +602,10 @@ fn recovery_page_offers_only_unblocked_plans() {
 #[test]
 fn limits_are_gauges_with_text() {
     let hour = Duration::from_secs(3600);
-    let limit = |subject, used, available_at, exhausted| RateLimitUsage {
+    let limit = |subject, run_count, available_at, exhausted| RateLimitUsage {
         playbook: "restart-kubelet".to_owned(),
         subject,
-        run_count: used,
+        run_count,
         max_runs: 2,
         window: hour,
         available_at,
@@ -638,16 +619,16 @@ fn limits_are_gauges_with_text() {
         limit(node("cp3"), 1, None, true),
     ];
     let status = ClusterStatus { rate_limit_usage: limits.into(), ..healthy_status() };
-    let page = render_page(&watched_cluster(), Some(&status), &[], Duration::ZERO);
+    let page = render_page(&prod_cluster(), Some(&status), &[], Duration::ZERO);
     let gauge = |class: &str, text: &str, value: u32, scope: &str| {
         let meter =
             format!(r#"<meter min="0" max="2" value="{value}" aria-label="restart-kubelet {scope}: runs used">"#);
         format!(r#"<li class="{class}"><code>restart-kubelet</code> (<b>{scope}</b>): {text}{meter}"#)
     };
     assert!(page.contains(&gauge("room", "1 of 2 runs in 1h", 1, "cluster")), "{page}");
-    assert!(page.contains(&gauge("full", "3 of 2 runs in 1h", 2, "cp1")), "a limit that a person passed is full");
+    assert!(page.contains(&gauge("full", "3 of 2 runs in 1h", 2, "cp1")), "an overridden limit is shown as full");
     assert!(page.contains(&gauge("full", "1 of 2 runs in 1h", 1, "cp3")));
-    assert!(!page.contains("cp2: runs used"), "what is not used says nothing");
+    assert!(!page.contains("cp2: runs used"), "an unused limit is hidden");
     assert!(
         page.contains("! limit reached, next run allowed in 24m")
             && page.contains("! limit reached, blocked until an operator runs defib ack")
@@ -657,7 +638,7 @@ fn limits_are_gauges_with_text() {
 #[test]
 fn vip_is_shown_under_its_holder() {
     let row = |status: &ClusterStatus| {
-        let page = render_page(&watched_cluster(), Some(status), &[], Duration::ZERO);
+        let page = render_page(&prod_cluster(), Some(status), &[], Duration::ZERO);
         strip_tags(page.split(r#"<tr class="vip">"#).nth(1).unwrap().split("</tr>").next().unwrap())
     };
     let with_holder = ClusterStatus { vip_holder: Some("cp2".to_owned()), ..healthy_status() };
@@ -675,10 +656,10 @@ fn direct_route_shows_node_and_start() {
         ready_apiserver_nodes: vec!["cp2".to_owned()],
         nodes_failing_last_probe: Vec::new(),
     };
-    let text = |route| {
+    let text = |api_route| {
         strip_tags(&render_page(
-            &watched_cluster(),
-            Some(&ClusterStatus { api_route: route, ..outage_status() }),
+            &prod_cluster(),
+            Some(&ClusterStatus { api_route, ..outage_status() }),
             &[],
             Duration::ZERO,
         ))
@@ -695,26 +676,25 @@ fn direct_route_shows_node_and_start() {
 
 #[test]
 fn activity_text_reflects_blockers() {
-    let doing = |blockers: Vec<Blocker>| {
+    let activity_text = |blockers: Vec<Blocker>| {
         let mut status = outage_status();
         status.playbook_decisions.truncate(1);
         status.playbook_decisions[0].check_results.blockers = blockers;
-        build_headline(watched_cluster().context_for_output_text(OperatingMode::Act), Some(&status))
-            .current_activity_text
+        build_headline(prod_cluster().context_for_output_text(OperatingMode::Act), Some(&status)).current_activity_text
     };
-    let blocker = |check| Blocker {
-        check_name: check,
+    let blocker = |check_name| Blocker {
+        check_name,
         reason: reason("it is so"),
         unblock_condition: UnblockCondition::OperatorIntervention,
     };
-    assert_eq!(doing(vec![]), "is about to run restart-kubelet (tested only in simulation) on cp1.");
+    assert_eq!(activity_text(vec![]), "is about to run restart-kubelet (tested only in simulation) on cp1.");
     assert_eq!(
-        doing(vec![blocker("authority")]),
+        activity_text(vec![blocker("authority")]),
         "is ready to run restart-kubelet (tested only in simulation) on cp1, but it is so. To start the repair, use \
          `defib recover`."
     );
     let blocked = "cannot run restart-kubelet (tested only in simulation) on cp1 because it is so.";
-    assert_eq!(doing(vec![blocker("quorum")]), blocked);
+    assert_eq!(activity_text(vec![blocker("quorum")]), blocked);
 }
 
 #[test]
@@ -730,18 +710,18 @@ fn live_sections_are_stable_and_contain_no_token() {
     let status = ClusterStatus { active_pauses: vec![pause], ..outage_status() };
     let token = form_token();
     let at = |seconds: i64| {
-        with_page_context((&watched_cluster(), Some(&status)), &sample_journal_rows(), Duration::ZERO, |ctx| {
-            let age = PageTimestamps { evaluated_at_ms: NOW_MS + seconds * 1_000, ..ctx.timestamps };
+        with_page_context(&prod_cluster(), Some(&status), &sample_journal_rows(), Duration::ZERO, |ctx| {
+            let timestamps = PageTimestamps { evaluated_at_ms: NOW_MS + seconds * 1_000, ..ctx.timestamps };
             render_cluster_page_update(&ClusterPageContext {
                 has_times_updated_by_javascript: true,
-                timestamps: age,
+                timestamps,
                 form_token: Some(&token),
                 ..ctx
             })
         })
     };
     let first = at(0);
-    assert_eq!(first.sections, at(2).sections, "a script counts the times on");
+    assert_eq!(first.sections, at(2).sections, "only the script advances the displayed times");
     let html: String = first.sections.into_iter().map(|(_, text)| text).collect();
     assert!(html.contains("Resume prod") && !html.contains("secret") && !html.contains("<form"), "{html}");
     assert!(

@@ -1,5 +1,5 @@
-//! The event list, newest first, in the journal's wording. An intermittent finding is listed once, because the strips
-//! show each occurrence. `defib history` has everything.
+//! The event list, newest first, in the journal's wording. An intermittent finding is listed once, because the health
+//! history chart shows each occurrence. `defib history` has everything.
 
 use std::borrow::Cow;
 
@@ -36,7 +36,9 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
                     li class=(entry.label) {
                         (components::render_time(entry.at_ms)) b.label { (entry.label) }
                         span.text {
-                            @if let Some((finding, nodes)) = &entry.raised_finding_and_nodes { (finding_title(finding, nodes)) ": " }
+                            @if let Some((finding, nodes)) = &entry.raised_finding_and_nodes {
+                                (finding_title(finding, nodes)) ": "
+                            }
                             (entry.text)
                         }
                     }
@@ -55,16 +57,16 @@ fn build_entries(rows: &[RecordRow]) -> Vec<EventListEntry<'_>> {
     let mut entries: Vec<EventListEntry<'_>> = Vec::new();
     let mut history = JournalHistory::default();
     for row in rows.iter().rev() {
-        let event = history.apply_and_prune_finished(row.into(), &row.cluster, &row.body);
+        let significance = history.apply_and_prune_finished(row.into(), &row.cluster, &row.body);
         match &row.body {
-            RecordBody::Finding(FindingBody { finding, node_or_cluster: scope, evidence: text, .. }) => {
-                let Some(RecordSignificance::FindingRaised { previous_record_at_ms: last_seen_ms }) = event else {
+            RecordBody::Finding(FindingBody { finding, node_or_cluster, evidence: text, .. }) => {
+                let Some(RecordSignificance::FindingRaised { previous_record_at_ms }) = significance else {
                     continue;
                 };
-                if last_seen_ms.is_some_and(|at_ms| row.at_ms - at_ms < DEDUP_WINDOW_MS) {
+                if previous_record_at_ms.is_some_and(|at_ms| row.at_ms - at_ms < DEDUP_WINDOW_MS) {
                     continue;
                 }
-                let node = if scope == "cluster" { "" } else { scope.as_str() };
+                let node = if node_or_cluster == "cluster" { "" } else { node_or_cluster.as_str() };
                 let recent = entries.iter_mut().rev().take_while(|entry| row.at_ms - entry.at_ms < MERGE_WINDOW_MS);
                 let same_finding = recent
                     .filter_map(|entry| entry.raised_finding_and_nodes.as_mut())
@@ -74,13 +76,8 @@ fn build_entries(rows: &[RecordRow]) -> Vec<EventListEntry<'_>> {
                     continue;
                 }
                 let label = Cow::Borrowed("finding");
-                let raised = Some((finding.as_str(), vec![node]));
-                entries.push(EventListEntry {
-                    at_ms: row.at_ms,
-                    label,
-                    raised_finding_and_nodes: raised,
-                    text: text.clone(),
-                });
+                let raised_finding_and_nodes = Some((finding.as_str(), vec![node]));
+                entries.push(EventListEntry { at_ms: row.at_ms, label, raised_finding_and_nodes, text: text.clone() });
             }
             body => {
                 let Some(journal_record_line::RecordLine { label, text }) =

@@ -1,4 +1,4 @@
-//! The last 30 days as a strip, with the uptime. Only observed time counts, and only an observed day is green. Shape
+//! The last 30 days as bars, with the uptime. Only observed time counts, and only an observed day is green. Shape
 //! repeats the color: an outage is a taller bar, and an unobserved day is hollow.
 
 use std::time::Duration;
@@ -9,7 +9,7 @@ use maud::{Markup, html};
 use super::super::long_term_history::{DAY_MS, UPTIME_DAYS_SHOWN};
 use super::{ClusterPageContext, components, empty_section_placeholder};
 
-/// A day counts as observed from this share of its minutes on. A restart of defib costs a minute or two.
+/// The share of a day that must be monitored for it to count as observed. A restart of defib costs a minute or two.
 const MIN_OBSERVED_SHARE: f64 = 0.95;
 /// The journal updates today's minutes once a minute.
 const JOURNAL_LAG_MINUTES: f64 = 2.0;
@@ -26,11 +26,13 @@ enum DayBar {
 impl DayBar {
     const ALL: [DayBar; 4] = [DayBar::Healthy, DayBar::Outage, DayBar::PartlyObserved, DayBar::Unobserved];
 
-    /// `elapsed`: the minutes that this day has had so far.
-    fn from_day(day: Option<&DailyClusterAvailability>, elapsed: f64) -> DayBar {
+    /// `elapsed_minutes` is less than a full day only for today.
+    fn from_day(day: Option<&DailyClusterAvailability>, elapsed_minutes: f64) -> DayBar {
         match day {
             Some(day) if day.outage_minutes > 0.0 => DayBar::Outage,
-            Some(day) if day.watched_minutes + JOURNAL_LAG_MINUTES >= elapsed * MIN_OBSERVED_SHARE => DayBar::Healthy,
+            Some(day) if day.watched_minutes + JOURNAL_LAG_MINUTES >= elapsed_minutes * MIN_OBSERVED_SHARE => {
+                DayBar::Healthy
+            }
             Some(_) => DayBar::PartlyObserved,
             None => DayBar::Unobserved,
         }
@@ -49,7 +51,7 @@ impl DayBar {
 
 pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
     let Some(history) = ctx.uptime_history else { return empty_section_placeholder("days") };
-    let (watched, outage) = totals(&history.daily_uptime);
+    let (monitored, outage) = monitored_and_outage_minutes(&history.daily_uptime);
     let bars = day_bars(&history.daily_uptime, ctx.timestamps.evaluated_at_ms);
     let shown_bars = DayBar::ALL.into_iter().filter(|bar| bars.iter().any(|(_, day_bar, _)| day_bar == bar));
     html! {
@@ -58,9 +60,9 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
                 div {
                     h2 #days-heading { "Uptime" @if let Some(vip) = &ctx.cluster.vip { " of " (vip) } }
                     p.quiet {
-                        @if watched > 0.0 {
-                            @if outage > 0.0 { (minutes(outage)) " of downtime" } @else { "No downtime" }
-                            " in " (minutes(watched)) " of monitoring."
+                        @if monitored > 0.0 {
+                            @if outage > 0.0 { (format_minutes(outage)) " of downtime" } @else { "No downtime" }
+                            " in " (format_minutes(monitored)) " of monitoring."
                         } @else {
                             "No data yet. Uptime is updated every minute."
                         }
@@ -94,8 +96,8 @@ pub(super) fn render_daily_bars(days: &[DailyClusterAvailability], now_ms: i64) 
     }
     html! {
         span.days role="img" aria-label={ "The last " (UPTIME_DAYS_SHOWN) " days. " (aria_parts.join(", ")) } {
-            @for (number, bar, day) in &bars {
-                i class=(bar.class_and_label().0) title=(tooltip(*number, *bar, *day)) {}
+            @for (epoch_day, bar, day) in &bars {
+                i class=(bar.class_and_label().0) title=(tooltip(*epoch_day, *bar, *day)) {}
             }
         }
     }
@@ -103,46 +105,46 @@ pub(super) fn render_daily_bars(days: &[DailyClusterAvailability], now_ms: i64) 
 
 fn day_bars(days: &[DailyClusterAvailability], now_ms: i64) -> Vec<(i64, DayBar, Option<&DailyClusterAvailability>)> {
     let today = now_ms.div_euclid(DAY_MS);
-    let bar = |number: i64| {
-        let day = days.iter().find(|entry| entry.days_since_epoch == number);
-        let elapsed = components::saturating_duration_between(number * DAY_MS, now_ms.min((number + 1) * DAY_MS));
-        (number, DayBar::from_day(day, elapsed.as_secs_f64() / 60.0), day)
+    let bar = |epoch_day: i64| {
+        let day = days.iter().find(|entry| entry.days_since_epoch == epoch_day);
+        let elapsed = components::saturating_duration_between(epoch_day * DAY_MS, now_ms.min((epoch_day + 1) * DAY_MS));
+        (epoch_day, DayBar::from_day(day, elapsed.as_secs_f64() / 60.0), day)
     };
     (today - UPTIME_DAYS_SHOWN + 1..=today).map(bar).collect()
 }
 
 /// `2026-11-26: outage for 6m12s`.
-fn tooltip(number: i64, bar: DayBar, day: Option<&DailyClusterAvailability>) -> String {
-    let date = components::format_date(number * DAY_MS);
+fn tooltip(epoch_day: i64, bar: DayBar, day: Option<&DailyClusterAvailability>) -> String {
+    let date = components::format_date(epoch_day * DAY_MS);
     match (bar, day) {
-        (DayBar::Outage, Some(day)) => format!("{date}: outage for {}", minutes(day.outage_minutes)),
+        (DayBar::Outage, Some(day)) => format!("{date}: outage for {}", format_minutes(day.outage_minutes)),
         (DayBar::PartlyObserved, Some(day)) => {
-            format!("{date}: no outage in {} of monitoring", minutes(day.watched_minutes))
+            format!("{date}: no outage in {} of monitoring", format_minutes(day.watched_minutes))
         }
         _ => format!("{date}: {}", bar.class_and_label().1),
     }
 }
 
-/// Returns the observed minutes and the outage minutes.
-fn totals(days: &[DailyClusterAvailability]) -> (f64, f64) {
-    days.iter().fold((0.0, 0.0), |(watched, outage), day| (watched + day.watched_minutes, outage + day.outage_minutes))
+fn monitored_and_outage_minutes(days: &[DailyClusterAvailability]) -> (f64, f64) {
+    days.iter()
+        .fold((0.0, 0.0), |(monitored, outage), day| (monitored + day.watched_minutes, outage + day.outage_minutes))
 }
 
 /// Formats the uptime as `99.98%` of the observed time, rounded down, so that 100% means no outage at all. `None` if
 /// nothing was observed.
 pub(super) fn format_uptime(days: &[DailyClusterAvailability]) -> Option<String> {
-    let (watched, outage) = totals(days);
-    if watched > 0.0 && outage > 0.0 {
-        let percent = ((watched - outage) * 10_000.0 / watched).floor().clamp(0.0, 9_999.0) / 100.0;
+    let (monitored, outage) = monitored_and_outage_minutes(days);
+    if monitored > 0.0 && outage > 0.0 {
+        let percent = ((monitored - outage) * 10_000.0 / monitored).floor().clamp(0.0, 9_999.0) / 100.0;
         Some(format!("{percent:.2}%"))
-    } else if watched > 0.0 {
+    } else if monitored > 0.0 {
         Some("100%".to_owned())
     } else {
         None
     }
 }
 
-fn minutes(minutes: f64) -> String {
+fn format_minutes(minutes: f64) -> String {
     components::format_whole_seconds(Duration::try_from_secs_f64((minutes * 60.0).round().max(1.0)).unwrap_or_default())
 }
 
@@ -167,7 +169,7 @@ mod tests {
 
     #[test]
     fn the_uptime_is_never_rounded_up() {
-        let uptime_of = |watched, outage| format_uptime(&[day(1, watched, outage)]).unwrap();
+        let uptime_of = |monitored, outage| format_uptime(&[day(1, monitored, outage)]).unwrap();
         assert_eq!(
             [uptime_of(1440.0, 0.0), uptime_of(1440.0, 1e-9), uptime_of(1440.0, 6.2)],
             ["100%", "99.99%", "99.56%"]

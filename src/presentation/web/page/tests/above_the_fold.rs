@@ -8,22 +8,15 @@ use super::super::super::long_term_history::DAY_MS;
 use super::*;
 use crate::api::{IncidentKeyFacts, IncidentReport, ReportStatement};
 
-const PAGE_TIMESTAMPS: PageTimestamps = PageTimestamps {
-    evaluated_at_ms: NOW_MS,
-    loop_iteration_age: Duration::ZERO,
-    monotonic_now: MonotonicTime(0),
-    simulated: false,
-};
-
-fn with_headline(change: impl FnOnce(&mut ClusterHeadline)) -> String {
-    with_page_context((&watched_cluster(), Some(&outage_status())), &[], Duration::ZERO, |ctx| {
+fn render_outage_page_with_headline(change: impl FnOnce(&mut ClusterHeadline)) -> String {
+    with_page_context(&prod_cluster(), Some(&outage_status()), &[], Duration::ZERO, |ctx| {
         let mut state = ctx.state.clone();
         change(&mut state.headline);
         render_cluster_page(&ClusterPageContext { state: &state, ..ctx })
     })
 }
 
-fn report(text: &str) -> IncidentReport {
+fn report_filled_with(text: &str) -> IncidentReport {
     let statements = vec![ReportStatement {
         text: text.to_owned(),
         cited_journal_row_numbers: vec![7],
@@ -61,7 +54,7 @@ fn report(text: &str) -> IncidentReport {
 
 #[test]
 fn impact_cause_and_steps_come_first() {
-    let page = with_headline(|headline| {
+    let page = render_outage_page_with_headline(|headline| {
         (headline.impact, headline.owner_contact) = (Some("Pods go on.".to_owned()), Some("ann".to_owned()));
         (headline.cause_confidence, headline.recent_changes) =
             (Some("likely".to_owned()), Some("a roll-out".to_owned()));
@@ -86,7 +79,7 @@ fn impact_cause_and_steps_come_first() {
 
 #[test]
 fn recovery_link_precedes_steps_and_grid_marks_cause() {
-    let page = with_headline(|_| {});
+    let page = render_outage_page_with_headline(|_| {});
     assert!(page.find("Review repair").unwrap() < page.find("class=\"steps\"").unwrap(), "{page}");
     assert!(page.contains("data-cause>machine") && page.matches("data-cause").count() == 1, "{page}");
 }
@@ -95,16 +88,16 @@ fn recovery_link_precedes_steps_and_grid_marks_cause() {
 fn new_or_short_outage_has_a_visible_bar() {
     let row =
         |ago_s: i64, etcd| RecordRow::from_columns(1, NOW_MS - ago_s * 1_000, "prod", "layers", json!({"etcd": etcd}));
-    let width = |status: &ClusterStatus, rows: &[RecordRow], window| {
+    let width = |status: &ClusterStatus, rows: &[RecordRow], history_window| {
         let render = |ctx: ClusterPageContext<'_>| {
             layer_history_chart::render_section(&ClusterPageContext {
-                history_window: window,
+                history_window,
                 has_times_updated_by_javascript: true,
                 ..ctx
             })
             .into_string()
         };
-        let chart_html = with_page_context((&watched_cluster(), Some(status)), rows, Duration::ZERO, render);
+        let chart_html = with_page_context(&prod_cluster(), Some(status), rows, Duration::ZERO, render);
         let bar = chart_html.split_once("<rect class=\"outage\"").expect(&chart_html).1;
         bar.split_once("width=\"").unwrap().1.split_once('%').unwrap().0.parse::<f64>().unwrap()
     };
@@ -126,21 +119,21 @@ fn new_or_short_outage_has_a_visible_bar() {
 #[test]
 fn report_starts_with_summary_and_collapses_the_rest() {
     let statement = |text: &str| ReportStatement { text: text.to_owned(), ..ReportStatement::default() };
-    let happened = statement("Outage of 6 minutes.");
-    let resolution_statements = vec![statement("defib ran x.")];
+    let what_happened = statement("Outage of 6 minutes.");
+    let resolution = vec![statement("defib ran x.")];
     let report = IncidentReport {
         key_facts: IncidentKeyFacts {
-            what_happened: happened,
+            what_happened,
             impact: Some(statement("Pods go on.")),
             cause: Some(statement("a disk.")),
             suspect_change: None,
-            resolution: resolution_statements,
+            resolution,
         },
         cause_statements: vec![statement("a disk: it is full.")],
         timeline: vec![statement("An event."); 40],
-        ..report("A detail.")
+        ..report_filled_with("A detail.")
     };
-    let page = render_incident_page((&watched_cluster(), OperatingMode::Observe), (&[], PAGE_TIMESTAMPS), &report, &[]);
+    let page = render_incident_page(&prod_cluster(), OperatingMode::Observe, &[], PAGE_TIMESTAMPS, &report, &[]);
     let open = strip_tags(page.split("<details").next().unwrap());
     let first = "Root causeA disk: it is full.SummaryOutage of 6 minutes.ImpactPods go on.\
                  Resolutiondefib ran x.Action itemsA detail.Timeline";
@@ -150,7 +143,7 @@ fn report_starts_with_summary_and_collapses_the_rest() {
 
 #[test]
 fn a_runbook_is_a_link_only_to_the_web() {
-    let page = |runbook: &str| with_headline(|headline| headline.runbook = Some(runbook.to_owned()));
+    let page = |runbook: &str| render_outage_page_with_headline(|headline| headline.runbook = Some(runbook.to_owned()));
     assert!(page("https://wiki.example/a?b&c").contains(r#"<a href="https://wiki.example/a?b&amp;c" rel="#));
     for runbook in ["javascript://%0aalert(1)", "file:///etc/runbook", "the red folder", "//wiki.example"] {
         assert!(page(runbook).contains(&format!("Runbook: <b>{runbook}</b>")), "{runbook}");
@@ -159,7 +152,7 @@ fn a_runbook_is_a_link_only_to_the_web() {
 
 #[test]
 fn every_live_section_exists_on_the_page() {
-    with_page_context((&watched_cluster(), Some(&outage_status())), &sample_journal_rows(), Duration::ZERO, |ctx| {
+    with_page_context(&prod_cluster(), Some(&outage_status()), &sample_journal_rows(), Duration::ZERO, |ctx| {
         let page = render_cluster_page(&ctx);
         for (id, _) in render_cluster_page_update(&ctx).sections {
             assert_eq!(page.matches(&format!(" id=\"{id}\"")).count(), 1, "{id}");
@@ -169,20 +162,21 @@ fn every_live_section_exists_on_the_page() {
 
 #[test]
 fn healthy_page_shows_uptime_last_outage_and_next_expiry() {
-    let until = |days: i64| NodeMetrics {
+    let certificate_expiring_in = |days: i64| NodeMetrics {
         certificate_not_after: Some(UnixMs(NOW_MS + days * DAY_MS)),
         ..NodeMetrics::default()
     };
-    let metrics = [("cp1".to_owned(), until(300)), ("cp2".to_owned(), until(41))].into();
+    let node_metrics =
+        [("cp1".to_owned(), certificate_expiring_in(300)), ("cp2".to_owned(), certificate_expiring_in(41))].into();
     let day = DailyClusterAvailability {
         cluster: "prod".to_owned(),
         days_since_epoch: NOW_MS / DAY_MS - 3,
         watched_minutes: 1440.0,
         outage_minutes: 6.2,
     };
-    let history = UptimeHistory { daily_uptime: vec![day], last_outage_report: Some(report("").into()) };
-    let status = ClusterStatus { node_metrics: metrics, ..healthy_status() };
-    let page = with_page_context((&watched_cluster(), Some(&status)), &[], Duration::ZERO, |ctx| {
+    let history = UptimeHistory { daily_uptime: vec![day], last_outage_report: Some(report_filled_with("").into()) };
+    let status = ClusterStatus { node_metrics, ..healthy_status() };
+    let page = with_page_context(&prod_cluster(), Some(&status), &[], Duration::ZERO, |ctx| {
         render_cluster_page(&ClusterPageContext { uptime_history: Some(&history), ..ctx })
     });
     for expected in [
@@ -201,7 +195,7 @@ fn healthy_page_shows_uptime_last_outage_and_next_expiry() {
 #[test]
 fn the_list_of_clusters_has_the_cause_and_the_duration() {
     let text = strip_tags(&render_overview_page(
-        &[summarize_cluster(&watched_cluster(), OperatingMode::Observe, Some(&outage_status()))],
+        &[summarize_cluster(&prod_cluster(), OperatingMode::Observe, Some(&outage_status()))],
         &DailyUptimeByCluster::new(),
         PAGE_TIMESTAMPS,
     ));
@@ -211,9 +205,11 @@ fn the_list_of_clusters_has_the_cause_and_the_duration() {
 #[test]
 fn escapes_report_statements() {
     let page = render_incident_page(
-        (&watched_cluster(), OperatingMode::Observe),
-        (&[], PAGE_TIMESTAMPS),
-        &report("<img src=x>: `a \"><img>`."),
+        &prod_cluster(),
+        OperatingMode::Observe,
+        &[],
+        PAGE_TIMESTAMPS,
+        &report_filled_with("<img src=x>: `a \"><img>`."),
         &[],
     );
     assert!(!page.contains("<img") && page.matches("&lt;img src=x&gt;").count() == 11, "{page}");
@@ -222,26 +218,28 @@ fn escapes_report_statements() {
 
 #[test]
 fn top_card_is_a_repair_and_states_reversibility() {
-    let plan = |playbook: &str, node: &str, step: &str, class| RecoveryPlan {
+    let plan = |playbook: &str, node: &str, step: &str, risk_level| RecoveryPlan {
         playbook: playbook.to_owned(),
         node: node.to_owned(),
         trigger_finding: Some(finding_key("host-starved", Some(node))),
         steps: vec![format!("collect-evidence on {node}"), format!("{step} on {node}")],
-        action_class: class,
+        action_class: risk_level,
         playbook_test_evidence: PlaybookTestEvidence::SimulatedOnly,
         check_results: SafetyCheckResults::default(),
         remaining_runs_text: String::new(),
         verification_text: String::new(),
         fingerprint: String::new(),
     };
-    let top = |plans: &[RecoveryPlan]| {
+    let top_card_text = |plans: &[RecoveryPlan]| {
         let preview = RecoveryPreview { cluster: "prod".to_owned(), plans: plans.to_vec() };
-        let wanted = (Ok(&preview), RecoverOptions::default());
+        let preview_and_options = (Ok(&preview), RecoverOptions::default());
         let page = render_recovery_page(
-            (&watched_cluster(), &StatusHubSettings::default()),
-            (&[], PAGE_TIMESTAMPS),
+            &prod_cluster(),
+            &StatusHubSettings::default(),
+            &[],
+            PAGE_TIMESTAMPS,
             Some(&outage_status()),
-            wanted,
+            preview_and_options,
             Some(&form_token()),
         );
         strip_tags(page.split("class=\"folds\"").next().unwrap())
@@ -252,7 +250,7 @@ fn top_card_is_a_repair_and_states_reversibility() {
         plan("prioritise", "cp2", "prioritise-vm", ActionRiskLevel::AffectsOneService),
         plan("prioritise", "cp3", "prioritise-vm", ActionRiskLevel::AffectsOneService),
     ];
-    let text = top(&plans);
+    let text = top_card_text(&plans);
     for expected in [
         "Recommended actionRaise the CPU priority of cp2&#39;s VM",
         "Can it be undone?Yes.",
@@ -262,8 +260,9 @@ fn top_card_is_a_repair_and_states_reversibility() {
     }
     assert_eq!(text.matches("to confirm").count(), 1, "{text}");
     assert!(text.find("to confirm").unwrap() < text.find("Manual steps").unwrap(), "{text}");
-    assert!(top(&plans[..2]).contains("No automatic repair available"));
+    assert!(top_card_text(&plans[..2]).contains("No automatic repair available"));
     assert!(
-        top(&[plan("reboot", "cp1", "reboot-node default", ActionRiskLevel::InterruptsMachine)]).contains("undone?No.")
+        top_card_text(&[plan("reboot", "cp1", "reboot-node default", ActionRiskLevel::InterruptsMachine)])
+            .contains("undone?No.")
     );
 }
