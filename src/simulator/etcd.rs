@@ -21,7 +21,6 @@ pub struct SimulatedEtcd {
     pub raft_term: u64,
     /// The index of the last entry that a majority accepted: one entry each millisecond, and none without a leader.
     pub commit_index: u64,
-    /// How many elections there were.
     pub election_count: u64,
     /// Members whose peer port is unreachable. Each follows the leader but gets no response to its own requests.
     pub closed_peer_port_members: BTreeSet<NodeName>,
@@ -96,8 +95,8 @@ impl SimulatedEtcd {
         // A leader whose disk or CPU is too slow loses its followers every few seconds.
         let is_slow =
             |name: &NodeName| nodes.get(name).is_some_and(|node| node.faults.is_cpu_starved || node.faults.slow_disk);
-        let flaps = self.leader.as_ref().is_some_and(is_slow) && now >= self.next_slow_leader_loss_at;
-        if self.leader.as_ref().is_some_and(|leader| !may_lead(leader)) || flaps {
+        let slow_leader_steps_down = self.leader.as_ref().is_some_and(is_slow) && now >= self.next_slow_leader_loss_at;
+        if self.leader.as_ref().is_some_and(|leader| !may_lead(leader)) || slow_leader_steps_down {
             self.leader = None;
             self.next_slow_leader_loss_at = now + Duration::from_millis(rng.next_in_range(4_000, 9_000));
         }
@@ -109,11 +108,12 @@ impl SimulatedEtcd {
             return;
         }
         let candidates: Vec<NodeName> = nodes.keys().filter(|name| may_lead(name)).cloned().collect();
+        if candidates.is_empty() {
+            self.quorum_members.clear();
+            self.election_deadline = None;
+            return;
+        }
         match self.election_deadline {
-            _ if candidates.is_empty() => {
-                self.quorum_members.clear();
-                self.election_deadline = None;
-            }
             None => self.election_deadline = Some(now + Duration::from_millis(rng.next_in_range(1_000, 2_000))),
             Some(deadline) if now >= deadline => {
                 self.leader = rng.choose(&candidates).cloned();

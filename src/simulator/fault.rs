@@ -52,7 +52,7 @@ pub enum FaultKind {
     StarveCpu,
     /// A machine's hypervisor is overcommitted: its etcd misses every heartbeat.
     HostOvercommitted,
-    /// A machine has 3 GiB: the kernel kills its API server again and again.
+    /// A machine has 3 GiB: the kernel kills its API server repeatedly.
     UndersizedMemory,
     /// Almost all of a machine's memory is in use.
     LowMemory,
@@ -60,7 +60,7 @@ pub enum FaultKind {
     ClockSkew,
     /// defib cannot reach a healthy node.
     NodeUnreachableFromDefib,
-    /// defib reaches nothing.
+    /// defib has no network connectivity.
     IsolateDefib,
     /// The other nodes cannot reach a node.
     PartitionPeers,
@@ -104,7 +104,7 @@ pub enum FaultKind {
     HypervisorApiHung,
     /// The host reports no metrics for itself or its guests.
     HostWithoutMetrics,
-    /// A node's address leads to another node's machine, and the other way round.
+    /// A node's address leads to another node's machine, and vice versa.
     SwapNodeAddresses,
     /// The API servers report that they are ready, but refuse the writes of kubelets.
     RefuseKubeletWrites,
@@ -174,13 +174,13 @@ pub const HYPERVISOR_FAULTS: [(FaultKind, &str); 14] = [
     (FaultKind::HostWithoutMetrics, "host-figureless"),
 ];
 
-/// Faults that most probes do not show, with their names. No playbook repairs them, and none must try. The simulation
+/// Faults that most probes do not show, with their names. No playbook repairs them, and none may try. The simulation
 /// draws them separately.
 pub const HARD_TO_DETECT_FAULTS: [(FaultKind, &str); 2] =
     [(FaultKind::RefuseKubeletWrites, "refuse-writes"), (FaultKind::CloseEtcdPeerPort, "close-peer-port")];
 
 /// Faults in which a running server is refused, or refuses requests, with their names. No playbook repairs them, and
-/// none must try. The simulation draws them separately.
+/// none may try. The simulation draws them separately.
 pub const REJECTED_REQUEST_FAULTS: [(FaultKind, &str); 3] = [
     (FaultKind::ApiserverCertExpired, "apiserver-expired"),
     (FaultKind::EtcdCertExpired, "etcd-expired"),
@@ -403,7 +403,7 @@ fn set_process_fault(node: &mut SimulatedNode, kind: FaultKind, active: bool, no
                 node.kill_etcd(now);
             }
         }
-        // A process that does not run cannot hang, and cannot continue.
+        // A process that is not running can neither hang nor resume.
         FaultKind::HangEtcd if active && node.etcd.is_running() => node.etcd = ProcessState::Hung,
         FaultKind::HangEtcd if !active && node.etcd == ProcessState::Hung => node.etcd = running,
         FaultKind::HangEtcd => {}
@@ -518,9 +518,9 @@ mod tests {
 
     #[test]
     fn recovers_within_minutes_after_any_fault_is_cleared() {
-        for vip_mode in [SimulatedVipProvider::KubeVip, SimulatedVipProvider::Talos] {
+        for vip_provider in [SimulatedVipProvider::KubeVip, SimulatedVipProvider::Talos] {
             for (kind, name) in FaultKind::all_with_names() {
-                let mut model = ClusterModel::healthy(3, vip_mode, 3).with_hypervisor(1);
+                let mut model = ClusterModel::healthy(3, vip_provider, 3).with_hypervisor(1);
                 model.advance_to(MonotonicTime(20_000));
                 let fault = Fault { kind, node: "cp1".to_owned() };
                 model.inject_fault(&fault);
@@ -530,7 +530,7 @@ mod tests {
                     model.advance_to(MonotonicTime(second * 1_000));
                     model.is_healthy()
                 });
-                assert!(healthy, "{name} with {vip_mode:?}: {model:?}");
+                assert!(healthy, "{name} with {vip_provider:?}: {model:?}");
             }
         }
     }

@@ -1,13 +1,13 @@
 //! The simulated hypervisor: what it reports about each node's VM, and how it executes VM operations.
 //!
-//! In a model with a hypervisor, only the node's `machine` says whether the VM is off, paused or running. A host that
+//! In a model with a hypervisor, only the `machine_state` says whether the VM is off, paused or running. A host that
 //! boots starts its VMs, except those that an operator stopped. Operations behave as on Proxmox VE:
 //!
 //! - A lock refuses every step. One exception: a VM that is being backed up can be resumed.
 //! - A reset fails while QEMU hangs, and leaves a paused VM paused.
-//! - If the interface of the host hangs, the result of the step is unknown.
+//! - If the host's API hangs, the result of the step is unknown.
 //!
-//! Other guests are modelled only by the resources that they use.
+//! Other guests are modeled only by the resources that they use.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -62,7 +62,7 @@ pub struct SimulatedHost {
     pub no_metrics: bool,
 }
 
-/// The part of a node's virtual machine that the node's `machine` does not describe.
+/// The part of a node's virtual machine that the `machine_state` does not describe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SimulatedGuest {
     pub host: String,
@@ -92,11 +92,11 @@ pub struct SimulatedHypervisor {
 }
 
 impl SimulatedHypervisor {
-    /// Distributes these nodes over at most three hosts. The first host runs `colocated` of them.
-    pub fn new<'a>(nodes: impl Iterator<Item = &'a NodeName>, colocated: usize) -> SimulatedHypervisor {
+    /// Distributes these nodes over at most three hosts.
+    pub fn new<'a>(nodes: impl Iterator<Item = &'a NodeName>, nodes_on_first_host: usize) -> SimulatedHypervisor {
         let mut hypervisor = SimulatedHypervisor::default();
         for (index, node) in nodes.enumerate() {
-            let host = format!("pve{}", index.saturating_sub(colocated.saturating_sub(1)) % 3 + 1);
+            let host = format!("pve{}", index.saturating_sub(nodes_on_first_host.saturating_sub(1)) % 3 + 1);
             hypervisor.hosts.entry(host.clone()).or_default();
             let guest = SimulatedGuest {
                 host,
@@ -246,10 +246,10 @@ impl ClusterModel {
             return timeout(TimeoutStage::Response, kind.timeout());
         }
         if kind == ProbeKind::HypervisorHost {
-            let facts = self.host_facts(hypervisor, &guest.host, host);
+            let facts = self.host_probe_data(hypervisor, &guest.host, host);
             return (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::HypervisorHost(Box::new(facts))));
         }
-        let mut vm = vm_facts(guest, node);
+        let mut vm = vm_probe_data(guest, node);
         if host.no_metrics {
             vm.cpu_percent = None;
             vm.pressure_cpu_percent = None;
@@ -258,7 +258,7 @@ impl ClusterModel {
         (delay, ProbeOutcome::Healthy(ProbeData::HypervisorVm(Box::new(vm))))
     }
 
-    fn host_facts(&self, hypervisor: &SimulatedHypervisor, name: &str, host: &SimulatedHost) -> HypervisorHost {
+    fn host_probe_data(&self, hypervisor: &SimulatedHypervisor, name: &str, host: &SimulatedHost) -> HypervisorHost {
         let name = name.to_owned();
         if host.no_metrics {
             return HypervisorHost { name, ..HypervisorHost::default() };
@@ -269,7 +269,7 @@ impl ClusterModel {
             u64::try_from(nodes.iter().filter(|node| node.machine_state != MachineState::Off).count()).unwrap_or(0);
         let busy = host.is_cpu_saturated || nodes.iter().any(|node| node.faults.lacks_cpu());
         let allocated_bytes = OTHER_GUESTS_MEMORY_BYTES + running * GUEST_MEMORY_BYTES;
-        let neighbour = |id: u64, cpus_used| GuestUsage {
+        let neighbor = |id: u64, cpus_used| GuestUsage {
             id: 200 + id,
             name: format!("worker{id}"),
             cpus_used,
@@ -288,7 +288,7 @@ impl ClusterModel {
             memory_total_bytes: Some(HOST_MEMORY_BYTES),
             memory_used_bytes: Some(allocated_bytes),
             memory_allocated_bytes: Some(allocated_bytes),
-            busiest_guests: if host.is_cpu_saturated { vec![neighbour(1, 9.5), neighbour(2, 5.0)] } else { Vec::new() },
+            busiest_guests: if host.is_cpu_saturated { vec![neighbor(1, 9.5), neighbor(2, 5.0)] } else { Vec::new() },
             running_tasks: guests_on_host().filter(|(_, guest)| guest.config_lock.is_some()).map(backup).collect(),
             other_online_hosts: hypervisor
                 .hosts
@@ -329,9 +329,9 @@ impl ClusterModel {
 
 fn inject_vm_fault(node: &mut SimulatedNode, guest: &mut SimulatedGuest, fault: VmFault, now: MonotonicTime) {
     match fault {
-        VmFault::Stopped { by_operator: on_purpose } => {
+        VmFault::Stopped { by_operator } => {
             node.power_off(now);
-            guest.stopped_by_operator = on_purpose;
+            guest.stopped_by_operator = by_operator;
             guest.stopped_from_guest_os = false;
         }
         VmFault::GuestShutdown if node.is_userspace_running() => {
@@ -455,7 +455,7 @@ fn apply_vm_operation(
     }
 }
 
-fn vm_facts(guest: &SimulatedGuest, node: &SimulatedNode) -> VirtualMachine {
+fn vm_probe_data(guest: &SimulatedGuest, node: &SimulatedNode) -> VirtualMachine {
     let state = match node.machine_state {
         MachineState::Off => VmState::Stopped,
         MachineState::Paused if guest.was_reset_while_paused => VmState::Prelaunch,
@@ -502,8 +502,8 @@ mod tests {
     use super::*;
     use crate::vip::SimulatedVipProvider;
 
-    fn new_model(colocated: usize) -> ClusterModel {
-        let mut model = ClusterModel::healthy(3, SimulatedVipProvider::KubeVip, 5).with_hypervisor(colocated);
+    fn new_model(nodes_on_first_host: usize) -> ClusterModel {
+        let mut model = ClusterModel::healthy(3, SimulatedVipProvider::KubeVip, 5).with_hypervisor(nodes_on_first_host);
         model.advance_to(MonotonicTime(10_000));
         model
     }
@@ -551,7 +551,7 @@ mod tests {
         paused.set_vm_fault(&cp1, VmFault::Paused(MachineState::Paused), true);
         assert!(succeeds(&mut paused, VmOperation::Reset) && vm(&paused, "cp1").state == VmState::Prelaunch);
         paused.advance_to(MonotonicTime(200_000));
-        assert_eq!(vm(&paused, "cp1").state, VmState::Prelaunch, "it waits for ever");
+        assert_eq!(vm(&paused, "cp1").state, VmState::Prelaunch, "the VM stays paused until it is resumed");
         // A VM that is being backed up can be resumed.
         paused.set_vm_fault(&cp1, VmFault::LockedByBackup, true);
         assert!(succeeds(&mut paused, VmOperation::Resume) && vm(&paused, "cp1").state == VmState::Running);

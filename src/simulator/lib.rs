@@ -1,4 +1,4 @@
-//! A modelled control plane in virtual time, for the simulation (`tests/simulation`).
+//! A simulated control plane in virtual time, for the simulation (`tests/simulation`).
 //!
 //! The model fails and recovers as real components were observed to. It can run slowly enough to watch, or a thousand
 //! times faster than real components. The same seed gives the same result. It omits everything that no probe can see.
@@ -59,7 +59,7 @@ pub struct ClusterModel {
     /// When each node last renewed its lease, workers included.
     node_lease_renewed_at: BTreeMap<NodeName, MonotonicTime>,
     flapping_worker: workers::FlappingWorker,
-    /// defib reaches nothing at all, not even a network check address.
+    /// defib cannot reach any address, not even a network check address.
     pub is_defib_network_isolated: bool,
     /// Kubelets probe their API servers, as kubeadm's and Talos 1.14's do.
     pub has_liveness_probes: bool,
@@ -72,12 +72,12 @@ pub struct ClusterModel {
 
 impl ClusterModel {
     /// A cluster of `nodes` nodes, all healthy.
-    pub fn healthy(nodes: u64, vip_mode: SimulatedVipProvider, seed: u64) -> ClusterModel {
+    pub fn healthy(nodes: u64, vip_provider: SimulatedVipProvider, seed: u64) -> ClusterModel {
         let new_node = |number| (format!("cp{number}"), SimulatedNode::healthy(number, MonotonicTime(0)));
         ClusterModel {
             nodes: (1..=nodes.max(1)).map(new_node).collect(),
             etcd: SimulatedEtcd::with_leader("cp1".to_owned()),
-            vip: SimulatedVip::held_by("cp1".to_owned(), vip_mode),
+            vip: SimulatedVip::held_by("cp1".to_owned(), vip_provider),
             hypervisor: None,
             unreachable_from_defib: BTreeSet::new(),
             blackholed_apiservers: BTreeSet::new(),
@@ -95,9 +95,9 @@ impl ClusterModel {
         }
     }
 
-    /// The same cluster on a hypervisor with three hosts. The first host runs `colocated` of the nodes.
-    pub fn with_hypervisor(self, colocated: usize) -> ClusterModel {
-        let hypervisor = Some(SimulatedHypervisor::new(self.nodes.keys(), colocated));
+    /// The same cluster on a hypervisor with three hosts.
+    pub fn with_hypervisor(self, nodes_on_first_host: usize) -> ClusterModel {
+        let hypervisor = Some(SimulatedHypervisor::new(self.nodes.keys(), nodes_on_first_host));
         ClusterModel { hypervisor, ..self }
     }
 
@@ -111,7 +111,6 @@ impl ClusterModel {
         self.nodes_with_misrouted_address.get(name).unwrap_or(name)
     }
 
-    /// Advances the time.
     pub fn advance_to(&mut self, to: MonotonicTime) {
         while self.now + MODEL_TIME_STEP <= to {
             self.now = self.now + MODEL_TIME_STEP;
@@ -156,8 +155,8 @@ impl ClusterModel {
     /// The leases of the scheduler and the controller manager. In the model these never fail by themselves. They renew
     /// their leases while the API servers accept writes.
     pub(crate) fn leader_election_leases(&self) -> LeaderElectionLeases {
-        let ago = self.node_lease_renewed_at.get("worker1").map(|renewed| self.now.duration_since(*renewed));
-        LeaderElectionLeases { scheduler_renewal_age: ago, controller_manager_renewal_age: ago }
+        let age = self.node_lease_renewed_at.get("worker1").map(|renewed| self.now.duration_since(*renewed));
+        LeaderElectionLeases { scheduler_renewal_age: age, controller_manager_renewal_age: age }
     }
 
     /// Whether the API server of this node is ready.
@@ -194,11 +193,11 @@ mod tests {
 
     #[test]
     fn stays_healthy_without_faults() {
-        for vip_mode in [SimulatedVipProvider::KubeVip, SimulatedVipProvider::Talos] {
-            let mut model = ClusterModel::healthy(3, vip_mode, 7);
+        for vip_provider in [SimulatedVipProvider::KubeVip, SimulatedVipProvider::Talos] {
+            let mut model = ClusterModel::healthy(3, vip_provider, 7);
             for second in 1..600 {
                 model.advance_to(MonotonicTime(second * 1_000));
-                assert!(second < 4 || model.is_healthy(), "{vip_mode:?} at {second} s: {model:?}");
+                assert!(second < 4 || model.is_healthy(), "{vip_provider:?} at {second} s: {model:?}");
             }
             assert_eq!(model.etcd.raft_term, 2);
         }

@@ -1,4 +1,4 @@
-//! The memory of a modelled machine, and what its kernel logs when that runs out.
+//! The memory of a simulated machine, and what its kernel logs when that runs out.
 //!
 //! The sizes of the machine and of the API server, and the API server's `oom_score_adj`, are those of incident B of
 //! 2025-04. The other rows of the table of tasks are made up to fit them.
@@ -23,8 +23,8 @@ const NORMAL_USED_MEMORY_BYTES: u64 = 3 * GIB;
 /// The kernel's log has room for this many kills.
 const MAX_OOM_KILLS: usize = 32;
 
-/// The table of tasks at a kill, the largest first: name, MiB, `oom_score_adj`.
-const TASKS: [(&str, u64, i64); 6] = [
+/// The kernel's task dump at an OOM kill, largest first: name, MiB, `oom_score_adj`.
+const TASKS_AT_OOM: [(&str, u64, i64); 6] = [
     (APISERVER_POD_NAME, 1_536, 827),
     ("etcd", 410, -998),
     ("prometheus", 330, 914),
@@ -32,30 +32,31 @@ const TASKS: [(&str, u64, i64); 6] = [
     ("kubelet", 110, -450),
     ("containerd", 70, -500),
 ];
-/// What all tasks use then.
-const TASKS_MIB: u64 = 2_850;
+/// The memory in use at an OOM kill, including tasks that are not listed above.
+const ALL_TASKS_MIB: u64 = 2_850;
 /// The kernel kills these rows first.
 const FIRST_VICTIMS: [usize; 3] = [0, 2, 3];
 
 impl SimulatedNode {
     /// Makes the machine too small for its workload, or enlarges it as an operator would.
-    pub(super) fn set_memory_undersized(&mut self, small: bool, now: MonotonicTime) {
-        self.faults.memory_undersized_since = if small { Some(now) } else { None };
-        self.memory_bytes = if small { UNDERSIZED_MEMORY_BYTES } else { self.memory_bytes.max(ENLARGED_MEMORY_BYTES) };
+    pub(super) fn set_memory_undersized(&mut self, undersized: bool, now: MonotonicTime) {
+        self.faults.memory_undersized_since = if undersized { Some(now) } else { None };
+        self.memory_bytes =
+            if undersized { UNDERSIZED_MEMORY_BYTES } else { self.memory_bytes.max(ENLARGED_MEMORY_BYTES) };
     }
 
     pub(super) fn memory_available_bytes(&self, now: MonotonicTime) -> u64 {
-        match self.next_oom_kill_at() {
-            _ if self.faults.low_memory => GIB / 10,
-            None => self.memory_bytes.saturating_sub(NORMAL_USED_MEMORY_BYTES).max(UNDERSIZED_INITIAL_FREE_BYTES),
-            Some(at) => {
-                // The free memory falls evenly to zero. Then the kernel kills the largest process.
-                let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX).max(1);
-                let remaining = millis(at.duration_since(now));
-                let total = millis(self.time_to_oom());
-                UNDERSIZED_INITIAL_FREE_BYTES / total * remaining.min(total)
-            }
+        if self.faults.low_memory {
+            return GIB / 10;
         }
+        let Some(oom_kill_at) = self.next_oom_kill_at() else {
+            return self.memory_bytes.saturating_sub(NORMAL_USED_MEMORY_BYTES).max(UNDERSIZED_INITIAL_FREE_BYTES);
+        };
+        // Free memory falls linearly to zero. Then the kernel kills the largest process.
+        let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX).max(1);
+        let remaining = millis(oom_kill_at.duration_since(now));
+        let total = millis(self.time_to_oom());
+        UNDERSIZED_INITIAL_FREE_BYTES / total * remaining.min(total)
     }
 
     /// The kernel logs that it kills the API server.
@@ -70,7 +71,7 @@ impl SimulatedNode {
     pub(super) fn kernel_log(&self, now: MonotonicTime) -> KernelLog {
         let kill = |at: &MonotonicTime| OomKill {
             process_name: APISERVER_POD_NAME.to_owned(),
-            rss_bytes: TASKS[0].1 * MIB,
+            rss_bytes: TASKS_AT_OOM[0].1 * MIB,
             age: now.duration_since(*at),
             kernel_report: if self.oom_kill_times.last() == Some(at) { Some(oom_report()) } else { None },
         };
@@ -79,15 +80,15 @@ impl SimulatedNode {
 }
 
 fn oom_report() -> OomReport {
-    let consumers = TASKS.map(|(name, mib, score_adj)| MemoryConsumer {
+    let consumers = TASKS_AT_OOM.map(|(name, mib, oom_score_adj)| MemoryConsumer {
         name: name.to_owned(),
         resident_bytes: mib * MIB,
-        oom_score_adj: score_adj,
+        oom_score_adj,
     });
     OomReport {
         scope: OomScope::Machine,
         exhausted_memory_size_bytes: Some(UNDERSIZED_MEMORY_BYTES),
-        used_bytes: TASKS_MIB * MIB,
+        used_bytes: ALL_TASKS_MIB * MIB,
         kill_order: FIRST_VICTIMS.map(|row| consumers[row].clone()).into(),
         top_consumers: consumers.into(),
     }

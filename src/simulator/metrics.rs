@@ -9,7 +9,7 @@ use crate::node::SimulatedNode;
 use crate::world::SIMULATION_START_TIME;
 use crate::{ClusterModel, MODEL_TIME_STEP};
 
-/// How often a member writes its log in one step.
+/// WAL writes per member in one time step.
 const WRITES_PER_STEP: f64 = 2.0;
 /// The uptime of a machine that has not rebooted since the model started.
 const INITIAL_UPTIME_S: u64 = 3 * 24 * 3_600;
@@ -31,7 +31,6 @@ pub struct NodeCounters {
 }
 
 impl NodeCounters {
-    /// Counts one step.
     pub fn advance_one_step(&mut self, slow_disk: bool, starved: bool) {
         let step_s = MODEL_TIME_STEP.as_secs_f64();
         if slow_disk || starved {
@@ -122,7 +121,7 @@ impl ClusterModel {
     }
 }
 
-/// Converts a count. The model's values are far below 2⁵³.
+/// Converts a count, saturating at `u32::MAX`.
 fn to_f64(count: u64) -> f64 {
     u32::try_from(count).map_or(f64::from(u32::MAX), f64::from)
 }

@@ -53,9 +53,9 @@ impl ModelChangeDetector {
     /// Returns what changed since the last call. The first call reports nothing.
     pub fn poll_events(&mut self, model: &ClusterModel) -> Vec<ModelEvent> {
         let mut events = Vec::new();
-        let quorum = model.nodes.keys().any(|name| model.etcd.serves_linearizable_reads(name));
-        if self.had_quorum.replace(quorum).is_some_and(|was| was != quorum) {
-            let leader = if quorum { model.etcd.leader.clone() } else { None };
+        let has_quorum = model.nodes.keys().any(|name| model.etcd.serves_linearizable_reads(name));
+        if self.had_quorum.replace(has_quorum).is_some_and(|was| was != has_quorum) {
+            let leader = if has_quorum { model.etcd.leader.clone() } else { None };
             events.push(ModelEvent::QuorumChanged(leader));
         }
         for (name, node) in &model.nodes {
@@ -70,9 +70,9 @@ impl ModelChangeDetector {
                 events.push(ModelEvent::ApiserverBackOff(name.clone(), length));
             }
         }
-        let served = model.accepts_writes();
-        if self.was_api_served_at_vip.replace(served).is_some_and(|was| was != served) {
-            let holder = if served { model.vip.holder.clone() } else { None };
+        let is_served = model.accepts_writes();
+        if self.was_api_served_at_vip.replace(is_served).is_some_and(|was| was != is_served) {
+            let holder = if is_served { model.vip.holder.clone() } else { None };
             events.push(ModelEvent::VipApiAvailabilityChanged(holder));
         }
         events
@@ -90,15 +90,15 @@ mod tests {
     #[test]
     fn reports_each_change_once() {
         let mut model = ClusterModel::healthy(3, SimulatedVipProvider::KubeVip, 1);
-        let mut observer = ModelChangeDetector::default();
+        let mut detector = ModelChangeDetector::default();
         model.advance_to(MonotonicTime(20_000));
-        assert!(observer.poll_events(&model).is_empty() && observer.poll_events(&model).is_empty());
+        assert!(detector.poll_events(&model).is_empty() && detector.poll_events(&model).is_empty());
         for number in 1..=2 {
             model.inject_fault(&Fault { kind: FaultKind::HangEtcd, node: format!("cp{number}") });
         }
         model.advance_to(MonotonicTime(21_000));
-        let events = observer.poll_events(&model);
+        let events = detector.poll_events(&model);
         assert_eq!(events, [ModelEvent::QuorumChanged(None), ModelEvent::VipApiAvailabilityChanged(None)]);
-        assert!(observer.poll_events(&model).is_empty());
+        assert!(detector.poll_events(&model).is_empty());
     }
 }

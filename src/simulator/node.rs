@@ -24,7 +24,7 @@ const ETCD_CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 const LIVENESS_KILL_AFTER: Duration = Duration::from_secs(80);
 /// On a machine with 3 GiB, an API server grew for a minute or two before the kernel killed it.
 const OOM_AFTER: Duration = Duration::from_secs(70);
-const OOM_STAGGER: Duration = Duration::from_secs(17);
+const OOM_DELAY_PER_NODE_NUMBER: Duration = Duration::from_secs(17);
 const INITIAL_BACK_OFF: Duration = Duration::from_secs(10);
 const MAX_BACK_OFF: Duration = Duration::from_secs(300);
 const BACK_OFF_RESET_AFTER: Duration = Duration::from_secs(600);
@@ -47,15 +47,12 @@ pub enum MachineState {
     /// Paused by the hypervisor after a disk failure, until the disk is repaired.
     PausedOnDiskError,
     Off,
-    /// Booting until this time.
     BootingUntil(MonotonicTime),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProcessState {
-    /// Running since this time.
     RunningSince(MonotonicTime),
-    /// Exited at this time.
     ExitedAt(MonotonicTime),
     Hung,
 }
@@ -88,17 +85,17 @@ pub struct NodeFaults {
     pub is_host_cpu_saturated: bool,
     /// Like `is_host_cpu_saturated`, and the node gets almost no CPU time. etcd misses every heartbeat.
     pub is_fully_starved_by_host: bool,
-    /// An operator is shutting the node down from inside. It is off at this time.
+    /// An operator is shutting the node down from inside. The shutdown completes at this time.
     pub shuts_down_at: Option<MonotonicTime>,
-    /// The node has had 3 GiB since this time. The kernel kills its API server whenever that has grown too large.
+    /// The node has had 3 GiB since this time. The kernel kills its API server whenever memory runs out.
     pub memory_undersized_since: Option<MonotonicTime>,
     /// Almost all of its memory is in use.
     pub low_memory: bool,
     /// Its clock is wrong by this many milliseconds.
     pub clock_offset_ms: i64,
-    /// Its database has reached its quota.
+    /// The etcd database has reached its quota.
     pub etcd_quota_reached: bool,
-    /// It refuses defib's credentials.
+    /// The node rejects defib's credentials.
     pub rejects_credentials: bool,
     /// Its API server's certificate has expired.
     pub apiserver_cert_expired: bool,
@@ -130,11 +127,9 @@ pub struct SimulatedNode {
     /// Whether one process is the kubelet, the API server and etcd, as on k3s.
     pub runs_single_process_kubernetes: bool,
     pub machine_state: MachineState,
-    /// When it last booted.
     pub booted_at: MonotonicTime,
     pub etcd: ProcessState,
     pub kubelet: ProcessState,
-    /// When the kubelet last ran.
     pub kubelet_last_ran_at: MonotonicTime,
     /// The API server's container.
     pub apiserver: ProcessState,
@@ -147,10 +142,10 @@ pub struct SimulatedNode {
     /// The number of the agent's containers so far.
     pub vip_agent_container_count: u64,
     /// The API server exits that count toward the kubelet's back-off.
-    exit_count: u32,
+    apiserver_exit_count: u32,
     /// The kubelet's current back-off: its length, and when it began.
     pub apiserver_back_off: Option<(Duration, MonotonicTime)>,
-    /// Since when the API server fails its liveness probe.
+    /// When the API server began to fail its liveness probe.
     liveness_failing_since: Option<MonotonicTime>,
     pub memory_bytes: u64,
     /// When its kernel killed the API server for lack of memory, since it booted.
@@ -176,7 +171,7 @@ impl SimulatedNode {
             apiserver_container_count: 1,
             vip_agent: ProcessState::RunningSince(now),
             vip_agent_container_count: 1,
-            exit_count: 0,
+            apiserver_exit_count: 0,
             apiserver_back_off: None,
             liveness_failing_since: None,
             memory_bytes: crate::memory::DEFAULT_MEMORY_BYTES,
@@ -205,7 +200,6 @@ impl SimulatedNode {
         }
     }
 
-    /// Whether the API server is ready.
     pub fn is_apiserver_ready(&self, etcd_serving: bool, now: MonotonicTime) -> bool {
         let ProcessState::RunningSince(since) = self.apiserver else { return false };
         // An API server that connected to etcd before the certificate expired stays connected.
@@ -216,7 +210,7 @@ impl SimulatedNode {
     /// How long an API server can grow on a machine that is too small. It differs by node, so that the API servers do
     /// not all fail at the same time.
     pub fn time_to_oom(&self) -> Duration {
-        OOM_AFTER + OOM_STAGGER * u32::try_from(self.number % 5).unwrap_or(0)
+        OOM_AFTER + OOM_DELAY_PER_NODE_NUMBER * u32::try_from(self.number % 5).unwrap_or(0)
     }
 
     /// When the kernel will kill the current API server because of its memory use.
@@ -233,7 +227,7 @@ impl SimulatedNode {
     pub fn kill_apiserver(&mut self, now: MonotonicTime) {
         if let ProcessState::RunningSince(since) = self.apiserver {
             let back_off_reset = now.duration_since(since) >= BACK_OFF_RESET_AFTER;
-            self.exit_count = if back_off_reset { 1 } else { self.exit_count + 1 };
+            self.apiserver_exit_count = if back_off_reset { 1 } else { self.apiserver_exit_count + 1 };
         }
         self.apiserver = ProcessState::ExitedAt(now);
         self.apiserver_exit_cause = ExitCause::NoErrorLogged;
@@ -248,7 +242,7 @@ impl SimulatedNode {
             self.kill_apiserver(now);
         }
         self.kubelet = ProcessState::ExitedAt(now);
-        self.exit_count = 0;
+        self.apiserver_exit_count = 0;
         self.apiserver_back_off = None;
     }
 
@@ -371,7 +365,7 @@ impl SimulatedNode {
             && !self.faults.image_unavailable
         {
             let (length, started) =
-                *self.apiserver_back_off.get_or_insert((back_off_after(self.exit_count), exited_at));
+                *self.apiserver_back_off.get_or_insert((back_off_after(self.apiserver_exit_count), exited_at));
             if now.duration_since(started) >= length {
                 self.apiserver = ProcessState::RunningSince(now);
                 self.apiserver_container_count += 1;

@@ -26,9 +26,9 @@ const CERTIFICATE_EXPIRY: UnixMs = UnixMs(2_086_819_200_000);
 /// A slow disk delays a read by this much.
 const SLOW_DISK_DELAY: Duration = Duration::from_millis(600);
 
-/// Whether this kind was added after the first seeds were stored. This kind and all later ones draw no random numbers
-/// and have their own rounds, so stored seeds still give the same result. A new kind is the last row of the table, so
-/// it is one of them.
+/// Whether this probe kind was added after the first regression seeds were recorded. Such kinds draw no random numbers
+/// and have a separate schedule, so that those seeds still give the same results. New kinds are appended to
+/// [`ProbeKind`], so they are included automatically.
 pub(super) fn is_newer_than_regression_seeds(kind: ProbeKind) -> bool {
     kind >= ProbeKind::BootStage
 }
@@ -90,7 +90,7 @@ impl ClusterModel {
         match kind {
             ProbeKind::NodeServices => (delay, ProbeOutcome::Healthy(ProbeData::NodeServices(services(node)))),
             ProbeKind::NodeContainers => {
-                (delay, ProbeOutcome::Healthy(ProbeData::NodeContainers(containers(name, node, self.vip.mode))))
+                (delay, ProbeOutcome::Healthy(ProbeData::NodeContainers(containers(name, node, self.vip.provider))))
             }
             ProbeKind::KubeletLog => (delay, ProbeOutcome::Healthy(ProbeData::KubeletLog(self.kubelet_log(node)))),
             ProbeKind::KernelLog => (delay, ProbeOutcome::Healthy(ProbeData::KernelLog(node.kernel_log(self.now)))),
@@ -217,30 +217,29 @@ impl ClusterModel {
             };
             return (Duration::ZERO, ProbeOutcome::Unhealthy(failure));
         }
-        let ready = node.is_apiserver_ready(self.etcd.serves_linearizable_reads(name), self.now);
+        let is_ready = node.is_apiserver_ready(self.etcd.serves_linearizable_reads(name), self.now);
         let certificate_sha256 = format!("{:064x}", node.number);
         if kind == ProbeKind::Vip {
             let certificate_not_after = Some(CERTIFICATE_EXPIRY);
-            let facts =
-                VipStatus { is_ready: ready, certificate_sha256, certificate_not_after, ..VipStatus::default() };
-            return (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::Vip(facts)));
+            let status = VipStatus { is_ready, certificate_sha256, certificate_not_after, ..VipStatus::default() };
+            return (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::Vip(status)));
         }
-        let failing_checks = match (ready, self.etcd.serves_linearizable_reads(name)) {
+        let failing_checks = match (is_ready, self.etcd.serves_linearizable_reads(name)) {
             (true, _) => Vec::new(),
             (false, true) => vec!["poststarthook/start-apiextensions-controllers".to_owned()],
             (false, false) => vec!["etcd".to_owned(), "etcd-readiness".to_owned()],
         };
-        let delay = if ready { Duration::ZERO } else { Duration::from_secs(2) };
+        let delay = if is_ready { Duration::ZERO } else { Duration::from_secs(2) };
         let certificate_not_after = Some(CERTIFICATE_EXPIRY);
-        let facts = ApiserverStatus {
-            is_ready: ready,
+        let status = ApiserverStatus {
+            is_ready,
             is_live: true,
             failing_checks,
             readyz_latency: delay,
             certificate_sha256,
             certificate_not_after,
         };
-        (delay, ProbeOutcome::Healthy(ProbeData::Apiserver(facts)))
+        (delay, ProbeOutcome::Healthy(ProbeData::Apiserver(status)))
     }
 
     /// The back-off that the kubelet's log shows. A hung kubelet logs nothing.
@@ -259,11 +258,11 @@ impl ClusterModel {
     }
 
     fn kubelet_log(&self, node: &SimulatedNode) -> KubeletLog {
-        let back_off = self.logged_back_off(node);
+        let apiserver_back_off = self.logged_back_off(node);
         let pull_fails = node.faults.image_unavailable
             && node.kubelet.is_running()
             && matches!(node.apiserver, ProcessState::ExitedAt(_));
-        let pod_failure = if pull_fails {
+        let pod_start_failure = if pull_fails {
             Some(PodStartFailure {
                 kind: PodStartFailureKind::ImageUnavailable,
                 message: "Back-off pulling image \"registry.k8s.io/kube-apiserver:v1.34.4\"".to_owned(),
@@ -272,7 +271,7 @@ impl ClusterModel {
         } else {
             None
         };
-        let last_exit = match node.apiserver {
+        let last_container_exit = match node.apiserver {
             ProcessState::ExitedAt(at) => Some(ContainerExit {
                 cause: node.apiserver_exit_cause,
                 log_line: String::new(),
@@ -280,7 +279,7 @@ impl ClusterModel {
             }),
             _ => None,
         };
-        KubeletLog { apiserver_back_off: back_off, pod_start_failure: pod_failure, last_container_exit: last_exit }
+        KubeletLog { apiserver_back_off, pod_start_failure, last_container_exit }
     }
 }
 
@@ -295,11 +294,11 @@ fn boot_stage(node: &SimulatedNode) -> BootStage {
 }
 
 fn machine_identity(name: &NodeName, node: &SimulatedNode) -> MachineIdentity {
-    let member_id = if node.etcd.is_running() { Some(node.number) } else { None };
+    let etcd_member_id = if node.etcd.is_running() { Some(node.number) } else { None };
     MachineIdentity {
         host_name: name.clone(),
         certificate_common_name: name.clone(),
-        etcd_member_id: member_id,
+        etcd_member_id,
         ..MachineIdentity::default()
     }
 }
@@ -319,26 +318,26 @@ fn services(node: &SimulatedNode) -> NodeServices {
         })
     };
     // When the running kubelet started, or when the last one exited.
-    let ran = match node.kubelet {
+    let kubelet_changed_at = match node.kubelet {
         ProcessState::RunningSince(since) => since,
         _ => node.kubelet_last_ran_at,
     };
-    let ran_at = Some(
+    let started_or_exited_at = Some(
         UnixMs(SIMULATION_START_TIME.0.saturating_add(node.faults.clock_offset_ms))
-            .later_by(ran.duration_since(MonotonicTime(0))),
+            .later_by(kubelet_changed_at.duration_since(MonotonicTime(0))),
     );
     let mut services = vec![
         if node.faults.upgrading {
             talos::with_derived_role_and_state(NodeService {
                 id: "kubelet".to_owned(),
                 state_name: "Stopping".to_owned(),
-                started_or_exited_at: ran_at,
+                started_or_exited_at,
                 ..NodeService::default()
             })
         } else {
             // The health check only tests whether the main loop runs, which it still does in a wedged kubelet.
             NodeService {
-                started_or_exited_at: ran_at,
+                started_or_exited_at,
                 ..service("kubelet", node.kubelet, !matches!(node.kubelet, ProcessState::ExitedAt(_)))
             }
         },
@@ -353,7 +352,7 @@ fn services(node: &SimulatedNode) -> NodeServices {
 }
 
 /// The containers of the static pods. A VIP agent that hangs still has a running container. Talos's own agent has none.
-fn containers(name: &NodeName, node: &SimulatedNode, vip_mode: SimulatedVipProvider) -> Vec<PodContainer> {
+fn containers(name: &NodeName, node: &SimulatedNode, vip_provider: SimulatedVipProvider) -> Vec<PodContainer> {
     let container = |component: &str, pod_uid: String, number: u64, process: ProcessState| PodContainer {
         name: component.to_owned(),
         pod: format!("kube-system/{component}-{name}"),
@@ -363,7 +362,7 @@ fn containers(name: &NodeName, node: &SimulatedNode, vip_mode: SimulatedVipProvi
     };
     let apiserver =
         container(APISERVER_POD_NAME, format!("uid-{}", node.number), node.apiserver_container_count, node.apiserver);
-    if vip_mode != SimulatedVipProvider::KubeVip {
+    if vip_provider != SimulatedVipProvider::KubeVip {
         return vec![apiserver];
     }
     let name = RestartableContainer::KubeVip.name();

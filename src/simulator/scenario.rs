@@ -16,7 +16,7 @@ use crate::vip::SimulatedVipProvider;
 const DEFAULT_FAULT_DURATION: Duration = Duration::from_secs(120);
 
 /// The duration of faults that defib detects or repairs late, such as those that need the hypervisor. Longer than a
-/// playbook's longest wait, its veto and a reboot together.
+/// playbook's longest wait, its cancellation window and a reboot together.
 const SLOW_REPAIR_DURATION: Duration = Duration::from_secs(900);
 /// The duration if defib first tries restarts that do not help. The reboot after them must wait for its cooldown.
 const ESCALATION_DURATION: Duration = Duration::from_secs(1_500);
@@ -44,8 +44,7 @@ pub struct Scenario {
     pub name: String,
     /// A one-line description.
     pub description: String,
-    /// How the VIP is held.
-    pub vip_mode: SimulatedVipProvider,
+    pub vip_provider: SimulatedVipProvider,
     /// How many nodes share the first host; `None` if there is no hypervisor that defib probes.
     pub nodes_on_first_host: Option<usize>,
     /// The events, in order. The first is at time zero.
@@ -61,8 +60,8 @@ pub struct Scenario {
 impl Scenario {
     /// Builds the scenario's cluster, with all nodes healthy.
     pub fn build_model(&self, seed: u64) -> ClusterModel {
-        let mut model = ClusterModel::healthy(3, self.vip_mode, seed);
-        // A machine that turns out too small has been so from the start.
+        let mut model = ClusterModel::healthy(3, self.vip_provider, seed);
+        // An undersized machine is that small even before the fault is injected.
         for fault in self.events.iter().flat_map(|event| &event.faults) {
             if fault.kind == FaultKind::UndersizedMemory
                 && let Some(node) = model.nodes.get_mut(&fault.node)
@@ -71,7 +70,7 @@ impl Scenario {
             }
         }
         match self.nodes_on_first_host {
-            Some(colocated) => model.with_hypervisor(colocated),
+            Some(nodes_on_first_host) => model.with_hypervisor(nodes_on_first_host),
             None => model,
         }
     }
@@ -100,14 +99,13 @@ pub fn find_scenario(name: &str) -> Option<Scenario> {
     all_scenarios().into_iter().find(|scenario| scenario.name == name)
 }
 
-fn event(at_s: u64, injects: bool, kind: FaultKind, nodes: &[&str], text: &str) -> ScenarioEvent {
+fn inject_at(at_s: u64, kind: FaultKind, nodes: &[&str], text: &str) -> ScenarioEvent {
     let faults = nodes.iter().map(|node| Fault { kind, node: (*node).to_owned() }).collect();
-    ScenarioEvent {
-        offset_from_start: Duration::from_secs(at_s),
-        injects_faults: injects,
-        faults,
-        text: text.to_owned(),
-    }
+    ScenarioEvent { offset_from_start: Duration::from_secs(at_s), injects_faults: true, faults, text: text.to_owned() }
+}
+
+fn clear_at(at_s: u64, kind: FaultKind, nodes: &[&str], text: &str) -> ScenarioEvent {
+    ScenarioEvent { injects_faults: false, ..inject_at(at_s, kind, nodes, text) }
 }
 
 const ALL_NODES: &[&str] = &["cp1", "cp2", "cp3"];
@@ -119,19 +117,18 @@ fn cpu_starvation_and_frozen_machine() -> Scenario {
             "worker VMs on an overcommitted host starve the control plane of CPU; etcd loses quorum, the VIP goes \
              down and one node freezes (based on a real outage on 2026-02-17)"
                 .to_owned(),
-        vip_mode: SimulatedVipProvider::KubeVip,
+        vip_provider: SimulatedVipProvider::KubeVip,
         nodes_on_first_host: Some(ALL_NODES.len()),
         events: vec![
-            event(
+            inject_at(
                 0,
-                true,
                 FaultKind::HostStarvesGuest,
                 ALL_NODES,
                 "worker VMs saturate the host's CPU, starving cp1, cp2 and cp3",
             ),
-            event(10, true, FaultKind::GuestBusyLoop, &["cp3"], "cp3 freezes; only its kernel still responds"),
-            event(420, false, FaultKind::HostStarvesGuest, ALL_NODES, "the worker load drops, but cp3 stays frozen"),
-            event(900, false, FaultKind::GuestBusyLoop, &["cp3"], "end of the scenario"),
+            inject_at(10, FaultKind::GuestBusyLoop, &["cp3"], "cp3 freezes; only its kernel still responds"),
+            clear_at(420, FaultKind::HostStarvesGuest, ALL_NODES, "the worker load drops, but cp3 stays frozen"),
+            clear_at(900, FaultKind::GuestBusyLoop, &["cp3"], "end of the scenario"),
         ],
         recovery_start_event_index: 0,
         expected_findings: &["host-starved", "etcd-quorum-lost", "vip-lost"],
@@ -140,24 +137,23 @@ fn cpu_starvation_and_frozen_machine() -> Scenario {
 }
 
 fn memory_exhaustion() -> Scenario {
-    let small = FaultKind::UndersizedMemory;
+    let kind = FaultKind::UndersizedMemory;
     Scenario {
         name: "incident-b".to_owned(),
         description: "3 GiB nodes run out of memory, so the API servers are repeatedly OOM-killed; the API flaps \
                       until an operator adds memory (based on a real outage on 2025-04-22)"
             .to_owned(),
-        vip_mode: SimulatedVipProvider::KubeVip,
+        vip_provider: SimulatedVipProvider::KubeVip,
         nodes_on_first_host: Some(1),
         events: vec![
-            event(
+            inject_at(
                 0,
-                true,
-                small,
+                kind,
                 ALL_NODES,
                 "a monitoring stack is installed, and the API servers outgrow their 3 \
                 GiB nodes",
             ),
-            event(900, false, small, ALL_NODES, "an operator resizes the nodes to 5 GiB"),
+            clear_at(900, kind, ALL_NODES, "an operator resizes the nodes to 5 GiB"),
         ],
         recovery_start_event_index: 1,
         expected_findings: &[
@@ -176,12 +172,12 @@ fn crash_loop_back_off() -> Scenario {
         description:
             "etcd loses quorum for so long that the API servers are stuck in CrashLoopBackOff (based on a lab drill)"
                 .to_owned(),
-        vip_mode: SimulatedVipProvider::KubeVip,
+        vip_provider: SimulatedVipProvider::KubeVip,
         nodes_on_first_host: None,
         events: vec![
-            event(0, true, FaultKind::FreezeKernel, &["cp3"], "cp3 freezes completely, including the kernel"),
-            event(5, true, FaultKind::HangEtcd, &["cp2"], "etcd on cp2 hangs, so quorum is lost"),
-            event(345, false, FaultKind::HangEtcd, &["cp2"], "etcd on cp2 recovers; cp3 stays frozen"),
+            inject_at(0, FaultKind::FreezeKernel, &["cp3"], "cp3 freezes completely, including the kernel"),
+            inject_at(5, FaultKind::HangEtcd, &["cp2"], "etcd on cp2 hangs, so quorum is lost"),
+            clear_at(345, FaultKind::HangEtcd, &["cp2"], "etcd on cp2 recovers; cp3 stays frozen"),
         ],
         recovery_start_event_index: 2,
         expected_findings: &["etcd-quorum-lost", "vip-lost"],
@@ -190,17 +186,17 @@ fn crash_loop_back_off() -> Scenario {
 }
 
 fn vip_lost() -> Scenario {
-    let dead = FaultKind::HangVipAgent;
+    let kind = FaultKind::HangVipAgent;
     Scenario {
         name: "vip-lost".to_owned(),
         description: "kube-vip hangs on every node, so no node holds the VIP although all API servers are ready; \
                       clients must bypass the VIP until kube-vip is restarted"
             .to_owned(),
-        vip_mode: SimulatedVipProvider::KubeVip,
+        vip_provider: SimulatedVipProvider::KubeVip,
         nodes_on_first_host: None,
         events: vec![
-            event(0, true, dead, ALL_NODES, "kube-vip hangs on cp1, cp2 and cp3"),
-            event(300, false, dead, ALL_NODES, "kube-vip recovers on any node where defib has not restarted it"),
+            inject_at(0, kind, ALL_NODES, "kube-vip hangs on cp1, cp2 and cp3"),
+            clear_at(300, kind, ALL_NODES, "kube-vip recovers on any node where defib has not restarted it"),
         ],
         recovery_start_event_index: 0,
         expected_findings: &["vip-lost"],
@@ -245,16 +241,17 @@ fn single_fault(kind: FaultKind, name: &str) -> Scenario {
         FaultKind::StaticPodsNotRestarted | FaultKind::HangContainerRuntime => ("cp2", "an etcd follower"),
         _ => ("cp1", "the VIP holder and etcd leader"),
     };
-    let revealing = kind.fault_that_exposes_it().map(|kind| Fault { kind, node: node.to_owned() });
-    let suffix = revealing.as_ref().map_or(String::new(), |fault| format!(", and then {}", fault.kind.description()));
-    let mut injection = event(0, true, kind, &[node], &format!("{name} on {node}: {}{suffix}", kind.description()));
-    injection.faults.extend(revealing);
+    let exposing_fault = kind.fault_that_exposes_it().map(|kind| Fault { kind, node: node.to_owned() });
+    let suffix =
+        exposing_fault.as_ref().map_or(String::new(), |fault| format!(", and then {}", fault.kind.description()));
+    let mut injection = inject_at(0, kind, &[node], &format!("{name} on {node}: {}{suffix}", kind.description()));
+    injection.faults.extend(exposing_fault);
     Scenario {
         name: name.to_owned(),
         description: format!("{}{suffix}. The fault is on {node}, {role}", kind.description()),
-        vip_mode: SimulatedVipProvider::KubeVip,
+        vip_provider: SimulatedVipProvider::KubeVip,
         nodes_on_first_host: if kind.is_hypervisor_fault() { Some(1) } else { None },
-        events: vec![injection, event(duration_s, false, kind, &[node], &format!("fault {name} removed from {node}"))],
+        events: vec![injection, clear_at(duration_s, kind, &[node], &format!("fault {name} removed from {node}"))],
         recovery_start_event_index: 0,
         expected_findings: expected_findings(kind),
         is_outage_preventable: false,

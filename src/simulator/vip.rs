@@ -25,28 +25,27 @@ pub enum SimulatedVipProvider {
     Talos,
 }
 
-const RENEW_DEADLINE: Duration = Duration::from_secs(10);
+const KUBE_VIP_RENEW_DEADLINE: Duration = Duration::from_secs(10);
 /// How long kube-vip's lease lasts.
 pub const KUBE_VIP_LEASE_DURATION: Duration = Duration::from_secs(15);
-const SESSION_TTL: Duration = Duration::from_secs(60);
+const TALOS_ETCD_SESSION_TTL: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug)]
 pub struct SimulatedVip {
-    pub mode: SimulatedVipProvider,
-    /// The node on which it is configured now.
+    pub provider: SimulatedVipProvider,
+    /// The node on which the VIP is currently configured.
     pub holder: Option<NodeName>,
     /// The node that has the lease, or that won the election.
     election_winner: NodeName,
     renewed_at: MonotonicTime,
-    /// Other nodes try to take it after this time.
+    /// Other nodes try to take the VIP after this time.
     takeover_at: MonotonicTime,
 }
 
 impl SimulatedVip {
-    /// Held by this node.
-    pub fn held_by(node: NodeName, mode: SimulatedVipProvider) -> SimulatedVip {
+    pub fn held_by(node: NodeName, provider: SimulatedVipProvider) -> SimulatedVip {
         SimulatedVip {
-            mode,
+            provider,
             holder: Some(node.clone()),
             election_winner: node,
             renewed_at: MonotonicTime(0),
@@ -63,7 +62,9 @@ impl SimulatedVip {
         now: MonotonicTime,
     ) {
         let can_hold = |name: &NodeName| {
-            nodes.get(name).is_some_and(|node| can_hold_vip(self.mode, node, etcd.serves_linearizable_reads(name), now))
+            nodes
+                .get(name)
+                .is_some_and(|node| can_hold_vip(self.provider, node, etcd.serves_linearizable_reads(name), now))
         };
         let agent_runs = |name: &NodeName| {
             nodes.get(name).is_some_and(|node| node.is_userspace_running() && node.vip_agent.is_running())
@@ -78,15 +79,15 @@ impl SimulatedVip {
         let agent_dead = nodes
             .get(&self.election_winner)
             .is_some_and(|node| node.is_userspace_running() && !node.vip_agent.is_running());
-        let releases = match self.mode {
+        let releases = match self.provider {
             SimulatedVipProvider::KubeVip => {
-                now.duration_since(self.renewed_at) >= RENEW_DEADLINE && agent_runs(&self.election_winner)
+                now.duration_since(self.renewed_at) >= KUBE_VIP_RENEW_DEADLINE && agent_runs(&self.election_winner)
             }
             SimulatedVipProvider::Talos => agent_runs(&self.election_winner),
         };
         if releases || agent_dead {
             self.holder = None;
-            if self.mode == SimulatedVipProvider::Talos && releases {
+            if self.provider == SimulatedVipProvider::Talos && releases {
                 self.takeover_at = self.takeover_at.min(now + Duration::from_millis(rng.next_in_range(1_000, 2_000)));
             }
         }
@@ -101,17 +102,17 @@ impl SimulatedVip {
     }
 
     fn takeover_delay(&self) -> Duration {
-        match self.mode {
+        match self.provider {
             SimulatedVipProvider::KubeVip => KUBE_VIP_LEASE_DURATION,
-            SimulatedVipProvider::Talos => SESSION_TTL,
+            SimulatedVipProvider::Talos => TALOS_ETCD_SESSION_TTL,
         }
     }
 }
 
 /// Whether this node may hold the VIP.
-fn can_hold_vip(mode: SimulatedVipProvider, node: &SimulatedNode, etcd_serving: bool, now: MonotonicTime) -> bool {
+fn can_hold_vip(provider: SimulatedVipProvider, node: &SimulatedNode, etcd_serving: bool, now: MonotonicTime) -> bool {
     let agent_runs = node.is_userspace_running() && node.vip_agent.is_running();
-    match mode {
+    match provider {
         SimulatedVipProvider::KubeVip => agent_runs && node.is_apiserver_ready(etcd_serving, now),
         SimulatedVipProvider::Talos => {
             agent_runs

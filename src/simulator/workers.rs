@@ -1,8 +1,8 @@
-//! The workers of a modelled cluster, and what is installed on them.
+//! The workers of a simulated cluster, and what is installed on them.
 //!
 //! Workers always report, unless the control plane machines are too small. Then the workers are too small as well, as
-//! in incident B: the first worker's kernel kills its kubelet every few minutes. The status version is the incident's;
-//! the sizes and the timing are made up.
+//! in the scenario `incident-b`: the first worker's kubelet is OOM-killed every few minutes. The node status version
+//! is from the real outage; the sizes and the timing are made up.
 
 use std::time::Duration;
 
@@ -19,22 +19,23 @@ const INITIAL_NODE_STATUS_VERSION: u64 = 170;
 impl ClusterModel {
     /// Counts the state changes of the first worker.
     pub(super) fn advance_workers(&mut self) {
-        let small = self.memory_undersized_since();
-        let lost =
-            small.is_some_and(|since| self.now.duration_since(since).as_secs() / FLAP_HALF_PERIOD.as_secs() % 2 == 1);
-        self.flapping_worker.is_memory_undersized = small.is_some();
-        if lost != self.flapping_worker.is_lost() {
-            self.flapping_worker.changes += 1;
+        let undersized_since = self.memory_undersized_since();
+        let is_lost = undersized_since
+            .is_some_and(|since| self.now.duration_since(since).as_secs() / FLAP_HALF_PERIOD.as_secs() % 2 == 1);
+        self.flapping_worker.is_memory_undersized = undersized_since.is_some();
+        if is_lost != self.flapping_worker.is_lost() {
+            self.flapping_worker.readiness_change_count += 1;
             self.flapping_worker.changed_at = self.now;
         }
     }
 
     /// Returns incident B's monitoring stack, in the one probe result after it was installed.
     pub(crate) fn new_workloads(&self) -> NewWorkloads {
-        let within = ProbeKind::EtcdWorkloads.interval();
-        let is_new = self.memory_undersized_since().is_some_and(|since| self.now.duration_since(since) < within);
+        let created_within = ProbeKind::EtcdWorkloads.interval();
+        let is_new =
+            self.memory_undersized_since().is_some_and(|since| self.now.duration_since(since) < created_within);
         let names = if is_new { vec!["Helm release monitoring/stack".to_owned()] } else { Vec::new() };
-        NewWorkloads { names, omitted_name_count: 0, created_within: within }
+        NewWorkloads { names, omitted_name_count: 0, created_within }
     }
 
     fn memory_undersized_since(&self) -> Option<MonotonicTime> {
@@ -42,37 +43,37 @@ impl ClusterModel {
     }
 
     pub(crate) fn worker_pool(&self) -> WorkerPool {
-        let FlappingWorker { changes, changed_at, is_memory_undersized: small } = self.flapping_worker;
-        let lost = self.flapping_worker.is_lost();
+        let FlappingWorker { readiness_change_count, changed_at, is_memory_undersized } = self.flapping_worker;
+        let is_lost = self.flapping_worker.is_lost();
         let changed_ago = self.now.duration_since(changed_at);
-        let ago = if lost { changed_ago } else { changed_ago + FLAP_HALF_PERIOD };
-        let kill = OomKill { process_name: "kubelet".to_owned(), age: ago, ..OomKill::default() };
-        let machine = WorkerTalosReport {
-            memory_total_bytes: if small { 2 * GIB } else { 4 * GIB },
-            memory_available_bytes: if small { GIB / 4 } else { 2 * GIB },
+        let oom_kill_age = if is_lost { changed_ago } else { changed_ago + FLAP_HALF_PERIOD };
+        let kill = OomKill { process_name: "kubelet".to_owned(), age: oom_kill_age, ..OomKill::default() };
+        let talos_report = WorkerTalosReport {
+            memory_total_bytes: if is_memory_undersized { 2 * GIB } else { 4 * GIB },
+            memory_available_bytes: if is_memory_undersized { GIB / 4 } else { 2 * GIB },
             uptime: WorkerPool::READINESS_HISTORY_WINDOW,
-            oom_kills: if small { vec![kill] } else { Vec::new() },
+            oom_kills: if is_memory_undersized { vec![kill] } else { Vec::new() },
             node_status_resource_version_range: Some((
                 INITIAL_NODE_STATUS_VERSION,
-                INITIAL_NODE_STATUS_VERSION + changes,
+                INITIAL_NODE_STATUS_VERSION + readiness_change_count,
             )),
         };
         let name = "worker1".to_owned();
         let address = Some("192.0.2.21".to_owned());
-        let first = WorkerNode {
+        let first_worker = WorkerNode {
             name,
             address,
-            is_lost: lost,
-            readiness_change_count: changes,
+            is_lost,
+            readiness_change_count,
             last_readiness_change_age: changed_ago,
-            talos_report: Some(machine),
+            talos_report: Some(talos_report),
             ..WorkerNode::default()
         };
-        let changed_recently = changes > 0 && changed_ago < WorkerPool::READINESS_HISTORY_WINDOW;
+        let changed_recently = readiness_change_count > 0 && changed_ago < WorkerPool::READINESS_HISTORY_WINDOW;
         WorkerPool {
             total_count: Some(WORKER_COUNT),
-            lost_count: lost.into(),
-            unhealthy_workers: if changed_recently { vec![first] } else { Vec::new() },
+            lost_count: is_lost.into(),
+            unhealthy_workers: if changed_recently { vec![first_worker] } else { Vec::new() },
             ..WorkerPool::default()
         }
     }
@@ -81,13 +82,13 @@ impl ClusterModel {
 /// The state of the first worker.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct FlappingWorker {
-    changes: u64,
+    readiness_change_count: u64,
     changed_at: MonotonicTime,
     is_memory_undersized: bool,
 }
 
 impl FlappingWorker {
     fn is_lost(self) -> bool {
-        self.changes % 2 == 1
+        self.readiness_change_count % 2 == 1
     }
 }

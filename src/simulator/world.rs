@@ -27,7 +27,7 @@ use crate::node::{ProcessState, SimulatedNode};
 use crate::probes::is_newer_than_regression_seeds;
 use crate::vip::SimulatedVipProvider;
 
-/// The name of the modelled cluster.
+/// The name of the simulated cluster.
 pub const SIMULATED_CLUSTER_NAME: &str = "model";
 /// The wall clock at tick 0: 2026-02-17, the day of incident A.
 pub const SIMULATION_START_TIME: UnixMs = UnixMs(1_771_286_400_000);
@@ -51,7 +51,7 @@ pub struct SimulatedStep {
 }
 
 impl SimulatedStep {
-    /// Whether the step stops or pauses its node's etcd. Invariants use this, not the table that the guards use.
+    /// Whether the step stops or pauses its node's etcd. Deliberately independent of the engine's safety checks.
     pub fn stops_etcd(&self) -> bool {
         self.stops_everything() || matches!(self.action, Action::ReclaimEtcdSpace { .. })
     }
@@ -77,7 +77,7 @@ impl SimulatedStep {
 pub struct SimulatedWorld {
     pub model: ClusterModel,
     now: MonotonicTime,
-    /// The kinds that were added later are last and have their own rounds; see [`is_newer_than_regression_seeds`].
+    /// Kinds that were added later come last and have a separate schedule; see [`is_newer_than_regression_seeds`].
     probes: Vec<(ProbeTarget, ProbeKind)>,
     /// The probes in flight, by index. `true` if requested again since.
     in_flight: BTreeMap<usize, bool>,
@@ -88,11 +88,11 @@ pub struct SimulatedWorld {
     queue: BTreeMap<(MonotonicTime, u64), QueuedEvent>,
     sequence: u64,
     /// Kubelet restarts in progress, and when each ends. Without its caller, Talos does not start what it has stopped.
-    restarts: Vec<(NodeName, MonotonicTime)>,
+    kubelet_restarts: Vec<(NodeName, MonotonicTime)>,
     /// The next restart loses its connection.
     pub disconnect_next_service_restart: bool,
     /// See [`restrict_to_talos_probes`].
-    talos_only: bool,
+    has_only_talos_credential: bool,
 }
 
 #[derive(Debug)]
@@ -101,8 +101,8 @@ enum QueuedEvent {
     Engine(EngineEvent),
 }
 
-/// Settings with one modelled cluster of this many nodes. Every common probe is configured, and every playbook that can
-/// be allowed is allowed.
+/// Settings with one simulated cluster of this many nodes. Enables the default probes and allows every playbook that
+/// can run automatically.
 pub fn simulated_fleet_settings(nodes: u64, mode: OperatingMode, playbooks: Vec<Playbook>) -> FleetSettings {
     // Not every model has a hypervisor; see `enable_hypervisor_probes`.
     let probes = ProbeKind::kinds_enabled_by_default().filter(|kind| *kind != ProbeKind::Canary);
@@ -154,8 +154,8 @@ impl SimulatedWorld {
             enabled_probes(&cluster, settings).into_iter().partition(|(_, kind)| is_newer_than_regression_seeds(*kind));
         let intervals = |probes: &[(ProbeTarget, ProbeKind)]| probes.iter().map(|(_, kind)| kind.interval()).collect();
         let newer_intervals = intervals(&newer);
-        let first_newer = probes.len();
-        let talos_only = !probes.iter().any(|(_, kind)| *kind == ProbeKind::EtcdReadSerializable);
+        let first_later_added_probe_index = probes.len();
+        let has_only_talos_credential = !probes.iter().any(|(_, kind)| *kind == ProbeKind::EtcdReadSerializable);
         let schedule = ProbeSchedule::new(intervals(&probes), seed, MonotonicTime(0));
         probes.extend(newer);
         SimulatedWorld {
@@ -163,14 +163,14 @@ impl SimulatedWorld {
             now: MonotonicTime(0),
             schedule,
             later_added_probes_schedule: ProbeSchedule::new(newer_intervals, seed, MonotonicTime(0)),
-            first_later_added_probe_index: first_newer,
+            first_later_added_probe_index,
             probes,
             in_flight: BTreeMap::new(),
             queue: BTreeMap::new(),
             sequence: 0,
-            restarts: Vec::new(),
+            kubelet_restarts: Vec::new(),
             disconnect_next_service_restart: false,
-            talos_only,
+            has_only_talos_credential,
         }
     }
 
@@ -183,13 +183,13 @@ impl SimulatedWorld {
             .min()
     }
 
-    /// Advances the time and returns the events for the daemon. Sends no probes unless `listening` is set.
-    pub fn advance_to(&mut self, to: MonotonicTime, listening: bool) -> Vec<EngineEvent> {
+    /// Advances the time and returns the events for the daemon. Only a running daemon sends probes.
+    pub fn advance_to(&mut self, to: MonotonicTime, is_daemon_running: bool) -> Vec<EngineEvent> {
         self.now = to.max(self.now);
         self.model.advance_to(self.now);
-        while let Some(index) = self.take_due() {
-            if listening && !self.in_flight.contains_key(&index) {
-                self.send(index);
+        while let Some(index) = self.take_due_probe_index() {
+            if is_daemon_running && !self.in_flight.contains_key(&index) {
+                self.send_probe(index);
             }
         }
         let mut events = Vec::new();
@@ -204,7 +204,7 @@ impl SimulatedWorld {
                 QueuedEvent::ProbeResult(index, observation) => {
                     events.push(EngineEvent::ProbeCompleted(observation));
                     if self.in_flight.remove(&index) == Some(true) {
-                        self.send(index);
+                        self.send_probe(index);
                     }
                 }
             }
@@ -216,8 +216,8 @@ impl SimulatedWorld {
     pub fn request_probe(&mut self, target: &ProbeTarget, kind: ProbeKind) {
         let Some(index) = self.probes.iter().position(|probe| (&probe.0, probe.1) == (target, kind)) else { return };
         match self.in_flight.get_mut(&index) {
-            Some(again) => *again = true,
-            None => self.send(index),
+            Some(requested_again) => *requested_again = true,
+            None => self.send_probe(index),
         }
     }
 
@@ -231,7 +231,7 @@ impl SimulatedWorld {
             action: step.action().clone(),
             on_single_process_node,
         };
-        let (delay, outcome) = self.perform(&simulated);
+        let (delay, outcome) = self.execute_step(&simulated);
         self.schedule_event(
             delay,
             EngineEvent::StepEnded { cluster: step.cluster().clone(), step_id: step.id().clone(), outcome },
@@ -246,7 +246,7 @@ impl SimulatedWorld {
 
     /// Simulates the daemon's exit. Events in flight are lost, and a step that needs its caller stays incomplete.
     pub fn simulate_daemon_exit(&mut self) {
-        for (name, _) in self.restarts.drain(..).filter(|(_, until)| *until > self.now) {
+        for (name, _) in self.kubelet_restarts.drain(..).filter(|(_, until)| *until > self.now) {
             if let Some(node) = self.model.nodes.get_mut(&name) {
                 node.leave_kubelet_stopped(self.now);
             }
@@ -255,20 +255,20 @@ impl SimulatedWorld {
         self.in_flight.clear();
     }
 
-    fn take_due(&mut self) -> Option<usize> {
+    fn take_due_probe_index(&mut self) -> Option<usize> {
         let to_index = |due: usize| self.first_later_added_probe_index + due;
         self.schedule
             .take_due_probe_index(self.now)
             .or_else(|| self.later_added_probes_schedule.take_due_probe_index(self.now).map(to_index))
     }
 
-    fn send(&mut self, index: usize) {
+    fn send_probe(&mut self, index: usize) {
         let Some((target, kind)) = self.probes.get(index).cloned() else { return };
         self.in_flight.insert(index, false);
         let sent_at = self.now;
         let (mut delay, mut outcome) = self.model.probe(&target, kind);
-        let relayed =
-            self.talos_only && kind.spec().config_requirement == ProbeConfigPrerequisite::EtcdOrTalosCredential;
+        let relayed = self.has_only_talos_credential
+            && kind.spec().config_requirement == ProbeConfigPrerequisite::EtcdOrTalosCredential;
         if relayed {
             (delay, outcome) = self.relay_through_talos(&target, kind, delay, outcome);
         }
@@ -308,15 +308,16 @@ impl SimulatedWorld {
         !exempt && observation.target.node().is_some_and(|node| self.model.nodes_with_hung_probes.contains(node))
     }
 
-    fn perform(&mut self, step: &SimulatedStep) -> (Duration, StepOutcome) {
+    fn execute_step(&mut self, step: &SimulatedStep) -> (Duration, StepOutcome) {
         let now = self.now;
-        let hidden = self.model.is_defib_network_isolated || self.model.unreachable_from_defib.contains(&step.node);
+        let is_unreachable =
+            self.model.is_defib_network_isolated || self.model.unreachable_from_defib.contains(&step.node);
         if let Action::OperateVm { operation, .. } = &step.action {
             return self.model.run_vm_operation(&step.node, *operation);
         }
         let step = &SimulatedStep { node: self.model.node_at_address_of(&step.node).clone(), ..step.clone() };
         let node = match self.model.nodes.get_mut(&step.node) {
-            Some(node) if node.is_userspace_running() && !hidden => node,
+            Some(node) if node.is_userspace_running() && !is_unreachable => node,
             _ => {
                 let reason = format!("cannot connect to {} (connect-timeout)", step.node);
                 return (Duration::from_secs(1), StepOutcome::Failed(reason));
@@ -327,13 +328,13 @@ impl SimulatedWorld {
             || (Duration::from_millis(5), StepOutcome::Refused("PermissionDenied: not authorized".to_owned()));
         match &step.action {
             Action::CollectDiagnostics => (Duration::from_millis(200), StepOutcome::Done("collected".to_owned())),
-            Action::ReclaimEtcdSpace { .. } | Action::MoveEtcdLeader { .. } if self.talos_only => (
+            Action::ReclaimEtcdSpace { .. } | Action::MoveEtcdLeader { .. } if self.has_only_talos_credential => (
                 Duration::ZERO,
                 StepOutcome::Failed("no etcd credential is configured; add `etcd` to the cluster".to_owned()),
             ),
             // defib contacts each member directly, with its own etcd credential.
             Action::ReclaimEtcdSpace { .. } => self.reclaim_space(),
-            Action::MoveEtcdLeader { new_leader: to, .. } => self.model.etcd.move_leader(&step.node, to.as_ref()),
+            Action::MoveEtcdLeader { new_leader, .. } => self.model.etcd.move_leader(&step.node, new_leader.as_ref()),
             Action::ReplaceEtcdMember { .. } => {
                 let reason = "simulated etcd members never lose data and cannot be replaced";
                 (Duration::from_millis(5), StepOutcome::Failed(reason.to_owned()))
@@ -351,8 +352,8 @@ impl SimulatedWorld {
             }
             Action::RestartService { service: RestartableService::Kubelet, .. } => {
                 node.restart_kubelet(now);
-                self.restarts.retain(|(_, until)| *until > now);
-                self.restarts.push((step.node.clone(), now + RESTART_LATENCY));
+                self.kubelet_restarts.retain(|(_, until)| *until > now);
+                self.kubelet_restarts.push((step.node.clone(), now + RESTART_LATENCY));
                 (RESTART_LATENCY, StepOutcome::Done("restarted".to_owned()))
             }
             Action::StartService { service: RestartableService::Kubelet, .. } => {
@@ -361,7 +362,7 @@ impl SimulatedWorld {
                 }
                 (Duration::from_millis(300), StepOutcome::Done("started".to_owned()))
             }
-            Action::RestartContainer { container, .. } => stop_container(node, container, self.model.vip.mode, now),
+            Action::RestartContainer { container, .. } => stop_container(node, container, self.model.vip.provider, now),
             Action::OperateVm { operation, .. } => self.model.run_vm_operation(&step.node, *operation),
             Action::RebootNode { .. } => {
                 node.reboot(now);
@@ -395,15 +396,15 @@ impl SimulatedWorld {
 fn stop_container(
     node: &mut SimulatedNode,
     container: &RestartableContainer,
-    vip_mode: SimulatedVipProvider,
+    vip_provider: SimulatedVipProvider,
     now: MonotonicTime,
 ) -> (Duration, StepOutcome) {
-    let (process, listed) = match container {
+    let (process, has_container) = match container {
         RestartableContainer::KubeApiserver => (node.apiserver, true),
         // No container holds Talos's own VIP.
-        RestartableContainer::KubeVip => (node.vip_agent, vip_mode == SimulatedVipProvider::KubeVip),
+        RestartableContainer::KubeVip => (node.vip_agent, vip_provider == SimulatedVipProvider::KubeVip),
     };
-    if !listed || matches!(process, ProcessState::ExitedAt(_)) {
+    if !has_container || matches!(process, ProcessState::ExitedAt(_)) {
         let reason = format!("container {} is not running", container.name());
         return (Duration::from_millis(200), StepOutcome::Failed(reason));
     }
