@@ -31,10 +31,10 @@ impl BootRelativeTime {
 pub fn boot_id_and_uptime() -> Option<BootRelativeTime> {
     static ID: OnceLock<Option<String>> = OnceLock::new();
     let read_id = || Some(std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?.trim().to_owned());
-    let id = ID.get_or_init(read_id).clone()?;
+    let boot_id = ID.get_or_init(read_id).clone()?;
     let uptime = std::fs::read_to_string("/proc/uptime").ok()?;
     let seconds: f64 = uptime.split(' ').next()?.parse().ok()?;
-    Some(BootRelativeTime { boot_id: id, uptime: Duration::try_from_secs_f64(seconds).ok()? })
+    Some(BootRelativeTime { boot_id, uptime: Duration::try_from_secs_f64(seconds).ok()? })
 }
 
 /// A monotonic origin that observations and the driver share.
@@ -50,19 +50,18 @@ pub struct Clock {
 pub struct SimulatedClockHandle(&'static AtomicU64);
 
 impl SimulatedClockHandle {
-    /// Sets the time.
-    pub fn set_time(self, tick: MonotonicTime) {
-        self.0.store(tick.0, Ordering::Relaxed);
+    pub fn set_time(self, time: MonotonicTime) {
+        self.0.store(time.0, Ordering::Relaxed);
     }
 }
 
 impl Clock {
-    /// Starts counting. The origin is tick 0.
+    /// Starts counting. The monotonic time starts at zero.
     pub fn start() -> Clock {
         Clock { origin: Instant::now(), simulated: None }
     }
 
-    /// Creates a simulated clock. It stays at tick 0, whose wall-clock time is `start_time`, until its
+    /// Creates a simulated clock. It stays at zero, whose wall-clock time is `start_time`, until its
     /// [`SimulatedClockHandle`] is set. Leaks eight bytes: a process runs only one rehearsal.
     pub fn simulated(start_time: UnixMs) -> (Clock, SimulatedClockHandle) {
         let handle = SimulatedClockHandle(Box::leak(Box::new(AtomicU64::new(0))));
@@ -80,16 +79,16 @@ impl Clock {
     /// The monotonic and the wall-clock time.
     pub fn now(&self) -> ClockReading {
         if let Some((_, start_time)) = self.simulated {
-            let mono = self.monotonic_now();
-            return ClockReading { monotonic: mono, wall: start_time.later_by(Duration::from_millis(mono.0)) };
+            let monotonic = self.monotonic_now();
+            return ClockReading { monotonic, wall: start_time.later_by(Duration::from_millis(monotonic.0)) };
         }
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
         ClockReading { monotonic: self.monotonic_now(), wall: UnixMs(i64::try_from(wall).unwrap_or(i64::MAX)) }
     }
 
-    /// Converts a tick to an instant, for timers. Meaningless for a simulated clock.
-    pub fn to_instant(&self, tick: MonotonicTime) -> Instant {
-        self.origin + Duration::from_millis(tick.0)
+    /// Converts a monotonic time to an instant, for timers. Meaningless for a simulated clock.
+    pub fn to_instant(&self, time: MonotonicTime) -> Instant {
+        self.origin + Duration::from_millis(time.0)
     }
 }
 
@@ -103,9 +102,9 @@ mod tests {
         let second = boot_id_and_uptime().unwrap();
         assert!(
             !first.boot_id.is_empty()
-                && second.duration_since(&first).is_some_and(|passed| passed < Duration::from_secs(60))
+                && second.duration_since(&first).is_some_and(|elapsed| elapsed < Duration::from_secs(60))
         );
         let unit = include_str!("../../deploy/defib.service");
-        assert!(!unit.lines().any(|line| line == "ProcSubset=pid"), "it hides the boot's id and the uptime");
+        assert!(!unit.lines().any(|line| line == "ProcSubset=pid"), "ProcSubset=pid hides the boot ID and the uptime");
     }
 }

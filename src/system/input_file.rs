@@ -18,7 +18,7 @@ use rustix::fs::OFlags;
 /// A pipe must deliver everything within this time.
 const PIPE_TIMEOUT: Duration = Duration::from_secs(2);
 const PIPE_POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// No URL or token is longer.
+/// Longer than any URL or token.
 const MAX_LINE_BYTES: u64 = 8 * 1024;
 /// The advice for text that [`is_sops_encrypted`].
 pub const SOPS_DECRYPT_HINT: &str = "the file is encrypted with SOPS, so decrypt it first";
@@ -98,13 +98,15 @@ pub fn read_first_line(path: &Path) -> Result<String> {
 /// Reads the start of a file as text, including the whole first line.
 pub(crate) fn read_leading_text(path: &Path) -> Result<String> {
     let bytes = read_with_size_limit(path, MAX_LINE_BYTES)?;
-    match decode_utf8_or_utf16(&bytes) {
-        Ok(text) | Err(text) if text.contains('\n') => Ok(text),
-        _ if bytes.len() as u64 > MAX_LINE_BYTES => {
-            Err(Error::other(format!("the first line is longer than {} KiB", MAX_LINE_BYTES / 1024)))
-        }
-        text => text.map_err(|_| Error::other("not a text file")),
+    let decoded = decode_utf8_or_utf16(&bytes);
+    let (Ok(text) | Err(text)) = &decoded;
+    if text.contains('\n') {
+        return Ok(text.clone());
     }
+    if bytes.len() as u64 > MAX_LINE_BYTES {
+        return Err(Error::other(format!("the first line is longer than {} KiB", MAX_LINE_BYTES / 1024)));
+    }
+    decoded.map_err(|_| Error::other("not a text file"))
 }
 
 pub(crate) fn first_line(text: &str) -> Result<&str> {

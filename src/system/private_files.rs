@@ -95,7 +95,7 @@ impl SiblingTempFile {
         name.push(path.file_name().unwrap_or_default());
         name.push(".new");
         let temp = SiblingTempFile(path.with_file_name(name));
-        // A killed process may have left one.
+        // A killed process may have left a temporary file behind.
         match std::fs::remove_file(&temp.0) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
@@ -152,6 +152,6 @@ mod tests {
         );
         write_all_or_none(&[(path_of("key"), "new"), (path_of("crt"), "new")]).unwrap();
         assert_eq!(std::fs::read_to_string(path_of("key")).unwrap(), "new");
-        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 2, "nothing is left beside them");
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 2, "no temporary file is left");
     }
 }

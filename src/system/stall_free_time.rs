@@ -32,7 +32,7 @@ static CLOCK: Mutex<Option<ClockSample>> = Mutex::new(None);
 struct ClockSample {
     at: std::time::Instant,
     /// How long defib had been running at that time, excluding stalls.
-    awake: Duration,
+    running_time: Duration,
     /// The last heartbeat, if the heartbeat is running.
     last_heartbeat: Option<std::time::Instant>,
 }
@@ -45,8 +45,8 @@ impl ClockSample {
             if is_running { now.min(beat + HEARTBEAT_INTERVAL + TIMER_SLACK) } else { now }
         };
         let until = self.last_heartbeat.map_or(now, counted_until);
-        let awake = self.awake + counted_time(until.saturating_duration_since(self.at));
-        ClockSample { at: now.max(self.at), awake, ..self }
+        let running_time = self.running_time + counted_time(until.saturating_duration_since(self.at));
+        ClockSample { at: now.max(self.at), running_time, ..self }
     }
 }
 
@@ -54,10 +54,11 @@ impl ClockSample {
 fn sample_clock(update: impl FnOnce(&mut ClockSample)) -> StallExcludingInstant {
     let now = std::time::Instant::now();
     let mut clock = CLOCK.lock().unwrap_or_else(PoisonError::into_inner);
-    let mut sample = clock.unwrap_or(ClockSample { at: now, awake: Duration::ZERO, last_heartbeat: None }).advance(now);
+    let mut sample =
+        clock.unwrap_or(ClockSample { at: now, running_time: Duration::ZERO, last_heartbeat: None }).advance(now);
     update(&mut sample);
     *clock = Some(sample);
-    StallExcludingInstant(sample.awake)
+    StallExcludingInstant(sample.running_time)
 }
 
 /// Runs the heartbeat until the future is dropped.
@@ -178,16 +179,16 @@ mod tests {
     #[test]
     fn time_does_not_count_while_heartbeat_is_late() {
         let start = std::time::Instant::now();
-        let mut sample = ClockSample { at: start, awake: Duration::ZERO, last_heartbeat: Some(start) };
+        let mut sample = ClockSample { at: start, running_time: Duration::ZERO, last_heartbeat: Some(start) };
         // Other tasks sample every 10 ms, while the timer waits a second to be scheduled.
         for at in (10..=1_000).step_by(10) {
             sample = sample.advance(start + ms(at));
         }
-        assert_eq!(sample.awake, HEARTBEAT_INTERVAL + TIMER_SLACK);
+        assert_eq!(sample.running_time, HEARTBEAT_INTERVAL + TIMER_SLACK);
         sample = ClockSample { last_heartbeat: Some(sample.at), ..sample }.advance(start + ms(1_040));
-        assert_eq!(sample.awake, HEARTBEAT_INTERVAL + TIMER_SLACK + ms(40));
+        assert_eq!(sample.running_time, HEARTBEAT_INTERVAL + TIMER_SLACK + ms(40));
         let lost = sample.advance(start + HEARTBEAT_LOST_AFTER * 2);
-        assert!(lost.advance(lost.at + ms(10)).awake > lost.awake, "a wait always ends");
+        assert!(lost.advance(lost.at + ms(10)).running_time > lost.running_time, "a wait always ends");
     }
 
     #[tokio::test]

@@ -13,7 +13,7 @@ use defib_engine::observation::DefibSubsystemHealth;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SubsystemKind {
-    /// The listener of a cluster's API fallback.
+    /// The local address (`lifeline`) that forwards to a ready API server while the VIP is down.
     ApiFallback,
     /// The kubeconfig that defib writes for a cluster.
     Kubeconfig,
@@ -127,7 +127,7 @@ mod tests {
         let old = SubsystemHealthReporter::new(SubsystemKind::ApiFallback, "this-test");
         let new = SubsystemHealthReporter::new(SubsystemKind::ApiFallback, "this-test");
         assert!(old.set_failure_reason(Some("old".to_owned())) && new.set_failure_reason(Some("new".to_owned())));
-        assert!(!new.set_failure_reason(Some("new".to_owned())), "it is known");
+        assert!(!new.set_failure_reason(Some("new".to_owned())), "repeating a failure is not a change");
         drop(old);
         assert_eq!(test_failures("this-test"), ["`lifeline.listen` (this-test) is not working: new"]);
         assert_eq!(test_failures("another"), [""; 0]);
