@@ -104,13 +104,13 @@ fn parse(certificate: &[u8]) -> Option<TbsCertificate<'_>> {
 
 fn attribute_text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let text = std::str::from_utf8(attribute.as_slice()).ok()?;
-    STRING_TAGS.contains(&attribute.attr_value().tag()).then(|| sanitize_server_text(text))
+    if STRING_TAGS.contains(&attribute.attr_value().tag()) { Some(sanitize_server_text(text)) } else { None }
 }
 
 /// `None` before 1970, and for a time that is not in UTC, which RFC 5280 forbids.
 fn to_system_time(time: ASN1Time) -> Option<SystemTime> {
     let seconds = u64::try_from(time.timestamp()).ok()?;
-    time.to_datetime().offset().is_utc().then(|| UNIX_EPOCH + Duration::from_secs(seconds))
+    if time.to_datetime().offset().is_utc() { Some(UNIX_EPOCH + Duration::from_secs(seconds)) } else { None }
 }
 
 #[cfg(test)]

@@ -12,8 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use defib_engine::observation::UnknownStateCause;
-use defib_system::stall_free_time;
-use defib_system::stall_free_time::timeout_at;
+use defib_system::stall_free_time::{StallExcludingInstant, timeout_at};
 use hyper::header::HeaderValue;
 use rustls::ClientConfig;
 use tokio::sync::watch;
@@ -68,8 +67,8 @@ pub struct TlsConfigAndAuthHeader {
 }
 
 impl From<Arc<ClientConfig>> for TlsConfigAndAuthHeader {
-    fn from(tls: Arc<ClientConfig>) -> TlsConfigAndAuthHeader {
-        TlsConfigAndAuthHeader { tls_config: tls, authorization_header: None }
+    fn from(tls_config: Arc<ClientConfig>) -> TlsConfigAndAuthHeader {
+        TlsConfigAndAuthHeader { tls_config, authorization_header: None }
     }
 }
 
@@ -154,10 +153,7 @@ impl CredentialCache {
     ///
     /// # Errors
     /// As [`CredentialCache::client_auth`].
-    pub async fn client_config(
-        &self,
-        deadline: stall_free_time::StallExcludingInstant,
-    ) -> Result<Arc<ClientConfig>, ProbeError> {
+    pub async fn client_config(&self, deadline: StallExcludingInstant) -> Result<Arc<ClientConfig>, ProbeError> {
         Ok(self.client_auth(deadline).await?.tls_config)
     }
 
@@ -166,10 +162,7 @@ impl CredentialCache {
     /// # Errors
     /// [`ProbeError::ServerStateUnknown`] if the credential is unusable, or the first read did not finish by
     /// `deadline`.
-    pub async fn client_auth(
-        &self,
-        deadline: stall_free_time::StallExcludingInstant,
-    ) -> Result<TlsConfigAndAuthHeader, ProbeError> {
+    pub async fn client_auth(&self, deadline: StallExcludingInstant) -> Result<TlsConfigAndAuthHeader, ProbeError> {
         let now = Instant::now();
         let (last, started_at) = {
             let state = self.state.borrow();
@@ -185,11 +178,7 @@ impl CredentialCache {
             None => self.start_read(now)?,
         };
         let remaining = RELOAD_WAIT.saturating_sub(started_at.elapsed());
-        let wait_until = if last.is_some() {
-            deadline.min(stall_free_time::StallExcludingInstant::now() + remaining)
-        } else {
-            deadline
-        };
+        let wait_until = if last.is_some() { deadline.min(StallExcludingInstant::now() + remaining) } else { deadline };
         match (self.wait_for_read(wait_until).await, last) {
             (Some(read), _) | (None, Some(read)) => read.auth,
             (None, None) => {
@@ -200,7 +189,7 @@ impl CredentialCache {
 
     /// Reloads the credential and returns its status. A read that does not finish by `deadline` is reported as a
     /// problem.
-    pub async fn reload_and_get_status(&self, deadline: stall_free_time::StallExcludingInstant) -> CredentialStatus {
+    pub async fn reload_and_get_status(&self, deadline: StallExcludingInstant) -> CredentialStatus {
         let now = Instant::now();
         let reading_since = self.state.borrow().reading_since;
         let started = match reading_since {
@@ -266,7 +255,7 @@ impl CredentialCache {
     }
 
     /// Waits for the current read. Returns `None` if it does not finish by `deadline`.
-    async fn wait_for_read(&self, deadline: stall_free_time::StallExcludingInstant) -> Option<CredentialRead> {
+    async fn wait_for_read(&self, deadline: StallExcludingInstant) -> Option<CredentialRead> {
         let mut state = self.state.subscribe();
         let finished = timeout_at(deadline, state.wait_for(|state| state.reading_since.is_none())).await;
         finished.ok()?.ok()?.last_read.clone()
@@ -361,8 +350,8 @@ mod tests {
         Arc::new(builder.with_root_certificates(rustls::RootCertStore::empty()).with_no_client_auth())
     }
 
-    fn short_deadline() -> stall_free_time::StallExcludingInstant {
-        stall_free_time::StallExcludingInstant::now() + Duration::from_millis(50)
+    fn short_deadline() -> StallExcludingInstant {
+        StallExcludingInstant::now() + Duration::from_millis(50)
     }
 
     fn local_error(text: &str) -> ProbeError {
@@ -380,17 +369,16 @@ mod tests {
                 unreachable!()
             };
             assert!(reason.contains("has not responded"), "{reason}");
-            assert!(stall_free_time::StallExcludingInstant::now() >= deadline);
+            assert!(StallExcludingInstant::now() >= deadline);
         }
         let status = cache.reload_and_get_status(short_deadline()).await;
         assert!(status.load_error.unwrap().contains("has not responded"));
         assert_eq!(status.metadata.not_after, None);
         sender.send(Ok(empty_tls_config())).unwrap();
-        cache.client_config(stall_free_time::StallExcludingInstant::now() + Duration::from_secs(10)).await.unwrap();
+        cache.client_config(StallExcludingInstant::now() + Duration::from_secs(10)).await.unwrap();
         // Only one thread reads, however many callers wait, so no second result is consumed.
         drop(sender);
-        let status =
-            cache.reload_and_get_status(stall_free_time::StallExcludingInstant::now() + Duration::from_secs(10)).await;
+        let status = cache.reload_and_get_status(StallExcludingInstant::now() + Duration::from_secs(10)).await;
         assert_eq!(status.load_error.as_deref(), Some("gone; still using the previously loaded credential"));
     }
 
@@ -399,13 +387,10 @@ mod tests {
         let (cache, sender) = blocking_cache();
         let first = empty_tls_config();
         sender.send(Ok(Arc::clone(&first))).unwrap();
-        cache.client_config(stall_free_time::StallExcludingInstant::now() + Duration::from_secs(10)).await.unwrap();
+        cache.client_config(StallExcludingInstant::now() + Duration::from_secs(10)).await.unwrap();
         // The disk now hangs and the deadline is far away: callers get the previous credential.
         for _ in 0..3 {
-            let again = cache
-                .client_config(stall_free_time::StallExcludingInstant::now() + Duration::from_secs(600))
-                .await
-                .unwrap();
+            let again = cache.client_config(StallExcludingInstant::now() + Duration::from_secs(600)).await.unwrap();
             assert!(Arc::ptr_eq(&first, &again));
         }
         let status = cache.reload_and_get_status(short_deadline()).await;
@@ -418,7 +403,7 @@ mod tests {
     async fn wait_for_config(cache: &CredentialCache, expected: &Arc<ClientConfig>) {
         let started_at = std::time::Instant::now();
         while !cache.client_config(short_deadline()).await.is_ok_and(|config| Arc::ptr_eq(&config, expected)) {
-            assert!(started_at.elapsed() < Duration::from_secs(30), "it is never picked up");
+            assert!(started_at.elapsed() < Duration::from_secs(30), "the new credential was not loaded");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
@@ -426,7 +411,7 @@ mod tests {
     #[tokio::test]
     async fn picks_up_rotation_and_retries_failed_read_soon() {
         let (cache, sender) = blocking_cache();
-        let long_deadline = || stall_free_time::StallExcludingInstant::now() + Duration::from_secs(10);
+        let long_deadline = || StallExcludingInstant::now() + Duration::from_secs(10);
         sender.send(Err(local_error("half rotated"))).unwrap();
         assert_eq!(cache.client_config(long_deadline()).await.unwrap_err(), local_error("half rotated"));
         let fixed = empty_tls_config();
@@ -440,7 +425,7 @@ mod tests {
         assert_eq!(status.load_error.as_deref(), Some("no pair; still using the previously loaded credential"));
         assert!(
             Arc::ptr_eq(&cache.client_config(long_deadline()).await.unwrap(), &fixed),
-            "half a rotation takes no sight away"
+            "the previous credential stays in use during an incomplete rotation"
         );
         let rotated = empty_tls_config();
         sender.send(Ok(Arc::clone(&rotated))).unwrap();

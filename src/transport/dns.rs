@@ -15,7 +15,7 @@ use crate::ProbeError;
 use crate::io_errors::dial;
 
 /// At most this many addresses of a name are tried.
-const ADDRESSES_MAX: usize = 9;
+const MAX_ADDRESSES: usize = 9;
 /// The next address is tried after this delay, while earlier attempts continue.
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(100);
 /// How long the result of a lookup is used. The system's resolver does not report the TTL.
@@ -30,7 +30,7 @@ pub async fn resolve_host(host: &str, port: u16) -> Result<Vec<SocketAddr>, Erro
     if let Ok(address) = host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(address, port)]);
     }
-    let found: Vec<_> = tokio::net::lookup_host((host, port)).await?.take(ADDRESSES_MAX).collect();
+    let found: Vec<_> = tokio::net::lookup_host((host, port)).await?.take(MAX_ADDRESSES).collect();
     if found.is_empty() { Err(Error::new(ErrorKind::NotFound, "no addresses found")) } else { Ok(found) }
 }
 
@@ -68,7 +68,7 @@ pub async fn dial_first_reachable(
     }
 }
 
-/// Caches the addresses of a host name that is dialled every second. At most one lookup runs at a time.
+/// Caches the addresses of a host name that is dialed every second. At most one lookup runs at a time.
 #[derive(Debug, Default)]
 pub struct DnsCache(Mutex<DnsCacheState>);
 
@@ -76,9 +76,9 @@ type LookupResult = Result<Vec<SocketAddr>, ProbeError>;
 
 #[derive(Debug, Default)]
 struct DnsCacheState {
-    running: Option<JoinHandle<Result<Vec<SocketAddr>, Error>>>,
+    pending_lookup: Option<JoinHandle<Result<Vec<SocketAddr>, Error>>>,
     /// The most recent result and its expiry time.
-    newest: Option<(LookupResult, StallExcludingInstant)>,
+    cached_result: Option<(LookupResult, StallExcludingInstant)>,
 }
 
 impl DnsCache {
@@ -100,16 +100,17 @@ impl DnsCache {
         let resolve_error = |reason: &dyn Display| {
             ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(format!("cannot resolve {name} ({reason})")))
         };
-        let DnsCacheState { running, newest } = &mut *self.0.lock().await;
-        if let Some((result, valid_until)) = newest.as_ref()
+        let DnsCacheState { pending_lookup, cached_result } = &mut *self.0.lock().await;
+        if let Some((result, valid_until)) = cached_result.as_ref()
             && StallExcludingInstant::now() < *valid_until
         {
             return result.clone();
         }
         let owned_name = name.to_owned();
-        let lookup = running.get_or_insert_with(|| tokio::spawn(async move { resolve_host(&owned_name, 0).await }));
+        let lookup =
+            pending_lookup.get_or_insert_with(|| tokio::spawn(async move { resolve_host(&owned_name, 0).await }));
         let Ok(joined) = timeout_at(deadline, lookup).await else {
-            return match newest.as_ref() {
+            return match cached_result.as_ref() {
                 Some((stale, _)) => stale.clone(),
                 None => Err(resolve_error(&"DNS lookup timed out")),
             };
@@ -120,8 +121,8 @@ impl DnsCache {
             Err(error) => Err(resolve_error(&error)),
         };
         let valid_for = if result.is_ok() { LOOKUP_TTL } else { FAILED_LOOKUP_TTL };
-        *running = None;
-        *newest = Some((result.clone(), StallExcludingInstant::now() + valid_for));
+        *pending_lookup = None;
+        *cached_result = Some((result.clone(), StallExcludingInstant::now() + valid_for));
         result
     }
 }

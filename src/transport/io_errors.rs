@@ -14,6 +14,10 @@ use tokio::net::TcpStream;
 
 use crate::{CONNECT_TIMEOUT, ProbeError, tls};
 
+/// Linux errors that occur before any packet is sent: EPERM, ENOMEM, EACCES, ENFILE, EMFILE, EADDRINUSE, EADDRNOTAVAIL
+/// and ENOBUFS.
+const LOCAL_ERRNOS: [i32; 8] = [1, 12, 13, 23, 24, 98, 99, 105];
+
 /// Classifies an I/O error in `stage` as a failure of the server.
 pub fn classify_io_error(error: &Error, stage: TimeoutStage) -> ProbeFailure {
     if let Some(error) = tls::as_rustls_error(error) {
@@ -43,11 +47,10 @@ pub fn probe_error_from_io(error: &Error, stage: TimeoutStage) -> ProbeError {
     if let Some(reason) = tls::as_rustls_error(error).and_then(tls::client_cert_rejection_reason) {
         return ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(reason.to_owned()));
     }
-    // Linux: EPERM, EMFILE, ENFILE, ENOMEM, ENOBUFS, EACCES, EADDRINUSE, EADDRNOTAVAIL come before any packet leaves.
-    match error.raw_os_error() {
-        Some(1 | 12 | 13 | 23 | 24 | 98 | 99 | 105) => ProbeError::from_local_error(error),
-        _ => ProbeError::ServerFailed(classify_io_error(error, stage)),
+    if error.raw_os_error().is_some_and(|errno| LOCAL_ERRNOS.contains(&errno)) {
+        return ProbeError::from_local_error(error);
     }
+    ProbeError::ServerFailed(classify_io_error(error, stage))
 }
 
 /// Connects within [`CONNECT_TIMEOUT`] and before `deadline`, and sets `TCP_NODELAY`.

@@ -44,12 +44,12 @@ pub enum MetricsAuthError {
 ///
 /// # Errors
 /// [`MetricsAuthError`], for the first file that cannot be used.
-pub fn load_metrics_auth(listen: &MetricsListenerConfig) -> Result<MetricsAuth, MetricsAuthError> {
-    let tls = listen
+pub fn load_metrics_auth(config: &MetricsListenerConfig) -> Result<MetricsAuth, MetricsAuthError> {
+    let tls = config
         .tls_files
         .clone()
         .map(|(certificate, key)| server_config(PemSource::File(certificate), PemSource::File(key)));
-    let token = listen
+    let token = config
         .token_file
         .as_deref()
         .map(|token| secret::read_secret(token, SecretKind::HttpHeaderToken).map_err(MetricsAuthError::Token));
@@ -58,11 +58,11 @@ pub fn load_metrics_auth(listen: &MetricsListenerConfig) -> Result<MetricsAuth, 
 
 /// Returns why Prometheus cannot scrape the metrics now: a file is unusable, or the certificate is outside its validity
 /// period.
-pub fn find_metrics_auth_error(listen: &MetricsListenerConfig) -> Option<MetricsAuthError> {
-    if let Err(error) = load_metrics_auth(listen) {
+pub fn find_metrics_auth_error(config: &MetricsListenerConfig) -> Option<MetricsAuthError> {
+    if let Err(error) = load_metrics_auth(config) {
         return Some(error);
     }
-    let (file, key) = listen.tls_files.clone()?;
+    let (file, key) = config.tls_files.clone()?;
     let pair = load_certified_key(PemSource::File(file.clone()), PemSource::File(key)).ok()?;
     let (not_before, not_after) = validity_period(pair.cert.first()?)?;
     let now = SystemTime::now();
@@ -76,11 +76,13 @@ pub fn find_metrics_auth_error(listen: &MetricsListenerConfig) -> Option<Metrics
 }
 
 /// Periodically reports the result of [`find_metrics_auth_error`] as subsystem health, until the future is dropped.
-pub async fn monitor_metrics_auth(listen: MetricsListenerConfig) {
-    let health = SubsystemHealthReporter::new(SubsystemKind::MetricsListener, &listen.address.to_string());
+pub async fn monitor_metrics_auth(config: MetricsListenerConfig) {
+    let health = SubsystemHealthReporter::new(SubsystemKind::MetricsListener, &config.address.to_string());
     loop {
-        let files = listen.clone();
-        let Ok(error) = tokio::task::spawn_blocking(move || find_metrics_auth_error(&files)).await else { return };
+        let task_config = config.clone();
+        let Ok(error) = tokio::task::spawn_blocking(move || find_metrics_auth_error(&task_config)).await else {
+            return;
+        };
         let message = error.map(|error| format_error_chain(&error));
         let has_changed = health.set_failure_reason(message.clone());
         if has_changed && let Some(message) = message {

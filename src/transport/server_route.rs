@@ -1,6 +1,6 @@
 //! How connections reach the API servers of the operator's kubeconfig: its server URL, proxy and TLS server name.
 //!
-//! The kubeconfig's server is dialled and verified as kubectl does it. Connections to a node use the same proxy and
+//! The kubeconfig's server is dialed and verified as kubectl does it. Connections to a node use the same proxy and
 //! send the same server name, as if a load balancer had passed them on.
 
 use std::fmt;
@@ -103,7 +103,7 @@ pub struct ServerRoute {
 }
 
 impl ServerRoute {
-    /// `proxy` is the proxy for the server. Without one, the nodes are dialled directly too.
+    /// `proxy` is the proxy for the server. Without one, the nodes are dialed directly too.
     ///
     /// # Errors
     /// [`TlsCredentialError::NoCryptoProvider`].

@@ -34,8 +34,8 @@ impl TestCa {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().unwrap();
-        let pem = params.self_signed(&key).unwrap().pem();
-        TestCa { issuer: Issuer::new(params, key), certificate_pem: pem }
+        let certificate_pem = params.self_signed(&key).unwrap().pem();
+        TestCa { issuer: Issuer::new(params, key), certificate_pem }
     }
 
     /// Issues a PEM certificate and key for `address`, valid until the end of `until_year`.
@@ -43,7 +43,7 @@ impl TestCa {
         self.issue_with_algorithm(address, until_year, &rcgen::PKCS_ECDSA_P256_SHA256)
     }
 
-    /// Like `issue`, with the given key algorithm.
+    /// Like `issue_for_address`, with the given key algorithm.
     pub fn issue_with_algorithm(
         &self,
         address: IpAddr,
@@ -140,7 +140,7 @@ impl LoopbackServer {
         LoopbackServer { address, task }
     }
 
-    /// Like `tcp`, behind TLS. Drops connections whose handshake fails.
+    /// Like `start_tcp`, behind TLS. Drops connections whose handshake fails.
     pub async fn start_tls<F: Future<Output = ()> + Send>(
         acceptor: TlsAcceptor,
         serve: impl Fn(TlsStream<TcpStream>) -> F + Send + Sync + 'static,

@@ -68,7 +68,7 @@ pub enum TlsCredentialError {
         /// The labels of the blocks that the file has instead.
         found_labels: String,
     },
-    /// A block is labelled as a certificate but cannot be parsed as one.
+    /// A block is labeled as a certificate but cannot be parsed as one.
     #[error("cannot parse the certificate in {}", .0.display())]
     UnparsableCertificate(PathBuf),
     /// The client certificate has expired.
@@ -255,10 +255,10 @@ fn build_certified_key(
 ) -> Result<CertifiedKey, TlsCredentialError> {
     let certificate = certificate.path().clone();
     let key = key.path().clone();
-    let found = pem::join_distinct_labels(&blocks);
+    let found_labels = pem::join_distinct_labels(&blocks);
     key_pair::match_key_pair(chain, blocks).map_err(|error| match error {
         KeyPairError::NoKey => {
-            TlsCredentialError::MissingPemBlock { file: key, expected_label: "private key", found_labels: found }
+            TlsCredentialError::MissingPemBlock { file: key, expected_label: "private key", found_labels }
         }
         KeyPairError::Encrypted => TlsCredentialError::EncryptedKey(key),
         KeyPairError::Unsupported(key_type) => TlsCredentialError::UnsupportedKey { file: key, key_type },
@@ -269,7 +269,7 @@ fn build_certified_key(
 impl std::fmt::Debug for PemCredentialLoader {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // Never print the key.
-        f.debug_tuple("PemCredentialLoader").field(&self.source_path(1)).finish()
+        f.debug_tuple("PemCredentialLoader").field(&self.certificate_path()).finish()
     }
 }
 
@@ -302,16 +302,16 @@ impl PemCredentialLoader {
     /// # Errors
     /// [`TlsCredentialError`] on every call until the local problem is fixed.
     pub fn client_config(&self) -> Result<Arc<ClientConfig>, TlsCredentialError> {
-        let stamps = self.source_mtimes_and_sizes()?;
+        let mtimes_and_sizes = self.source_mtimes_and_sizes()?;
         let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
-        if loaded.as_ref().is_none_or(|loaded| loaded.mtimes_and_sizes != stamps) {
+        if loaded.as_ref().is_none_or(|loaded| loaded.mtimes_and_sizes != mtimes_and_sizes) {
             *loaded = None;
-            *loaded = Some(self.load(stamps)?);
+            *loaded = Some(self.load(mtimes_and_sizes)?);
         }
-        let Some(loaded) = loaded.as_ref() else { return Err(TlsCredentialError::NotPem(self.source_path(1))) };
+        let Some(loaded) = loaded.as_ref() else { return Err(TlsCredentialError::NotPem(self.certificate_path())) };
         match loaded.validity {
             Some((_, not_after)) if not_after < SystemTime::now() => {
-                Err(TlsCredentialError::Expired { file: self.source_path(1), not_after })
+                Err(TlsCredentialError::Expired { file: self.certificate_path(), not_after })
             }
             _ => Ok(Arc::clone(&loaded.config)),
         }
@@ -327,7 +327,7 @@ impl PemCredentialLoader {
             lifetime: validity.and_then(|(not_before, not_after)| not_after.duration_since(not_before).ok()),
             roles_or_groups: loaded.map(|loaded| loaded.subject_organizations.clone()).unwrap_or_default(),
             endpoints: Vec::new(),
-            certificate_and_ca_paths: Some((self.source_path(1), self.source_path(0))),
+            certificate_and_ca_paths: Some((self.certificate_path(), self.ca_path())),
             ca_not_after: loaded.and_then(|loaded| loaded.ca_not_after),
         }
     }
@@ -343,7 +343,7 @@ impl PemCredentialLoader {
         if not_before <= SystemTime::now() {
             return None;
         }
-        Some(TlsCredentialError::NotYetValid { file: self.source_path(1), not_before })
+        Some(TlsCredentialError::NotYetValid { file: self.certificate_path(), not_before })
     }
 
     /// Returns all current problems of the credential, each with its file. Empty if it is usable.
@@ -371,8 +371,14 @@ impl PemCredentialLoader {
         errors
     }
 
-    fn source_path(&self, index: usize) -> PathBuf {
-        self.sources[index].path().clone()
+    fn ca_path(&self) -> PathBuf {
+        let [ca, _, _] = &self.sources;
+        ca.path().clone()
+    }
+
+    fn certificate_path(&self) -> PathBuf {
+        let [_, certificate, _] = &self.sources;
+        certificate.path().clone()
     }
 
     fn source_mtimes_and_sizes(&self) -> Result<FileMtimesAndSizes, TlsCredentialError> {
@@ -380,19 +386,19 @@ impl PemCredentialLoader {
         Ok([ca.mtime_and_size()?, certificate.mtime_and_size()?, key.mtime_and_size()?])
     }
 
-    fn load(&self, stamps: FileMtimesAndSizes) -> Result<LoadedCredential, TlsCredentialError> {
+    fn load(&self, mtimes_and_sizes: FileMtimesAndSizes) -> Result<LoadedCredential, TlsCredentialError> {
         let [ca, certificate, key] = &self.sources;
         let (verifier, ca_not_after) = load_ca_verifier(ca)?;
         let certified_key =
             build_certified_key(certificate.read_certificates()?, key.read_pem_blocks()?, certificate, key)?;
         let validity = certified_key.cert.first().and_then(|leaf| certificate::validity_period(leaf));
-        let groups =
+        let subject_organizations =
             certified_key.cert.first().map(|leaf| certificate::subject_organizations(leaf)).unwrap_or_default();
         Ok(LoadedCredential {
-            mtimes_and_sizes: stamps,
+            mtimes_and_sizes,
             config: certified_client_config(verifier, certified_key)?,
             validity,
-            subject_organizations: groups,
+            subject_organizations,
             ca_not_after,
         })
     }

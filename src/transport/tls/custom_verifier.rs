@@ -11,7 +11,7 @@ use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signat
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{DigitallySignedStruct, Error, SignatureScheme};
 
-/// Builds a verifier from `verify`, which receives the leaf certificate, the intermediates, the dialled name and the
+/// Builds a verifier from `verify`, which receives the leaf certificate, the intermediates, the dialed name and the
 /// current time.
 pub fn verifier_from_fn(
     verify: impl Fn(&CertificateDer<'_>, &[CertificateDer<'_>], &ServerName<'_>, UnixTime) -> Result<(), Error>

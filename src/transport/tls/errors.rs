@@ -209,7 +209,7 @@ mod tests {
 
     #[test]
     fn alert_messages_contain_no_rustls_identifiers() {
-        assert!(!is_plain_prose("received fatal alert: BadCertificate"), "the judge can fail");
+        assert!(!is_plain_prose("received fatal alert: BadCertificate"), "the helper must detect identifiers");
         for number in 0..=255 {
             let error = Error::AlertReceived(AlertDescription::from(number));
             assert!(is_plain_prose(&message(&error)), "{}", message(&error));

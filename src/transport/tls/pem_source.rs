@@ -28,7 +28,7 @@ impl PemSource {
         }
     }
 
-    /// Returns the stamp used to detect changes to the file. `None` for an in-memory text.
+    /// Returns the values used to detect changes to the file. `None` for an in-memory text.
     pub(super) fn mtime_and_size(&self) -> Result<Option<FileMtimeAndSize>, TlsCredentialError> {
         let PemSource::File(file) = self else { return Ok(None) };
         input_file::file_mtime_and_size(file)
@@ -72,11 +72,11 @@ impl PemSource {
             if block.label.ends_with("CERTIFICATE") { certificate_blocks.push(block) } else { other_blocks.push(block) }
         }
         if certificate_blocks.is_empty() {
-            let found = pem::join_distinct_labels(&other_blocks);
+            let found_labels = pem::join_distinct_labels(&other_blocks);
             return Err(TlsCredentialError::MissingPemBlock {
                 file: self.path().clone(),
                 expected_label: "certificate",
-                found_labels: found,
+                found_labels,
             });
         }
         let mut certificates = Vec::new();

@@ -75,34 +75,34 @@ fn a_rotated_file_is_read_again() {
     let directory = tempfile::tempdir().unwrap();
     let ca = TestCa::new();
     let credential = ca.write_client_credential(directory.path());
-    let files = PemCredentialLoader::new(&credential);
-    let first = files.client_config().unwrap();
-    assert!(Arc::ptr_eq(&first, &files.client_config().unwrap()), "unchanged files are not read again");
+    let loader = PemCredentialLoader::new(&credential);
+    let first = loader.client_config().unwrap();
+    assert!(Arc::ptr_eq(&first, &loader.client_config().unwrap()), "unchanged files are not read again");
 
     std::fs::write(&credential.certificate_file, "half written").unwrap();
-    assert!(files.client_config().is_err());
+    assert!(loader.client_config().is_err());
     let (certificate, key) = ca.issue_for_address(LOOPBACK, 2101);
     std::fs::write(&credential.certificate_file, certificate).unwrap();
     std::fs::write(&credential.key_file, key).unwrap();
     let later = SystemTime::now() + Duration::from_secs(5);
     std::fs::File::options().append(true).open(&credential.key_file).unwrap().set_modified(later).unwrap();
-    assert!(!Arc::ptr_eq(&first, &files.client_config().unwrap()));
+    assert!(!Arc::ptr_eq(&first, &loader.client_config().unwrap()));
 }
 
 #[test]
 fn debug_output_omits_key() {
-    let files = PemCredentialLoader::from_pem("talosconfig", b"ca".to_vec(), b"crt".to_vec(), b"SECRET".to_vec());
-    assert_eq!(format!("{files:?}"), "PemCredentialLoader(\"talosconfig\")");
+    let loader = PemCredentialLoader::from_pem("talosconfig", b"ca".to_vec(), b"crt".to_vec(), b"SECRET".to_vec());
+    assert_eq!(format!("{loader:?}"), "PemCredentialLoader(\"talosconfig\")");
 }
 
 /// A temporary directory in which openssl runs.
 struct OpensslDir(tempfile::TempDir);
 
 impl OpensslDir {
-    fn openssl(&self, line: &str) {
-        let args = line.split_whitespace();
+    fn openssl(&self, command_line: &str) {
+        let args = command_line.split_whitespace();
         let output = std::process::Command::new("openssl").args(args).current_dir(self.0.path()).output().unwrap();
-        assert!(output.status.success(), "openssl {line}: {}", String::from_utf8_lossy(&output.stderr));
+        assert!(output.status.success(), "openssl {command_line}: {}", String::from_utf8_lossy(&output.stderr));
     }
 
     /// The credential of `key`, with a certificate that openssl makes for it.
@@ -128,19 +128,19 @@ fn openssl_keys_are_accepted_or_rejected_by_type() {
         return;
     }
     let openssl_dir = OpensslDir(tempfile::tempdir().unwrap());
-    for (line, label) in [
+    for (command_line, label) in [
         ("genpkey -algorithm ed25519 -out KEY", "PRIVATE KEY"),
         ("ecparam -name prime256v1 -genkey -out KEY", "EC PARAMETERS"),
         ("genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-384 -out KEY", "PRIVATE KEY"),
         ("genrsa -traditional -out KEY 2048", "RSA PRIVATE KEY"),
         ("genpkey -algorithm RSA -pkeyopt rsa_keygen_bits:3072 -out KEY", "PRIVATE KEY"),
     ] {
-        openssl_dir.openssl(&line.replace("KEY", "good.key"));
-        assert!(openssl_dir.read_file("good.key").starts_with(&format!("-----BEGIN {label}-----")), "{line}");
+        openssl_dir.openssl(&command_line.replace("KEY", "good.key"));
+        assert!(openssl_dir.read_file("good.key").starts_with(&format!("-----BEGIN {label}-----")), "{command_line}");
         let errors = PemCredentialLoader::new(&openssl_dir.credential("good.key")).validation_errors();
-        assert!(errors.is_empty(), "{line}: {errors:?}");
+        assert!(errors.is_empty(), "{command_line}: {errors:?}");
     }
-    for (line, expected) in [
+    for (command_line, expected) in [
         (
             "ecparam -name secp521r1 -genkey -out KEY",
             "contains a P-521 key, which is not supported; issue a certificate",
@@ -167,9 +167,9 @@ fn openssl_keys_are_accepted_or_rejected_by_type() {
             "is protected by a passphrase, which is not supported",
         ),
     ] {
-        openssl_dir.openssl(&line.replace("KEY", "bad.key"));
+        openssl_dir.openssl(&command_line.replace("KEY", "bad.key"));
         let errors = PemCredentialLoader::new(&openssl_dir.credential("bad.key")).validation_errors();
-        assert!(errors.len() == 1 && errors[0].to_string().contains(expected), "{line}: {errors:?}");
+        assert!(errors.len() == 1 && errors[0].to_string().contains(expected), "{command_line}: {errors:?}");
     }
 }
 
@@ -182,9 +182,9 @@ fn finds_matching_pair_in_bundle() {
     let ca = TestCa::new();
     let (certificate, key) = ca.issue_for_address(LOOPBACK, 2100);
     let (_, old_key) = ca.issue_for_address(LOOPBACK, 2100);
-    let leaf_expiry = |files: &PemCredentialLoader| {
-        files.client_config().unwrap();
-        files.metadata().not_after
+    let leaf_expiry = |loader: &PemCredentialLoader| {
+        loader.client_config().unwrap();
+        loader.metadata().not_after
     };
     let good = PemFilePaths {
         ca_file: openssl_dir.write_file("ca", &ca.certificate_pem),
@@ -197,7 +197,7 @@ fn finds_matching_pair_in_bundle() {
     assert_eq!(
         leaf_expiry(&PemCredentialLoader::new(&bundled)),
         expected,
-        "the authority stands first, and an old key"
+        "the CA and the old key before the matching pair must be skipped"
     );
 }
 
