@@ -2,7 +2,7 @@
 //! it holds, and how often an insignificant observation allocates.
 //!
 //! A separate binary, so that nothing else pays for the counting. Prints one JSON object, which `defib-bench` reads.
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "the command line's own edge")]
+#![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command-line tool prints its results")]
 
 mod bench_environment;
 
@@ -34,7 +34,7 @@ struct AllocationOutput {
     observations_without_output: NoOutputAllocationCounts,
 }
 
-/// Observations without output, by path: identical to the previous one, with new values to store, or coinciding with
+/// Observations without output, by case: identical to the previous one, with new values to store, or coinciding with
 /// the cluster's once-a-second evaluation.
 #[derive(Default, Serialize)]
 struct NoOutputAllocationCounts {
@@ -69,33 +69,33 @@ fn main() -> ExitCode {
             println!("{}", serde_json::to_string(&output).unwrap_or_default());
             ExitCode::SUCCESS
         }
-        Err(problems) => {
-            eprintln!("defib-bench-allocations: {problems}");
+        Err(errors) => {
+            eprintln!("defib-bench-allocations: {errors}");
             ExitCode::FAILURE
         }
     }
 }
 
 fn measure() -> Result<AllocationOutput, defib_formats::yaml::YamlErrors> {
-    let (mut world, mut fleet) = bench_environment::new_environment_and_engine()?;
+    let (mut environment, mut fleet) = bench_environment::new_environment_and_engine()?;
     let mut output = AllocationOutput::default();
     let mut last_outcomes = BTreeMap::new();
     for second in 1..=WARMUP_S + MEASUREMENT_DURATION_S {
-        for (at, event) in world.events_until(MonotonicTime(0) + Duration::from_secs(second)) {
+        for (at, event) in environment.events_until(MonotonicTime(0) + Duration::from_secs(second)) {
             let now = bench_environment::clock_reading_at(at);
-            let same = is_repeat(&mut last_outcomes, &event);
+            let is_unchanged = is_repeat(&mut last_outcomes, &event);
             let region = Region::new(ALLOCATOR);
             fleet.handle_event(event, now);
-            let due = fleet.next_poll_at().is_some_and(|wake| wake <= at);
+            let is_evaluation_due = fleet.next_poll_at().is_some_and(|wake| wake <= at);
             let has_output = bench_environment::poll_until_idle(&mut fleet, now);
             let stats = region.change();
             if second > WARMUP_S && !has_output {
-                let path = match (due, same) {
+                let counter = match (is_evaluation_due, is_unchanged) {
                     (true, _) => &mut output.observations_without_output.evaluated,
                     (false, true) => &mut output.observations_without_output.unchanged,
                     (false, false) => &mut output.observations_without_output.stored,
                 };
-                path.record(stats.allocations + stats.reallocations);
+                counter.record(stats.allocations + stats.reallocations);
             }
         }
     }

@@ -15,7 +15,7 @@ use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 use defib_simulator::ClusterModel;
 use defib_simulator::vip::SimulatedVipProvider;
 
-/// The number from design §16.
+/// The fleet size that the engine's performance goals are set for.
 pub(crate) const CLUSTER_COUNT: usize = 500;
 /// Virtual seconds until windows and debouncers are filled.
 pub(crate) const WARMUP_S: u64 = 60;
@@ -25,6 +25,8 @@ const NODES: [&str; 3] = ["cp1", "cp2", "cp3"];
 const START_TIME: UnixMs = UnixMs(1_771_286_400_000);
 /// Seeds the model and the schedule.
 const SEED: u64 = 1;
+
+/// Returns the monotonic and wall-clock time at `at`.
 pub(crate) fn clock_reading_at(at: MonotonicTime) -> ClockReading {
     ClockReading { monotonic: at, wall: START_TIME.later_by(at.duration_since(MonotonicTime(0))) }
 }
@@ -44,9 +46,9 @@ pub(crate) fn new_environment_and_engine() -> Result<(BenchEnvironment, FleetEng
 /// Polls until the engine has no more output. Returns whether it had any.
 pub(crate) fn poll_until_idle(fleet: &mut FleetEngine, now: ClockReading) -> bool {
     let mut has_output = false;
-    while let Some(ready) = fleet.poll(now) {
+    while let Some(output) = fleet.poll(now) {
         has_output = true;
-        if let Some(batch) = ready.journal_batch {
+        if let Some(batch) = output.journal_batch {
             let stored = EngineEvent::JournalBatchStored { cluster: batch.cluster, batch_id: batch.id, result: Ok(()) };
             fleet.handle_event(stored, now);
         }

@@ -5,7 +5,7 @@
 //! common case. Whether a poll will evaluate is determined before its timer starts. There are no probes, sockets or
 //! journal. Prints one JSON object, which `defib-bench` reads. Allocations are counted separately by
 //! `defib-bench-allocations`, because counting slows down what is timed here.
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "the command line's own edge")]
+#![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command-line tool prints its results")]
 
 mod bench_environment;
 
@@ -27,7 +27,7 @@ struct TimingOutput {
     /// The number of cluster evaluations.
     #[serde(rename = "judged")]
     evaluations: usize,
-    /// Polls that found none due.
+    /// Polls that found no cluster due.
     #[serde(rename = "idle")]
     idle_poll_count: usize,
     /// Nanoseconds to ingest one observation.
@@ -47,19 +47,19 @@ struct TimingOutput {
 /// The total duration and count of an operation.
 #[derive(Default)]
 struct OperationTimer {
-    took: Duration,
+    elapsed: Duration,
     count: usize,
 }
 
 impl OperationTimer {
-    fn record(&mut self, took: Duration, count: usize) {
-        self.took += took;
+    fn record(&mut self, elapsed: Duration, count: usize) {
+        self.elapsed += elapsed;
         self.count += count;
     }
 
     /// Returns the mean duration, or `None` if the operation never ran.
     fn mean_ns(&self) -> Option<f64> {
-        (self.count > 0).then(|| self.took.as_secs_f64() * 1e9 / self.count as f64)
+        if self.count == 0 { None } else { Some(self.elapsed.as_secs_f64() * 1e9 / self.count as f64) }
     }
 }
 
@@ -69,18 +69,18 @@ fn main() -> ExitCode {
             println!("{}", serde_json::to_string(&output).unwrap_or_default());
             ExitCode::SUCCESS
         }
-        Err(problems) => {
-            eprintln!("defib-bench-engine: {problems}");
+        Err(errors) => {
+            eprintln!("defib-bench-engine: {errors}");
             ExitCode::FAILURE
         }
     }
 }
 
 fn measure() -> Result<TimingOutput, defib_formats::yaml::YamlErrors> {
-    let (mut world, mut fleet) = bench_environment::new_environment_and_engine()?;
+    let (mut environment, mut fleet) = bench_environment::new_environment_and_engine()?;
     let mut output = TimingOutput { clusters: CLUSTER_COUNT, ..TimingOutput::default() };
     for second in 1..=WARMUP_S + MEASURED_S {
-        let events = world.events_until(MonotonicTime(0) + Duration::from_secs(second));
+        let events = environment.events_until(MonotonicTime(0) + Duration::from_secs(second));
         let mut ingesting = OperationTimer::default();
         let mut evaluating = OperationTimer::default();
         let mut idling = OperationTimer::default();
@@ -92,8 +92,8 @@ fn measure() -> Result<TimingOutput, defib_formats::yaml::YamlErrors> {
             let due = fleet.due_clusters(now).count();
             let began = Instant::now();
             bench_environment::poll_until_idle(&mut fleet, now);
-            let took = began.elapsed();
-            if due > 0 { evaluating.record(took, due) } else { idling.record(took, 1) }
+            let elapsed = began.elapsed();
+            if due > 0 { evaluating.record(elapsed, due) } else { idling.record(elapsed, 1) }
         }
         if second > WARMUP_S {
             output.observations += ingesting.count;
@@ -102,7 +102,7 @@ fn measure() -> Result<TimingOutput, defib_formats::yaml::YamlErrors> {
             output.ingest_ns.extend(ingesting.mean_ns());
             output.evaluate_ns.extend(evaluating.mean_ns());
             output.idle_poll_ns.extend(idling.mean_ns());
-            output.cpu_percent.push((ingesting.took + evaluating.took + idling.took).as_secs_f64() * 100.0);
+            output.cpu_percent.push((ingesting.elapsed + evaluating.elapsed + idling.elapsed).as_secs_f64() * 100.0);
         }
     }
     Ok(output)

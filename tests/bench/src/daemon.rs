@@ -207,7 +207,7 @@ impl FindingReader {
 
     /// Returns the open findings that an injected fault can raise. Excludes findings about the machine that runs the
     /// benchmark.
-    pub(crate) fn open_findings(&self) -> Vec<String> {
+    pub(crate) fn open_fault_findings(&self) -> Vec<String> {
         let is_outage = |name: &str| {
             ["etcd-member-", "etcd-no-leader", "etcd-quorum-lost", "apiserver-", "vip-", "machine-unreachable"]
                 .iter()

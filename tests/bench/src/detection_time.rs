@@ -35,38 +35,38 @@ const VIP_HOLDER: LabNode = LabNode::Cp3;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum InjectedFault {
     EtcdKill(LabNode),
-    ApiKill(LabNode),
+    ApiserverKill(LabNode),
     EtcdHang(LabNode),
-    ApiHang(LabNode),
-    CutOff(LabNode),
+    ApiserverHang(LabNode),
+    FreezeAndDisconnect(LabNode),
     VipLoss,
 }
 
 impl InjectedFault {
     /// Returns the expected finding's scope and the accepted names.
-    fn expected(self) -> (&'static str, &'static [&'static str]) {
+    fn expected_finding(self) -> (&'static str, &'static [&'static str]) {
         match self {
             Self::EtcdKill(node) => (node.name(), &["etcd-member-down"]),
-            Self::ApiKill(node) => (node.name(), &["apiserver-down"]),
+            Self::ApiserverKill(node) => (node.name(), &["apiserver-down"]),
             Self::EtcdHang(node) => (node.name(), &["etcd-member-hung"]),
-            Self::ApiHang(node) => (node.name(), &["apiserver-hung", "apiserver-down", "apiserver-not-ready"]),
-            Self::CutOff(node) => (node.name(), &["machine-unreachable"]),
+            Self::ApiserverHang(node) => (node.name(), &["apiserver-hung", "apiserver-down", "apiserver-not-ready"]),
+            Self::FreezeAndDisconnect(node) => (node.name(), &["machine-unreachable"]),
             Self::VipLoss => ("cluster", &["vip-lost"]),
         }
     }
 
     fn matches(self, event: &FindingEvent) -> bool {
-        let (scope, names) = self.expected();
-        event.is_raised && event.scope == scope && names.contains(&event.name.as_str())
+        let (scope, finding_names) = self.expected_finding();
+        event.is_raised && event.scope == scope && finding_names.contains(&event.name.as_str())
     }
 
     fn inject(self, lab: &Lab) -> Result<(), BenchError> {
         match self {
             Self::EtcdKill(node) => lab.inject_fault(LabFault::Kill(node, LabComponent::Etcd))?,
-            Self::ApiKill(node) => lab.inject_fault(LabFault::Kill(node, LabComponent::KubeApiserver))?,
+            Self::ApiserverKill(node) => lab.inject_fault(LabFault::Kill(node, LabComponent::KubeApiserver))?,
             Self::EtcdHang(node) => lab.inject_fault(LabFault::Hang(node, Some(LabComponent::Etcd)))?,
-            Self::ApiHang(node) => lab.inject_fault(LabFault::Hang(node, Some(LabComponent::KubeApiserver)))?,
-            Self::CutOff(node) => lab.inject_fault(LabFault::FreezeAndDisconnect(node))?,
+            Self::ApiserverHang(node) => lab.inject_fault(LabFault::Hang(node, Some(LabComponent::KubeApiserver)))?,
+            Self::FreezeAndDisconnect(node) => lab.inject_fault(LabFault::FreezeAndDisconnect(node))?,
             Self::VipLoss => set_vip(lab, "del")?,
         }
         Ok(())
@@ -75,17 +75,17 @@ impl InjectedFault {
     fn heal(self, lab: &Lab) -> Result<(), BenchError> {
         match self {
             Self::EtcdKill(node) => lab.start_component_without_kubelet(node, LabComponent::Etcd)?,
-            Self::ApiKill(node) => lab.start_component_without_kubelet(node, LabComponent::KubeApiserver)?,
+            Self::ApiserverKill(node) => lab.start_component_without_kubelet(node, LabComponent::KubeApiserver)?,
             Self::EtcdHang(node) => lab.remove_fault(LabFault::Hang(node, Some(LabComponent::Etcd)))?,
-            Self::ApiHang(node) => lab.remove_fault(LabFault::Hang(node, Some(LabComponent::KubeApiserver)))?,
-            Self::CutOff(node) => lab.remove_fault(LabFault::FreezeAndDisconnect(node))?,
+            Self::ApiserverHang(node) => lab.remove_fault(LabFault::Hang(node, Some(LabComponent::KubeApiserver)))?,
+            Self::FreezeAndDisconnect(node) => lab.remove_fault(LabFault::FreezeAndDisconnect(node))?,
             Self::VipLoss => set_vip(lab, "replace")?,
         }
         Ok(())
     }
 }
 
-/// Adds the VIP to its holder and announces it by ARP, or removes it.
+/// Runs `ip address VERB` for the VIP on its holder: `replace` adds and announces the VIP, and `del` removes it.
 fn set_vip(lab: &Lab, verb: &str) -> Result<(), BenchError> {
     let address = VIP.to_string();
     let prefix = format!("{address}/32");
@@ -113,7 +113,7 @@ fn set_vip(lab: &Lab, verb: &str) -> Result<(), BenchError> {
 /// One injected fault and its detection time in milliseconds.
 struct Detection {
     fault: InjectedFault,
-    after_ms: f64,
+    detection_ms: f64,
     finding_name: Option<String>,
     /// For a lost VIP, the time until the route bypassed it.
     vip_bypass_ms: Option<f64>,
@@ -126,7 +126,7 @@ type FaultFilter = fn(&InjectedFault) -> bool;
 #[derive(Default)]
 struct DetectionSeries {
     samples: Vec<f64>,
-    names: BTreeSet<String>,
+    finding_names: BTreeSet<String>,
     missed: usize,
 }
 
@@ -136,32 +136,33 @@ pub(crate) const FAULT_KINDS: [&str; 4] = ["etcd-death", "apiserver-death", "sil
 /// Measures all of [`FAULT_KINDS`], or one, on a bare lab with `rounds` samples each. Reports progress to `progress`.
 pub(crate) fn measure_detection_time(
     rounds: usize,
-    only: Option<&str>,
+    only_kind: Option<&str>,
     progress: fn(&str),
 ) -> Result<Vec<Measurement>, BenchError> {
     progress("raises three etcds and three API servers, without kubelets");
     let lab = Lab::start_etcd_and_apiservers_only(&LabUpOptions::default())?;
-    let measured = measure_on(&lab, rounds, only, progress);
-    let down = lab.tear_down_self();
+    let measured = measure_on(&lab, rounds, only_kind, progress);
+    let teardown = lab.tear_down_self();
     let measurements = measured?;
-    down?;
+    teardown?;
     Ok(measurements)
 }
 
 fn measure_on(
     lab: &Lab,
     rounds: usize,
-    only: Option<&str>,
+    only_kind: Option<&str>,
     progress: fn(&str),
 ) -> Result<Vec<Measurement>, BenchError> {
     set_vip(lab, "replace")?;
     let mut bench = DetectionBench { lab, session: None, detections: Vec::new(), rng_state: now_ms().unsigned_abs() };
-    bench.await_clear()?;
+    bench.await_findings_cleared()?;
 
     let node = |round: usize| LabNode::CONTROL_PLANES[round % LabNode::CONTROL_PLANES.len()];
-    let mut first = true;
-    for kind in FAULT_KINDS.into_iter().filter(|kind| only.is_none_or(|only| only == *kind)) {
-        if !std::mem::take(&mut first) {
+    for (index, kind) in
+        FAULT_KINDS.into_iter().filter(|kind| only_kind.is_none_or(|only_kind| only_kind == *kind)).enumerate()
+    {
+        if index > 0 {
             std::thread::sleep(PROBE_BURST_COOLDOWN);
         }
         match kind {
@@ -175,7 +176,8 @@ fn measure_on(
                 progress(&format!("{rounds} deaths of an API server, two at a time"));
                 for round in 0..rounds.div_ceil(2) {
                     let began = std::time::Instant::now();
-                    let mut faults = vec![InjectedFault::ApiKill(LabNode::Cp1), InjectedFault::ApiKill(LabNode::Cp2)];
+                    let mut faults =
+                        vec![InjectedFault::ApiserverKill(LabNode::Cp1), InjectedFault::ApiserverKill(LabNode::Cp2)];
                     // The route reverts only after the VIP has been healthy for 30 s, so only an occasional loss can
                     // measure it.
                     if round % ROUNDS_PER_VIP_BYPASS_MEASUREMENT == ROUNDS_PER_VIP_BYPASS_MEASUREMENT - 1 {
@@ -188,14 +190,16 @@ fn measure_on(
             "silence" => {
                 progress(&format!("{rounds} silences of an etcd, and of another node's API server"));
                 for round in 0..rounds {
-                    bench
-                        .run_round(&[InjectedFault::EtcdHang(node(round)), InjectedFault::ApiHang(node(round + 1))])?;
+                    bench.run_round(&[
+                        InjectedFault::EtcdHang(node(round)),
+                        InjectedFault::ApiserverHang(node(round + 1)),
+                    ])?;
                 }
             }
             _ => {
                 progress(&format!("{rounds} machines frozen and cut off"));
                 for round in 0..rounds {
-                    bench.run_round(&[InjectedFault::CutOff([LabNode::Cp1, LabNode::Cp2][round % 2])])?;
+                    bench.run_round(&[InjectedFault::FreezeAndDisconnect([LabNode::Cp1, LabNode::Cp2][round % 2])])?;
                 }
             }
         }
@@ -218,12 +222,15 @@ struct DaemonSession {
 
 impl DaemonSession {
     fn start(lab: &Lab) -> Result<DaemonSession, BenchError> {
-        let run = lab.layout().run_dir();
-        let journal = run.join("bench-journal");
+        let run_dir = lab.layout().run_dir();
+        let journal = run_dir.join("bench-journal");
         // The first time there is nothing to remove.
         let _ = (std::fs::remove_dir_all(&journal), std::fs::remove_file(journal.with_extension("mark")));
-        let mut daemon =
-            DaemonProcess::start_in_lab(lab, &write_config_without_talos(lab.layout())?, &run.join("bench-defib.log"))?;
+        let mut daemon = DaemonProcess::start_in_lab(
+            lab,
+            &write_config_without_talos(lab.layout())?,
+            &run_dir.join("bench-defib.log"),
+        )?;
         let findings = FindingReader::await_journal(&journal, &mut daemon)?;
         std::thread::sleep(SETTLE_TIME * 4);
         Ok(DaemonSession { daemon, findings })
@@ -263,40 +270,41 @@ impl DetectionBench<'_> {
         }
         for (fault, at_ms) in injected {
             let event = events.iter().find(|event| fault.matches(event) && event.at_ms >= at_ms);
-            let after_ms = event.map_or(DETECTION_DEADLINE.as_secs_f64() * 1_000.0, |event| elapsed_ms(event, at_ms));
+            let detection_ms =
+                event.map_or(DETECTION_DEADLINE.as_secs_f64() * 1_000.0, |event| elapsed_ms(event, at_ms));
             let route = events.iter().find(|event| event.name == "route" && event.is_raised && event.at_ms >= at_ms);
-            let route_ms = route.filter(|_| fault == InjectedFault::VipLoss).map(|event| elapsed_ms(event, at_ms));
+            let vip_bypass_ms = route.filter(|_| fault == InjectedFault::VipLoss).map(|event| elapsed_ms(event, at_ms));
             detections.push(Detection {
                 fault,
-                after_ms,
+                detection_ms,
                 finding_name: event.map(|event| event.name.clone()),
-                vip_bypass_ms: route_ms,
+                vip_bypass_ms,
             });
         }
         self.detections.extend(detections);
         for fault in faults {
             fault.heal(self.lab)?;
         }
-        if faults.iter().any(|fault| matches!(fault, InjectedFault::ApiKill(_))) {
+        if faults.iter().any(|fault| matches!(fault, InjectedFault::ApiserverKill(_))) {
             self.lab.await_apiservers_ready(&LabNode::CONTROL_PLANES)?;
         }
-        self.await_clear()
+        self.await_findings_cleared()
     }
 
     /// Waits until no finding that a fault may have raised is open. A recurring finding stays open for half an hour, so
     /// defib is replaced by a new process then.
-    fn await_clear(&mut self) -> Result<(), BenchError> {
+    fn await_findings_cleared(&mut self) -> Result<(), BenchError> {
         let mut open = Vec::new();
         let clear = poll_until("every finding to be cleared", CLEAR_DEADLINE, POLL_INTERVAL, || {
             self.session.take_if(|session| session.findings.is_flapping);
             self.read_new_events()?;
-            open = self.session.iter().flat_map(|session| session.findings.open_findings()).collect();
+            open = self.session.iter().flat_map(|session| session.findings.open_fault_findings()).collect();
             Ok(open.is_empty().then_some(()))
         });
         clear.map_err(|error| match error {
-            BenchError::Timeout { awaited_condition: label, wait_duration: waited } => BenchError::Timeout {
-                awaited_condition: format!("{label}; open are {}", open.join(", ")),
-                wait_duration: waited,
+            BenchError::Timeout { awaited_condition, wait_duration } => BenchError::Timeout {
+                awaited_condition: format!("{awaited_condition}; open are {}", open.join(", ")),
+                wait_duration,
             },
             error => error,
         })
@@ -313,39 +321,43 @@ impl DetectionBench<'_> {
     fn measurements(&self) -> Vec<Measurement> {
         let kill_goal = Some(MeasurementGoal::P99AtMost(500.0));
         let hang_goal = Some(MeasurementGoal::P99AtMost(3_000.0));
-        let series: [(&str, Option<MeasurementGoal>, FaultFilter); 6] = [
+        let definitions: [(&str, Option<MeasurementGoal>, FaultFilter); 6] = [
             ("death of an etcd -> finding", kill_goal, |fault| matches!(fault, InjectedFault::EtcdKill(_))),
-            ("death of an API server -> finding", kill_goal, |fault| matches!(fault, InjectedFault::ApiKill(_))),
+            ("death of an API server -> finding", kill_goal, |fault| matches!(fault, InjectedFault::ApiserverKill(_))),
             ("silence of an etcd -> finding", hang_goal, |fault| matches!(fault, InjectedFault::EtcdHang(_))),
-            ("silence of an API server -> finding", hang_goal, |fault| matches!(fault, InjectedFault::ApiHang(_))),
-            ("machine frozen and cut off -> finding", hang_goal, |fault| matches!(fault, InjectedFault::CutOff(_))),
+            ("silence of an API server -> finding", hang_goal, |fault| {
+                matches!(fault, InjectedFault::ApiserverHang(_))
+            }),
+            ("machine frozen and cut off -> finding", hang_goal, |fault| {
+                matches!(fault, InjectedFault::FreezeAndDisconnect(_))
+            }),
             ("VIP lost -> finding", hang_goal, |fault| *fault == InjectedFault::VipLoss),
         ];
         let mut measurements = Vec::new();
-        for (name, goal, filter) in series {
-            let mut samples = DetectionSeries::default();
+        for (name, goal, filter) in definitions {
+            let mut series = DetectionSeries::default();
             for detection in self.detections.iter().filter(|detection| filter(&detection.fault)) {
-                samples.samples.push(detection.after_ms);
+                series.samples.push(detection.detection_ms);
                 match &detection.finding_name {
-                    Some(name) => drop(samples.names.insert(name.clone())),
-                    None => samples.missed += 1,
+                    Some(name) => drop(series.finding_names.insert(name.clone())),
+                    None => series.missed += 1,
                 }
             }
-            let mut notes: Vec<String> = samples.names.into_iter().collect();
-            if samples.missed > 0 {
-                notes.push(format!("{} not found within {} s", samples.missed, DETECTION_DEADLINE.as_secs()));
+            let mut notes: Vec<String> = series.finding_names.into_iter().collect();
+            if series.missed > 0 {
+                notes.push(format!("{} not found within {} s", series.missed, DETECTION_DEADLINE.as_secs()));
             }
             let note = notes.join(", ");
-            measurements.push(Measurement::from_samples(name, "ms", samples.samples, goal).with_note(note));
+            measurements.push(Measurement::from_samples(name, "ms", series.samples, goal).with_note(note));
         }
         let lost = self.detections.iter().filter(|detection| detection.fault == InjectedFault::VipLoss);
-        let routes: Vec<f64> =
-            lost.filter_map(|detection| Some(detection.vip_bypass_ms? - detection.after_ms)).collect();
-        if !routes.is_empty() {
+        let bypass_delays_ms: Vec<f64> =
+            lost.filter_map(|detection| Some(detection.vip_bypass_ms? - detection.detection_ms)).collect();
+        if !bypass_delays_ms.is_empty() {
             measurements.push(Measurement::from_samples(
                 "VIP finding -> direct route",
                 "ms",
-                routes,
+                bypass_delays_ms,
                 Some(MeasurementGoal::P99AtMost(1_000.0)),
             ));
         }

@@ -76,22 +76,22 @@ pub(crate) fn measure_engine(progress: fn(&str)) -> Result<Vec<Measurement>, Ben
         clusters,
         observations,
         evaluations,
-        idle_poll_count: idle,
+        idle_poll_count,
         ingest_ns,
         evaluate_ns,
-        idle_poll_ns: idle_ns,
+        idle_poll_ns,
         cpu_percent,
     } = run_and_parse(TIMING_BINARY)?;
     progress("counts what that takes from the allocator");
-    let AllocationReport { heap_bytes, observations_without_output: quiet } = run_and_parse(ALLOCATION_BINARY)?;
+    let AllocationReport { heap_bytes, observations_without_output } = run_and_parse(ALLOCATION_BINARY)?;
     let means = "means of a virtual second";
     Ok(vec![
         Measurement::from_samples("engine: an observation folded in", "ns", ingest_ns, None)
             .with_note(format!("{observations} observations; {means}")),
         Measurement::from_samples("engine: a cluster judged again", "ns", evaluate_ns, None)
             .with_note(format!("{evaluations} times; {means}")),
-        Measurement::from_samples("engine: a poll with no cluster due", "ns", idle_ns, None)
-            .with_note(format!("{idle} polls; {means}")),
+        Measurement::from_samples("engine: a poll with no cluster due", "ns", idle_poll_ns, None)
+            .with_note(format!("{idle_poll_count} polls; {means}")),
         Measurement::from_samples(
             format!("engine: {clusters} clusters"),
             "% of a core",
@@ -104,11 +104,15 @@ pub(crate) fn measure_engine(progress: fn(&str)) -> Result<Vec<Measurement>, Ben
             vec![heap_bytes as f64 / 1e6],
             Some(MeasurementGoal::MedianAtMost(64.0)),
         ),
-        quiet
+        observations_without_output
             .unchanged
             .to_measurement("engine: seen again, the same: that allocate", Some(MeasurementGoal::MedianAtMost(0.0))),
-        quiet.stored.to_measurement("engine: seen again, with figures to keep: that allocate", None),
-        quiet.evaluated.to_measurement("engine: seen when the cluster is judged again: that allocate", None),
+        observations_without_output
+            .stored
+            .to_measurement("engine: seen again, with figures to keep: that allocate", None),
+        observations_without_output
+            .evaluated
+            .to_measurement("engine: seen when the cluster is judged again: that allocate", None),
     ])
 }
 

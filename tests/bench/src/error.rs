@@ -11,11 +11,7 @@ pub(crate) enum BenchError {
     Lab(#[from] defib_lab::LabError),
     /// A file could not be read or written.
     #[error("cannot use {}", path.display())]
-    File {
-        path: PathBuf,
-        /// The system's reason.
-        source: std::io::Error,
-    },
+    File { path: PathBuf, source: std::io::Error },
     /// A process could not be started or failed.
     #[error("{program} {problem}")]
     Process { program: String, problem: String },
@@ -27,12 +23,7 @@ pub(crate) enum BenchError {
     Timeout { awaited_condition: String, wait_duration: Duration },
     /// A child process printed invalid output.
     #[error("cannot understand what {child_name} printed")]
-    InvalidOutput {
-        /// The child.
-        child_name: String,
-        /// What is wrong with it.
-        source: serde_json::Error,
-    },
+    InvalidOutput { child_name: String, source: serde_json::Error },
     /// A certificate could not be made.
     #[error("cannot make a certificate")]
     Certificate(#[from] rcgen::Error),
@@ -41,11 +32,7 @@ pub(crate) enum BenchError {
     Tls(#[from] rustls::Error),
     /// A network request failed.
     #[error("cannot ask {peer}")]
-    Request {
-        /// The peer.
-        peer: String,
-        source: std::io::Error,
-    },
+    Request { peer: String, source: std::io::Error },
 }
 
 impl BenchError {
@@ -56,10 +43,10 @@ impl BenchError {
     }
 }
 
-/// Calls `poll` repeatedly until it returns a value or `deadline` passes.
+/// Calls `poll` repeatedly until it returns a value or `timeout` passes.
 pub(crate) fn poll_until<T>(
-    label: &str,
-    deadline: Duration,
+    awaited_condition: &str,
+    timeout: Duration,
     interval: Duration,
     mut poll: impl FnMut() -> Result<Option<T>, BenchError>,
 ) -> Result<T, BenchError> {
@@ -68,8 +55,11 @@ pub(crate) fn poll_until<T>(
         if let Some(found) = poll()? {
             return Ok(found);
         }
-        if began.elapsed() > deadline {
-            return Err(BenchError::Timeout { awaited_condition: label.to_owned(), wait_duration: deadline });
+        if began.elapsed() > timeout {
+            return Err(BenchError::Timeout {
+                awaited_condition: awaited_condition.to_owned(),
+                wait_duration: timeout,
+            });
         }
         std::thread::sleep(interval);
     }

@@ -35,30 +35,30 @@ const MAX_FINDING_RECORDS: usize = 10_000;
 /// The number of timed requests per endpoint.
 const TIMED_REQUESTS: usize = 10;
 
-/// Watches this many clusters, and measures for `span` once all are known.
+/// Watches this many clusters, and measures for `duration` once all are known.
 pub(crate) fn measure_fleet_cost(
     clusters: u16,
-    span: Duration,
+    duration: Duration,
     progress: fn(&str),
 ) -> Result<Vec<Measurement>, BenchError> {
     let dir = BenchTempDir::new()?;
     let mock = MockFleet::start(&dir.0, clusters, ClusterNodeCounts::DEFAULT)?;
     progress(&format!("lets defib run watch {clusters} clusters on the loopback"));
     let began = Instant::now();
-    let daemon = start_daemon(&dir, &mock, ("\"verdict\":\"healthy\"", clusters))?;
+    let daemon = start_daemon(&dir, &mock, "\"verdict\":\"healthy\"", clusters)?;
     let time_until_all_healthy = began.elapsed();
     progress(&format!(
         "all are known after {:.0} s; measures for {} s",
         time_until_all_healthy.as_secs_f64(),
-        span.as_secs()
+        duration.as_secs()
     ));
     let unhealthy = count_unhealthy_probes()?;
     let daemon_cpu = procfs::cpu_time(daemon.pid())?;
     let mock_cpu = procfs::cpu_time(std::process::id())?;
     mock.take_etcd_probe_intervals_ms();
     let measuring_since = Instant::now();
-    std::thread::sleep(span);
-    let waits_ms = mock.take_etcd_probe_intervals_ms();
+    std::thread::sleep(duration);
+    let probe_intervals_ms = mock.take_etcd_probe_intervals_ms();
     let cpu_percent = |now: Duration, before| {
         now.saturating_sub(before).as_secs_f64() / measuring_since.elapsed().as_secs_f64() * 100.0
     };
@@ -71,20 +71,21 @@ pub(crate) fn measure_fleet_cost(
     let raised = count_raised_findings(&dir.0.join("journal"))?;
     let summary = raised.iter().map(|(name, times)| format!("{name} {times}")).collect::<Vec<_>>().join(", ");
     let name = |label: &str| format!("{clusters} clusters: {label}");
-    let single = |label, unit, value, goal| {
+    let single_sample = |label, unit, value, goal| {
         Measurement::from_samples(name(label), unit, vec![value], Some(MeasurementGoal::MedianAtMost(goal)))
     };
     Ok(vec![
-        single("false findings since the start", "findings", raised.values().sum::<usize>() as f64, 0.0)
+        single_sample("false findings since the start", "findings", raised.values().sum::<usize>() as f64, 0.0)
             .with_note(summary),
-        single("start -> every one known", "s", time_until_all_healthy.as_secs_f64(), 60.0),
-        single("processor", "% of a core", daemon_cpu, 50.0).with_note(format!("the swarm beside it: {mock_cpu:.0}")),
-        single("resident", "MB", memory, 512.0),
-        single("probes that were not healthy", "probes", unhealthy as f64, 0.0),
+        single_sample("start -> every one known", "s", time_until_all_healthy.as_secs_f64(), 60.0),
+        single_sample("processor", "% of a core", daemon_cpu, 50.0)
+            .with_note(format!("the swarm beside it: {mock_cpu:.0}")),
+        single_sample("resident", "MB", memory, 512.0),
+        single_sample("probes that were not healthy", "probes", unhealthy as f64, 0.0),
         Measurement::from_samples(
             name("an etcd is asked again after"),
             "ms",
-            waits_ms,
+            probe_intervals_ms,
             Some(MeasurementGoal::P99AtMost(1_100.0)),
         ),
         Measurement::from_samples(name("/healthz"), "ms", healthz, Some(MeasurementGoal::P99AtMost(100.0))),
@@ -92,18 +93,20 @@ pub(crate) fn measure_fleet_cost(
     ])
 }
 
-/// Starts a daemon and waits until its status contains `needle` exactly `times` times.
+/// Starts a daemon and waits until its status contains `status_fragment` exactly `expected_count` times.
 fn start_daemon(
     dir: &BenchTempDir,
     mock: &MockFleet,
-    (needle, times): (&str, u16),
+    status_fragment: &str,
+    expected_count: u16,
 ) -> Result<DaemonProcess, BenchError> {
     let config = dir.0.join("defib.yaml");
     std::fs::write(&config, mock.render_defib_config(LISTEN_ADDRESS.into())).map_err(BenchError::for_file(&config))?;
     let mut daemon = DaemonProcess::start_from_command(Command::new(defib_binary()?), &config, &dir.0.join("log"))?;
     poll_until("every cluster to be known", STARTUP_DEADLINE, Duration::from_secs(1), || {
         daemon.check_running()?;
-        Ok((get("/api/v1/status").unwrap_or_default().matches(needle).count() == usize::from(times)).then_some(()))
+        Ok((get("/api/v1/status").unwrap_or_default().matches(status_fragment).count() == usize::from(expected_count))
+            .then_some(()))
     })?;
     Ok(daemon)
 }
@@ -174,16 +177,17 @@ mod tests {
 
     #[test]
     fn every_probe_of_the_mock_fleet_is_healthy() {
-        let dir = BenchTempDir::new().expect("a folder");
+        let dir = BenchTempDir::new().expect("cannot create a directory");
         let mock = MockFleet::start(&dir.0, 3, ClusterNodeCounts { worker_count: 200, ..ClusterNodeCounts::DEFAULT })
-            .expect("a swarm");
+            .expect("cannot start the mock fleet");
         let config = dir.0.join("defib.yaml");
-        std::fs::write(&config, mock.render_defib_config(LISTEN_ADDRESS.into())).expect("a file");
+        std::fs::write(&config, mock.render_defib_config(LISTEN_ADDRESS.into()))
+            .expect("cannot write the configuration");
         let read = defib::engine_settings_from_config::load_config_and_playbooks(&config, |playbook_dir| {
             defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, playbook_dir)
         });
-        let (config, _) = read.expect("a configuration");
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("an event loop");
+        let (config, _) = read.expect("invalid configuration");
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("cannot start Tokio");
         let unhealthy = runtime.block_on(async {
             let observer =
                 Arc::new(ClusterObserver::new(&config.clusters, &config.network_check_addresses, Clock::start()));

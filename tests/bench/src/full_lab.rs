@@ -13,27 +13,27 @@ use crate::error::BenchError;
 use crate::measurement::{Measurement, MeasurementGoal};
 use crate::procfs;
 
-/// Starts the full lab, lets `defib run` watch it for `span`, and stops it.
-pub(crate) fn measure_full_lab_cost(span: Duration, progress: fn(&str)) -> Result<Vec<Measurement>, BenchError> {
+/// Starts the full lab, lets `defib run` watch it for `duration`, and stops it.
+pub(crate) fn measure_full_lab_cost(duration: Duration, progress: fn(&str)) -> Result<Vec<Measurement>, BenchError> {
     progress("raises the whole lab, about a minute");
     let lab = Lab::up(&LabUpOptions::default())?;
-    let measured = measure_on(&lab, span, progress);
-    let down = lab.tear_down_self();
+    let measured = measure_on(&lab, duration, progress);
+    let teardown = lab.tear_down_self();
     let measurements = measured?;
-    down?;
+    teardown?;
     Ok(measurements)
 }
 
-fn measure_on(lab: &Lab, span: Duration, progress: fn(&str)) -> Result<Vec<Measurement>, BenchError> {
+fn measure_on(lab: &Lab, duration: Duration, progress: fn(&str)) -> Result<Vec<Measurement>, BenchError> {
     let layout = lab.layout();
     let mut daemon = DaemonProcess::start_in_lab(lab, &write_config(layout)?, &layout.run_dir().join("bench-run.log"))?;
     let began = Instant::now();
     // Skip the first half, which covers startup and the first round of every probe.
-    progress(&format!("lets defib run watch three nodes for {} s", span.as_secs()));
-    std::thread::sleep(span / 2);
+    progress(&format!("lets defib run watch three nodes for {} s", duration.as_secs()));
+    std::thread::sleep(duration / 2);
     let before = procfs::cpu_time(daemon.pid())?;
     let measuring_since = Instant::now();
-    std::thread::sleep(span.saturating_sub(began.elapsed()));
+    std::thread::sleep(duration.saturating_sub(began.elapsed()));
     let spent = procfs::cpu_time(daemon.pid())?.saturating_sub(before);
     daemon.check_running()?;
     resource_usage(&daemon, spent.as_secs_f64() / measuring_since.elapsed().as_secs_f64())

@@ -8,10 +8,10 @@ use std::time::Duration;
 const MAX_RESPONSE_BYTES: u64 = 16 * 1024 * 1024;
 
 /// Sends a GET request and returns the status and the body.
-pub(crate) fn get(address: SocketAddr, path: &str, deadline: Duration) -> std::io::Result<(u16, Vec<u8>)> {
-    let mut stream = TcpStream::connect_timeout(&address, deadline)?;
-    stream.set_read_timeout(Some(deadline))?;
-    stream.set_write_timeout(Some(deadline))?;
+pub(crate) fn get(address: SocketAddr, path: &str, timeout: Duration) -> std::io::Result<(u16, Vec<u8>)> {
+    let mut stream = TcpStream::connect_timeout(&address, timeout)?;
+    stream.set_read_timeout(Some(timeout))?;
+    stream.set_write_timeout(Some(timeout))?;
     let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes())?;
     let mut response = Vec::new();
@@ -36,13 +36,13 @@ mod tests {
             let mut request = Vec::new();
             while !request.ends_with(b"\r\n\r\n") {
                 let mut byte = [0];
-                stream.read_exact(&mut byte).expect("a question");
+                stream.read_exact(&mut byte).expect("a request");
                 request.extend(byte);
             }
-            stream.write_all(b"HTTP/1.0 503 No\r\nX: y\r\n\r\nbo\r\n\r\ndy").expect("an answer");
+            stream.write_all(b"HTTP/1.0 503 No\r\nX: y\r\n\r\nbo\r\n\r\ndy").expect("a response");
             String::from_utf8_lossy(&request).into_owned()
         });
-        let (status, body) = get(address, "/x", Duration::from_secs(5)).expect("an answer");
+        let (status, body) = get(address, "/x", Duration::from_secs(5)).expect("a response");
         assert_eq!((status, body.as_slice()), (503, b"bo\r\n\r\ndy".as_slice()));
         assert!(server.join().expect("no panic").starts_with("GET /x HTTP/1.0\r\n"));
     }

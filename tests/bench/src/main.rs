@@ -4,7 +4,7 @@
 //! a full one (`full_lab`). The engine alone (`engine`), many clusters under one daemon (`fleet`) and a large cluster
 //! (`fleet::cluster_size`) need neither a lab nor root. Only the goals listed next to the measurements are checked;
 //! docs/performance.md explains them. The machine must be otherwise idle.
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "the command line's own edge")]
+#![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command-line tool prints its results")]
 
 mod daemon;
 mod detection_time;
@@ -82,9 +82,9 @@ fn main() -> ExitCode {
 }
 
 fn run(cli: BenchArgs) -> Result<(), BenchError> {
-    let load_before = procfs::load_average()?;
+    let initial_load_average = procfs::load_average()?;
     let machine = procfs::describe_machine()?;
-    println!("{machine}; load {load_before} before");
+    println!("{machine}; load {initial_load_average} before");
     let is_selected = |part: &str| cli.only.as_deref().is_none_or(|only| only == part);
     let mut measurements = Vec::new();
     if is_selected("engine") {
@@ -122,7 +122,7 @@ fn run(cli: BenchArgs) -> Result<(), BenchError> {
         version: env!("CARGO_PKG_VERSION"),
         at_ms,
         machine,
-        initial_load_average: load_before,
+        initial_load_average,
         quick: cli.quick,
         measurements,
     };

@@ -56,7 +56,7 @@ impl Measurement {
         let p50 = at(50);
         let p99 = at(99);
         let max = at(100);
-        let met = goal.filter(|_| !samples.is_empty()).map(|goal| match goal {
+        let is_goal_met = goal.filter(|_| !samples.is_empty()).map(|goal| match goal {
             MeasurementGoal::P99AtMost(bound) => p99 <= bound,
             MeasurementGoal::MedianAtMost(bound) => p50 <= bound,
         });
@@ -68,7 +68,7 @@ impl Measurement {
             max,
             unit,
             goal,
-            is_goal_met: met,
+            is_goal_met,
             samples,
             note: String::new(),
         }
@@ -130,8 +130,10 @@ pub(crate) fn render_table(measurements: &[Measurement]) -> String {
 
 /// Formats a value with at most four significant digits, the precision of the measurements.
 fn format_value(value: f64) -> String {
+    if value.is_nan() {
+        return "-".to_owned();
+    }
     match value.abs() {
-        _ if value.is_nan() => "-".to_owned(),
         size if size >= 1_000.0 => format!("{value:.0}"),
         size if size >= 10.0 => format!("{value:.1}"),
         size if size >= 1.0 => format!("{value:.2}"),

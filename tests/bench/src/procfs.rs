@@ -10,9 +10,9 @@ const TICKS_PER_SECOND: u64 = 100;
 /// Memory of a process, in KiB.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ProcessMemory {
-    /// Resident, pages that others share included.
+    /// RSS, which includes shared pages.
     pub(crate) resident_kib: u64,
-    /// Resident, shared pages counted in part.
+    /// PSS, which divides each shared page among the processes that use it.
     pub(crate) proportional_kib: u64,
     /// Resident and not file-backed: heap and stacks.
     pub(crate) anonymous_kib: u64,

@@ -1,4 +1,4 @@
-//! What a large cluster costs beside a small one: five control planes with 200 workers, and three without any.
+//! Compares the cost of monitoring five control plane nodes and 200 workers with that of three nodes and no workers.
 
 use std::time::{Duration, Instant};
 
@@ -11,13 +11,16 @@ use crate::procfs;
 const LARGE: ClusterNodeCounts = ClusterNodeCounts { control_plane_count: 5, worker_count: 200 };
 /// The large cluster may cost at most this multiple of the small one.
 const MAX_COST_RATIO: f64 = 2.0;
-/// What is compared, with its unit.
+/// The label and unit of each compared cost: CPU, resident memory and request rate.
 const COSTS: [(&str, &str); 3] = [("processor", "% of a core"), ("resident", "MB"), ("questions", "a minute")];
 
-/// Measures both clusters in turn, each for `span`.
-pub(crate) fn measure_cluster_size_cost(span: Duration, progress: fn(&str)) -> Result<Vec<Measurement>, BenchError> {
-    let (small, _) = measure_costs(ClusterNodeCounts::DEFAULT, span, progress)?;
-    let (large, findings) = measure_costs(LARGE, span, progress)?;
+/// Measures both clusters in turn, each for `duration`.
+pub(crate) fn measure_cluster_size_cost(
+    duration: Duration,
+    progress: fn(&str),
+) -> Result<Vec<Measurement>, BenchError> {
+    let (small, _) = measure_costs(ClusterNodeCounts::DEFAULT, duration, progress)?;
+    let (large, findings) = measure_costs(LARGE, duration, progress)?;
     let name = |label: &str| {
         format!("{} control planes and {} workers: {label}", LARGE.control_plane_count, LARGE.worker_count)
     };
@@ -39,27 +42,27 @@ pub(crate) fn measure_cluster_size_cost(span: Duration, progress: fn(&str)) -> R
     Ok(COSTS.into_iter().zip(small.into_iter().zip(large)).map(compare).chain([findings]).collect())
 }
 
-/// The [`COSTS`] of one cluster, and its findings.
+/// The [`COSTS`] of one cluster, and the number of false findings.
 fn measure_costs(
-    shape: ClusterNodeCounts,
-    span: Duration,
+    node_counts: ClusterNodeCounts,
+    duration: Duration,
     progress: fn(&str),
 ) -> Result<([f64; 3], usize), BenchError> {
     progress(&format!(
         "lets defib run watch {} control planes and {} workers",
-        shape.control_plane_count, shape.worker_count
+        node_counts.control_plane_count, node_counts.worker_count
     ));
     let dir = BenchTempDir::new()?;
-    let mock = MockFleet::start(&dir.0, 1, shape)?;
-    let ready_status_fragment = match shape.worker_count {
+    let mock = MockFleet::start(&dir.0, 1, node_counts)?;
+    let ready_status_fragment = match node_counts.worker_count {
         0 => "\"verdict\":\"healthy\"".to_owned(),
         workers => format!("\"reporting\":{workers}"),
     };
-    let mut daemon = start_daemon(&dir, &mock, (&ready_status_fragment, 1))?;
+    let mut daemon = start_daemon(&dir, &mock, &ready_status_fragment, 1)?;
     mock.take_request_count();
     let before = procfs::cpu_time(daemon.pid())?;
     let measuring_since = Instant::now();
-    std::thread::sleep(span);
+    std::thread::sleep(duration);
     let spent = procfs::cpu_time(daemon.pid())?.saturating_sub(before);
     let requests = mock.take_request_count();
     let seconds = measuring_since.elapsed().as_secs_f64();

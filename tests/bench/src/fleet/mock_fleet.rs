@@ -1,6 +1,6 @@
 //! Many healthy mock control planes in one thread. Each has its own node addresses and VIP on the loopback interface.
 //!
-//! One port serves everything: the path selects API server, etcd or Talos, and the dialled address selects the cluster
+//! One port serves everything: the path selects API server, etcd or Talos, and the dialed address selects the cluster
 //! and node. Clients and servers use certificates from one CA. Faults are not simulated.
 
 use std::collections::HashMap;
@@ -66,10 +66,11 @@ impl MockNodeId {
 
     fn from_address(address: IpAddr) -> Option<Self> {
         let IpAddr::V4(address) = address else { return None };
-        let [127, row, column, node] = address.octets() else { return None };
-        let cluster = u16::from(row.checked_sub(10)?) * CLUSTERS_PER_SECOND_OCTET + u16::from(column.checked_sub(1)?);
-        // The first node holds the virtual address.
-        Some(Self { cluster_number: cluster, node_number: if node == VIP_OCTET { 1 } else { node } })
+        let [127, second_octet, third_octet, node] = address.octets() else { return None };
+        let cluster_number = u16::from(second_octet.checked_sub(10)?) * CLUSTERS_PER_SECOND_OCTET
+            + u16::from(third_octet.checked_sub(1)?);
+        // The first node holds the VIP.
+        Some(Self { cluster_number, node_number: if node == VIP_OCTET { 1 } else { node } })
     }
 
     pub(super) fn name(self) -> String {
@@ -77,7 +78,7 @@ impl MockNodeId {
     }
 }
 
-/// The last byte of a virtual address.
+/// The last byte of a VIP.
 const VIP_OCTET: u8 = 100;
 
 /// The intervals between each etcd's status requests, and the total number of requests.
@@ -93,17 +94,17 @@ struct RequestStats {
 pub(super) struct MockFleet {
     dir: PathBuf,
     clusters: u16,
-    shape: ClusterNodeCounts,
+    node_counts: ClusterNodeCounts,
     port: u16,
     stats: Arc<Mutex<RequestStats>>,
 }
 
 impl MockFleet {
     /// Starts serving, and writes the client certificates to a directory.
-    pub(super) fn start(dir: &Path, clusters: u16, shape: ClusterNodeCounts) -> Result<Self, BenchError> {
+    pub(super) fn start(dir: &Path, clusters: u16, node_counts: ClusterNodeCounts) -> Result<Self, BenchError> {
         let ca = MockCa::new()?;
         ca.write(dir)?;
-        let acceptors = ca.acceptors(clusters, shape)?;
+        let acceptors = ca.acceptors(clusters, node_counts)?;
         let listener =
             std::net::TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).map_err(BenchError::for_file("a port"))?;
         let port = listener.local_addr().map_err(BenchError::for_file("a port"))?.port();
@@ -112,8 +113,8 @@ impl MockFleet {
         let runtime = runtime.map_err(BenchError::for_file("an event loop"))?;
         let stats = Arc::new(Mutex::new(RequestStats::default()));
         let server_stats = Arc::clone(&stats);
-        std::thread::spawn(move || runtime.block_on(serve(listener, acceptors, shape, server_stats)));
-        Ok(Self { dir: dir.to_owned(), clusters, shape, port, stats })
+        std::thread::spawn(move || runtime.block_on(serve(listener, acceptors, node_counts, server_stats)));
+        Ok(Self { dir: dir.to_owned(), clusters, node_counts, port, stats })
     }
 
     /// Returns a defib configuration that watches all clusters.
@@ -124,7 +125,7 @@ impl MockFleet {
         let cluster = |cluster: u16| {
             let address = |node| MockNodeId { cluster_number: cluster, node_number: node }.address();
             let node = |node| format!("      - {{ name: cp{node}, address: {} }}\n", address(node));
-            let nodes: String = (1..=self.shape.control_plane_count).map(node).collect();
+            let nodes: String = (1..=self.node_counts.control_plane_count).map(node).collect();
             format!(
                 "  - name: c{cluster:03}
     vip: {}:{port}
@@ -155,7 +156,7 @@ impl MockFleet {
 async fn serve(
     listener: std::net::TcpListener,
     acceptors: HashMap<MockNodeId, TlsAcceptor>,
-    shape: ClusterNodeCounts,
+    node_counts: ClusterNodeCounts,
     stats: Arc<Mutex<RequestStats>>,
 ) {
     let Ok(listener) = TcpListener::from_std(listener) else { return };
@@ -167,14 +168,15 @@ async fn serve(
         else {
             continue;
         };
-        tokio::spawn(serve_connection(stream, acceptor, (node_id, shape), metrics.clone(), Arc::clone(&stats)));
+        tokio::spawn(serve_connection(stream, acceptor, node_id, node_counts, metrics.clone(), Arc::clone(&stats)));
     }
 }
 
 async fn serve_connection(
     stream: TcpStream,
     acceptor: TlsAcceptor,
-    (node_id, shape): (MockNodeId, ClusterNodeCounts),
+    node_id: MockNodeId,
+    node_counts: ClusterNodeCounts,
     metrics: Bytes,
     stats: Arc<Mutex<RequestStats>>,
 ) {
@@ -196,11 +198,11 @@ async fn serve_connection(
             let plain = |body| Response::new(Full::new(body).with_trailers(ready(None)));
             Ok::<_, Infallible>(match path.as_str() {
                 "/metrics" => plain(metrics),
-                "/api/v1/nodes" => plain(responses::node_table(node_id, shape).into()),
+                "/api/v1/nodes" => plain(responses::node_table(node_id, node_counts).into()),
                 _ if !is_http2 => plain(Bytes::from_static(APISERVER_VERSION_RESPONSE)),
                 _ => {
                     let request = request.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default();
-                    grpc_reply(responses::grpc_response(&path, &request, node_id, shape))
+                    grpc_reply(responses::grpc_response(&path, &request, node_id, node_counts))
                 }
             })
         }
@@ -250,9 +252,9 @@ impl MockCa {
         let certificate = params.signed_by(&key, &self.issuer)?.pem();
         let ca = self.certificate.pem();
         let key = key.serialize_pem();
-        let [packed_ca, packed_certificate, packed_key] = [&ca, &certificate, &key].map(|text| STANDARD.encode(text));
+        let [ca_base64, crt_base64, key_base64] = [&ca, &certificate, &key].map(|text| STANDARD.encode(text));
         let talosconfig = format!(
-            "context: swarm\ncontexts:\n  swarm:\n    ca: {packed_ca}\n    crt: {packed_certificate}\n    key: {packed_key}\n"
+            "context: swarm\ncontexts:\n  swarm:\n    ca: {ca_base64}\n    crt: {crt_base64}\n    key: {key_base64}\n"
         );
         let files = [("ca.crt", ca), ("client.crt", certificate), ("client.key", key), ("talosconfig", talosconfig)];
         for (name, text) in files {
@@ -266,7 +268,7 @@ impl MockCa {
     fn acceptors(
         &self,
         clusters: u16,
-        shape: ClusterNodeCounts,
+        node_counts: ClusterNodeCounts,
     ) -> Result<HashMap<MockNodeId, TlsAcceptor>, BenchError> {
         let mut clients = RootCertStore::empty();
         clients.add(self.certificate.der().clone())?;
@@ -288,8 +290,8 @@ impl MockCa {
             config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
             Ok((node_id, TlsAcceptor::from(Arc::new(config))))
         };
-        let node_ids = (0..clusters).flat_map(|cluster| {
-            (1..=shape.control_plane_count).map(move |node| MockNodeId { cluster_number: cluster, node_number: node })
+        let node_ids = (0..clusters).flat_map(|cluster_number| {
+            (1..=node_counts.control_plane_count).map(move |node_number| MockNodeId { cluster_number, node_number })
         });
         node_ids.map(acceptor).collect()
     }

@@ -79,55 +79,59 @@ pub(super) fn grpc_response(
     path: &str,
     request: &[u8],
     node_id: MockNodeId,
-    shape: ClusterNodeCounts,
+    node_counts: ClusterNodeCounts,
 ) -> Option<Vec<u8>> {
-    let (service, call) = path.trim_start_matches('/').split_once('/')?;
+    let (service, method) = path.trim_start_matches('/').split_once('/')?;
     let message = match service {
         "machine.MachineService" => {
             // Logs are not requested while an API server is running, so they are empty.
-            if call == "Logs" {
+            if method == "Logs" {
                 return Some(Vec::new());
             }
-            if call == "Dmesg" {
-                let line =
-                    |at| format!("kern: info: [2026-01-01T00:00:00.{at:06}Z]: usb 1-1.{at}: New USB device found");
+            if method == "Dmesg" {
+                let line = |index| {
+                    format!("kern: info: [2026-01-01T00:00:00.{index:06}Z]: usb 1-1.{index}: New USB device found")
+                };
                 return Some(
-                    (0..KERNEL_LINES).flat_map(|at| ProtoBuilder::default().bytes(2, line(at)).framed()).collect(),
+                    (0..KERNEL_LINES)
+                        .flat_map(|index| ProtoBuilder::default().bytes(2, line(index)).framed())
+                        .collect(),
                 );
             }
-            ProtoBuilder::default().bytes(1, talos_response(call, node_id)?)
+            ProtoBuilder::default().bytes(1, talos_response(method, node_id)?)
         }
-        "cosi.resource.State" if call == "Watch" => ProtoBuilder::default().bytes(1, bootstrapped_event()),
+        "cosi.resource.State" if method == "Watch" => ProtoBuilder::default().bytes(1, bootstrapped_event()),
         "cosi.resource.State" => ProtoBuilder::default().bytes(1, resource_response(request, node_id)?),
-        _ => etcd_response(call, request, node_id, shape)?,
+        _ => etcd_response(method, request, node_id, node_counts)?,
     };
     Some(message.framed())
 }
 
 fn etcd_response(
-    call: &str,
+    method: &str,
     request: &[u8],
-    MockNodeId { cluster_number: cluster, node_number: node }: MockNodeId,
-    shape: ClusterNodeCounts,
+    MockNodeId { cluster_number, node_number }: MockNodeId,
+    node_counts: ClusterNodeCounts,
 ) -> Option<ProtoBuilder> {
-    let member = |node: u8| 0xab00 + u64::from(node);
-    let index = unix_time().as_secs() * RAFT_ENTRIES_PER_SECOND;
-    let header =
-        ProtoBuilder::default().number(1, 0xc0_ffee + u64::from(cluster)).number(2, member(node)).number(3, index);
+    let member_id = |node_number: u8| 0xab00 + u64::from(node_number);
+    let raft_index = unix_time().as_secs() * RAFT_ENTRIES_PER_SECOND;
+    let header = ProtoBuilder::default()
+        .number(1, 0xc0_ffee + u64::from(cluster_number))
+        .number(2, member_id(node_number))
+        .number(3, raft_index);
     let response = ProtoBuilder::default().bytes(1, header.number(4, 7));
-    Some(match call {
+    Some(match method {
         "Status" => {
-            let status = response.bytes(2, "3.6.16").number(3, 60 << 20).number(4, member(1)).number(5, index);
-            status.number(6, 7).number(7, index).number(9, 40 << 20).bytes(11, "3.6.0").number(12, 8 << 30)
+            let status = response.bytes(2, "3.6.16").number(3, 60 << 20).number(4, member_id(1)).number(5, raft_index);
+            status.number(6, 7).number(7, raft_index).number(9, 40 << 20).bytes(11, "3.6.0").number(12, 8 << 30)
         }
-        "MemberList" => response.each(1..=shape.control_plane_count, |list, node| {
-            let [peers, clients] = [2380, 2379].map(|port| {
-                format!("https://{}:{port}", MockNodeId { cluster_number: cluster, node_number: node }.address())
-            });
-            let info = ProtoBuilder::default().number(1, member(node)).bytes(2, format!("cp{node}"));
+        "MemberList" => response.each(1..=node_counts.control_plane_count, |list, node_number| {
+            let [peers, clients] = [2380, 2379]
+                .map(|port| format!("https://{}:{port}", MockNodeId { cluster_number, node_number }.address()));
+            let info = ProtoBuilder::default().number(1, member_id(node_number)).bytes(2, format!("cp{node_number}"));
             list.bytes(2, info.bytes(3, peers).bytes(4, clients))
         }),
-        "Range" => range_response(response, request, shape),
+        "Range" => range_response(response, request, node_counts),
         "Alarm" => response,
         _ => return None,
     })
@@ -135,21 +139,24 @@ fn etcd_response(
 
 /// The names of all nodes, in the order of their keys.
 fn node_names(
-    ClusterNodeCounts { control_plane_count: planes, worker_count: workers }: ClusterNodeCounts,
+    ClusterNodeCounts { control_plane_count, worker_count }: ClusterNodeCounts,
 ) -> impl Iterator<Item = String> {
-    (1..=planes).map(|node| format!("cp{node}")).chain((1..=workers).map(|worker| format!("worker-{worker:04}")))
+    (1..=control_plane_count)
+        .map(|node| format!("cp{node}"))
+        .chain((1..=worker_count).map(|worker| format!("worker-{worker:04}")))
 }
 
 /// Returns a page of node leases if the range starts at one of their keys, or the number of namespaces. No other key
 /// exists.
-fn range_response(response: ProtoBuilder, request: &[u8], shape: ClusterNodeCounts) -> ProtoBuilder {
+fn range_response(response: ProtoBuilder, request: &[u8], node_counts: ClusterNodeCounts) -> ProtoBuilder {
     // The five-byte gRPC header is followed by the first field's tag, its length and the key.
     let from = request.get(6).and_then(|length| request.get(7..7 + usize::from(*length)));
     if from == Some(b"/registry/namespaces/") {
         return response.number(4, 4);
     }
     let Some(from) = from.filter(|from| from.starts_with(LEASE_PREFIX.as_bytes())) else { return response };
-    let mut keys = node_names(shape).map(|name| format!("{LEASE_PREFIX}{name}")).filter(|key| key.as_bytes() >= from);
+    let mut keys =
+        node_names(node_counts).map(|name| format!("{LEASE_PREFIX}{name}")).filter(|key| key.as_bytes() >= from);
     let revision = unix_time().as_secs() / LEASE_RENEWAL_INTERVAL_S;
     let lease = |key| ProtoBuilder::default().bytes(1, key).number(2, 1).number(3, revision).number(4, revision);
     let page = response.each(keys.by_ref().take(LEASE_PAGE_SIZE), |page, key| page.bytes(2, lease(key)));
@@ -157,13 +164,13 @@ fn range_response(response: ProtoBuilder, request: &[u8], shape: ClusterNodeCoun
 }
 
 /// Returns an API server's response to `kubectl get nodes -o wide`.
-pub(super) fn node_table(node_id: MockNodeId, shape: ClusterNodeCounts) -> String {
+pub(super) fn node_table(node_id: MockNodeId, node_counts: ClusterNodeCounts) -> String {
     let columns = ["Name", "Status", "Roles", "Age", "Version", "Internal-IP", "External-IP", "OS-Image"];
     let columns: Vec<_> =
         columns.iter().chain(&["Kernel-Version", "Container-Runtime"]).map(|name| json!({ "name": name })).collect();
     let row = |(name, number): (String, u32)| {
         let (role, address) = match u8::try_from(number) {
-            Ok(node) if node <= shape.control_plane_count => {
+            Ok(node) if node <= node_counts.control_plane_count => {
                 ("control-plane", MockNodeId { node_number: node, ..node_id }.address())
             }
             _ => ("<none>", (0x7f09_0000 + number).into()),
@@ -182,15 +189,15 @@ pub(super) fn node_table(node_id: MockNodeId, shape: ClusterNodeCounts) -> Strin
         ]);
         json!({ "cells": cells, "object": null })
     };
-    let rows: Vec<_> = node_names(shape).zip(1..).map(row).collect();
+    let rows: Vec<_> = node_names(node_counts).zip(1..).map(row).collect();
     json!({ "kind": "Table", "columnDefinitions": columns, "rows": rows }).to_string()
 }
 
-fn talos_response(call: &str, node_id: MockNodeId) -> Option<ProtoBuilder> {
+fn talos_response(method: &str, node_id: MockNodeId) -> Option<ProtoBuilder> {
     let response = ProtoBuilder::default().bytes(1, ProtoBuilder::default().bytes(1, node_id.name()));
     let now = unix_time();
     let uptime = now.as_secs_f64() % 1e6;
-    Some(match call {
+    Some(match method {
         "Version" => response.bytes(2, ProtoBuilder::default().bytes(1, "v1.13.2")),
         "ServiceList" => response.each(SERVICES, |list, id| {
             let healthy = ProtoBuilder::default().number(2, 1);
@@ -244,11 +251,11 @@ fn resource_response(request: &[u8], node_id: MockNodeId) -> Option<ProtoBuilder
 /// Returns the body of etcd's `/metrics`.
 pub(super) fn etcd_metrics() -> String {
     let mut text = METRICS.to_owned();
-    for at in 0.. {
+    for index in 0.. {
         if text.len() >= METRICS_BYTES {
             break;
         }
-        let labels = format!("grpc_code=\"Aborted\",grpc_method=\"Call{at}\",grpc_service=\"etcdserverpb.KV\"");
+        let labels = format!("grpc_code=\"Aborted\",grpc_method=\"Call{index}\",grpc_service=\"etcdserverpb.KV\"");
         let _ = writeln!(text, "grpc_server_handled_total{{{labels},grpc_type=\"unary\"}} 0");
     }
     text
