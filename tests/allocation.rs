@@ -23,7 +23,7 @@ const NODES: [&str; 3] = ["cp1", "cp2", "cp3"];
 /// The probe kinds whose every result is stored, for rates and quantiles.
 const WINDOWED_KINDS: [ProbeKind; 2] = [ProbeKind::EtcdMetrics, ProbeKind::MachineMetrics];
 
-fn now(at: MonotonicTime) -> ClockReading {
+fn clock_reading_at(at: MonotonicTime) -> ClockReading {
     ClockReading { monotonic: at, wall: UnixMs(1_771_286_400_000).later_by(at.duration_since(MonotonicTime(0))) }
 }
 
@@ -53,24 +53,25 @@ fn repeated_observation_does_not_allocate() {
     let settings =
         FleetSettings { clusters: [("prod".to_owned(), cluster)].into(), playbooks, ..FleetSettings::default() };
     let mut model = ClusterModel::healthy(3, SimulatedVipProvider::Talos, 1);
-    let mut fleet = FleetEngine::restore(&settings, &SavedState::default(), now(MonotonicTime(0)));
-    let mut last = Vec::new();
+    let mut fleet = FleetEngine::restore(&settings, &SavedState::default(), clock_reading_at(MonotonicTime(0)));
+    let mut last_round = Vec::new();
     for second in 1..=60 {
         let at = MonotonicTime(second * 1_000);
-        last = probe_round(&mut model, at);
-        for observation in last.clone() {
-            fleet.handle_event(EngineEvent::ProbeCompleted(observation), now(at));
+        last_round = probe_round(&mut model, at);
+        for observation in last_round.clone() {
+            fleet.handle_event(EngineEvent::ProbeCompleted(observation), clock_reading_at(at));
         }
-        while fleet.poll(now(at)).is_some() {}
+        while fleet.poll(clock_reading_at(at)).is_some() {}
     }
-    let again = MonotonicTime(60_000) + Duration::from_millis(100);
-    for observation in last.into_iter().filter(|observation| !WINDOWED_KINDS.contains(&observation.kind)) {
+    let repeated_at = MonotonicTime(60_000) + Duration::from_millis(100);
+    for observation in last_round.into_iter().filter(|observation| !WINDOWED_KINDS.contains(&observation.kind)) {
         let kind = observation.kind.name();
         let target = observation.target.to_string();
-        let event = EngineEvent::ProbeCompleted(Observation { sent_at: again, finished_at: again, ..observation });
+        let event =
+            EngineEvent::ProbeCompleted(Observation { sent_at: repeated_at, finished_at: repeated_at, ..observation });
         let region = Region::new(ALLOCATOR);
-        fleet.handle_event(event, now(again));
-        let has_output = fleet.poll(now(again)).is_some();
+        fleet.handle_event(event, clock_reading_at(repeated_at));
+        let has_output = fleet.poll(clock_reading_at(repeated_at)).is_some();
         let stats = region.change();
         assert_eq!((has_output, stats.allocations + stats.reallocations), (false, 0), "{kind} of {target}");
     }

@@ -4,8 +4,8 @@
 //! `SEED=n` uses another seed, as `make nightly` does. `ROUNDS=n` runs longer. `CORPUS=DIR` writes the valid inputs as
 //! a seed corpus for `make fuzz`. The files in `tests/bad_input/found` are used unchanged.
 
-#![expect(clippy::unwrap_used, clippy::panic, reason = "a test says what went wrong by panicking")]
-#![expect(clippy::print_stderr, reason = "the seed is said")]
+#![expect(clippy::unwrap_used, clippy::panic, reason = "tests report failures by panicking")]
+#![expect(clippy::print_stderr, reason = "prints the seed so that a failure can be reproduced")]
 
 mod targets;
 mod valid_inputs;
@@ -135,8 +135,8 @@ fn no_input_panics_and_every_error_has_a_location() {
                 std::fs::write(dir.join(number.to_string()), bytes).unwrap();
             }
         }
-        seeds.iter().for_each(|bytes| run_target(name, target, bytes, "as it is"));
-        regression_inputs(name).iter().for_each(|bytes| run_target(name, target, bytes, "found before"));
+        seeds.iter().for_each(|bytes| run_target(name, target, bytes, "unmodified input"));
+        regression_inputs(name).iter().for_each(|bytes| run_target(name, target, bytes, "regression input"));
         let mut rng = SplitMix64::new(seed);
         for round in 0..rounds {
             let bytes = mutate(&mut rng, &seeds);
@@ -148,9 +148,9 @@ fn no_input_panics_and_every_error_has_a_location() {
 /// Returns the total bytes allocated while one input is parsed, which bounds the peak. Excludes SQLite, which uses its
 /// own allocator.
 fn measure_allocation(name: &str, target: fn(&[u8]), bytes: &[u8], label: &str) -> usize {
-    let before = Region::new(ALLOCATOR);
+    let region = Region::new(ALLOCATOR);
     run_target(name, target, bytes, label);
-    before.change().bytes_allocated
+    region.change().bytes_allocated
 }
 
 #[test]
@@ -178,6 +178,6 @@ fn nothing_grows_without_bound() {
 fn allocations_are_counted() {
     let _guard = lock_allocator();
     let copy_input: fn(&[u8]) = |bytes| drop(bytes.to_vec());
-    let allocated = measure_allocation("hoards", copy_input, &[0; 4096], "as it is");
+    let allocated = measure_allocation("copy", copy_input, &[0; 4096], "unmodified input");
     assert!((4096..8192).contains(&allocated), "{allocated}");
 }

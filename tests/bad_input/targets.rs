@@ -63,20 +63,20 @@ const RECORD_KINDS_READ_AT_STARTUP: [&str; 7] =
     ["start", "command", "announced", "incident", "route", "run", "finding"];
 
 /// Asserts that all problems are located within the text and contain no control characters.
-fn assert_errors_have_valid_positions(problems: &YamlErrors, text: &str) {
-    assert!((1..=MAX_YAML_ERRORS).contains(&problems.0.len()), "{} mistakes", problems.0.len());
-    for problem in &problems.0 {
-        assert_eq!(problem.line == 0, problem.column == 0, "{problem}");
-        assert!(!problem.message.is_empty());
-        assert!(problem.to_string().len() <= MAX_YAML_ERROR_BYTES, "{} bytes", problem.to_string().len());
-        if problem.line > 0 {
+fn assert_errors_have_valid_positions(errors: &YamlErrors, text: &str) {
+    assert!((1..=MAX_YAML_ERRORS).contains(&errors.0.len()), "{} errors", errors.0.len());
+    for error in &errors.0 {
+        assert_eq!(error.line == 0, error.column == 0, "{error}");
+        assert!(!error.message.is_empty());
+        assert!(error.to_string().len() <= MAX_YAML_ERROR_BYTES, "{} bytes", error.to_string().len());
+        if error.line > 0 {
             // The end of the text is a valid location, on its own line if the last line is terminated.
-            let line = text.split('\n').nth(problem.line - 1);
+            let line = text.split('\n').nth(error.line - 1);
             let columns = line.map(|line| line.trim_end_matches('\r').chars().count() + 2);
-            assert!(columns.is_some_and(|columns| problem.column <= columns), "{columns:?} columns: {problem}");
+            assert!(columns.is_some_and(|columns| error.column <= columns), "{columns:?} columns: {error}");
         }
     }
-    assert_printable(&problems.to_string());
+    assert_printable(&errors.to_string());
 }
 
 fn assert_printable(text: &str) {
@@ -88,7 +88,7 @@ fn fuzz_playbook(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     match playbook::parse_playbook(Path::new("p.yaml"), &text) {
         Ok(playbook) => assert!(!playbook.steps.is_empty() && !playbook.name.is_empty()),
-        Err(problems) => assert_errors_have_valid_positions(&problems, &text),
+        Err(errors) => assert_errors_have_valid_positions(&errors, &text),
     }
 }
 
@@ -101,8 +101,8 @@ fn fuzz_config(bytes: &[u8]) {
         playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, None)
     }) {
         Ok((config, _)) => assert!(!config.clusters.is_empty()),
-        Err(problems) => {
-            let in_file = problems.0.into_iter().filter(|problem| problem.file == file).collect::<Vec<_>>();
+        Err(errors) => {
+            let in_file = errors.0.into_iter().filter(|error| error.file == file).collect::<Vec<_>>();
             if !in_file.is_empty() {
                 assert_errors_have_valid_positions(&YamlErrors(in_file), &text);
             }
@@ -143,7 +143,7 @@ fn fuzz_scenario(bytes: &[u8]) {
         let lines = text.lines().count().max(1);
         assert!(line_number.is_some_and(|line| (1..=lines).contains(&line)), "{lines} lines: {message}");
     } else {
-        // It must also play with fewer credentials, and only mutating actions are counted.
+        // The scenario must also run with fewer credentials, and only mutating actions are counted.
         let runner = defib_scenarios::run_scenario_with_cluster_clauses(&text, "; credentials kubernetes").unwrap();
         assert!(
             runner.status().is_some()
@@ -192,18 +192,18 @@ fn assert_error_line(error: &RecordingError, bytes: &[u8]) {
             assert!((1..=lines).contains(line), "{lines} lines: {error}");
             assert!(error.to_string().starts_with(&format!("r.recording:{line}: ")), "{error}");
         }
-        RecordingError::NotARecording { reason: message, .. } => {
+        RecordingError::NotARecording { reason, .. } => {
             let whole_file_errors = ["the file is empty", "the first line is too long"];
-            let first = message.starts_with("line 1: ");
+            let is_on_first_line = reason.starts_with("line 1: ");
             assert!(
-                first
-                    || whole_file_errors.contains(&message.as_str())
-                    || message.starts_with("the first line is truncated at byte "),
+                is_on_first_line
+                    || whole_file_errors.contains(&reason.as_str())
+                    || reason.starts_with("the first line is truncated at byte "),
                 "{error}"
             );
         }
         RecordingError::NewerFormat { .. } | RecordingError::FileTooLarge(_) => {}
-        RecordingError::Unreadable(..) => panic!("bytes can be read: {error}"),
+        RecordingError::Unreadable(..) => panic!("reading from memory cannot fail: {error}"),
     }
 }
 
@@ -226,11 +226,11 @@ fn check_journal_file(bytes: &[u8]) {
     let file = dir.path().join("journal.sqlite");
     std::fs::write(&file, bytes).unwrap();
     read_journal(dir.path());
-    assert_eq!(std::fs::read(&file).unwrap(), bytes, "reading changed it");
+    assert_eq!(std::fs::read(&file).unwrap(), bytes, "reading modified the journal");
     match Journal::open_for_simulation(dir.path(), NOW) {
         Ok(opened) => drop(restore::load_saved_state(&opened, None)),
         Err(JournalError::Corrupt { .. } | JournalError::NewerFormat { .. }) => {
-            assert_eq!(std::fs::read(&file).unwrap(), bytes, "what was refused was changed");
+            assert_eq!(std::fs::read(&file).unwrap(), bytes, "a rejected journal was modified");
         }
         Err(_) => {}
     }
@@ -264,21 +264,21 @@ fn read_journal(dir: &Path) {
     if let Ok(reader) = JournalReader::open(dir) {
         let _ = reader.is_simulated();
         if let Ok(records) = reader.recent_records(100, None, &[]) {
-            assert_bad_rows_listed(&records.unreadable_rows);
+            assert_unreadable_rows_listed(&records.unreadable_rows);
             for row in &records.rows {
                 let _ = journal_record_line::render_record_line(&row.body);
             }
         }
         if let Ok(intents) = reader.recent_step_intents(100) {
-            assert_bad_rows_listed(&intents.unreadable_rows);
+            assert_unreadable_rows_listed(&intents.unreadable_rows);
         }
     }
 }
 
 /// Asserts that up to five unparsable rows are listed.
-fn assert_bad_rows_listed(bad: &UnreadableRows) {
-    assert_eq!(bad.newest_row_ids.len() as u64, bad.count.min(5));
-    assert_eq!(bad.describe("record", "seq").is_some(), bad.count > 0);
+fn assert_unreadable_rows_listed(unreadable: &UnreadableRows) {
+    assert_eq!(unreadable.newest_row_ids.len() as u64, unreadable.count.min(5));
+    assert_eq!(unreadable.describe("record", "seq").is_some(), unreadable.count > 0);
 }
 
 /// Fills a valid journal with arbitrary rows, one per line as `kind`, a space and a body. Each body is also written as
@@ -317,8 +317,8 @@ fn fuzz_metrics(bytes: &[u8]) {
 
 fn fuzz_credentials(bytes: &[u8]) {
     let _ = (certificate::validity_period(bytes), certificate::subject_organizations(bytes));
-    let files = PemCredentialLoader::from_pem("them", bytes.to_vec(), bytes.to_vec(), bytes.to_vec());
-    if let Err(error) = files.client_config() {
+    let loader = PemCredentialLoader::from_pem("them", bytes.to_vec(), bytes.to_vec(), bytes.to_vec());
+    if let Err(error) = loader.client_config() {
         assert_printable(&error.to_string());
     }
     let dir = tempfile::tempdir().unwrap();
@@ -347,8 +347,8 @@ fn fuzz_yaml(bytes: &[u8]) {
     if let Some(root) = &root {
         assert_within_bounds(root, text.split('\n').count(), 1);
     }
-    if let Err(problems) = yaml_reader.into_result(root) {
-        assert_errors_have_valid_positions(&problems, &text);
+    if let Err(errors) = yaml_reader.into_result(root) {
+        assert_errors_have_valid_positions(&errors, &text);
     }
 }
 

@@ -55,7 +55,7 @@ pub(crate) fn seed_inputs(name: &str) -> Vec<Vec<u8>> {
             vec![CONFIGURATION.into(), TALOSCONFIG.into(), builtin_playbook_yaml("restart-kubelet").unwrap().into()]
         }
         "query" => vec![b"cluster=prod&limit=50&since=1771286400000&kind=finding&&a".to_vec()],
-        unknown => panic!("nothing good of {unknown}"),
+        unknown => panic!("no seed inputs for target {unknown}"),
     }
 }
 
@@ -83,33 +83,38 @@ fn shortest_scenarios() -> Vec<Vec<u8>> {
     texts
 }
 
-/// Ten seconds of a modelled cluster.
+/// Ten seconds of a simulated cluster.
 fn sample_recording() -> Vec<u8> {
     let dir = tempfile::tempdir().unwrap();
     let playbooks =
         playbook::load_playbooks(&[("start-kubelet", builtin_playbook_yaml("start-kubelet").unwrap())], None).unwrap();
     let settings = world::simulated_fleet_settings(1, OperatingMode::Act, playbooks);
     let mut world = SimulatedWorld::new(&settings, ClusterModel::healthy(1, SimulatedVipProvider::KubeVip, 7), 7);
-    let now = |tick: u64| ClockReading {
-        monotonic: MonotonicTime(tick),
-        wall: UnixMs(1_771_286_400_000 + i64::try_from(tick).unwrap()),
+    let now = |elapsed_ms: u64| ClockReading {
+        monotonic: MonotonicTime(elapsed_ms),
+        wall: UnixMs(1_771_286_400_000 + i64::try_from(elapsed_ms).unwrap()),
     };
+    let is_simulated = true;
+    let is_daemon_running = true;
     let mut recorder = FlightRecorder::new(
         &settings,
         &SavedState::default(),
         now(0),
-        true,
+        is_simulated,
         RecordingWriter::start(dir.path()).unwrap(),
     );
     let cluster = SIMULATED_CLUSTER_NAME.to_owned();
     for second in 1..10 {
-        world.advance_to(MonotonicTime(second * 1_000), true).iter().for_each(|event| recorder.record_event(event));
+        world
+            .advance_to(MonotonicTime(second * 1_000), is_daemon_running)
+            .iter()
+            .for_each(|event| recorder.record_event(event));
         recorder.record_loop_iteration(now(second * 1_000), std::iter::once(&cluster));
         if second == 3 {
-            let incident = "I-1".to_owned();
+            let incident_id = "I-1".to_owned();
             let text = String::new();
             let record = JournalRecord::IncidentChanged {
-                incident_id: incident,
+                incident_id,
                 state: IncidentState::Open,
                 root_cause: None,
                 open_findings: Vec::new(),

@@ -44,7 +44,7 @@ fn responses_during_an_outage_match_the_openapi_document() {
     let mut rehearse =
         env.defib_command(&["rehearse", "incident-a", "--keep", "--listen", &format!("127.0.0.1:{port}")]);
     let _rehearsal = ChildGuard(rehearse.env("TMPDIR", env.temp_dir.path()).stdout(Stdio::null()).spawn().unwrap());
-    wait_until("it listens", || get(port, "/api/v1/status").is_some());
+    wait_until("the rehearsal serves the API", || get(port, "/api/v1/status").is_some());
     let mut responses = Vec::new();
     let mut states = Vec::new();
     let mut fetch = |path_template: &str, query: &str| {
@@ -54,7 +54,7 @@ fn responses_during_an_outage_match_the_openapi_document() {
     };
     // The rehearsal sets the pace, so a short state may pass between two requests.
     for attempt in 0.. {
-        assert!(attempt < 600, "the story has no verified repair: {states:?}");
+        assert!(attempt < 600, "the scenario has no verified repair: {states:?}");
         let state = fetch("/api/v1/status", "")[0]["state"].as_str().unwrap().to_owned();
         if states.last() != Some(&state) {
             fetch("/api/v1/clusters/{cluster}/plans", "");
@@ -86,20 +86,20 @@ fn responses_during_an_outage_match_the_openapi_document() {
 
     let Some(python) = defib_harness::find_python_or_skip("jsonschema") else { return };
     let validate = |responses: &[Value]| {
-        std::fs::write(env.path_in_temp_dir("judged.json"), json!([document, responses]).to_string()).unwrap();
+        std::fs::write(env.path_in_temp_dir("input.json"), json!([document, responses]).to_string()).unwrap();
         exit_code_stdout_stderr(
             Command::new(python)
                 .args(["-c", VALIDATOR_SCRIPT])
-                .arg(env.path_in_temp_dir("judged.json"))
+                .arg(env.path_in_temp_dir("input.json"))
                 .output()
                 .unwrap(),
         )
     };
     let (code, violations, stderr) = validate(&responses);
     assert_eq!((code, violations.as_str()), (0, ""), "{stderr}");
-    let mut wrong = responses.swap_remove(0);
-    (wrong[2][0]["state"], wrong[2][0]["unheard"]) = (json!("fine"), json!(1));
-    let violations = validate(&[wrong]).1;
+    let mut invalid_response = responses.swap_remove(0);
+    (invalid_response[2][0]["state"], invalid_response[2][0]["unheard"]) = (json!("fine"), json!(1));
+    let violations = validate(&[invalid_response]).1;
     assert!(violations.contains("$[0].state") && violations.contains("'unheard'"), "{violations}");
 }
 
@@ -111,6 +111,6 @@ fn a_monitor_may_send_head() {
         |path: &str| send_raw_http(&env, &format!("HEAD {path} HTTP/1.1\r\nHost: any\r\nConnection: close\r\n\r\n"));
     for path in ["/healthz", "/readyz", "/metrics"] {
         wait_until(path, || head(path).starts_with("HTTP/1.1 200"));
-        assert!(head(path).ends_with("\r\n\r\n"), "it has no body: {}", head(path));
+        assert!(head(path).ends_with("\r\n\r\n"), "expected no body: {}", head(path));
     }
 }

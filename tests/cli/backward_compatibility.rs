@@ -38,11 +38,11 @@ const TEMPLATE_ARGUMENT_JSON_PATHS: [&str; 3] = ["passed[].figures", "holds[].fi
 /// Some keys exist only at some moments. A new surface has only the keys that this many fast runs all show.
 const BASELINE_RECORDING_RUNS: usize = 3;
 const BASELINE_RECORDING_SPEEDUP: &str = "200";
-/// The check runs each story once, slowly enough to see every such moment.
+/// The check runs each scenario once, slowly enough to see every such moment.
 const BASELINE_CHECK_SPEEDUP: &str = "48";
-/// A story takes less than a minute.
+/// A scenario takes less than a minute.
 const REHEARSAL_TIMEOUT: Duration = Duration::from_secs(300);
-/// Polling without a pause would slow the story down.
+/// Polling without a pause would slow the scenario down.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The binary whose surface is collected, linked under its usual name.
@@ -99,7 +99,7 @@ impl DefibBinary {
         let mut flag = String::new();
         for line in options.lines().take_while(|line| line.is_empty() || line.starts_with(' ')) {
             let trimmed = line.trim_start();
-            let listed = |begin: &str| Some(trimmed.strip_prefix(begin)?.trim_end_matches(']').to_owned());
+            let listed = |prefix: &str| Some(trimmed.strip_prefix(prefix)?.trim_end_matches(']').to_owned());
             if trimmed.starts_with('-') && trimmed.contains("--") && !trimmed.starts_with("- ") {
                 flag = trimmed.split("  ").next().unwrap_or_default().to_owned();
                 facts.insert(format!("flag {name} {flag}"));
@@ -124,14 +124,14 @@ impl DefibBinary {
     }
 
     /// Runs a rehearsal, and queries its daemon through every interface until it ends.
-    fn rehearsal_facts(&self, story: &[&str], speed: &str) -> SurfaceFacts {
+    fn rehearsal_facts(&self, scenario_args: &[&str], speed: &str) -> SurfaceFacts {
         let port = reserve_port();
         let journal = tempfile::tempdir_in(self.dir.path()).unwrap();
         let listen = format!("127.0.0.1:{port}");
         let journal_dir = journal.path().join("kept");
         let mut command = self.command(&["rehearse"]);
         command
-            .args(story)
+            .args(scenario_args)
             .args(["--speed", speed, "--output", "json", "--listen", &listen, "--journal"])
             .arg(&journal_dir);
         let mut child = ChildGuard(command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
@@ -147,7 +147,7 @@ impl DefibBinary {
         let mut has_ended = false;
         while !has_ended {
             has_ended = child.0.try_wait().unwrap().is_some();
-            assert!(started.elapsed() < REHEARSAL_TIMEOUT, "{story:?} does not end");
+            assert!(started.elapsed() < REHEARSAL_TIMEOUT, "{scenario_args:?} does not end");
             for line in POLLED_COMMANDS.into_iter().chain(["resume"]) {
                 let args: Vec<&str> = line.split(' ').collect();
                 let stdout = self.stdout_of(&[&["--config", &config], &args[..], &["--output", "json"]].concat());
@@ -196,7 +196,7 @@ impl DefibBinary {
         facts
     }
 
-    /// Monitors an API server that fails, recovers and fails again. In no rehearsal does an incident reopen.
+    /// Monitors an API server that fails, recovers and fails again. No rehearsal reopens an incident.
     fn reopened_incident_facts(&self) -> SurfaceFacts {
         let dir = tempfile::tempdir_in(self.dir.path()).unwrap();
         let cert = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
@@ -241,7 +241,8 @@ impl DefibBinary {
     /// Collects all timing-dependent facts in parallel, since the collectors mostly wait.
     fn dynamic_facts(&self, speed: &str) -> SurfaceFacts {
         std::thread::scope(|scope| {
-            let rehearsals = REHEARSAL_ARGS.map(|story| scope.spawn(move || self.rehearsal_facts(story, speed)));
+            let rehearsals =
+                REHEARSAL_ARGS.map(|scenario_args| scope.spawn(move || self.rehearsal_facts(scenario_args, speed)));
             let closed_ports = scope.spawn(|| self.closed_ports_facts());
             let reopens = scope.spawn(|| self.reopened_incident_facts());
             rehearsals.into_iter().chain([closed_ports, reopens]).flat_map(|thread| thread.join().unwrap()).collect()
@@ -345,7 +346,7 @@ fn parse_facts(text: &str) -> SurfaceFacts {
 
 #[test]
 fn what_was_released_is_still_there() {
-    if let Some((binary, to)) = std::env::var_os("SURFACE_OF").zip(std::env::var_os("SURFACE_TO")) {
+    if let Some((binary, output_file)) = std::env::var_os("SURFACE_OF").zip(std::env::var_os("SURFACE_TO")) {
         let binary = DefibBinary::new(binary.as_ref());
         // Keeps only the facts of every run, so that the test does not depend on timing.
         let stable = (0..BASELINE_RECORDING_RUNS)
@@ -353,17 +354,17 @@ fn what_was_released_is_still_there() {
             .reduce(|common, run| &common & &run)
             .unwrap();
         let facts: String = (&binary.static_facts() | &stable).iter().map(|fact| format!("{fact}\n")).collect();
-        return std::fs::write(to, facts).unwrap();
+        return std::fs::write(output_file, facts).unwrap();
     }
     let released = &parse_facts(&read_file(&released_baseline_path("bdcaaef6/surface.txt")))
         | &parse_facts(&read_file(&released_baseline_path("d08f6dbb/surface.txt")));
     let corrected = read_file(&released_baseline_path("corrected.txt"));
     let corrected: SurfaceFacts =
         corrected.lines().filter_map(|line| Some(line.split_once("  # ")?.0.to_owned())).collect();
-    assert!(released.len() > 1_000, "only {} facts are known of what was released", released.len());
+    assert!(released.len() > 1_000, "the released baselines have only {} facts", released.len());
     assert!(corrected.is_subset(&released), "never released: {:#?}", &corrected - &released);
     let binary = DefibBinary::new(DEFIB_BIN.as_ref());
     let facts = &binary.static_facts() | &binary.dynamic_facts(BASELINE_CHECK_SPEEDUP);
     let gone = &(&released - &corrected) - &facts;
-    assert!(gone.is_empty(), "released, and gone now (tests/older/corrected.txt lists corrected faults): {gone:#?}");
+    assert!(gone.is_empty(), "released but now missing (list bug fixes in tests/older/corrected.txt): {gone:#?}");
 }

@@ -1,4 +1,5 @@
-//! Tests that configured but broken safety nets are reported before an outage.
+//! Tests that broken subsystems are reported before an outage needs them: the API fallback (`lifeline`), the metrics
+//! listener, notifications and the playbook allowlists (`arm`, `arm-unproven`).
 
 use std::net::TcpListener;
 
@@ -6,7 +7,7 @@ use super::{CliTestEnv, read_file, reserve_port, send_raw_http_to_port, wait_unt
 use crate::collapse_whitespace;
 
 /// Returns the evidence of a finding, if the daemon has it open.
-fn finding_text(env: &CliTestEnv, name: &str) -> Option<String> {
+fn finding_evidence(env: &CliTestEnv, name: &str) -> Option<String> {
     let (_, status) = env.run_defib_json(&["status", "--output", "json"]);
     let open = status["clusters"][0]["findings"].as_array()?.iter().find(|entry| entry["finding"] == name)?;
     open["text"].as_str().map(str::to_owned)
@@ -23,8 +24,8 @@ fn broken_subsystems_reported_until_fixed() {
         std::fs::write(env.path_in_temp_dir(name), params.self_signed(&key).unwrap().pem()).unwrap();
     }
     std::fs::write(env.path_in_temp_dir("url"), format!("http://127.0.0.1:{}/uuid", reserve_port())).unwrap();
-    let blocker = TcpListener::bind(defib_harness::reserve_address()).unwrap();
-    let busy_address = blocker.local_addr().unwrap();
+    let conflicting_listener = TcpListener::bind(defib_harness::reserve_address()).unwrap();
+    let busy_address = conflicting_listener.local_addr().unwrap();
     let metrics = format!("127.0.0.1:{}", reserve_port());
     env.append_config(&format!(
         "    kubernetes: {{ ca: new, certificate: new, key: key }}\n    \
@@ -41,7 +42,7 @@ fn broken_subsystems_reported_until_fixed() {
     let _daemon = env.start_daemon();
     let subsystems =
         ["`lifeline.listen` (prod)", "`lifeline.kubeconfig` (prod)", "`metrics-listen` (", "`notify` (alive)"];
-    let evidence = || finding_text(&env, "safety-net-broken").unwrap_or_default();
+    let evidence = || finding_evidence(&env, "safety-net-broken").unwrap_or_default();
     wait_until("the finding names all four", || subsystems.iter().all(|subsystem| evidence().contains(subsystem)));
     assert!(evidence().contains("old expired at 2024"), "{}", evidence());
     let series = "defib_finding{cluster=\"prod\",finding=\"safety-net-broken\",scope=\"cluster\",class=\"risk\"} 1\n";
@@ -52,11 +53,11 @@ fn broken_subsystems_reported_until_fixed() {
         assert!(subsystems.iter().all(|subsystem| output.contains(subsystem)), "{command}: {output}");
     }
     assert!(env.run_defib(&["check", "--output", "json"]).1.contains("safety-net-broken"));
-    drop(blocker);
+    drop(conflicting_listener);
     wait_until("the API fallback listens", || {
         !evidence().contains(subsystems[0]) && evidence().contains(subsystems[1])
     });
-    assert!(!env.run_defib(&["check"]).2.contains("cannot listen"), "the daemon has the address itself");
+    assert!(!env.run_defib(&["check"]).2.contains("cannot listen"), "the daemon's own listener is not a conflict");
 }
 
 #[test]
@@ -67,7 +68,7 @@ fn ineffective_playbook_allowlist_is_reported() {
         .unwrap();
     assert!(env.run_defib(&["check", "--output", "json"]).1.contains("playbook-not-allowed"));
     let _daemon = env.start_daemon();
-    let evidence = || finding_text(&env, "playbook-not-allowed");
+    let evidence = || finding_evidence(&env, "playbook-not-allowed");
     wait_until("the finding opens", || evidence().is_some_and(|text| text.contains("from `arm` to `arm-unproven`")));
     std::fs::write(env.path_in_temp_dir("defib.yaml"), original).unwrap();
     assert_eq!(env.run_defib(&["reload"]).0, 0);

@@ -68,7 +68,7 @@ fn client_certificates_are_issued_from_a_machine_configuration() {
     openssl("verify -purpose sslclient -CAfile kubernetes.crt pki/kubernetes.crt");
     let secret = read_file(&env.path_in_temp_dir("etcd.key")).lines().nth(1).unwrap().to_owned();
     for file in std::fs::read_dir(&out).unwrap() {
-        assert!(!read_file(&file.unwrap().path()).contains(&secret), "an authority's key is written nowhere");
+        assert!(!read_file(&file.unwrap().path()).contains(&secret), "a CA key must never be written");
     }
     let (code, _, stderr) = issue(&[]);
     assert!(code == 2 && stderr.contains("kubernetes.key") && stderr.contains("--force"), "{stderr}");
@@ -193,7 +193,7 @@ fn all_credential_errors_are_reported_together_with_locations() {
     let key = rcgen::KeyPair::generate().unwrap();
     std::fs::write(env.path_in_temp_dir("our.crt"), key.serialize_pem()).unwrap();
     std::fs::write(env.path_in_temp_dir("our.key"), "-----BEGIN PRIVATE KEY-----\nAA\n").unwrap();
-    let faults = [
+    let expected_errors = [
         "9:23: kubernetes",
         "ca.crt is not a PEM file",
         "our.crt contains no certificate",
@@ -203,8 +203,8 @@ fn all_credential_errors_are_reported_together_with_locations() {
     ];
     let (code, _, stderr) = env.run_defib(&["check"]);
     assert_eq!(code, 4, "{stderr}");
-    for fault in faults {
-        assert!(stderr.contains(fault), "{fault}: {stderr}");
+    for expected in expected_errors {
+        assert!(stderr.contains(expected), "{expected}: {stderr}");
     }
 
     // The daemon reports the same and observes with what it has. It starts nothing until the credentials are readable.
@@ -216,15 +216,15 @@ fn all_credential_errors_are_reported_together_with_locations() {
     assert!(explained.contains("Repairs are disabled until this is fixed (cannot read defib's"), "{explained}");
     daemon.signal(nix::sys::signal::Signal::SIGTERM);
     let stderr = daemon.read_stderr();
-    for expected in faults.iter().copied().chain(["only observing prod until the credentials are fixed"]) {
+    for expected in expected_errors.iter().copied().chain(["only observing prod until the credentials are fixed"]) {
         assert!(stderr.contains(expected), "{expected}: {stderr}");
     }
 }
 
-/// From Talos 1.14 on, the CA of Kubernetes is a document of its own, in plain PEM.
+/// Since Talos 1.14, the Kubernetes CA is a separate document, in plain PEM.
 fn kubernetes_ca_document(env: &CliTestEnv) -> String {
-    let plain = |name: &str| read_file(&env.path_in_temp_dir(name)).replace('\n', "\n        ");
-    let cert = plain("kubernetes.crt");
-    let key = plain("kubernetes.key");
+    let indented_pem = |name: &str| read_file(&env.path_in_temp_dir(name)).replace('\n', "\n        ");
+    let cert = indented_pem("kubernetes.crt");
+    let key = indented_pem("kubernetes.key");
     format!("---\nkind: KubeAPIServerCAConfig\nissuingCA:\n    cert: |\n        {cert}\n    key: |\n        {key}")
 }

@@ -1,4 +1,4 @@
-//! Tests which process answers a command, and the messages when none does, not yet, or not for every cluster.
+//! Tests which process handles a command, and the errors if the daemon is unreachable or does not monitor a cluster.
 
 use std::os::unix::fs::DirBuilderExt;
 use std::process::Stdio;
@@ -59,7 +59,7 @@ fn a_socket_that_could_not_be_made_is_made_later() {
     let daemon = ChildGuard(child);
     wait_until("the daemon holds the journal", || defib_journal::writer_pid(&env.journal_dir()).is_some());
     std::fs::remove_dir(&socket).unwrap();
-    wait_until("commands reach it", || env.run_defib(&["status"]).1.contains("\nAutomatic repairs "));
+    wait_until("commands reach the daemon", || env.run_defib(&["status"]).1.contains("\nAutomatic repairs "));
     assert_eq!(daemon.terminate().1, 0);
 }
 

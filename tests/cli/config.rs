@@ -21,7 +21,7 @@ fn config_check_reports_every_error_or_a_summary() {
     let (code, stdout, stderr) = env.run_defib(&["config", "check", other_file.to_str().unwrap()]);
     assert!(code == 2 && stdout.is_empty() && stderr.contains("other.yaml:9:27: talos for cluster prod: "), "{stderr}");
     let (code, _, stderr) = env.run_defib(&["config", "check", "--without-credentials", other_file.to_str().unwrap()]);
-    assert_eq!((code, stderr.as_str()), (0, ""), "as in CI");
+    assert_eq!((code, stderr.as_str()), (0, ""), "missing credentials are ignored");
     std::fs::write(&other_file, text.replace("mode: act", "mode: atc") + "jurnal: x\n").unwrap();
     let (code, _, stderr) = env.run_defib(&["config", "check", other_file.to_str().unwrap()]);
     assert!(code == 2 && stderr.contains("other.yaml:1:7: ") && stderr.contains("other.yaml:10:1: "), "{stderr}");
@@ -29,7 +29,7 @@ fn config_check_reports_every_error_or_a_summary() {
     std::fs::write(&other_file, read_file(&env.path_in_temp_dir("defib.yaml")) + receivers).unwrap();
     let (code, _, stderr) = env.run_defib(&["config", "check", other_file.to_str().unwrap()]);
     assert!(code == 2 && stderr.contains("other.yaml:10:40: receiver phone: cannot use the file"), "{stderr}");
-    assert!(!env.journal_dir().exists(), "nothing was begun");
+    assert!(!env.journal_dir().exists(), "`config check` must not create a journal");
 }
 
 #[test]
@@ -87,12 +87,12 @@ fn external_validator_accepts_the_example_and_rejects_errors() {
     let Some(python) = defib_harness::find_python_or_skip("jsonschema, yaml") else { return };
     std::fs::write(env.path_in_temp_dir("schema.json"), &schema).unwrap();
     let validate = |text: &str| {
-        std::fs::write(env.path_in_temp_dir("judged.yaml"), text).unwrap();
+        std::fs::write(env.path_in_temp_dir("input.yaml"), text).unwrap();
         let mut python = Command::new(python);
         python
             .args(["-c", VALIDATOR_SCRIPT])
             .arg(env.path_in_temp_dir("schema.json"))
-            .arg(env.path_in_temp_dir("judged.yaml"));
+            .arg(env.path_in_temp_dir("input.yaml"));
         exit_code_stdout_stderr(python.output().unwrap())
     };
     let example = read_file(&Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/defib.example.yaml"));
@@ -143,10 +143,11 @@ fn windows_files_are_read_and_stray_characters_are_reported() {
 #[test]
 fn every_file_in_the_playbook_dir_is_loaded_or_reported() {
     let env = CliTestEnv::new();
-    let strict = env.run_defib(&["playbook", "show", "start-kubelet"]).1.replace("name: start", "# Ours.\nname: start");
+    let custom_playbook =
+        env.run_defib(&["playbook", "show", "start-kubelet"]).1.replace("name: start", "# Ours.\nname: start");
     std::fs::create_dir_all(env.path_in_temp_dir("mine/old")).unwrap();
     for name in ["start-kubelet.YAML", "start-kubelet.yaml.txt", ".start-kubelet.yaml.swp"] {
-        std::fs::write(env.path_in_temp_dir("mine").join(name), &strict).unwrap();
+        std::fs::write(env.path_in_temp_dir("mine").join(name), &custom_playbook).unwrap();
     }
     env.append_config("playbooks: mine\n");
     assert!(env.run_defib(&["playbook", "show", "start-kubelet"]).1.contains("# Ours."));
@@ -187,13 +188,13 @@ fn init_writes_or_names_every_machine_of_a_talosconfig() {
         let nodes = text.lines().filter_map(|line| line.split("address: \"127.0.1.").nth(1)?.split('"').next());
         (nodes.collect::<Vec<_>>().join(" "), stderr)
     };
-    for (keys, nodes, complaint) in [
+    for (keys, nodes, warning) in [
         ("endpoints: [cp1.example, 127.0.1.2, 127.0.1.3]", "2 3", "skipped cp1.example."),
         ("endpoints: [127.0.1.100], nodes: [127.0.1.1, 127.0.1.2, 127.0.1.3]", "1 2 3", "remove any workers"),
         ("endpoints: [127.0.1.1, 127.0.1.2], nodes: [127.0.1.2, 127.0.1.7]", "1 2", "skipped 127.0.1.7."),
     ] {
         let (written, stderr) = init(keys);
-        assert!(written == nodes && stderr.contains(complaint), "{keys}: {written}: {stderr}");
+        assert!(written == nodes && stderr.contains(warning), "{keys}: {written}: {stderr}");
     }
     let ten: Vec<String> = (1..=10).map(|number| format!("127.0.1.{number}")).collect();
     assert!(init(&format!("endpoints: [{}]", ten.join(", "))).1.contains("skipped 127.0.1.10."));
@@ -219,7 +220,7 @@ fn piped_rehearsal_list_is_unwrapped() {
     let env = CliTestEnv::new();
     let (_, listed) = env.run_defib_json(&["rehearse", "--list", "--output", "json"]);
     let names: Vec<&str> =
-        listed["stories"].as_array().unwrap().iter().map(|story| story["story"].as_str().unwrap()).collect();
+        listed["stories"].as_array().unwrap().iter().map(|scenario| scenario["story"].as_str().unwrap()).collect();
     let (_, text, _) = env.run_defib(&["rehearse", "--list"]);
     assert_eq!(text.lines().skip(1).map(|line| line.split(' ').next().unwrap()).collect::<Vec<_>>(), names);
 }
