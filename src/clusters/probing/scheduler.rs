@@ -35,14 +35,14 @@ pub async fn run_probe_scheduler(
     probe_requests: mpsc::Receiver<(ProbeTarget, ProbeKind)>,
     events: mpsc::Sender<EngineEvent>,
 ) {
-    let mut heartbeat = JoinSet::new();
-    heartbeat.spawn(stall_free_time::run_stall_detection_timer());
+    let mut stall_timer = JoinSet::new();
+    stall_timer.spawn(stall_free_time::run_stall_detection_timer());
     run_scheduler_on_shared_thread(observer, probe_requests, events, 0).await;
 }
 
 /// Like [`run_probe_scheduler`], for one of several observers on a thread that already runs
-/// [`stall_free_time::run_stall_detection_timer`]. `ahead` is the number of probes that the other observers start at
-/// the same time; their first runs come first.
+/// [`stall_free_time::run_stall_detection_timer`]. `probes_started_earlier` counts the probes of the other observers,
+/// whose first runs are scheduled before those of this one.
 pub async fn run_scheduler_on_shared_thread(
     observer: Arc<ClusterObserver>,
     mut probe_requests: mpsc::Receiver<(ProbeTarget, ProbeKind)>,
@@ -52,12 +52,12 @@ pub async fn run_scheduler_on_shared_thread(
     let clock = observer.clock();
     let mut scheduler = ProbeScheduler::new(&observer, probes_started_earlier);
     let mut in_flight: JoinSet<FinishedProbe> = JoinSet::new();
-    let mut tasks: HashMap<tokio::task::Id, usize> = HashMap::new();
+    let mut probe_index_by_task: HashMap<tokio::task::Id, usize> = HashMap::new();
     let Some(mut disconnects) = observer.clients.take_disconnect_receiver() else {
         tracing::error!("this observer is already in use by another scheduler");
         return;
     };
-    let mut changes = observer.watch_change_rx.lock().await;
+    let mut watch_changes = observer.watch_change_rx.lock().await;
     loop {
         let now = clock.monotonic_now();
         let due = std::iter::from_fn(|| scheduler.schedule.take_due_probe_index(now)).collect::<Vec<_>>();
@@ -66,8 +66,8 @@ pub async fn run_scheduler_on_shared_thread(
         let is_scheduled = !to_start.is_empty();
         if to_start.is_empty() {
             let next = scheduler.schedule.next_due_at();
-            let wake = next.map(|due| Instant::from_std(clock.to_instant(due)));
-            let due = sleep_until_or_forever(wake);
+            let wake_at = next.map(|due| Instant::from_std(clock.to_instant(due)));
+            let due = sleep_until_or_forever(wake_at);
             tokio::select! {
                 () = events.closed() => return,
                 request = probe_requests.recv() => match request {
@@ -80,10 +80,10 @@ pub async fn run_scheduler_on_shared_thread(
                         to_start.extend(scheduler.try_start_requested(&(target, kind)));
                     }
                 }
-                Some(probe) = changes.recv() => scheduler.on_watch_change(&probe, clock.monotonic_now()),
+                Some(probe) = watch_changes.recv() => scheduler.on_watch_change(&probe, clock.monotonic_now()),
                 Some(finished) = in_flight.join_next_with_id() => match finished {
                     Ok((task, finished)) => {
-                        tasks.remove(&task);
+                        probe_index_by_task.remove(&task);
                         let (target, kind) = &scheduler.probes[finished.index];
                         let backoff = observer.probe_backoff(target, *kind);
                         if !backoff.is_zero() {
@@ -94,7 +94,7 @@ pub async fn run_scheduler_on_shared_thread(
                     Err(error) => {
                         tracing::error!(%error, "a probe task was aborted or panicked; it will run again at its next \
                             interval");
-                        if let Some(index) = tasks.remove(&error.id()) {
+                        if let Some(index) = probe_index_by_task.remove(&error.id()) {
                             scheduler.states[index].in_flight = false;
                         }
                     }
@@ -103,16 +103,16 @@ pub async fn run_scheduler_on_shared_thread(
             }
         }
         for index in to_start {
-            let probe = scheduler.probes[index].clone();
-            let task = run_probe_task(Arc::clone(&observer), events.clone(), index, probe, is_scheduled);
-            tasks.insert(in_flight.spawn(task).id(), index);
+            let (target, kind) = scheduler.probes[index].clone();
+            let task = run_probe_task(Arc::clone(&observer), events.clone(), index, target, kind, is_scheduled);
+            probe_index_by_task.insert(in_flight.spawn(task).id(), index);
         }
     }
 }
 
-async fn sleep_until_or_forever(wake: Option<Instant>) {
-    match wake {
-        Some(wake) => tokio::time::sleep_until(wake).await,
+async fn sleep_until_or_forever(wake_at: Option<Instant>) {
+    match wake_at {
+        Some(wake_at) => tokio::time::sleep_until(wake_at).await,
         None => std::future::pending().await,
     }
 }
@@ -122,7 +122,8 @@ async fn run_probe_task(
     observer: Arc<ClusterObserver>,
     events: mpsc::Sender<EngineEvent>,
     index: usize,
-    (target, kind): (ProbeTarget, ProbeKind),
+    target: ProbeTarget,
+    kind: ProbeKind,
     is_scheduled: bool,
 ) -> FinishedProbe {
     let observation = if is_scheduled {
@@ -133,7 +134,7 @@ async fn run_probe_task(
     let finished = FinishedProbe {
         index,
         apiserver_running: is_apiserver_running(&observation),
-        cached: observation.path == ProbeAccessRoute::CachedByTalosWatch,
+        used_cache: observation.path == ProbeAccessRoute::CachedByTalosWatch,
     };
     // If the receiver is gone, the loop ends, too.
     let _ = events.send(EngineEvent::ProbeCompleted(observation)).await;
@@ -146,7 +147,7 @@ struct FinishedProbe {
     /// Whether the API server's container runs, if the observation shows it.
     apiserver_running: Option<bool>,
     /// Whether a cached response was used, so that no request was sent.
-    cached: bool,
+    used_cache: bool,
 }
 
 /// The running probes and the schedule of the next ones.
@@ -165,7 +166,7 @@ struct ScheduledProbeState {
     /// Scheduled runs are skipped.
     paused: bool,
     /// The last run used a cached response.
-    cached: bool,
+    used_cache: bool,
 }
 
 impl ProbeScheduler {
@@ -214,7 +215,7 @@ impl ProbeScheduler {
     /// Handles a watch notification that this probe's result may have changed.
     fn on_watch_change(&mut self, probe: &(ProbeTarget, ProbeKind), now: defib_engine::time::MonotonicTime) {
         if let Some(&index) = self.index_by_probe.get(probe)
-            && std::mem::take(&mut self.states[index].cached)
+            && std::mem::take(&mut self.states[index].used_cache)
         {
             // containerd logs a container's exit shortly before it lists the container as exited.
             self.schedule.bring_forward_to(index, now + std::time::Duration::from_millis(300));
@@ -224,16 +225,16 @@ impl ProbeScheduler {
     /// Records a finished probe. Returns its index if it was requested again meanwhile.
     fn on_finished(&mut self, finished: FinishedProbe, now: defib_engine::time::MonotonicTime) -> Option<usize> {
         if let Some(apiserver_running) = finished.apiserver_running {
-            let log = (self.probes[finished.index].0.clone(), ProbeKind::KubeletLog);
-            if let Some(&log) = self.index_by_probe.get(&log) {
-                if self.states[log].paused && !apiserver_running {
-                    self.schedule.bring_forward_to(log, now);
+            let log_probe = (self.probes[finished.index].0.clone(), ProbeKind::KubeletLog);
+            if let Some(&log_index) = self.index_by_probe.get(&log_probe) {
+                if self.states[log_index].paused && !apiserver_running {
+                    self.schedule.bring_forward_to(log_index, now);
                 }
-                self.states[log].paused = apiserver_running;
+                self.states[log_index].paused = apiserver_running;
             }
         }
         let state = &mut self.states[finished.index];
-        state.cached = finished.cached;
+        state.used_cache = finished.used_cache;
         state.in_flight = std::mem::take(&mut state.rerun_requested);
         if state.in_flight { Some(finished.index) } else { None }
     }
@@ -280,26 +281,29 @@ mod tests {
         let mut scheduler = test_scheduler();
         assert!(!scheduler.try_start_due(1));
         assert_eq!(
-            scheduler
-                .on_finished(FinishedProbe { index: 0, apiserver_running: None, cached: false }, MonotonicTime(1_100)),
+            scheduler.on_finished(
+                FinishedProbe { index: 0, apiserver_running: None, used_cache: false },
+                MonotonicTime(1_100)
+            ),
             None
         );
         assert!(scheduler.states[1].paused);
         scheduler.on_finished(
-            FinishedProbe { index: 0, apiserver_running: Some(false), cached: false },
+            FinishedProbe { index: 0, apiserver_running: Some(false), used_cache: false },
             MonotonicTime(1_200),
         );
         assert_eq!(scheduler.schedule.take_due_probe_index(MonotonicTime(1_200)), Some(1));
         assert!(scheduler.try_start_due(1));
-        scheduler.on_finished(FinishedProbe { index: 1, apiserver_running: None, cached: false }, MonotonicTime(1_300));
+        scheduler
+            .on_finished(FinishedProbe { index: 1, apiserver_running: None, used_cache: false }, MonotonicTime(1_300));
         // The container is still gone: the schedule of the log does not change.
         scheduler.on_finished(
-            FinishedProbe { index: 0, apiserver_running: Some(false), cached: false },
+            FinishedProbe { index: 0, apiserver_running: Some(false), used_cache: false },
             MonotonicTime(1_400),
         );
         assert_eq!(scheduler.schedule.take_due_probe_index(MonotonicTime(1_400)), None);
         scheduler.on_finished(
-            FinishedProbe { index: 0, apiserver_running: Some(true), cached: false },
+            FinishedProbe { index: 0, apiserver_running: Some(true), used_cache: false },
             MonotonicTime(1_500),
         );
         assert!(!scheduler.try_start_due(1));
@@ -309,8 +313,9 @@ mod tests {
     fn watch_change_triggers_probe_only_after_cached_result() {
         let mut scheduler = test_scheduler();
         let containers = probe(ProbeKind::NodeContainers);
-        for (cached, due) in [(true, Some(0)), (false, None)] {
-            scheduler.on_finished(FinishedProbe { index: 0, apiserver_running: None, cached }, MonotonicTime(1_100));
+        for (used_cache, due) in [(true, Some(0)), (false, None)] {
+            scheduler
+                .on_finished(FinishedProbe { index: 0, apiserver_running: None, used_cache }, MonotonicTime(1_100));
             scheduler.on_watch_change(&containers, MonotonicTime(1_200));
             assert_eq!(scheduler.schedule.take_due_probe_index(MonotonicTime(1_500)), due);
         }
@@ -324,21 +329,23 @@ mod tests {
         assert_eq!(scheduler.try_start_requested(&log), None);
         assert_eq!(scheduler.try_start_requested(&log), None);
         assert_eq!(
-            scheduler.on_finished(FinishedProbe { index: 1, apiserver_running: None, cached: false }, MonotonicTime(0)),
+            scheduler
+                .on_finished(FinishedProbe { index: 1, apiserver_running: None, used_cache: false }, MonotonicTime(0)),
             Some(1)
         );
         assert_eq!(
-            scheduler.on_finished(FinishedProbe { index: 1, apiserver_running: None, cached: false }, MonotonicTime(0)),
+            scheduler
+                .on_finished(FinishedProbe { index: 1, apiserver_running: None, used_cache: false }, MonotonicTime(0)),
             None
         );
         assert_eq!(scheduler.try_start_requested(&probe(ProbeKind::Vip)), None);
     }
 
     #[test]
-    fn only_container_facts_show_whether_apiserver_runs() {
-        let container = |name: &str, running| defib_engine::observation::PodContainer {
+    fn only_container_list_shows_whether_apiserver_runs() {
+        let container = |name: &str, is_running| defib_engine::observation::PodContainer {
             name: name.to_owned(),
-            is_running: running,
+            is_running,
             ..Default::default()
         };
         let cases = [

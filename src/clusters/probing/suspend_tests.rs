@@ -46,7 +46,7 @@ async fn proxy_with_latency(client: TcpStream, upstream: SocketAddr) -> std::io:
     Ok(())
 }
 
-const NO_NODES: &[u8] = br#"{"columnDefinitions":[{"name":"Name"},{"name":"Status"}],"rows":[]}"#;
+const EMPTY_NODE_LIST: &[u8] = br#"{"columnDefinitions":[{"name":"Name"},{"name":"Status"}],"rows":[]}"#;
 
 /// Starts a healthy API server behind a slow network, on a thread that is never paused.
 fn start_server(ca: &TestCa) -> u16 {
@@ -69,7 +69,8 @@ fn start_server(ca: &TestCa) -> u16 {
                 tokio::spawn(async move {
                     let Ok(stream) = acceptor.accept(stream).await else { return };
                     let ok = |request: Request<_>| async move {
-                        let body = if request.uri().path() == "/api/v1/nodes" { NO_NODES } else { RESPONSE_BODY };
+                        let body =
+                            if request.uri().path() == "/api/v1/nodes" { EMPTY_NODE_LIST } else { RESPONSE_BODY };
                         Ok::<_, Infallible>(Response::new(Full::new(Bytes::from_static(body))))
                     };
                     let serve = hyper::server::conn::http1::Builder::new();
@@ -90,13 +91,13 @@ const BUSY_TASKS: usize = 700;
 const BUSY_AFTER: Duration = Duration::from_secs(2);
 
 /// Spawns the child process that observes the server until its stdin closes.
-fn spawn_observer(ca: &TestCa, dir: &std::path::Path, busy: usize) -> Child {
+fn spawn_observer(ca: &TestCa, dir: &std::path::Path, busy_tasks: usize) -> Child {
     ca.write_client_credential(dir);
     let mut observer = Command::new(std::env::current_exe().unwrap());
     observer
         .args(["--ignored", "--exact", super::amplification_tests::test_name_without_crate(CHILD_TEST_PATH)])
-        .env("FOLDER", dir)
-        .env("BUSY", busy.to_string());
+        .env("CREDENTIAL_DIR", dir)
+        .env("BUSY_TASKS", busy_tasks.to_string());
     observer.env("PORT", start_server(ca).to_string()).stdin(Stdio::piped()).stdout(Stdio::piped());
     observer.spawn().unwrap()
 }
@@ -110,13 +111,13 @@ fn assert_child_succeeded(mut observer: Child) {
     assert!(stdout.contains("test result: ok. 1 passed;"), "{CHILD_TEST_PATH} did not run: {stdout}");
 }
 
-/// Set STANDSTILLS=200 to run 200 pauses.
+/// Set PAUSE_COUNT=200 to run 200 pauses.
 #[test]
 fn local_pause_is_not_reported_as_server_failure() {
     let dir = tempfile::tempdir().unwrap();
     let observer = spawn_observer(&TestCa::new(), dir.path(), 0);
     let signal = |name: &str| Command::new("kill").args([name, &observer.id().to_string()]).status().unwrap();
-    let count = std::env::var("STANDSTILLS").map_or(PAUSES_MS.len(), |count| count.parse().unwrap());
+    let count = std::env::var("PAUSE_COUNT").map_or(PAUSES_MS.len(), |count| count.parse().unwrap());
     for index in 0..count {
         // Start each pause at a different phase of the running probes.
         std::thread::sleep(Duration::from_millis(900 + (index as u64 * 137) % 700));
@@ -142,11 +143,11 @@ fn is_success(outcome: &ProbeOutcome) -> bool {
 
 /// Observes until stdin closes. Fails if any probe was unsuccessful.
 #[test]
-#[ignore = "the tests above run it, and stop it"]
+#[ignore = "runs only as a child process of the tests above"]
 fn child_observes_until_stdin_closes() {
     let port = std::env::var("PORT").unwrap().parse().unwrap();
     let address = SocketAddr::from((LOOPBACK, port));
-    let file = |name| std::path::Path::new(&std::env::var("FOLDER").unwrap()).join(name);
+    let file = |name| std::path::Path::new(&std::env::var("CREDENTIAL_DIR").unwrap()).join(name);
     let credential =
         PemFilePaths { ca_file: file("ca.crt"), certificate_file: file("client.crt"), key_file: file("client.key") };
     let cluster = ClusterConfig {
@@ -160,8 +161,8 @@ fn child_observes_until_stdin_closes() {
     std::thread::spawn(move || eof_tx.send(std::io::stdin().read_to_end(&mut Vec::new())));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let (successes, failures) = runtime.block_on(async {
-        let busy: usize = std::env::var("BUSY").unwrap().parse().unwrap();
-        for _ in 0..busy {
+        let busy_tasks: usize = std::env::var("BUSY_TASKS").unwrap().parse().unwrap();
+        for _ in 0..busy_tasks {
             tokio::spawn(async {
                 tokio::time::sleep(BUSY_AFTER).await;
                 loop {

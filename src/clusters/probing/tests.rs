@@ -12,17 +12,17 @@ use crate::client::kubernetes::tests::{TlsFixture, bind_loopback};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) fn cluster_config(fixture: &TlsFixture, apiserver: u16) -> ClusterConfig {
+pub(super) fn cluster_config(fixture: &TlsFixture, port: u16) -> ClusterConfig {
     ClusterConfig {
         name: "home".to_owned(),
         distribution: None,
         datastore: None,
-        vip: Some(SocketAddr::from(([127, 0, 0, 1], apiserver)).into()),
+        vip: Some(SocketAddr::from(([127, 0, 0, 1], port)).into()),
         nodes: vec![NodeConfig::new("cp1", [127, 0, 0, 1].into())],
-        ports: NodePorts { apiserver, etcd: apiserver, talos: apiserver },
+        ports: NodePorts { apiserver: port, etcd: port, talos: port },
         kubernetes_credential: Some(fixture.client_pem_paths().into()),
         etcd_credential: Some(fixture.client_pem_paths()),
-        etcd_metrics: Some(EtcdMetricsConfig { uses_tls: true, port: apiserver }),
+        etcd_metrics: Some(EtcdMetricsConfig { uses_tls: true, port }),
         talos_credential: Some(TalosCredential {
             talosconfig_file: fixture.directory.path().join("talosconfig"),
             context: None,
@@ -45,9 +45,11 @@ fn cp1_target() -> ProbeTarget {
     ProbeTarget::Node("home".to_owned(), "cp1".to_owned())
 }
 
+/// Formats each probe as `TARGET ROUTE KIND`. The target `own` is cluster-wide, and `canary` is a network check.
 fn probe_names(observer: &ClusterObserver) -> Vec<String> {
-    let name =
-        |(target, path, kind): (ProbeTarget, ProbeAccessRoute, ProbeKind)| format!("{target} {path:?} {}", kind.name());
+    let name = |(target, route, kind): (ProbeTarget, ProbeAccessRoute, ProbeKind)| {
+        format!("{target} {route:?} {}", kind.name())
+    };
     observer.configured_probes().into_iter().map(name).collect()
 }
 
@@ -144,7 +146,7 @@ fn configured_probes_match_engine_expectations() {
         let expected = cluster
             .enabled_probes()
             .chain(cluster.port_only_probes())
-            .flat_map(|spec| spec.kind.targets(&cluster.name, &nodes).into_iter().map(|t| (t, spec.kind)));
+            .flat_map(|spec| spec.kind.targets(&cluster.name, &nodes).into_iter().map(|target| (target, spec.kind)));
         let expected: std::collections::BTreeSet<_> = expected.collect();
         let observer = ClusterObserver::new(std::slice::from_ref(&cluster), &[], Clock::start());
         let configured = observer.configured_probes().into_iter().map(|(target, _, kind)| (target, kind)).collect();
@@ -180,7 +182,7 @@ async fn serializes_concurrent_probes_of_one_target() {
     );
     assert_eq!(first.outcome, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Handshake)));
     assert!(second.sent_at >= first.finished_at);
-    // A busy machine is late; without a deadline the request would last for minutes.
+    // The bound is generous for busy machines. Without a deadline the request would last for minutes.
     assert!(first.finished_at.duration_since(first.sent_at) < kind.timeout() * 10);
 }
 
@@ -207,7 +209,7 @@ impl RunningObserver {
                 match self.events.recv().await {
                     Some(EngineEvent::ProbeCompleted(observation)) if observation.kind == kind => return observation,
                     Some(_) => {}
-                    None => panic!("the rounds ended"),
+                    None => panic!("the scheduler stopped"),
                 }
             }
         };
@@ -231,7 +233,7 @@ async fn requested_probe_runs_immediately_despite_unresponsive_target() {
     let started = Instant::now();
     let mut results = 0;
     while results < 3 + started.elapsed().as_secs() / 4 {
-        assert!(results < 10, "the answers come only on schedule");
+        assert!(results < 10, "requested probes ran only on schedule");
         let requested_at = Instant::now();
         running.probe_requests.send((target.clone(), ProbeKind::Canary)).await.unwrap();
         running.next_observation(ProbeKind::Canary).await;

@@ -47,8 +47,9 @@ const CONTAINER_EVENT_PATTERNS: [&str; 4] = ["StartContainer", "StopPodSandbox",
 const CHANGE_VISIBILITY_DELAY: Duration = Duration::from_secs(1);
 /// How long a node counts as faulty after a probe saw a fault.
 const FAULT_WINDOW: Duration = Duration::from_secs(10);
-/// Minimum and maximum time between two starts of a watch. The delay doubles while watches end early.
-const RESTART_DELAY_RANGE: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(15 * 60));
+/// Minimum time between two starts of a watch. The delay doubles while watches end early.
+const MIN_RESTART_DELAY: Duration = Duration::from_secs(15);
+const MAX_RESTART_DELAY: Duration = Duration::from_secs(15 * 60);
 
 /// The watches of one node, and the responses that they keep valid.
 #[derive(Debug)]
@@ -95,14 +96,14 @@ impl TalosWatchCache {
 
     /// Returns the cached response of this kind, if it is still valid.
     pub(super) fn cached_observation(&self, kind: ProbeKind) -> Option<Observation> {
-        let at = self.clock.monotonic_now();
-        let (sent, probe_data) = locked(&self.state).valid_response(kind, at)?.clone();
+        let finished_at = self.clock.monotonic_now();
+        let (sent_at, probe_data) = locked(&self.state).valid_response(kind, finished_at)?.clone();
         Some(Observation {
             target: self.target.clone(),
             path: ProbeAccessRoute::CachedByTalosWatch,
             kind,
-            sent_at: sent,
-            finished_at: at,
+            sent_at,
+            finished_at,
             outcome: ProbeOutcome::Healthy(probe_data),
         })
     }
@@ -114,7 +115,7 @@ impl TalosWatchCache {
             ProbeKind::ALL
                 .into_iter()
                 .filter(|kind| kind.max_age_with_talos_watch().is_some())
-                .for_each(self.invalidator());
+                .for_each(self.change_notifier());
         }
     }
 
@@ -132,7 +133,7 @@ impl TalosWatchCache {
                     watch.task.abort();
                     watch.next_restart_delay(now)
                 }
-                None => Some(RESTART_DELAY_RANGE.0),
+                None => Some(MIN_RESTART_DELAY),
             };
             if is_running
                 && let Some(restart_delay) = restart_delay
@@ -152,26 +153,26 @@ impl TalosWatchCache {
         let quiet_since = Arc::new(Mutex::new(None));
         let since = Arc::clone(&quiet_since);
         let clock = self.clock;
-        let invalidate = self.invalidator();
+        let notify_change = self.change_notifier();
         let (connection, stream) = self.client.watch(source, move |event| {
             if is_relevant_event(source, event) {
                 *locked(&since) = Some(clock.monotonic_now());
-                kinds.iter().copied().for_each(&invalidate);
+                kinds.iter().copied().for_each(&notify_change);
             }
         })?;
         let target = self.target.clone();
-        let invalidate = self.invalidator();
+        let notify_change = self.change_notifier();
         let task = tokio::spawn(async move {
             let result = stream.await;
             tracing::debug!(node = %target, ?source, ended = ?result, "watch closed; falling back to polling");
-            kinds.iter().copied().for_each(invalidate);
+            kinds.iter().copied().for_each(notify_change);
         });
         Some(ActiveWatch { connection, task, quiet_since, started_at: self.clock.monotonic_now(), restart_delay })
     }
 
     /// Returns a closure that triggers a probe of a kind. If the queue is full, the next scheduled probe sees the
     /// change.
-    fn invalidator(&self) -> impl Fn(ProbeKind) + Send + use<> {
+    fn change_notifier(&self) -> impl Fn(ProbeKind) + Send + use<> {
         let target = self.target.clone();
         let changes = self.changes.clone();
         move |kind| drop(changes.try_send((target.clone(), kind)))
@@ -180,28 +181,28 @@ impl TalosWatchCache {
 
 impl WatchCacheState {
     fn valid_response(&self, kind: ProbeKind, now: MonotonicTime) -> Option<&(MonotonicTime, ProbeData)> {
-        let response @ (sent, _) = self.responses.get(&kind)?;
+        let response @ (sent_at, _) = self.responses.get(&kind)?;
         let heartbeat = ProbeKind::MachineMetrics;
         let unresponsive = now.duration_since(self.last_response_at) > heartbeat.interval() + heartbeat.timeout();
         let faulty = now < self.faulty_until && matches!(kind, ProbeKind::NodeServices | ProbeKind::NodeContainers);
         let is_quiet = |source: &TalosWatchSource| {
             let Some(watch) = self.watches.get(source) else { return false };
             let quiet_since = *locked(&watch.quiet_since);
-            watch.is_open() && quiet_since.is_some_and(|since| since + CHANGE_VISIBILITY_DELAY <= *sent)
+            watch.is_open() && quiet_since.is_some_and(|since| since + CHANGE_VISIBILITY_DELAY <= *sent_at)
         };
         let unchanged = WATCHES.iter().filter(|(_, kinds)| kinds.contains(&kind)).all(|(source, _)| is_quiet(source));
-        let is_recent = now.duration_since(*sent) < kind.max_age_with_talos_watch()?;
+        let is_recent = now.duration_since(*sent_at) < kind.max_age_with_talos_watch()?;
         if unchanged && is_recent && !unresponsive && !faulty { Some(response) } else { None }
     }
 
     /// Records an observation. Returns `true` if Talos stopped responding and the cache was cleared.
     fn record(&mut self, observation: &Observation) -> bool {
-        let Observation { kind, sent_at: sent, finished_at: at, outcome, .. } = observation;
+        let Observation { kind, sent_at, finished_at, outcome, .. } = observation;
         if shows_fault(*kind, outcome) {
-            self.faulty_until = *at + FAULT_WINDOW;
+            self.faulty_until = *finished_at + FAULT_WINDOW;
         }
         match (kind, outcome) {
-            (ProbeKind::MachineMetrics, ProbeOutcome::Healthy(_)) => self.last_response_at = *at,
+            (ProbeKind::MachineMetrics, ProbeOutcome::Healthy(_)) => self.last_response_at = *finished_at,
             (
                 ProbeKind::MachineMetrics | ProbeKind::NodeServices,
                 ProbeOutcome::Unhealthy(_) | ProbeOutcome::Unknown(_),
@@ -209,7 +210,7 @@ impl WatchCacheState {
                 return !std::mem::take(&mut self.responses).is_empty();
             }
             (_, ProbeOutcome::Healthy(probe_data)) if kind.max_age_with_talos_watch().is_some() => {
-                self.responses.insert(*kind, (*sent, probe_data.clone()));
+                self.responses.insert(*kind, (*sent_at, probe_data.clone()));
             }
             _ => drop(self.responses.remove(kind)),
         }
@@ -225,9 +226,9 @@ impl ActiveWatch {
     /// Returns the restart delay for the watch that replaces this one, or `None` if it is too early to restart.
     fn next_restart_delay(&self, now: MonotonicTime) -> Option<Duration> {
         match now.duration_since(self.started_at) {
-            ago if ago < self.restart_delay => None,
-            ago if ago < self.restart_delay * 2 => Some(RESTART_DELAY_RANGE.1.min(self.restart_delay * 2)),
-            _ => Some(RESTART_DELAY_RANGE.0),
+            age if age < self.restart_delay => None,
+            age if age < self.restart_delay * 2 => Some(MAX_RESTART_DELAY.min(self.restart_delay * 2)),
+            _ => Some(MIN_RESTART_DELAY),
         }
     }
 }
@@ -246,13 +247,9 @@ fn locked<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
 fn is_relevant_event(source: TalosWatchSource, event: TalosWatchEvent<'_>) -> bool {
     match (source, event) {
         (_, TalosWatchEvent::ResourceChanged) => true,
-        (TalosWatchSource::KernelLog, TalosWatchEvent::LogLine(line))
-            if talos_config_apply::parse_config_apply_time(line).is_some() =>
-        {
-            true
-        }
         (TalosWatchSource::KernelLog, TalosWatchEvent::LogLine(line)) => {
-            dmesg::reports_oom_kill(line)
+            talos_config_apply::parse_config_apply_time(line).is_some()
+                || dmesg::reports_oom_kill(line)
                 || disk_errors::reports_disk_error(line)
                 || kernel_stalls::reports_kernel_stall(line)
         }
@@ -307,7 +304,7 @@ mod tests {
     impl WatchCacheState {
         /// All watches are open from time 0, and all probes succeeded at 5 s.
         fn all_cached() -> WatchCacheState {
-            let watches = WATCHES.iter().map(|(source, _)| (*source, open_watch(RESTART_DELAY_RANGE.0))).collect();
+            let watches = WATCHES.iter().map(|(source, _)| (*source, open_watch(MIN_RESTART_DELAY))).collect();
             let mut state = WatchCacheState { watches, ..WatchCacheState::default() };
             WATCHED_KINDS.into_iter().chain([MachineMetrics]).for_each(|kind| state.succeed_at(5, kind));
             state

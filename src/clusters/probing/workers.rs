@@ -31,7 +31,7 @@ use crate::hypervisor::HypervisorDriver;
 
 /// Interval between node lists while all leases are healthy. A kubelet may renew its lease and still report NotReady.
 const NODE_LIST_INTERVAL: Duration = Duration::from_secs(55);
-/// Number of Node objects read from etcd per run without the RBAC role.
+/// Number of Node objects read from etcd per run when defib may not list nodes.
 const MAX_NODE_READS: usize = 4;
 /// Interval at which an unstable worker's details are refreshed from etcd and the hypervisor.
 const WORKER_DETAILS_TTL: Duration = Duration::from_secs(25);
@@ -69,17 +69,30 @@ struct ControlPlaneClients {
 struct WorkersProbeState {
     registry: WorkerRegistry,
     talos_call_budget: TalosCallBudget,
-    /// The earliest time of the next node list, and whether the last one was denied.
-    next_list_time_and_denied: Option<(Instant, bool)>,
+    next_node_list: Option<NextNodeList>,
     is_list_too_large: bool,
-    /// For each control plane node and probe kind: whether the newest probe failed, and when one last did.
-    control_plane_probe_failures: BTreeMap<(usize, ProbeKind), (bool, Instant)>,
+    /// Keyed by the index in `control_planes` and the probe kind.
+    control_plane_probe_failures: BTreeMap<(usize, ProbeKind), LastFailure>,
     /// The last API server failure. It is the probe's result until a source has reported the workers.
     last_apiserver_failure: Option<ProbeFailure>,
     /// Start index of the search for a healthy control plane node.
     control_plane_search_start: usize,
     /// Why the last Node object in etcd could not be read.
     node_object_read_error: Option<UnknownStateCause>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct NextNodeList {
+    due_at: Instant,
+    /// The last list was denied or too large, so not even an unstable node triggers an earlier request.
+    is_backing_off: bool,
+}
+
+/// A probe's most recent failure. Ongoing failures sort last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct LastFailure {
+    is_ongoing: bool,
+    at: Instant,
 }
 
 impl WorkersProbe {
@@ -127,9 +140,11 @@ impl WorkersProbe {
             state.last_apiserver_failure = Some(failure.clone());
         }
         if has_failed {
-            state.control_plane_probe_failures.insert((index, *kind), (true, Instant::now()));
-        } else if let Some((failing, _)) = state.control_plane_probe_failures.get_mut(&(index, *kind)) {
-            *failing = false;
+            state
+                .control_plane_probe_failures
+                .insert((index, *kind), LastFailure { is_ongoing: true, at: Instant::now() });
+        } else if let Some(failure) = state.control_plane_probe_failures.get_mut(&(index, *kind)) {
+            failure.is_ongoing = false;
         }
     }
 
@@ -147,12 +162,12 @@ impl WorkersProbe {
         let rotated = (0..self.control_planes.len())
             .map(|index| (index + state.control_plane_search_start) % self.control_planes.len())
             .filter(|index| self.control_planes.get(*index).is_some_and(has_client));
-        let healthy = rotated.filter(|index| last_failure(*index).is_none_or(|(failing, _)| !failing));
+        let healthy = rotated.filter(|index| last_failure(*index).is_none_or(|failure| !failure.is_ongoing));
         self.control_planes.get(healthy.min_by_key(|index| last_failure(*index))?)
     }
 
     /// Runs the probe once.
-    pub(super) async fn probe_workers(&self, deadline: Duration) -> ProbeOutcome {
+    pub(super) async fn probe_workers(&self, timeout: Duration) -> ProbeOutcome {
         let now = Instant::now();
         let started = stall_free_time::StallExcludingInstant::now();
         let members = self.control_planes.iter().filter_map(|node| node.etcd_member.as_ref());
@@ -162,16 +177,16 @@ impl WorkersProbe {
         let via_apiserver = self.healthy_control_plane(|node| node.apiserver.is_some());
         let via_etcd = self.healthy_control_plane(|node| node.etcd_member.is_some());
         if let Some(via_node) = via_apiserver {
-            self.list_nodes(via_node, now, started + deadline / 2).await;
+            self.list_nodes(via_node, now, started + timeout / 2).await;
         }
         self.lock_state().registry.update_node_states(now);
         if let Some(via_node) = via_etcd {
-            self.read_control_plane_readiness(via_node, now, started + deadline * 2 / 3).await;
-            self.read_node_objects(via_node, now, started + deadline * 2 / 3).await;
+            self.read_control_plane_readiness(via_node, now, started + timeout * 2 / 3).await;
+            self.read_node_objects(via_node, now, started + timeout * 2 / 3).await;
         }
         tokio::join!(
-            self.query_worker(via_apiserver.or(via_etcd), now, started + deadline),
-            self.query_hypervisor(now, started + deadline)
+            self.query_worker(via_apiserver.or(via_etcd), now, started + timeout),
+            self.query_hypervisor(now, started + timeout)
         );
         let state = self.lock_state();
         // Without a Node object or the node list, a cordoned worker cannot be told from a lost worker.
@@ -180,52 +195,52 @@ impl WorkersProbe {
         {
             return ProbeOutcome::Unknown(cause);
         }
-        let facts = state.registry.to_worker_pool(now);
-        if facts.total_count.is_none() && state.is_list_too_large {
+        let pool = state.registry.to_worker_pool(now);
+        if pool.total_count.is_none() && state.is_list_too_large {
             return ProbeOutcome::Unhealthy(ProbeFailure::ResponseTooLarge);
         }
-        let no_data = facts.total_count.is_none() && state.next_list_time_and_denied.is_none();
+        let no_data = pool.total_count.is_none() && state.next_node_list.is_none();
         if no_data && let Some(failure) = state.last_apiserver_failure.clone() {
             return ProbeOutcome::Unhealthy(failure);
         }
-        ProbeOutcome::Healthy(ProbeData::Workers(facts))
+        ProbeOutcome::Healthy(ProbeData::Workers(pool))
     }
 
     async fn list_nodes(
         &self,
         via_node: &ControlPlaneClients,
         now: Instant,
-        until: stall_free_time::StallExcludingInstant,
+        deadline: stall_free_time::StallExcludingInstant,
     ) {
         let too_early = {
             let state = self.lock_state();
-            state
-                .next_list_time_and_denied
-                .is_some_and(|(next, denied)| now < next && (denied || state.registry.are_all_nodes_stable(now)))
+            state.next_node_list.is_some_and(|next| {
+                now < next.due_at && (next.is_backing_off || state.registry.are_all_nodes_stable(now))
+            })
         };
         if too_early {
             return;
         }
         let Some(apiserver) = &via_node.apiserver else { return };
-        let result = apiserver.list_nodes(until).await;
+        let result = apiserver.list_nodes(deadline).await;
         let mut state = self.lock_state();
         match result {
             Ok(nodes) => {
                 state.registry.record_node_list(Some(nodes), now);
-                state.next_list_time_and_denied = Some((now + NODE_LIST_INTERVAL, false));
+                state.next_node_list = Some(NextNodeList { due_at: now + NODE_LIST_INTERVAL, is_backing_off: false });
                 state.is_list_too_large = false;
             }
             // A starting API server denies everyone for a second, so a single denial does not mean that the role is
             // gone.
             Err(ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(_)))
-                if state.next_list_time_and_denied.take().is_none_or(|(_, denied)| denied) =>
+                if state.next_node_list.take().is_none_or(|next| next.is_backing_off) =>
             {
                 state.registry.record_node_list(None, now);
-                state.next_list_time_and_denied = Some((now + DENIED_RETRY_DELAY, true));
+                state.next_node_list = Some(NextNodeList { due_at: now + DENIED_RETRY_DELAY, is_backing_off: true });
             }
             Err(ProbeError::ServerFailed(ProbeFailure::ResponseTooLarge)) => {
                 state.registry.record_node_list(None, now);
-                state.next_list_time_and_denied = Some((now + DENIED_RETRY_DELAY, true));
+                state.next_node_list = Some(NextNodeList { due_at: now + DENIED_RETRY_DELAY, is_backing_off: true });
                 state.is_list_too_large = true;
             }
             Err(ProbeError::ServerFailed(failure)) => {
@@ -242,7 +257,7 @@ impl WorkersProbe {
         &self,
         via_node: &ControlPlaneClients,
         now: Instant,
-        until: stall_free_time::StallExcludingInstant,
+        deadline: stall_free_time::StallExcludingInstant,
     ) {
         let Some(member) = &via_node.etcd_member else { return };
         if !self.lock_state().registry.needs_ready_conditions(now) {
@@ -251,7 +266,7 @@ impl WorkersProbe {
         let mut conditions = BTreeMap::new();
         for ControlPlaneClients { name, .. } in &self.control_planes {
             match member
-                .is_node_ready(name, until.saturating_duration_since(stall_free_time::StallExcludingInstant::now()))
+                .is_node_ready(name, deadline.saturating_duration_since(stall_free_time::StallExcludingInstant::now()))
                 .await
             {
                 Ok(is_ready) => conditions.extend(is_ready.map(|is_ready| (name.clone(), is_ready))),
@@ -267,7 +282,7 @@ impl WorkersProbe {
         &self,
         via_node: &ControlPlaneClients,
         now: Instant,
-        until: stall_free_time::StallExcludingInstant,
+        deadline: stall_free_time::StallExcludingInstant,
     ) {
         let Some(member) = &via_node.etcd_member else { return };
         let names: Vec<String> = {
@@ -283,7 +298,7 @@ impl WorkersProbe {
             names
         };
         for name in names.iter().take(MAX_NODE_READS) {
-            let remaining = until.saturating_duration_since(stall_free_time::StallExcludingInstant::now());
+            let remaining = deadline.saturating_duration_since(stall_free_time::StallExcludingInstant::now());
             let result = member.read_node_object(name, remaining).await;
             match &result {
                 Ok(_) => self.lock_state().node_object_read_error = None,
@@ -306,54 +321,54 @@ impl WorkersProbe {
         &self,
         via_node: Option<&ControlPlaneClients>,
         now: Instant,
-        until: stall_free_time::StallExcludingInstant,
+        deadline: stall_free_time::StallExcludingInstant,
     ) -> Option<()> {
         let via_node = via_node?;
         let credential = self.talos_credential.as_ref()?;
         let (name, address) = {
             let state = &mut *self.lock_state();
             let unstable = state.registry.lost_or_recently_changed_workers(now);
-            let due = |name: String| {
+            let candidate_if_due = |name: String| {
                 let entry = state.registry.worker_mut(&name)?;
-                let due = entry.talos_query_backoff.map(|(due, _)| due);
+                let due_at = entry.talos_query_backoff.map(|(due_at, _)| due_at);
                 let address = entry.address()?;
                 let is_off = entry.is_lost() && entry.vm.as_ref().is_some_and(|vm| vm.state.is_off());
-                if due.is_none_or(|due| due <= now) && !is_off { Some((due, name, address)) } else { None }
+                if due_at.is_none_or(|due_at| due_at <= now) && !is_off { Some((due_at, name, address)) } else { None }
             };
-            let (_, name, address) = unstable.into_iter().filter_map(due).min_by_key(|(due, ..)| *due)?;
+            let (_, name, address) =
+                unstable.into_iter().filter_map(candidate_if_due).min_by_key(|(due_at, ..)| *due_at)?;
             if !state.talos_call_budget.try_reserve_query(now, now + ProbeKind::Workers.timeout()) {
                 return None;
             }
             (name, address)
         };
         let talos = TalosClient::new(Arc::clone(credential), via_node.talos_address).with_proxy_target(address);
-        let machine = talos_query::query_worker_machine(&talos, &name, until).await;
+        let report = talos_query::query_worker_machine(&talos, &name, deadline).await;
         let mut state = self.lock_state();
-        if machine.is_none() {
+        if report.is_none() {
             state.talos_call_budget.release_unused_calls();
         }
         let entry = state.registry.worker_mut(&name)?;
-        let unanswered = if machine.is_some() {
+        let unanswered_count = if report.is_some() {
             0
         } else {
-            entry.talos_query_backoff.map_or(0, |(_, times)| times).saturating_add(1)
+            entry.talos_query_backoff.map_or(0, |(_, count)| count).saturating_add(1)
         };
-        entry.talos_query_backoff = Some((now + talos_query::worker_query_backoff(unanswered), unanswered));
-        let first = entry
-            .last_talos_result
-            .as_ref()
-            .and_then(|(_, machine)| Some(machine.node_status_resource_version_range?.0));
-        let machine = machine?;
+        entry.talos_query_backoff = Some((now + talos_query::worker_query_backoff(unanswered_count), unanswered_count));
+        let first_version =
+            entry.last_talos_result.as_ref().and_then(|(_, report)| Some(report.node_status_resource_version_range?.0));
+        let report = report?;
         // A reboot resets the version counter.
-        let status_versions =
-            machine.node_status_resource_version_range.map(|(_, latest)| (first.unwrap_or(latest).min(latest), latest));
+        let status_versions = report
+            .node_status_resource_version_range
+            .map(|(_, latest)| (first_version.unwrap_or(latest).min(latest), latest));
         entry.last_talos_result =
-            Some((now, WorkerTalosReport { node_status_resource_version_range: status_versions, ..machine }));
+            Some((now, WorkerTalosReport { node_status_resource_version_range: status_versions, ..report }));
         Some(())
     }
 
     /// Finds the VMs of the unstable workers, and queries the hypervisor about one of them in detail.
-    async fn query_hypervisor(&self, now: Instant, until: stall_free_time::StallExcludingInstant) -> Option<()> {
+    async fn query_hypervisor(&self, now: Instant, deadline: stall_free_time::StallExcludingInstant) -> Option<()> {
         let hypervisor = self.hypervisor.as_ref()?;
         let mut workers: Vec<_> = {
             let registry = &mut self.lock_state().registry;
@@ -368,7 +383,7 @@ impl WorkersProbe {
         workers.sort_by_key(|(queried_at, ..)| *queried_at);
         for (index, (queried_at, uuid, name)) in workers.into_iter().enumerate() {
             let bypass_cache = index == 0 && queried_at.is_none_or(|at| now.duration_since(at) >= WORKER_DETAILS_TTL);
-            let found_vm = hypervisor.probe_worker_vm(&name, uuid.as_deref(), bypass_cache, until).await;
+            let found_vm = hypervisor.probe_worker_vm(&name, uuid.as_deref(), bypass_cache, deadline).await;
             let mut state = self.lock_state();
             let entry = state.registry.worker_mut(&name)?;
             entry.vm_queried_at = if bypass_cache { Some(now) } else { queried_at };

@@ -29,12 +29,12 @@ pub struct ClusterCredentials {
 }
 
 /// Reads all credentials concurrently. A hung disk is reported as a credential problem, not as a probe failure.
-pub async fn probe_credentials(credentials: &ClusterCredentials, _: ProbeKind, deadline: Duration) -> ProbeOutcome {
-    let until = StallExcludingInstant::now() + deadline;
-    let inspect = async |name: &str, cached: &Option<Arc<CredentialCache>>, port: u16| match cached {
-        Some(cached) => Some(CredentialInfo {
+pub async fn probe_credentials(credentials: &ClusterCredentials, _: ProbeKind, timeout: Duration) -> ProbeOutcome {
+    let deadline = StallExcludingInstant::now() + timeout;
+    let inspect = async |name: &str, cache: &Option<Arc<CredentialCache>>, port: u16| match cache {
+        Some(cache) => Some(CredentialInfo {
             server_port: Some(port),
-            ..describe_credential(name, cached.reload_and_get_status(until).await, credentials.vip)
+            ..describe_credential(name, cache.reload_and_get_status(deadline).await, credentials.vip)
         }),
         None => None,
     };
@@ -46,25 +46,25 @@ pub async fn probe_credentials(credentials: &ClusterCredentials, _: ProbeKind, d
     ProbeOutcome::Healthy(ProbeData::Credentials([kubernetes, etcd, talos].into_iter().flatten().collect()))
 }
 
-fn describe_credential(name: &str, inspection: CredentialStatus, vip: Option<IpAddr>) -> CredentialInfo {
-    let (certificate_file, ca_file) = inspection
+fn describe_credential(name: &str, status: CredentialStatus, vip: Option<IpAddr>) -> CredentialInfo {
+    let (certificate_file, ca_file) = status
         .metadata
         .certificate_and_ca_paths
         .map(|(certificate, ca)| (certificate.display().to_string(), ca.display().to_string()))
         .unzip();
     let address = |endpoint: &String| TalosEndpoint::parse(endpoint)?.ip_address();
-    let lists_vip = inspection.metadata.endpoints.iter().any(|endpoint| vip.is_some() && address(endpoint) == vip);
+    let lists_vip = status.metadata.endpoints.iter().any(|endpoint| vip.is_some() && address(endpoint) == vip);
     talos::with_node_access_from_roles(CredentialInfo {
         target_service: name.to_owned(),
-        not_after: inspection.metadata.not_after.and_then(to_unix_ms),
-        unusable_reason: inspection.load_error,
-        groups: inspection.metadata.roles_or_groups,
+        not_after: status.metadata.not_after.and_then(to_unix_ms),
+        unusable_reason: status.load_error,
+        groups: status.metadata.roles_or_groups,
         has_vip_as_server_address: lists_vip,
         server_port: None,
         certificate_file,
         ca_file,
-        ca_not_after: inspection.metadata.ca_not_after.and_then(to_unix_ms),
-        validity_period: inspection.metadata.lifetime,
+        ca_not_after: status.metadata.ca_not_after.and_then(to_unix_ms),
+        validity_period: status.metadata.lifetime,
         node_api_access_level: None,
     })
 }
@@ -82,11 +82,11 @@ mod tests {
     fn detects_vip_endpoint_in_any_notation() {
         let lists_vip = |endpoints: &[&str], vip: Option<&str>| {
             let endpoints = endpoints.iter().map(|endpoint| (*endpoint).to_owned()).collect();
-            let inspection = CredentialStatus {
+            let status = CredentialStatus {
                 metadata: CredentialMetadata { endpoints, ..CredentialMetadata::default() },
                 load_error: None,
             };
-            describe_credential("talos", inspection, vip.map(|vip| vip.parse().unwrap())).has_vip_as_server_address
+            describe_credential("talos", status, vip.map(|vip| vip.parse().unwrap())).has_vip_as_server_address
         };
         let vip = Some("192.0.2.100");
         assert!(lists_vip(&["192.0.2.1", "192.0.2.100"], vip) && lists_vip(&["192.0.2.100:50000"], vip));
@@ -101,29 +101,29 @@ mod tests {
     #[tokio::test]
     async fn reports_valid_and_missing_credentials_together() {
         let dir = tempfile::tempdir().unwrap();
-        let good = TestCa::new().write_client_credential(dir.path());
-        let mut missing = good.clone();
+        let valid = TestCa::new().write_client_credential(dir.path());
+        let mut missing = valid.clone();
         missing.key_file = dir.path().join("absent.key");
-        let cached = |files| Some(Arc::new(CredentialCache::new(PemCredentialLoader::new(files))));
+        let cache = |files| Some(Arc::new(CredentialCache::new(PemCredentialLoader::new(files))));
         let ports = NodePorts { apiserver: 6_443, etcd: 2_379, talos: 50_000 };
         let credentials =
-            ClusterCredentials { kubernetes: cached(&good), etcd: None, talos: cached(&missing), vip: None, ports };
-        let ProbeOutcome::Healthy(ProbeData::Credentials(facts)) =
+            ClusterCredentials { kubernetes: cache(&valid), etcd: None, talos: cache(&missing), vip: None, ports };
+        let ProbeOutcome::Healthy(ProbeData::Credentials(infos)) =
             probe_credentials(&credentials, ProbeKind::Credentials, Duration::from_secs(10)).await
         else {
-            unreachable!("it never fails")
+            unreachable!("the credentials probe always succeeds")
         };
-        assert_eq!(facts.len(), 2);
+        assert_eq!(infos.len(), 2);
         // 2100-12-31T00:00:00Z.
         let expiry = Some(UnixMs(4_133_894_400_000));
         assert_eq!(
-            (facts[0].target_service.as_str(), facts[0].not_after, &facts[0].unusable_reason),
+            (infos[0].target_service.as_str(), infos[0].not_after, &infos[0].unusable_reason),
             ("kubernetes", expiry, &None)
         );
-        assert_eq!(facts[0].server_port, Some(6_443));
-        assert_eq!(facts[0].ca_file.as_deref(), good.ca_file.to_str());
-        assert!(facts[0].ca_not_after.is_some());
-        assert_eq!((facts[1].target_service.as_str(), facts[1].not_after), ("talos", None));
-        assert!(facts[1].unusable_reason.as_ref().unwrap().contains("absent.key"), "{facts:?}");
+        assert_eq!(infos[0].server_port, Some(6_443));
+        assert_eq!(infos[0].ca_file.as_deref(), valid.ca_file.to_str());
+        assert!(infos[0].ca_not_after.is_some());
+        assert_eq!((infos[1].target_service.as_str(), infos[1].not_after), ("talos", None));
+        assert!(infos[1].unusable_reason.as_ref().unwrap().contains("absent.key"), "{infos:?}");
     }
 }

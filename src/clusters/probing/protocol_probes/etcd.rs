@@ -8,19 +8,19 @@ use defib_engine::observation::{ProbeData, ProbeKind, ProbeOutcome};
 use crate::client::etcd::{EtcdMemberClient, ReadConsistency};
 
 /// Runs one probe against one etcd member.
-pub async fn probe_etcd_member(client: &EtcdMemberClient, kind: ProbeKind, deadline: Duration) -> ProbeOutcome {
+pub async fn probe_etcd_member(client: &EtcdMemberClient, kind: ProbeKind, timeout: Duration) -> ProbeOutcome {
     let sent_at = Instant::now();
     let result = match kind {
         ProbeKind::EtcdReadSerializable => {
-            client.read_probe_key(ReadConsistency::Serializable, deadline).await.map(|()| read_latency_data(sent_at))
+            client.read_probe_key(ReadConsistency::Serializable, timeout).await.map(|()| read_latency_data(sent_at))
         }
         ProbeKind::EtcdReadLinearizable => {
-            client.read_probe_key(ReadConsistency::Linearizable, deadline).await.map(|()| read_latency_data(sent_at))
+            client.read_probe_key(ReadConsistency::Linearizable, timeout).await.map(|()| read_latency_data(sent_at))
         }
-        ProbeKind::EtcdMembers => client.list_members(deadline).await.map(ProbeData::EtcdMembers),
-        ProbeKind::EtcdNodeLeases => client.poll_node_leases(deadline).await.map(ProbeData::EtcdNodeLeases),
-        ProbeKind::EtcdLeaders => client.leader_election_leases(deadline).await.map(ProbeData::EtcdLeaders),
-        _ => client.status(deadline).await.map(ProbeData::EtcdStatus),
+        ProbeKind::EtcdMembers => client.list_members(timeout).await.map(ProbeData::EtcdMembers),
+        ProbeKind::EtcdNodeLeases => client.poll_node_leases(timeout).await.map(ProbeData::EtcdNodeLeases),
+        ProbeKind::EtcdLeaders => client.leader_election_leases(timeout).await.map(ProbeData::EtcdLeaders),
+        _ => client.status(timeout).await.map(ProbeData::EtcdStatus),
     };
     result.map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
 }

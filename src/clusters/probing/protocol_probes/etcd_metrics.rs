@@ -43,10 +43,10 @@ const METRIC_NAMES: [&str; 22] = [
 ];
 
 /// Scrapes once. A 200 response without etcd's metrics comes from some other server.
-pub async fn probe_etcd_metrics(client: &EtcdMetricsClient, _: ProbeKind, deadline: Duration) -> ProbeOutcome {
+pub async fn probe_etcd_metrics(client: &EtcdMetricsClient, _: ProbeKind, timeout: Duration) -> ProbeOutcome {
     let mut metrics = EtcdMetrics::default();
     let scraped = client
-        .scrape(&METRIC_NAMES, StallExcludingInstant::now() + deadline, |sample| record_sample(&mut metrics, &sample))
+        .scrape(&METRIC_NAMES, StallExcludingInstant::now() + timeout, |sample| record_sample(&mut metrics, &sample))
         .await;
     match scraped {
         Err(error) => error.into(),

@@ -10,25 +10,25 @@ use crate::etcd_snapshot::SnapshotDirectory;
 
 /// Reads the snapshot directory on a blocking thread.
 pub async fn probe_snapshot_directory(
-    snapshots: &Arc<SnapshotDirectory>,
+    directory: &Arc<SnapshotDirectory>,
     _: ProbeKind,
-    deadline: Duration,
+    timeout: Duration,
 ) -> ProbeOutcome {
-    let task_snapshots = Arc::clone(snapshots);
-    let task = tokio::task::spawn_blocking(move || task_snapshots.read_status());
-    let dir = || AsRef::<std::path::Path>::as_ref(snapshots.as_ref()).display();
-    match stall_free_time::timeout(deadline, task).await {
-        Ok(Ok(Ok(snapshots))) => ProbeOutcome::Healthy(ProbeData::Snapshots(snapshots)),
+    let task_directory = Arc::clone(directory);
+    let task = tokio::task::spawn_blocking(move || task_directory.read_status());
+    let display_path = || AsRef::<std::path::Path>::as_ref(directory.as_ref()).display();
+    match stall_free_time::timeout(timeout, task).await {
+        Ok(Ok(Ok(status))) => ProbeOutcome::Healthy(ProbeData::Snapshots(status)),
         // No snapshot can be restored from an unreadable directory.
         Ok(Ok(Err(error))) => {
-            let last_error = Some(format!("{}: {error}", dir()));
+            let last_error = Some(format!("{}: {error}", display_path()));
             ProbeOutcome::Healthy(ProbeData::Snapshots(SnapshotStatus {
-                interval: snapshots.snapshot_interval(),
+                interval: directory.snapshot_interval(),
                 newest_snapshot: None,
                 last_error,
             }))
         }
         Ok(Err(error)) => ProbeOutcome::Unknown(UnknownStateCause::LocalError(error.to_string())),
-        Err(_) => ProbeOutcome::Unknown(UnknownStateCause::LocalError(format!("timed out reading {}", dir()))),
+        Err(_) => ProbeOutcome::Unknown(UnknownStateCause::LocalError(format!("timed out reading {}", display_path()))),
     }
 }

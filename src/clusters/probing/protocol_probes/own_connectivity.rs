@@ -1,4 +1,5 @@
-//! Checks defib's own connectivity with a TCP connection to a network check address outside every cluster.
+//! Checks defib's own connectivity with a TCP connection to a network check address outside every cluster
+//! (`canaries` in the configuration).
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -9,8 +10,8 @@ use defib_transport::ProbeError;
 use defib_transport::io_errors::dial;
 
 /// Connects to `address`. A refused connection counts as success, because a host sent the refusal.
-pub async fn probe_own_network(address: &SocketAddr, _: ProbeKind, deadline: Duration) -> ProbeOutcome {
-    match dial(*address, StallExcludingInstant::now() + deadline).await {
+pub async fn probe_own_network(address: &SocketAddr, _: ProbeKind, timeout: Duration) -> ProbeOutcome {
+    match dial(*address, StallExcludingInstant::now() + timeout).await {
         Ok(_) | Err(ProbeError::ServerFailed(ProbeFailure::ConnectionRefused | ProbeFailure::ConnectionReset)) => {
             ProbeOutcome::Healthy(ProbeData::Canary)
         }

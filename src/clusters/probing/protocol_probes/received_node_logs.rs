@@ -34,7 +34,7 @@ pub struct ReceivedLogs {
     log_dir: ReceivedLogsRoot,
     nodes: Vec<(NodeName, NodeLogDirectory)>,
     /// In the order of `nodes`. The lock allows one read at a time, however long the disk hangs.
-    readers: Arc<Mutex<Vec<KernelLogFollower>>>,
+    followers: Arc<Mutex<Vec<KernelLogFollower>>>,
 }
 
 impl ReceivedLogs {
@@ -42,26 +42,26 @@ impl ReceivedLogs {
     pub fn for_cluster(cluster: &ClusterConfig) -> Option<ReceivedLogs> {
         let log_dir = ReceivedLogsRoot::in_journal_dir(cluster.node_logs_parent_dir.as_ref()?);
         let nodes = cluster.nodes.iter().map(|node| (node.name.clone(), log_dir.node_log(&cluster.name, &node.name)));
-        let readers = cluster.nodes.iter().map(|_| KernelLogFollower::default()).collect();
-        Some(ReceivedLogs { nodes: nodes.collect(), log_dir, readers: Arc::new(Mutex::new(readers)) })
+        let followers = cluster.nodes.iter().map(|_| KernelLogFollower::default()).collect();
+        Some(ReceivedLogs { nodes: nodes.collect(), log_dir, followers: Arc::new(Mutex::new(followers)) })
     }
 
     /// Returns `None` if no receiver is running.
     fn summarize_received_logs(
         &self,
-        readers: &mut [KernelLogFollower],
+        followers: &mut [KernelLogFollower],
         now: UnixMs,
     ) -> io::Result<Option<ShippedLogs>> {
         let Some(since_ms) = self.log_dir.receiver_started_at_ms()? else { return Ok(None) };
         let mut logs =
             ShippedLogs { listening_duration: now.duration_since(UnixMs(since_ms)), ..ShippedLogs::default() };
-        for ((node, log), reader) in self.nodes.iter().zip(readers) {
+        for ((node, log), follower) in self.nodes.iter().zip(followers) {
             if let Some(last_ms) = log.last_received_at_ms()?
                 && last_ms >= since_ms
             {
                 logs.last_line_age.insert(node.clone(), now.duration_since(UnixMs(last_ms)));
             }
-            let kernel_log = reader.read_new_lines(log, now)?;
+            let kernel_log = follower.read_new_lines(log, now)?;
             if kernel_log != KernelLog::default() {
                 logs.unverified_kernel_logs.insert(node.clone(), kernel_log);
             }
@@ -71,15 +71,15 @@ impl ReceivedLogs {
 }
 
 /// Reads the log directory on a blocking thread.
-pub async fn probe_received_logs(received: &Arc<ReceivedLogs>, _: ProbeKind, deadline: Duration) -> ProbeOutcome {
+pub async fn probe_received_logs(received: &Arc<ReceivedLogs>, _: ProbeKind, timeout: Duration) -> ProbeOutcome {
     let unknown = |reason: String| ProbeOutcome::Unknown(UnknownStateCause::LocalError(reason));
     let log_dir = received.log_dir.as_ref().display();
     let disk_timeout = || unknown(format!("timed out reading {log_dir}"));
-    let Ok(mut readers) = Arc::clone(&received.readers).try_lock_owned() else { return disk_timeout() };
+    let Ok(mut followers) = Arc::clone(&received.followers).try_lock_owned() else { return disk_timeout() };
     let task_logs = Arc::clone(received);
     let now = Clock::start().now().wall;
-    let task = tokio::task::spawn_blocking(move || task_logs.summarize_received_logs(&mut readers, now));
-    match stall_free_time::timeout(deadline, task).await {
+    let task = tokio::task::spawn_blocking(move || task_logs.summarize_received_logs(&mut followers, now));
+    match stall_free_time::timeout(timeout, task).await {
         Ok(Ok(Ok(Some(logs)))) => ProbeOutcome::Healthy(ProbeData::Logs(logs)),
         Ok(Ok(Ok(None))) => unknown("no defib daemon is receiving logs".to_owned()),
         Ok(Ok(Err(error))) => unknown(format!("{log_dir}: {error}")),
@@ -89,7 +89,7 @@ pub async fn probe_received_logs(received: &Arc<ReceivedLogs>, _: ProbeKind, dea
 }
 
 /// Follows one node's kernel log. Parses each line once and retains the result, so that no number of other lines can
-/// evict a cause.
+/// evict a fault.
 #[derive(Debug, Default)]
 struct KernelLogFollower {
     /// `None` before the first read.
@@ -105,7 +105,7 @@ struct KernelLogFollower {
 }
 
 impl KernelLogFollower {
-    /// Reads the new lines and returns the facts from the last hour.
+    /// Reads the new lines and returns the faults from the last hour.
     fn read_new_lines(&mut self, log: &NodeLogDirectory, now: UnixMs) -> io::Result<KernelLog> {
         let since_ms = now.earlier_by(RELEVANCE_WINDOW).0;
         while let Some(line) = self.lines.get_or_insert_with(|| log.read_since(&[LogStream::Kernel], since_ms)).next() {
@@ -123,7 +123,7 @@ impl KernelLogFollower {
     }
 
     fn push_line(&mut self, line: &LogLine) {
-        // The VIP may have moved before defib knew, and then the line is another node's.
+        // The sender is ambiguous, because the VIP may have moved to another node before defib noticed.
         if line.is_from_vip {
             return;
         }

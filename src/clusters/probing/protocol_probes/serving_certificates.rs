@@ -12,7 +12,6 @@ use defib_transport::{ProbeError, certificate};
 
 use crate::client::server_certificate;
 
-/// etcd's peer port.
 const ETCD_PEER_PORT: u16 = 2380;
 
 /// The address and TLS ports of one node. A port is `None` if the node does not run that server.
@@ -23,14 +22,14 @@ pub struct NodeTlsEndpoints {
     /// etcd's client port.
     pub etcd_port: Option<u16>,
     pub talos_port: Option<u16>,
-    /// The route of the operator's kubeconfig, if that is the credential.
+    /// How `kubectl` would reach the server, such as through a proxy. Set only if defib uses the operator's kubeconfig.
     pub route: Option<Arc<ServerRoute>>,
 }
 
 /// Probes all servers concurrently. Returns the first failure if none presents a certificate.
-pub async fn probe_serving_certificates(servers: &NodeTlsEndpoints, _: ProbeKind, deadline: Duration) -> ProbeOutcome {
-    let until = StallExcludingInstant::now() + deadline;
-    let fetch = |server, port| fetch_certificate(servers, server, port, until);
+pub async fn probe_serving_certificates(servers: &NodeTlsEndpoints, _: ProbeKind, timeout: Duration) -> ProbeOutcome {
+    let deadline = StallExcludingInstant::now() + timeout;
+    let fetch = |server, port| fetch_certificate(servers, server, port, deadline);
     let (apiserver, etcd, peers, talos) = tokio::join!(
         fetch(TlsServer::Apiserver, servers.apiserver_port),
         fetch(TlsServer::Etcd, servers.etcd_port),
@@ -56,11 +55,11 @@ async fn fetch_certificate(
     node: &NodeTlsEndpoints,
     server: TlsServer,
     port: Option<u16>,
-    until: StallExcludingInstant,
+    deadline: StallExcludingInstant,
 ) -> Result<Option<ServerCertificate>, ProbeError> {
     let Some(port) = port else { return Ok(None) };
     let address = SocketAddr::new(node.address, port);
-    let chain = server_certificate::fetch_certificate_chain(address, node.route.as_deref(), until).await?;
+    let chain = server_certificate::fetch_certificate_chain(address, node.route.as_deref(), deadline).await?;
     Ok(summarize_chain(server, &chain))
 }
 
@@ -68,16 +67,11 @@ async fn fetch_certificate(
 fn summarize_chain(server: TlsServer, chain: &[Vec<u8>]) -> Option<ServerCertificate> {
     let common_name =
         chain.first().and_then(|leaf| certificate::common_name(leaf)).map(|name| sanitize_server_text(&name));
-    let (from, until) =
-        chain.iter().filter_map(|der| certificate::validity_period(der)).min_by_key(|(_, until)| *until)?;
-    let not_after = certificate::to_unix_ms(until)?;
-    let lifetime = until.duration_since(from).ok();
-    Some(ServerCertificate {
-        server,
-        common_name: common_name.unwrap_or_default(),
-        not_after,
-        validity_period: lifetime,
-    })
+    let (valid_from, valid_until) =
+        chain.iter().filter_map(|der| certificate::validity_period(der)).min_by_key(|(_, valid_until)| *valid_until)?;
+    let not_after = certificate::to_unix_ms(valid_until)?;
+    let validity_period = valid_until.duration_since(valid_from).ok();
+    Some(ServerCertificate { server, common_name: common_name.unwrap_or_default(), not_after, validity_period })
 }
 
 #[cfg(test)]

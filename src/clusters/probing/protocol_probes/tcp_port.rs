@@ -10,14 +10,14 @@ use defib_engine::observation::{ProbeKind, ProbeOutcome, UnknownStateCause};
 use defib_system::stall_free_time::StallExcludingInstant;
 use defib_transport::server_route::{ServerRoute, dial_address};
 
-/// Connects to `address`.
+/// Returns `Unknown` for an open port, which says nothing about the health of the server behind it.
 pub async fn probe_tcp_port(
     address: &SocketAddr,
     route: Option<&ServerRoute>,
     _: ProbeKind,
-    deadline: Duration,
+    timeout: Duration,
 ) -> ProbeOutcome {
-    match dial_address(*address, route, StallExcludingInstant::now() + deadline).await {
+    match dial_address(*address, route, StallExcludingInstant::now() + timeout).await {
         Ok(_) => ProbeOutcome::Unknown(UnknownStateCause::NoCredential),
         Err(error) => error.into(),
     }

@@ -16,10 +16,10 @@ use crate::probing::adaptive_timeout::ProbeTimeouts;
 pub async fn probe_control_plane_endpoint(
     client: &ControlPlaneEndpoint,
     kind: ProbeKind,
-    deadlines: ProbeTimeouts,
+    timeouts: ProbeTimeouts,
 ) -> ProbeOutcome {
-    match probe_vip(client, kind, deadlines).await {
-        Ok(facts) => ProbeOutcome::Healthy(ProbeData::Vip(facts)),
+    match probe_vip(client, kind, timeouts).await {
+        Ok(status) => ProbeOutcome::Healthy(ProbeData::Vip(status)),
         Err(error) => error.into(),
     }
 }
@@ -27,51 +27,52 @@ pub async fn probe_control_plane_endpoint(
 async fn probe_vip(
     client: &ControlPlaneEndpoint,
     kind: ProbeKind,
-    deadlines: ProbeTimeouts,
+    timeouts: ProbeTimeouts,
 ) -> Result<VipStatus, ProbeError> {
-    let until = StallExcludingInstant::now() + deadlines.total;
-    client.resolve_address(StallExcludingInstant::now() + deadlines.total / 2).await;
+    let deadline = StallExcludingInstant::now() + timeouts.total;
+    client.resolve_address(StallExcludingInstant::now() + timeouts.total / 2).await;
     // A finished handshake shows that a node has the VIP. `/readyz` may wait for etcd.
-    let connect_deadline = || until.min(StallExcludingInstant::now() + deadlines.first_response);
+    let connect_deadline = || deadline.min(StallExcludingInstant::now() + timeouts.first_response);
     let mut connection = client.connect(connect_deadline()).await?;
     let reached_other_apiserver = client.reaches_other_backend(&connection, connect_deadline()).await;
     let mut requested_at = StallExcludingInstant::now();
-    let mut reply = request_readyz(client, &mut connection, (kind, deadlines), until).await;
-    match &reply {
+    let mut response = request_readyz(client, &mut connection, kind, timeouts, deadline).await;
+    match &response {
         Ok(_) if reached_other_apiserver => client.mark_as_load_balancer(),
         // The address has moved to another node meanwhile.
         Err(ProbeError::ServerFailed(ProbeFailure::ConnectionReset)) if reached_other_apiserver => {
             connection = client.connect(connect_deadline()).await?;
             requested_at = StallExcludingInstant::now();
-            reply = request_readyz(client, &mut connection, (kind, deadlines), until).await;
+            response = request_readyz(client, &mut connection, kind, timeouts, deadline).await;
         }
         _ => {}
     }
-    let reply = reply?.error_if_unauthorized()?;
-    let response_time = requested_at.elapsed();
-    if !matches!(reply.status, 200 | 500) {
-        return Err(reply.into_failure().into());
+    let response = response?.error_if_unauthorized()?;
+    let readyz_latency = requested_at.elapsed();
+    if !matches!(response.status, 200 | 500) {
+        return Err(response.into_failure().into());
     }
     Ok(VipStatus {
-        is_ready: reply.status == 200,
+        is_ready: response.status == 200,
         certificate_sha256: connection.server_certificate.sha256.clone(),
         certificate_not_after: connection.server_certificate.not_after,
         connect_duration: connection.tcp_connect_duration,
         handshake_duration: connection.tls_handshake_duration,
-        readyz_latency: response_time,
+        readyz_latency,
     })
 }
 
 async fn request_readyz(
     client: &ControlPlaneEndpoint,
     connection: &mut ApiServerConnection,
-    (kind, deadlines): (ProbeKind, ProbeTimeouts),
-    until: StallExcludingInstant,
+    kind: ProbeKind,
+    timeouts: ProbeTimeouts,
+    deadline: StallExcludingInstant,
 ) -> Result<ApiServerResponse, ProbeError> {
     tokio::select! {
         biased;
-        reply = connection.get("/readyz", until) => reply,
-        failure = wait_for_vip_loss(client, kind, deadlines, until) => Err(failure.into()),
+        response = connection.get("/readyz", deadline) => response,
+        failure = wait_for_vip_loss(client, kind, timeouts, deadline) => Err(failure.into()),
     }
 }
 
@@ -79,13 +80,13 @@ async fn request_readyz(
 async fn wait_for_vip_loss(
     client: &ControlPlaneEndpoint,
     kind: ProbeKind,
-    deadlines: ProbeTimeouts,
-    until: StallExcludingInstant,
+    timeouts: ProbeTimeouts,
+    deadline: StallExcludingInstant,
 ) -> ProbeFailure {
     loop {
         sleep(kind.interval()).await;
-        let connect_by = StallExcludingInstant::now() + deadlines.first_response;
-        if connect_by >= until {
+        let connect_by = StallExcludingInstant::now() + timeouts.first_response;
+        if connect_by >= deadline {
             return std::future::pending().await;
         }
         match client.connect(connect_by).await {

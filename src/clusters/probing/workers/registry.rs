@@ -25,8 +25,9 @@ pub(super) struct WorkerRegistry {
     nodes: BTreeMap<String, WorkerEntry>,
     has_leases: bool,
     pub(super) has_node_list: bool,
-    /// Without the list: whether each configured node is Ready, from its object in etcd, and when to read that again.
-    conditions: (BTreeMap<String, bool>, Option<Instant>),
+    /// Whether each control plane node is Ready, according to its object in etcd. Used without the node list.
+    ready_conditions: BTreeMap<String, bool>,
+    next_conditions_read_at: Option<Instant>,
     /// When the leases last gave no information about individual nodes: most had stopped, or they could not be read.
     leases_unreliable_at: Option<Instant>,
 }
@@ -42,8 +43,8 @@ pub(super) struct WorkerEntry {
     /// Its lease has stopped, and not because of the control plane.
     lease_stopped: bool,
     ready: Option<bool>,
-    /// Whether it is lost, and since when. `None` while it is joining.
-    lost_state_and_since: Option<(bool, Instant)>,
+    /// `None` while the node is joining.
+    liveness: Option<Liveness>,
     readiness_change_times: VecDeque<Instant>,
     /// The last result from its Talos API, and when that was read.
     pub(super) last_talos_result: Option<(Instant, WorkerTalosReport)>,
@@ -54,6 +55,12 @@ pub(super) struct WorkerEntry {
     pub(super) vm_queried_at: Option<Instant>,
 }
 
+#[derive(Clone, Copy, Debug)]
+struct Liveness {
+    is_lost: bool,
+    since: Instant,
+}
+
 impl WorkerEntry {
     /// Its lease has stopped, or Kubernetes reports it as NotReady.
     fn is_not_ready(&self) -> bool {
@@ -61,7 +68,7 @@ impl WorkerEntry {
     }
 
     pub(super) fn is_lost(&self) -> bool {
-        self.lost_state_and_since.is_some_and(|(lost, _)| lost)
+        self.liveness.is_some_and(|liveness| liveness.is_lost)
     }
 
     /// Returns whether the node is lost or recently changed state.
@@ -77,13 +84,13 @@ impl WorkerEntry {
         self.node_object.as_ref()?.1.internal_ip
     }
 
-    fn to_worker_facts(&self, name: &str, now: Instant) -> WorkerNode {
-        let aged = |(at, machine): &(Instant, WorkerTalosReport)| {
+    fn to_worker_node(&self, name: &str, now: Instant) -> WorkerNode {
+        let adjust_for_age = |(at, report): &(Instant, WorkerTalosReport)| {
             let age = now.duration_since(*at);
-            let mut machine = machine.clone();
-            machine.uptime = machine.uptime.saturating_add(age);
-            machine.oom_kills.iter_mut().for_each(|kill| kill.age = kill.age.saturating_add(age));
-            if age < WorkerPool::STABLE_AFTER_READY_FOR { Some(machine) } else { None }
+            let mut report = report.clone();
+            report.uptime = report.uptime.saturating_add(age);
+            report.oom_kills.iter_mut().for_each(|kill| kill.age = kill.age.saturating_add(age));
+            if age < WorkerPool::STABLE_AFTER_READY_FOR { Some(report) } else { None }
         };
         WorkerNode {
             name: name.to_owned(),
@@ -92,17 +99,17 @@ impl WorkerEntry {
             is_lost: self.is_lost(),
             readiness_change_count: self.readiness_change_times.len() as u64,
             last_readiness_change_age: self
-                .lost_state_and_since
-                .map_or(Duration::ZERO, |(_, since)| now.duration_since(since)),
-            talos_report: self.last_talos_result.as_ref().and_then(aged),
+                .liveness
+                .map_or(Duration::ZERO, |liveness| now.duration_since(liveness.since)),
+            talos_report: self.last_talos_result.as_ref().and_then(adjust_for_age),
             vm: self.vm.clone(),
         }
     }
 }
 
 impl WorkerRegistry {
-    pub(super) fn new(configured: Vec<(String, IpAddr)>) -> WorkerRegistry {
-        WorkerRegistry { configured_control_planes: configured, ..WorkerRegistry::default() }
+    pub(super) fn new(configured_control_planes: Vec<(String, IpAddr)>) -> WorkerRegistry {
+        WorkerRegistry { configured_control_planes, ..WorkerRegistry::default() }
     }
 
     /// Records the time since each lease's last observed renewal. `None` if the leases cannot be read now.
@@ -112,7 +119,7 @@ impl WorkerRegistry {
             return;
         };
         self.has_leases = true;
-        if NodeLeases::from_renewal_ages(leases.iter().map(|(name, ago)| (*ago, name.as_str())))
+        if NodeLeases::from_renewal_ages(leases.iter().map(|(name, age)| (*age, name.as_str())))
             .have_most_leases_stopped()
         {
             self.leases_unreliable_at = Some(now);
@@ -121,10 +128,10 @@ impl WorkerRegistry {
         let leases_reliable =
             self.leases_unreliable_at.is_none_or(|at| now.duration_since(at) >= NodeLeases::STALE_AFTER);
         self.nodes.values_mut().for_each(|entry| entry.lease_age = None);
-        for (name, ago) in leases {
+        for (name, age) in leases {
             let entry = self.nodes.entry(name).or_default();
-            entry.lease_age = Some(ago);
-            entry.lease_stopped = ago >= NodeLeases::STALE_AFTER && (leases_reliable || entry.lease_stopped);
+            entry.lease_age = Some(age);
+            entry.lease_stopped = age >= NodeLeases::STALE_AFTER && (leases_reliable || entry.lease_stopped);
         }
     }
 
@@ -133,30 +140,31 @@ impl WorkerRegistry {
         let is_first_list = !self.has_node_list;
         self.has_node_list = list.is_some();
         self.nodes.values_mut().for_each(|entry| entry.ready = None);
-        for ListedNode { name, is_ready: ready, details: node } in list.unwrap_or_default() {
+        for ListedNode { name, is_ready, details } in list.unwrap_or_default() {
             let entry = self.nodes.entry(name).or_default();
             // The time of the last transition is unknown.
-            if is_first_list && entry.lost_state_and_since.is_none() {
-                entry.lost_state_and_since = Some((!ready && !node.is_cordoned, now));
+            if is_first_list && entry.liveness.is_none() {
+                entry.liveness = Some(Liveness { is_lost: !is_ready && !details.is_cordoned, since: now });
             }
-            entry.ready = Some(ready);
-            entry.node_object = Some((now, node));
+            entry.ready = Some(is_ready);
+            entry.node_object = Some((now, details));
         }
     }
 
     /// Whether the control-plane nodes' conditions must be read from etcd now.
     pub(super) fn needs_ready_conditions(&self, now: Instant) -> bool {
-        let (conditions, next_at) = &self.conditions;
-        !self.has_node_list && (next_at.is_none_or(|at| at <= now) || conditions.values().any(|is_ready| !is_ready))
+        let is_due = self.next_conditions_read_at.is_none_or(|at| at <= now);
+        !self.has_node_list && (is_due || self.ready_conditions.values().any(|is_ready| !is_ready))
     }
 
     pub(super) fn record_ready_conditions(&mut self, conditions: BTreeMap<String, bool>, next_at: Instant) {
-        self.conditions = (conditions, Some(next_at));
+        self.ready_conditions = conditions;
+        self.next_conditions_read_at = Some(next_at);
     }
 
     /// A node is Ready unless a source says otherwise.
-    fn control_plane_ready(&self) -> BTreeMap<String, bool> {
-        let mut nodes = if self.has_node_list { BTreeMap::new() } else { self.conditions.0.clone() };
+    fn control_plane_readiness(&self) -> BTreeMap<String, bool> {
+        let mut nodes = if self.has_node_list { BTreeMap::new() } else { self.ready_conditions.clone() };
         for (name, entry) in self.control_planes() {
             *nodes.entry(name.clone()).or_insert(true) &= !entry.is_not_ready();
         }
@@ -169,12 +177,13 @@ impl WorkerRegistry {
         for entry in self.nodes.values_mut() {
             let not_ready = entry.is_not_ready();
             let cordoned = entry.node_object.as_ref().is_some_and(|(_, node)| node.is_cordoned);
-            match entry.lost_state_and_since {
+            let is_lost = not_ready && !cordoned;
+            match entry.liveness {
                 None if not_ready => {}
-                None => entry.lost_state_and_since = Some((false, now)),
-                Some((lost, _)) if lost == (not_ready && !cordoned) => {}
-                Some((lost, _)) => {
-                    entry.lost_state_and_since = Some((!lost, now));
+                None => entry.liveness = Some(Liveness { is_lost: false, since: now }),
+                Some(previous) if previous.is_lost == is_lost => {}
+                Some(_) => {
+                    entry.liveness = Some(Liveness { is_lost, since: now });
                     entry.readiness_change_times.push_back(now);
                 }
             }
@@ -186,7 +195,7 @@ impl WorkerRegistry {
     /// Returns whether the leases show that all nodes are healthy.
     pub(super) fn are_all_nodes_stable(&self, now: Instant) -> bool {
         let is_healthy = |entry: &WorkerEntry| {
-            entry.lease_age.is_none_or(|ago| ago < LEASE_OVERDUE_AFTER) && !entry.is_unstable(now)
+            entry.lease_age.is_none_or(|age| age < LEASE_OVERDUE_AFTER) && !entry.is_unstable(now)
         };
         let is_ready = |(_, entry): (_, &WorkerEntry)| !entry.is_not_ready();
         self.has_leases && self.workers().all(|(_, entry)| is_healthy(entry)) && self.control_planes().all(is_ready)
@@ -252,10 +261,10 @@ impl WorkerRegistry {
             unhealthy_workers: self
                 .lost_or_flapping()
                 .into_iter()
-                .map(|(name, entry)| entry.to_worker_facts(name, now))
+                .map(|(name, entry)| entry.to_worker_node(name, now))
                 .collect(),
             healthy_kubelet_versions: versions.into_iter().take(MAX_VERSIONS).cloned().collect(),
-            control_plane_readiness: self.control_plane_ready(),
+            control_plane_readiness: self.control_plane_readiness(),
         }
     }
 }
@@ -266,8 +275,8 @@ mod tests {
 
     const NAMES: [&str; 6] = ["cp1", "w1", "w2", "w3", "w4", "w5"];
 
-    /// Updates the registry every 10 s. `renews` and `ready` give a node's state at each time, or `None` if that source
-    /// is unavailable.
+    /// Updates the registry every 10 s. For a node and a time, `renews` returns whether the lease is renewed, and
+    /// `ready` returns `(is_ready, is_cordoned)`. Both return `None` if their source is unavailable.
     fn simulate(
         until_s: u64,
         renews: impl Fn(&str, u64) -> Option<bool>,
@@ -310,11 +319,11 @@ mod tests {
         let ready =
             |name: &str, at_s: u64| Some((renews(name, at_s.saturating_sub(50))? || renews(name, at_s)?, false));
         let expected = [("w2", true, 1), ("w1", false, 4)];
-        for facts in
+        for pool in
             [simulate(450, renews, |_, _| None), simulate(450, |_, _| None, ready), simulate(450, renews, ready)]
         {
             assert_eq!(
-                (facts.total_count, facts.lost_count, unhealthy_worker_summaries(&facts)),
+                (pool.total_count, pool.lost_count, unhealthy_worker_summaries(&pool)),
                 (Some(5), 1, expected.to_vec())
             );
         }
@@ -344,8 +353,8 @@ mod tests {
             _ => Some((name != "w4", false)),
         };
         for until_s in [120, 300] {
-            let facts = simulate(until_s, |_, _| None, ready);
-            assert_eq!((facts.total_count, unhealthy_worker_summaries(&facts)), (Some(4), vec![("w4", true, 0)]));
+            let pool = simulate(until_s, |_, _| None, ready);
+            assert_eq!((pool.total_count, unhealthy_worker_summaries(&pool)), (Some(4), vec![("w4", true, 0)]));
         }
     }
 

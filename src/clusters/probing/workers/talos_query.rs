@@ -9,9 +9,9 @@ use defib_system::stall_free_time;
 
 use crate::client::talos::TalosClient;
 
-/// All workers together get this many calls within [`WINDOW`].
+/// All workers together get this many calls within [`BUDGET_WINDOW`].
 const MAX_CALLS_PER_WINDOW: usize = 10;
-const WINDOW: Duration = Duration::from_secs(60);
+const BUDGET_WINDOW: Duration = Duration::from_secs(60);
 /// Number of API calls in a complete query.
 const CALLS_PER_QUERY: usize = 4;
 /// Cap on the exponential backoff for an unresponsive worker.
@@ -24,7 +24,7 @@ pub(super) struct TalosCallBudget(VecDeque<Instant>);
 impl TalosCallBudget {
     /// Reserves the calls for a complete query that finishes by `ends_at`. Returns `false` if the budget is used up.
     pub(super) fn try_reserve_query(&mut self, now: Instant, ends_at: Instant) -> bool {
-        self.0.retain(|at| now.saturating_duration_since(*at) <= WINDOW);
+        self.0.retain(|at| now.saturating_duration_since(*at) <= BUDGET_WINDOW);
         if self.0.len() + CALLS_PER_QUERY > MAX_CALLS_PER_WINDOW {
             return false;
         }
@@ -40,30 +40,30 @@ impl TalosCallBudget {
 
 /// Returns the delay before a worker's next query. `unanswered` counts its consecutive unanswered queries.
 pub(super) fn worker_query_backoff(unanswered: u32) -> Duration {
-    (WINDOW / 2).saturating_mul(2_u32.saturating_pow(unanswered)).min(MAX_BACKOFF)
+    (BUDGET_WINDOW / 2).saturating_mul(2_u32.saturating_pow(unanswered)).min(MAX_BACKOFF)
 }
 
 /// Makes the calls sequentially. Returns `None` if the first fails. A later failure skips the remaining calls.
 pub(super) async fn query_worker_machine(
     talos: &TalosClient,
-    name: &str,
-    until: stall_free_time::StallExcludingInstant,
+    node_name: &str,
+    deadline: stall_free_time::StallExcludingInstant,
 ) -> Option<WorkerTalosReport> {
-    let remaining = || until.saturating_duration_since(stall_free_time::StallExcludingInstant::now());
+    let remaining = || deadline.saturating_duration_since(stall_free_time::StallExcludingInstant::now());
     let (memory_total_bytes, memory_available_bytes) = talos.total_and_available_memory(remaining()).await.ok()?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let mut machine =
+    let mut report =
         WorkerTalosReport { memory_total_bytes, memory_available_bytes, uptime: now, ..WorkerTalosReport::default() };
     let optional_calls = async {
         let kills = talos.fold_kernel_log(OomKillCollector::push_line, remaining()).await.ok()?;
-        machine.oom_kills = kills.finish(&[], i64::try_from(now.as_millis()).ok()?).oom_kills;
-        machine.uptime = now.saturating_sub(Duration::from_secs(talos.boot_time_unix_s(remaining()).await.ok()?));
-        machine.node_status_resource_version_range =
-            talos.node_status_version(name, remaining()).await.ok()?.map(|version| (version, version));
+        report.oom_kills = kills.finish(&[], i64::try_from(now.as_millis()).ok()?).oom_kills;
+        report.uptime = now.saturating_sub(Duration::from_secs(talos.boot_time_unix_s(remaining()).await.ok()?));
+        report.node_status_resource_version_range =
+            talos.node_status_version(node_name, remaining()).await.ok()?.map(|version| (version, version));
         Some(())
     };
     optional_calls.await;
-    Some(machine)
+    Some(report)
 }
 
 #[cfg(test)]

@@ -9,9 +9,20 @@ use super::*;
 const XFS_SHUTDOWN_LINE: &str = "XFS (sda6): Filesystem has been shut down due to log error (0x2).";
 const MINUTE_MS: i64 = 60_000;
 
+/// In minutes since the start of the test.
+#[derive(Clone, Copy)]
+struct LineTimes {
+    written_minute: i64,
+    arrived_minute: i64,
+}
+
+fn at_minute(minute: i64) -> LineTimes {
+    LineTimes { written_minute: minute, arrived_minute: minute }
+}
+
 struct KernelLogFixture {
     log: NodeLogDirectory,
-    reader: KernelLogFollower,
+    follower: KernelLogFollower,
     started_ms: i64,
     _journal: tempfile::TempDir,
 }
@@ -23,19 +34,18 @@ impl KernelLogFixture {
         std::fs::create_dir_all(&log).unwrap();
         KernelLogFixture {
             log,
-            reader: KernelLogFollower::default(),
+            follower: KernelLogFollower::default(),
             started_ms: Clock::start().now().wall.0,
             _journal: journal,
         }
     }
 
-    /// Appends lines. `written` and `arrived` are minutes since the start of the test.
-    fn receive(&self, (written, arrived): (i64, i64), texts: impl IntoIterator<Item = impl Into<String>>) {
+    fn receive(&self, times: LineTimes, texts: impl IntoIterator<Item = impl Into<String>>) {
         let make_line = |(text, seq): (_, u64)| LogLine {
-            received_at_ms: self.started_ms + arrived * MINUTE_MS,
+            received_at_ms: self.started_ms + times.arrived_minute * MINUTE_MS,
             source_ip: [192, 0, 2, 1].into(),
             is_from_vip: false,
-            sender_timestamp_ms: Some(self.started_ms + written * MINUTE_MS),
+            sender_timestamp_ms: Some(self.started_ms + times.written_minute * MINUTE_MS),
             service: "kernel".to_owned(),
             level: "error".to_owned(),
             text: Into::into(text),
@@ -52,13 +62,13 @@ impl KernelLogFixture {
         std::fs::File::options().create(true).append(true).open(path).unwrap().write_all(json.as_bytes()).unwrap();
     }
 
-    fn read(&mut self, minute: i64) -> KernelLog {
-        self.reader.read_new_lines(&self.log, UnixMs(self.started_ms + minute * MINUTE_MS)).unwrap()
+    fn read_at_minute(&mut self, minute: i64) -> KernelLog {
+        self.follower.read_new_lines(&self.log, UnixMs(self.started_ms + minute * MINUTE_MS)).unwrap()
     }
 
     /// The numbers of disk errors, stalls and kills of the API server.
-    fn counts(&mut self, minute: i64) -> [usize; 3] {
-        let KernelLog { disk_errors, stalls, oom_kills, .. } = self.read(minute);
+    fn fault_counts_at_minute(&mut self, minute: i64) -> [usize; 3] {
+        let KernelLog { disk_errors, stalls, oom_kills, .. } = self.read_at_minute(minute);
         [disk_errors.len(), stalls.len(), oom_kills.iter().filter(|kill| kill.process_name == "kube-apiserver").count()]
     }
 }
@@ -70,27 +80,30 @@ fn oom_kill_line(process: &str) -> String {
 #[test]
 fn faults_are_retained_one_hour() {
     let mut fixture = KernelLogFixture::new();
-    let causes =
+    let fault_lines =
         [XFS_SHUTDOWN_LINE, "watchdog: BUG: soft lockup - CPU#1 stuck for 23s!", &oom_kill_line("kube-apiserver")];
-    fixture.receive((0, 0), causes);
-    fixture.receive((1, 1), vec!["IPv4: martian source 192.0.2.1 from 198.51.100.1, on dev eth0"; 5_000]);
-    fixture.receive((1, 1), (0..200).map(|number| oom_kill_line(&format!("job-{number}"))));
-    assert_eq!(fixture.counts(2), [1, 1, 1]);
-    fixture.receive((0, 0), causes);
-    assert_eq!(fixture.counts(3), [1, 1, 1], "a duplicate is no second kill");
+    fixture.receive(at_minute(0), fault_lines);
+    fixture.receive(at_minute(1), vec!["IPv4: martian source 192.0.2.1 from 198.51.100.1, on dev eth0"; 5_000]);
+    fixture.receive(at_minute(1), (0..200).map(|number| oom_kill_line(&format!("job-{number}"))));
+    assert_eq!(fixture.fault_counts_at_minute(2), [1, 1, 1]);
+    fixture.receive(at_minute(0), fault_lines);
+    assert_eq!(fixture.fault_counts_at_minute(3), [1, 1, 1], "a duplicate line must not count as a second kill");
     std::fs::remove_dir_all(&fixture.log).unwrap();
-    assert_eq!(fixture.counts(59), [1, 1, 1], "the store has deleted the lines");
-    assert_eq!(fixture.counts(61), [0, 0, 0]);
-    assert_eq!(fixture.read(62), KernelLog::default());
+    assert_eq!(fixture.fault_counts_at_minute(59), [1, 1, 1], "faults must outlive the log files");
+    assert_eq!(fixture.fault_counts_at_minute(61), [0, 0, 0]);
+    assert_eq!(fixture.read_at_minute(62), KernelLog::default());
 }
 
 #[test]
 fn retention_starts_at_arrival_time() {
     let mut fixture = KernelLogFixture::new();
-    fixture.receive((-180, 0), [XFS_SHUTDOWN_LINE]);
-    assert_eq!(fixture.counts(1), [1, 0, 0]);
-    fixture.receive((-180, 30), [XFS_SHUTDOWN_LINE]);
-    assert_eq!((fixture.counts(31), fixture.counts(89), fixture.counts(91)), ([1, 0, 0], [1, 0, 0], [0, 0, 0]));
+    fixture.receive(LineTimes { written_minute: -180, arrived_minute: 0 }, [XFS_SHUTDOWN_LINE]);
+    assert_eq!(fixture.fault_counts_at_minute(1), [1, 0, 0]);
+    fixture.receive(LineTimes { written_minute: -180, arrived_minute: 30 }, [XFS_SHUTDOWN_LINE]);
+    assert_eq!(
+        (fixture.fault_counts_at_minute(31), fixture.fault_counts_at_minute(89), fixture.fault_counts_at_minute(91)),
+        ([1, 0, 0], [1, 0, 0], [0, 0, 0])
+    );
 }
 
 #[test]
@@ -105,7 +118,7 @@ fn parsed_log_has_no_backticks() {
         r#"[talos] Sending SIGKILL to cgroup {"cgroup": "/sys/fs/cgroup/`f`"}"#,
         r#"[talos] victim processes: {"processes": [7]}"#,
     ];
-    fixture.receive((0, 0), texts);
-    let facts = format!("{:?}", fixture.read(1));
-    assert!(!facts.contains('`') && ('a'..='f').all(|name| facts.contains(&format!("'{name}'"))), "{facts}");
+    fixture.receive(at_minute(0), texts);
+    let parsed = format!("{:?}", fixture.read_at_minute(1));
+    assert!(!parsed.contains('`') && ('a'..='f').all(|name| parsed.contains(&format!("'{name}'"))), "{parsed}");
 }
