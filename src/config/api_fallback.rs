@@ -1,12 +1,14 @@
 //! `lifeline:` in a cluster: the API fallback, a way to the API servers that does not need the VIP.
 //!
 //! ```yaml
-//! lifeline: listen: 127.0.0.1:16443          # forwards to the best ready API server; without it nothing listens
-//! connections: 256                 # the most concurrent connections; this is the default kubeconfig:
-//! # optional; for operators, rewritten whenever the route changes file: lifeline.kubeconfig from: admin.kubeconfig
-//! # the context, user and CA are copied from it; without it there is no user context: admin@prod            # one of
-//! its contexts; the default is its current context tls-server-name: prod.example  # the name that certificates must
-//! have; see `FallbackKubeconfigSettings::tls_server_name`
+//! lifeline:
+//!   listen: 127.0.0.1:16443          # optional; forwards to the best ready API server
+//!   connections: 256                 # the maximum number of concurrent connections
+//!   kubeconfig:                      # optional; rewritten whenever the route changes
+//!     file: lifeline.kubeconfig
+//!     from: admin.kubeconfig         # optional; the source of the context, user and CA
+//!     context: admin@prod            # defaults to the source's current context
+//!     tls-server-name: prod.example  # the name that the API servers' certificates must have
 //! ```
 
 use std::net::SocketAddr;
@@ -55,17 +57,16 @@ pub(super) struct ApiFallbackKeyPositions {
     pub(super) kubeconfig_position: Option<SourcePosition>,
 }
 
-/// Parses the key. `has_kubernetes` is whether the cluster has a credential for its API servers.
 pub(super) fn parse_api_fallback(
     reader: &YamlReader<'_>,
     node: &YamlNode,
     base_dir: &Path,
-    has_kubernetes: bool,
+    has_kubernetes_credential: bool,
 ) -> (Option<ApiFallbackConfig>, ApiFallbackKeyPositions) {
     let Some(map) = reader.read_map(node, "lifeline", &key_names(key_definitions::API_FALLBACK_KEYS)) else {
         return (None, ApiFallbackKeyPositions::default());
     };
-    if !has_kubernetes {
+    if !has_kubernetes_credential {
         let text = "`lifeline` requires `kubernetes` in the same cluster, to check which API server is ready";
         reader.report_error(node.position, text.to_owned());
     }
@@ -114,20 +115,20 @@ fn parse_max_connections(reader: &YamlReader<'_>, map: &YamlMap<'_>) -> usize {
 fn parse_kubeconfig(reader: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> Option<FallbackKubeconfigSettings> {
     let map = reader.read_map(node, "kubeconfig", &key_names(key_definitions::FALLBACK_KUBECONFIG_KEYS))?;
     let text = |key: &str| map.get(key).and_then(|node| reader.read_text(node, key)).map(str::to_owned);
-    let file = parse_path(reader, &map, "file", writable_files_base_dir(base_dir))?;
-    let source = text("from").map(|source| base_dir.join(source));
-    if source.as_ref() == Some(&file) {
+    let output_file = parse_path(reader, &map, "file", writable_files_base_dir(base_dir))?;
+    let source_file = text("from").map(|source_file| base_dir.join(source_file));
+    if source_file.as_ref() == Some(&output_file) {
         let text = "`file` and `from` must be different files, or defib would overwrite the source kubeconfig";
         reader.report_error(node.position, text.to_owned());
     }
-    if source.is_none()
+    if source_file.is_none()
         && let Some(context) = map.get("context")
     {
         reader.report_error(context.position, "`context` requires `from`".to_owned());
     }
     Some(FallbackKubeconfigSettings {
-        output_file: file,
-        source_file: source,
+        output_file,
+        source_file,
         source_context: text("context"),
         tls_server_name: text("tls-server-name"),
     })

@@ -47,9 +47,9 @@ pub(super) struct ParsedCluster {
     pub(super) vip_position: Option<SourcePosition>,
     /// One for each node.
     pub(super) node_address_positions: Vec<SourcePosition>,
-    /// The VMs that the nodes refer to, such as `101 of rack1`.
+    /// The VMs that the nodes refer to, such as `101 on rack1`.
     pub(super) vm_references: Vec<(String, SourcePosition)>,
-    /// One for each playbook in `arm`, then one for each in `arm-unproven`.
+    /// In the order of `allowed_playbooks`, then `allowed_simulation_only_playbooks`.
     pub(super) allowed_playbook_positions: Vec<SourcePosition>,
     pub(super) api_fallback_key_positions: ApiFallbackKeyPositions,
 }
@@ -60,7 +60,7 @@ pub(super) fn parse_cluster(
     node: &yaml::YamlNode,
     globals: &FileWideSettings<'_>,
 ) -> Option<ParsedCluster> {
-    let FileWideSettings { config_dir: base_dir, thresholds: defaults, hypervisors, .. } = *globals;
+    let FileWideSettings { config_dir: base_dir, thresholds: default_thresholds, hypervisors, .. } = *globals;
     let map = reader.read_map(node, "a cluster", &key_names(key_definitions::CLUSTER_KEYS))?;
     let name_node = reader.required_value(&map, "name");
     let name = name_node.and_then(|node| reader.read_name(node, "cluster name"));
@@ -70,33 +70,33 @@ pub(super) fn parse_cluster(
     let named_hypervisor = map.get("hypervisor").and_then(|node| parse_hypervisor_ref(reader, node, hypervisors));
     let parsed_nodes =
         reader.required_value(&map, "nodes").map(|node| parse_nodes(reader, node, vip_socket)).unwrap_or_default();
-    let vms = collect_vms(reader, &map, named_hypervisor.as_ref(), &parsed_nodes);
-    let (nodes, address_positions) =
+    let vm_references = collect_vms(reader, &map, named_hypervisor.as_ref(), &parsed_nodes);
+    let (nodes, node_address_positions) =
         parsed_nodes.into_iter().map(|parsed| (parsed.node, parsed.address_position)).unzip();
-    let (allowed, simulation_tested) = parse_playbook_lists(reader, &map);
+    let (allowed, simulation_only) = parse_playbook_lists(reader, &map);
     let maintenance = map.get("maintenance").map(|node| maintenance_windows::parse_maintenance_windows(reader, node));
     let thresholds = match map.get("thresholds") {
-        Some(node) => thresholds::parse_thresholds(reader, node, defaults),
-        None => defaults.clone(),
+        Some(node) => thresholds::parse_thresholds(reader, node, default_thresholds),
+        None => default_thresholds.clone(),
     };
     let has_kubernetes = map.get("kubernetes").is_some();
-    let fallback =
+    let api_fallback =
         map.get("lifeline").map(|node| api_fallback::parse_api_fallback(reader, node, base_dir, has_kubernetes));
-    let (fallback, fallback_positions) = fallback.unwrap_or_default();
-    let allowed_positions = allowed.iter().chain(&simulation_tested).map(|(_, position)| *position).collect();
+    let (api_fallback, api_fallback_key_positions) = api_fallback.unwrap_or_default();
+    let allowed_playbook_positions = allowed.iter().chain(&simulation_only).map(|(_, position)| *position).collect();
     let playbook_names = |allowed: PlaybookList| allowed.into_iter().map(|(name, _)| name).collect();
-    let snapshots = map
+    let snapshot_schedule = map
         .get("snapshots")
         .and_then(|node| snapshots::parse_snapshot_schedule(reader, node, base_dir, map.get("etcd").is_some()));
     let ports = parse_ports(reader, &map);
-    let etcd = parse_credential(reader, &map, "etcd", base_dir);
+    let etcd_credential = parse_credential(reader, &map, "etcd", base_dir);
     let parsed = ParsedCluster {
         name_position: if name.is_some() { name_node.map(|node| node.position) } else { None },
         vip_position,
-        node_address_positions: address_positions,
-        vm_references: vms,
-        allowed_playbook_positions: allowed_positions,
-        api_fallback_key_positions: fallback_positions,
+        node_address_positions,
+        vm_references,
+        allowed_playbook_positions,
+        api_fallback_key_positions,
         config: ClusterConfig {
             cluster_api: parse_cluster_api(reader, &map, base_dir, name.as_deref()),
             name: name.unwrap_or_default(),
@@ -106,16 +106,16 @@ pub(super) fn parse_cluster(
             nodes,
             ports,
             kubernetes_credential: parse_kubernetes(reader, &map, base_dir),
-            etcd_metrics: parse_etcd_metrics(reader, &map, etcd.is_some(), ports.etcd),
-            etcd_credential: etcd,
+            etcd_metrics: parse_etcd_metrics(reader, &map, etcd_credential.is_some(), ports.etcd),
+            etcd_credential,
             talos_credential: parse_talos(reader, &map, base_dir),
             hypervisor: named_hypervisor.and_then(|(_, hypervisor)| hypervisor),
             allowed_playbooks: playbook_names(allowed),
-            allowed_simulation_only_playbooks: playbook_names(simulation_tested),
+            allowed_simulation_only_playbooks: playbook_names(simulation_only),
             maintenance_windows: maintenance.unwrap_or_default(),
             threshold_overrides: thresholds,
-            snapshot_schedule: snapshots,
-            api_fallback: fallback,
+            snapshot_schedule,
+            api_fallback,
             node_logs_parent_dir: globals.node_logs_parent_dir.map(Path::to_owned),
             owner_contact: parse_single_line(reader, &map, "owner"),
             runbook: parse_single_line(reader, &map, "runbook"),
@@ -128,31 +128,32 @@ pub(super) fn parse_cluster(
 /// Playbook names, each with its position in the file.
 type PlaybookList = Vec<(String, SourcePosition)>;
 
-/// Parses `arm` and `arm-unproven`, and reports a playbook that is listed twice.
+/// Parses the playbooks that may run: `arm` (tested on real components) and `arm-unproven` (tested only in simulation).
+/// Reports duplicates.
 fn parse_playbook_lists(reader: &YamlReader<'_>, map: &YamlMap<'_>) -> (PlaybookList, PlaybookList) {
     let parse_list = |key: &str| map.get(key).map(|node| parse_allowed_playbooks(reader, node)).unwrap_or_default();
     let allowed = parse_list("arm");
-    let simulation_tested = parse_list("arm-unproven");
-    reader.check_unique("playbook", allowed.iter().chain(&simulation_tested).map(|(name, position)| (name, *position)));
-    (allowed, simulation_tested)
+    let simulation_only = parse_list("arm-unproven");
+    reader.check_unique("playbook", allowed.iter().chain(&simulation_only).map(|(name, position)| (name, *position)));
+    (allowed, simulation_only)
 }
 
 /// Returns the name under `hypervisors` and the hypervisor itself. The inner value is `None` if that entry is invalid.
 fn parse_hypervisor_ref(
     reader: &YamlReader<'_>,
     node: &yaml::YamlNode,
-    known: &HypervisorsByName,
+    hypervisors: &HypervisorsByName,
 ) -> Option<(String, Option<HypervisorConfig>)> {
     let name = reader.read_text(node, "hypervisor")?;
-    if known.is_empty() {
+    if hypervisors.is_empty() {
         reader.report_error(
             node.position,
             format!("unknown hypervisor {}; define it under `hypervisors`", yaml::quote_value(name)),
         );
         return None;
     }
-    let find = |name: &str| known.iter().find(|(candidate, _)| candidate == name).cloned();
-    reader.look_up_keyword(node.position, name, "hypervisor", find, known.iter().map(|(name, _)| name.as_str()))
+    let find = |name: &str| hypervisors.iter().find(|(candidate, _)| candidate == name).cloned();
+    reader.look_up_keyword(node.position, name, "hypervisor", find, hypervisors.iter().map(|(name, _)| name.as_str()))
 }
 
 /// Returns the VMs that the nodes refer to.
@@ -371,8 +372,8 @@ fn parse_cluster_api(
     };
     let namespace = name_or("namespace", Some("default"));
     let name = name_or("name", cluster_name);
-    let management = KubeconfigUser { kubeconfig_file: kubeconfig?, context };
-    Some(ClusterApiConfig { management_cluster_user: management, namespace: namespace?, name: name? })
+    let management_cluster_user = KubeconfigUser { kubeconfig_file: kubeconfig?, context };
+    Some(ClusterApiConfig { management_cluster_user, namespace: namespace?, name: name? })
 }
 
 /// Parses text that screens and notifications show on one line.

@@ -56,12 +56,12 @@ pub fn check_reloadable(old: &Config, new: &Config) -> Result<(), YamlErrors> {
 impl ClusterConfig {
     /// Returns whether the same servers are at the same addresses, in which case earlier observations remain valid.
     pub fn has_same_addresses(&self, other: &ClusterConfig) -> bool {
-        let machines = |cluster: &ClusterConfig| -> Vec<_> {
+        let nodes = |cluster: &ClusterConfig| -> Vec<_> {
             cluster.nodes.iter().map(|node| (node.name.clone(), node.address, node.roles)).collect()
         };
         let endpoint = |cluster: &ClusterConfig| cluster.vip.as_ref().map(|vip| vip.address.clone());
-        (machines(self), endpoint(self), self.ports, self.has_etcd())
-            == (machines(other), endpoint(other), other.ports, other.has_etcd())
+        (nodes(self), endpoint(self), self.ports, self.has_etcd())
+            == (nodes(other), endpoint(other), other.ports, other.has_etcd())
     }
 
     /// Returns whether both clusters are probed the same way. The allowed actions may differ.
@@ -165,7 +165,7 @@ mod tests {
         UnvalidatedConfig::new(std::path::Path::new("defib.yaml"), text).into_validated().unwrap()
     }
 
-    const OLD: &str = "mode: observe\nclusters:\n  \
+    const OLD_YAML: &str = "mode: observe\nclusters:\n  \
         - { name: prod, nodes: [{ name: cp1, address: 192.0.2.1 }] }\n  \
         - { name: edge, nodes: [{ name: e1, address: 192.0.2.9 }] }\n";
 
@@ -177,7 +177,7 @@ mod tests {
                    nodes: [{ address: 192.0.2.2, name: cp1 }]\n  \
                    - name: new\n    \
                    nodes: [{ name: n1, address: 192.0.2.5 }]\nmode: act\n";
-        let lines = describe_config_changes(&parse_config(OLD), &parse_config(new));
+        let lines = describe_config_changes(&parse_config(OLD_YAML), &parse_config(new));
         assert_eq!(
             lines,
             [
@@ -189,20 +189,23 @@ mod tests {
             ]
         );
         assert_eq!(
-            describe_config_changes(&parse_config(OLD), &parse_config(&format!("# A comment.\n{OLD}canaries:\n"))),
+            describe_config_changes(
+                &parse_config(OLD_YAML),
+                &parse_config(&format!("# A comment.\n{OLD_YAML}canaries:\n"))
+            ),
             [""; 0]
         );
     }
 
     #[test]
     fn reports_non_reloadable_key_with_its_line() {
-        let old = parse_config(OLD);
-        let new = parse_config(&format!("{OLD}listen: 127.0.0.1:9999\n"));
+        let old = parse_config(OLD_YAML);
+        let new = parse_config(&format!("{OLD_YAML}listen: 127.0.0.1:9999\n"));
         let error = check_reloadable(&old, &new).unwrap_err().to_string();
         assert!(error.starts_with("defib.yaml:5:9: `listen` cannot be reloaded; restart"), "{error}");
         let error = check_reloadable(&new, &old).unwrap_err().to_string();
         assert_eq!(error, "defib.yaml: `listen` cannot be reloaded; restart defib to change it");
-        assert!(check_reloadable(&old, &parse_config(&OLD.replace("observe", "act"))).is_ok());
+        assert!(check_reloadable(&old, &parse_config(&OLD_YAML.replace("observe", "act"))).is_ok());
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Checks across clusters: which cluster a machine belongs to, and where API fallbacks lead.
+//! Checks across clusters: which cluster a machine belongs to, and where API fallbacks (`lifeline`) forward to.
 //!
 //! A machine is identified by its IP address and Talos port, a VIP by its address and port. A machine in two clusters
 //! would have two action budgets, and the playbooks of both could act on it. Clusters with different ports may share an
@@ -18,7 +18,7 @@ use super::field_parsers::listeners_conflict;
 pub(super) fn check_across_clusters(
     reader: &YamlReader<'_>,
     clusters: &[ParsedCluster],
-    connectivity_check_addresses: &[(SocketAddr, SourcePosition)],
+    network_check_addresses: &[(SocketAddr, SourcePosition)],
     listeners: &[SocketAddr],
 ) {
     reader.check_unique(
@@ -31,14 +31,14 @@ pub(super) fn check_across_clusters(
         clusters.iter().flat_map(|parsed| parsed.vm_references.iter().map(|(vm, position)| (vm, *position))),
     );
     check_api_fallbacks(reader, clusters, listeners);
-    for (check, position) in connectivity_check_addresses {
+    for (address, position) in network_check_addresses {
         let is_in_cluster =
-            clusters.iter().flat_map(cluster_addresses).any(|entry| entry.apiserver_address.ip() == check.ip());
+            clusters.iter().flat_map(cluster_addresses).any(|entry| entry.apiserver_address.ip() == address.ip());
         if !is_in_cluster {
             continue;
         }
         let text = format!(
-            "network check address {check} belongs to a cluster; `canaries` must be outside all clusters to test \
+            "network check address {address} belongs to a cluster; `canaries` must be outside all clusters to test \
              defib's own connectivity"
         );
         reader.report_error(*position, text);
@@ -103,14 +103,14 @@ fn check_api_fallbacks(reader: &YamlReader<'_>, clusters: &[ParsedCluster], list
             .iter()
             .filter_map(|parsed| Some((parsed.config.api_fallback.as_ref()?, parsed.api_fallback_key_positions)))
     };
-    let listening =
+    let listen_addresses =
         || fallbacks().filter_map(|(fallback, positions)| Some((fallback.listen_address?, positions.listen_position?)));
-    reader.check_unique("`lifeline` address", listening());
-    let file = |(fallback, positions): (&'_ ApiFallbackConfig, ApiFallbackKeyPositions)| {
+    reader.check_unique("`lifeline` address", listen_addresses());
+    let kubeconfig_file = |(fallback, positions): (&'_ ApiFallbackConfig, ApiFallbackKeyPositions)| {
         Some((fallback.kubeconfig.as_ref()?.output_file.display().to_string(), positions.kubeconfig_position?))
     };
-    reader.check_unique("kubeconfig file", fallbacks().filter_map(file));
-    for (address, position) in listening() {
+    reader.check_unique("kubeconfig file", fallbacks().filter_map(kubeconfig_file));
+    for (address, position) in listen_addresses() {
         if listeners.iter().any(|listener| listeners_conflict(*listener, address)) {
             reader.report_error(
                 position,

@@ -1,4 +1,4 @@
-//! `deploy/defib.example.yaml` explains every key.
+//! Tests that `deploy/defib.example.yaml` explains every key.
 
 use std::path::Path;
 
@@ -11,13 +11,15 @@ const LISTED_ELSEWHERE: [&str; 2] = ["thresholds", "a finding"];
 #[test]
 fn example_documents_every_key() {
     let file = Path::new("defib.example.yaml");
-    let draft = UnvalidatedConfig::new(file, EXAMPLE);
-    assert!(draft.config.is_some());
-    let maps = draft.reader.allowed_and_present_keys.take();
-    assert!(maps.len() > 10, "only these were read: {:?}", maps.keys());
-    for (section, [known, written]) in maps.iter().filter(|(section, _)| !LISTED_ELSEWHERE.contains(section)) {
-        assert_eq!(written, known, "{section}");
-        let undocumented: Vec<_> = known.iter().filter(|key| !is_documented(key)).collect();
+    let parsed = UnvalidatedConfig::new(file, EXAMPLE);
+    assert!(parsed.config.is_some());
+    let maps = parsed.reader.allowed_and_present_keys.take();
+    assert!(maps.len() > 10, "too few maps were parsed: {:?}", maps.keys());
+    for (section, [allowed_keys, present_keys]) in
+        maps.iter().filter(|(section, _)| !LISTED_ELSEWHERE.contains(section))
+    {
+        assert_eq!(present_keys, allowed_keys, "{section}");
+        let undocumented: Vec<_> = allowed_keys.iter().filter(|key| !is_documented(key)).collect();
         assert!(undocumented.is_empty(), "{section}: no comment explains {undocumented:?}");
     }
     assert!(!is_documented("edge1") && !is_documented("nothing"));

@@ -39,22 +39,22 @@ pub(super) fn parse_keyword<T: Copy>(
     )
 }
 
-/// Parses an address with a port; `port` is the default port.
+/// Parses a unicast address. The port is optional only if there is a default.
 pub(super) fn parse_socket_addr(
     reader: &YamlReader<'_>,
     node: &YamlNode,
     label: &str,
-    port: Option<u16>,
+    default_port: Option<u16>,
 ) -> Option<SocketAddr> {
     let text = reader.read_text(node, label)?;
-    let expected = match port {
+    let expected = match default_port {
         Some(_) => "an address such as 192.0.2.1, 192.0.2.1:6443 or api.example.org",
         None => "an address with a port, such as 192.0.2.1:9",
     };
-    let address = if let Some(port) = port
+    let address = if let Some(default_port) = default_port
         && let Ok(ip) = text.parse::<IpAddr>()
     {
-        SocketAddr::new(ip, port)
+        SocketAddr::new(ip, default_port)
     } else {
         reader.parse_scalar::<SocketAddr>(node, label, expected)?
     };

@@ -215,7 +215,7 @@ fn parse_token_id(reader: &YamlReader<'_>, node: &YamlNode) -> Option<String> {
     let is_valid = |part: &str| !part.is_empty() && part.chars().all(is_allowed);
     let reason = match user.rsplit_once('@') {
         None => "has no realm",
-        _ if name.is_empty() => "has no token name",
+        Some(_) if name.is_empty() => "has no token name",
         Some((user, realm)) if is_valid(user) && is_valid(realm) && is_valid(name) => return Some(text.to_owned()),
         Some(_) => "contains a character that Proxmox does not allow",
     };

@@ -24,7 +24,7 @@ pub(super) struct ConfigKeySpec {
 pub(super) enum ConfigValueType {
     /// Any text.
     Text,
-    /// A name: see `YamlReader::read_name`.
+    /// 1 to 63 characters from a-z, 0-9, `.` and `-`.
     Name,
     /// Text that matches this regular expression.
     Regex(&'static str),

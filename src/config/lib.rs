@@ -89,11 +89,11 @@ pub struct Config {
     pub log_receiver: Option<LogReceiverConfig>,
     /// The hypervisors of the nodes' VMs, at most 64, names unique.
     pub hypervisors: Vec<HypervisorConfig>,
-    /// The watched clusters; at least one, names unique.
+    /// The monitored clusters; at least one, names unique.
     pub clusters: Vec<ClusterConfig>,
 }
 
-/// One cluster to watch.
+/// One cluster to monitor.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ClusterConfig {
     /// Unique within the file.
@@ -120,7 +120,7 @@ pub struct ClusterConfig {
     pub hypervisor: Option<HypervisorConfig>,
     /// The playbooks that may run here in modes `ask` and `act`, and that were tested on real components.
     pub allowed_playbooks: Vec<String>,
-    /// The same for playbooks that were not tested on real components.
+    /// The playbooks that may run here although they were tested only in simulation.
     pub allowed_simulation_only_playbooks: Vec<String>,
     /// Windows in which no playbook, or no disruptive playbook, starts automatically; at most 16.
     pub maintenance_windows: Vec<MaintenanceWindow>,
@@ -175,8 +175,8 @@ pub struct NodePorts {
     pub talos: u16,
 }
 
-/// A client certificate, and the CA of the servers. These are paths to PEM files, which are read again for each use, so
-/// that a rotated certificate is noticed.
+/// A client certificate, and the CA of the servers. These are paths to PEM files, which are reread so that
+/// certificate rotation takes effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PemFilePaths {
     /// The CA that must have signed the server's certificate.

@@ -13,8 +13,8 @@ use defib_formats::yaml::{YamlNode, YamlReader};
 use super::field_parsers::{canonicalize_addr, listeners_conflict};
 use super::key_definitions::{self, key_names};
 
-const DEFAULT_MEBIBYTES: usize = 64;
-/// More than this is a job for a log store.
+const DEFAULT_LOG_STORAGE_MIB: usize = 64;
+/// Larger volumes belong in a dedicated log store.
 pub(super) const MAX_LOG_STORAGE_MIB: usize = 4_096;
 
 /// The receiver of the machines' logs.
@@ -34,9 +34,9 @@ pub(super) fn parse_log_receiver(
 ) -> Option<LogReceiverConfig> {
     let map = reader.read_map(node, "logs", &key_names(key_definitions::LOG_RECEIVER_KEYS))?;
     let listen = reader.required_value(&map, "listen").and_then(|node| parse_listen_addr(reader, node, listeners));
-    let mebibytes = map
-        .get("mebibytes")
-        .map_or(Some(DEFAULT_MEBIBYTES), |node| reader.read_positive_integer(node, "mebibytes", MAX_LOG_STORAGE_MIB));
+    let mebibytes = map.get("mebibytes").map_or(Some(DEFAULT_LOG_STORAGE_MIB), |node| {
+        reader.read_positive_integer(node, "mebibytes", MAX_LOG_STORAGE_MIB)
+    });
     Some(LogReceiverConfig { listen_address: listen?, max_storage_bytes: (mebibytes? as u64) << 20 })
 }
 

@@ -1,4 +1,4 @@
-//! `maintenance:` of a cluster: weekly windows.
+//! `maintenance:` of a cluster: weekly windows in which defib must not act. `hold` selects the blocked actions.
 //!
 //! ```yaml
 //! maintenance:
@@ -32,20 +32,20 @@ pub(super) fn parse_maintenance_windows(reader: &YamlReader<'_>, node: &YamlNode
 
 fn parse_window(reader: &YamlReader<'_>, node: &YamlNode) -> Option<MaintenanceWindow> {
     let map = reader.read_map(node, "a maintenance window", &key_names(key_definitions::MAINTENANCE_WINDOW_KEYS))?;
-    let days = reader.required_value(&map, "days").and_then(|node| parse_days(reader, node));
-    let hours = parse_time_range(reader, &map);
-    let blocks = reader
+    let start_weekdays = reader.required_value(&map, "days").and_then(|node| parse_days(reader, node));
+    let daily_window = parse_time_range(reader, &map);
+    let min_blocked_risk = reader
         .required_value(&map, "hold")
         .and_then(|node| parse_keyword(reader, node, "hold", &BLOCKED_ACTION_CLASS_KEYWORDS));
-    let days = days?;
-    let hours = hours?;
+    let start_weekdays = start_weekdays?;
+    let daily_window = daily_window?;
     let day_names: Vec<&str> =
-        WEEKDAY_NAMES.into_iter().zip(days).filter(|(_, enabled)| *enabled).map(|(day, _)| day).collect();
+        WEEKDAY_NAMES.into_iter().zip(start_weekdays).filter(|(_, enabled)| *enabled).map(|(day, _)| day).collect();
     Some(MaintenanceWindow {
-        start_weekdays: days,
-        min_blocked_action_class: blocks?,
-        description: format!("{} {}", day_names.join(", "), hours.description),
-        ..hours
+        start_weekdays,
+        min_blocked_action_class: min_blocked_risk?,
+        description: format!("{} {}", day_names.join(", "), daily_window.description),
+        ..daily_window
     })
 }
 
@@ -140,9 +140,11 @@ fn fixed_offset(minutes: i32) -> (TimeZoneOffsets, String) {
 /// Parses `+01:00`, `-05:30`, `UTC` or `Europe/Berlin` into a time zone and its name.
 fn parse_time_zone(reader: &YamlReader<'_>, node: &YamlNode) -> Option<(TimeZoneOffsets, String)> {
     let text = reader.read_text(node, "offset")?;
+    if text == "UTC" || text == "Z" {
+        return Some(fixed_offset(0));
+    }
     let signed = |sign: i32, rest: &str| Some(sign * i32::from(parse_hh_mm(rest)?));
     let minutes = match text.split_at_checked(1) {
-        _ if text == "UTC" || text == "Z" => Some(0),
         Some(("+", rest)) => signed(1, rest),
         Some(("-", rest)) => signed(-1, rest),
         _ => None,

@@ -1,7 +1,7 @@
 //! `metrics-listen:`: where a Prometheus on another host reads the metrics. `metrics:`: how many series there are.
 //!
 //! ```yaml
-//! metrics-listen: 192.0.2.10:9871   # an address alone: everybody who reaches it may read
+//! metrics-listen: 192.0.2.10:9871   # short form: no TLS and no authentication
 //! metrics-listen:
 //!   address: 192.0.2.10:9871
 //!   certificate: pki/metrics.crt    # TLS with this certificate and its key; without both there is no TLS
@@ -31,27 +31,28 @@ pub struct MetricsListenerConfig {
 /// The values of the key `metrics`, and whether each enables all series.
 pub(super) const METRICS_DETAIL_KEYWORDS: [(&str, bool); 2] = [("compact", false), ("full", true)];
 
-/// Reads the key `metrics`.
+/// Returns whether the key `metrics` enables the high-cardinality series.
 pub(super) fn parse_metrics_detail(reader: &YamlReader<'_>, node: &YamlNode) -> Option<bool> {
     parse_keyword(reader, node, "metrics", &METRICS_DETAIL_KEYWORDS)
 }
 
-/// Reads the key `metrics-listen`. `listen` is the address of the dashboard.
+/// Reads the key `metrics-listen`.
 pub(super) fn parse_metrics_listener(
     reader: &YamlReader<'_>,
     node: &YamlNode,
     base_dir: &Path,
-    listen: Option<SocketAddr>,
+    dashboard_address: Option<SocketAddr>,
 ) -> Option<MetricsListenerConfig> {
     if let YamlValue::Scalar(_) = node.value {
         return Some(MetricsListenerConfig {
-            address: parse_listen_addr(reader, node, listen)?,
+            address: parse_listen_addr(reader, node, dashboard_address)?,
             tls_files: None,
             token_file: None,
         });
     }
     let map = reader.read_map(node, "metrics-listen", &key_names(key_definitions::METRICS_LISTENER_KEYS))?;
-    let address = reader.required_value(&map, "address").and_then(|node| parse_listen_addr(reader, node, listen));
+    let address =
+        reader.required_value(&map, "address").and_then(|node| parse_listen_addr(reader, node, dashboard_address));
     if map.get("certificate").is_some() || map.get("key").is_some() {
         reader.required_value(&map, "certificate");
         reader.required_value(&map, "key");
@@ -62,14 +63,18 @@ pub(super) fn parse_metrics_listener(
     Some(MetricsListenerConfig { address: address?, tls_files: certificate.zip(key), token_file })
 }
 
-fn parse_listen_addr(reader: &YamlReader<'_>, node: &YamlNode, listen: Option<SocketAddr>) -> Option<SocketAddr> {
+fn parse_listen_addr(
+    reader: &YamlReader<'_>,
+    node: &YamlNode,
+    dashboard_address: Option<SocketAddr>,
+) -> Option<SocketAddr> {
     let expected = "an address with a port, such as 192.0.2.10:9871";
     let address = canonicalize_addr(reader.parse_scalar(node, "metrics-listen", expected)?);
     let reason = if address.port() == 0 {
         "has an invalid port; expected a port from 1 to 65535"
     } else if address.ip().is_multicast() {
         "is a multicast address; expected an address of this host"
-    } else if listen.is_some_and(|listen| listeners_conflict(listen, address)) {
+    } else if dashboard_address.is_some_and(|dashboard_address| listeners_conflict(dashboard_address, address)) {
         "conflicts with the dashboard listener (`listen`); use a different port"
     } else {
         return Some(address);

@@ -10,7 +10,7 @@
 //!     secret-file: webhook-secret   # signs the messages to a webhook; without it they are not signed
 //!     ca: pki/ntfy-ca.crt           # the default is the public CAs of the web
 //!     quiet: { from: 22:00, to: 07:00, offset: "+01:00" }
-//!     seen-url-file: ntfy-seen-url  # the topic to which the button "I have seen it" writes
+//!     seen-url-file: ntfy-seen-url  # the topic to which the acknowledge button publishes
 //!     people: [Kim, Ann]            # a button for each
 //!   - { name: chat, to: telegram, url-file: telegram-url, chat: "-1001234567890" }
 //!   - { name: mail, to: command, command: [/usr/sbin/sendmail, -i, ops@example.org], input: mail }
@@ -93,7 +93,7 @@ pub struct NotificationReceiverConfig {
     pub ca_file: Option<PathBuf>,
     /// The hours in which only urgent messages make a sound.
     pub quiet_hours: Option<MaintenanceWindow>,
-    /// For ntfy: the file whose first line is the URL of the topic to which the button "I have seen it" writes.
+    /// For ntfy: the file whose first line is the URL of the topic to which the acknowledge button publishes.
     pub ack_topic_url_file: Option<PathBuf>,
     /// For ntfy: the people who each get their own button.
     pub ack_button_user_names: Vec<String>,
@@ -103,13 +103,13 @@ pub struct NotificationReceiverConfig {
     pub command_argv: Vec<String>,
     /// For a command: the input format.
     pub command_input_format: CommandInputFormat,
-    /// The host name in the link "I have seen it": the first of `names`.
+    /// The host name in the acknowledge link: the dashboard's first host name (`names`).
     pub ack_link_host: Option<String>,
 }
 
 impl NotificationReceiverConfig {
     /// Returns the receiver for use in a rehearsal, or `None` if it is only for real clusters. A rehearsal is not
-    /// reachable through the proxy.
+    /// reachable through the dashboard's reverse proxy.
     pub fn for_outage_simulation(&self) -> Option<NotificationReceiverConfig> {
         if matches!(self.kind, NotificationReceiverKind::Alertmanager | NotificationReceiverKind::Heartbeat) {
             return None;
@@ -136,17 +136,17 @@ pub enum NotificationReceiverKind {
     /// Signed JSON.
     #[default]
     Webhook,
-    /// The API of ntfy.
+    /// The ntfy publish API.
     Ntfy,
     /// Alertmanager's API, version 2.
     Alertmanager,
     /// Heartbeats, in the format of healthchecks.io.
     Heartbeat,
-    /// An incoming webhook of Slack.
+    /// A Slack incoming webhook.
     Slack,
-    /// A webhook of Discord.
+    /// A Discord webhook.
     Discord,
-    /// A workflow of Microsoft Teams.
+    /// A Microsoft Teams workflow.
     Teams,
     /// Telegram's Bot API.
     Telegram,

@@ -20,16 +20,14 @@ use super::field_parsers::{canonicalize_addr, parse_keyword, parse_socket_addr, 
 use super::key_definitions::{self, key_names};
 use super::{ClusterConfig, Config, hypervisors, log_receiver, metrics, notify, thresholds};
 
-/// The maximum size of the file.
 const MAX_FILE_BYTES: u64 = 1024 * 1024;
 pub(super) const MAX_CLUSTERS: usize = 500;
-/// Network check addresses are probed all the time. More of them would show nothing more.
+/// Network check addresses (`canaries`) test defib's own connectivity. Each is probed continuously.
 pub(super) const MAX_CONNECTIVITY_CHECK_ADDRESSES: usize = 16;
 pub(super) const MAX_DASHBOARD_HOST_NAMES: usize = 16;
-/// The modes by name.
 pub(super) const OPERATING_MODE_KEYWORDS: [(&str, OperatingMode); 3] =
     [("observe", OperatingMode::Observe), ("ask", OperatingMode::Ask), ("act", OperatingMode::Act)];
-const DEFAULT_LISTEN: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 9870);
+const DEFAULT_DASHBOARD_ADDRESS: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 9870);
 
 /// Reads and validates the file. Does not check that the allowed playbooks exist; the binary does that.
 ///
@@ -46,7 +44,7 @@ pub fn load_config(file: &Path) -> Result<Config, YamlErrors> {
 pub fn load_config_without_clusters(file: &Path) -> Result<Config, YamlErrors> {
     let text = read_config_text(file)?;
     let reader = YamlReader::new(file, &text);
-    let config = parse_document(&reader, file, false).map(|(config, ..)| config);
+    let config = parse_document(&reader, file, ClustersKey::Optional).map(|(config, ..)| config);
     reader.into_result(config)
 }
 
@@ -63,15 +61,15 @@ pub fn read_config_text(file: &Path) -> Result<String, YamlErrors> {
 /// parsed.
 pub fn load_config_lenient(file: &Path) -> Option<Config> {
     let text = read_config_text(file).ok()?;
-    let draft = UnvalidatedConfig::new(file, &text);
-    if draft.config.is_some() {
-        return draft.config;
+    let parsed = UnvalidatedConfig::new(file, &text);
+    if parsed.config.is_some() {
+        return parsed.config;
     }
-    let error_line = draft.into_validated().err()?.0.first()?.line;
+    let error_line = parsed.into_validated().err()?.0.first()?.line;
     let is_key = |line: &str| line.starts_with(|first: char| first.is_alphanumeric());
-    let before: Vec<&str> = text.split_inclusive('\n').take(error_line).collect();
-    let entry = before.iter().rposition(|line| is_key(line))?;
-    UnvalidatedConfig::new(file, &before[..entry].concat()).config
+    let lines_through_error: Vec<&str> = text.split_inclusive('\n').take(error_line).collect();
+    let broken_entry_start = lines_through_error.iter().rposition(|line| is_key(line))?;
+    UnvalidatedConfig::new(file, &lines_through_error[..broken_entry_start].concat()).config
 }
 
 /// A parsed configuration that is not yet accepted. The caller knows the playbooks and may add errors about the allowed
@@ -102,13 +100,10 @@ impl<'a> UnvalidatedConfig<'a> {
     /// Parses `text` as the contents of `file`.
     pub fn new(file: &'a Path, text: &'a str) -> UnvalidatedConfig<'a> {
         let reader = YamlReader::new(file, text);
-        match parse_document(&reader, file, true) {
-            Some((config, allowed, playbooks_position)) => UnvalidatedConfig {
-                reader,
-                config: Some(config),
-                allowed_playbooks: allowed,
-                playbooks_key_position: playbooks_position,
-            },
+        match parse_document(&reader, file, ClustersKey::Required) {
+            Some((config, allowed_playbooks, playbooks_key_position)) => {
+                UnvalidatedConfig { reader, config: Some(config), allowed_playbooks, playbooks_key_position }
+            }
             None => {
                 UnvalidatedConfig { reader, config: None, allowed_playbooks: Vec::new(), playbooks_key_position: None }
             }
@@ -124,85 +119,95 @@ impl<'a> UnvalidatedConfig<'a> {
     }
 }
 
+#[derive(Clone, Copy)]
+enum ClustersKey {
+    Required,
+    Optional,
+}
+
 /// Returns the configuration, its allowed playbooks, and the position of the key `playbooks`. An invalid mode or
 /// address is replaced by its default, so that the rest is still checked; the error in `reader` rejects the file later.
-/// If `require_clusters` is set, the file must contain a cluster.
 fn parse_document(
     reader: &YamlReader<'_>,
     file: &Path,
-    require_clusters: bool,
+    clusters_key: ClustersKey,
 ) -> Option<(Config, Vec<AllowedPlaybook>, Option<SourcePosition>)> {
     let root = yaml::parse_yaml(reader)?;
     let map = reader.read_map(&root, "the configuration", &key_names(key_definitions::TOP_LEVEL_KEYS))?;
     let base_dir = file.parent().unwrap_or(Path::new(""));
     let text = |key: &str| map.get(key).and_then(|node| reader.read_text(node, key));
     let mode = parse_mode(reader, &map);
-    let listen = map.get("listen").map_or(Some(DEFAULT_LISTEN), |node| parse_listen_addr(reader, node));
-    let metrics_listen =
-        map.get("metrics-listen").and_then(|node| metrics::parse_metrics_listener(reader, node, base_dir, listen));
-    let host_names = map.get("names").map_or_else(Vec::new, |node| parse_host_names(reader, node));
-    let network_checks = map.get("canaries").map_or_else(Vec::new, |node| parse_network_checks(reader, node));
+    let dashboard_address =
+        map.get("listen").map_or(Some(DEFAULT_DASHBOARD_ADDRESS), |node| parse_dashboard_address(reader, node));
+    let metrics_listener = map
+        .get("metrics-listen")
+        .and_then(|node| metrics::parse_metrics_listener(reader, node, base_dir, dashboard_address));
+    let dashboard_host_names = map.get("names").map_or_else(Vec::new, |node| parse_host_names(reader, node));
+    let network_check_addresses = map.get("canaries").map_or_else(Vec::new, |node| parse_network_checks(reader, node));
     let defaults = ThresholdOverrides::default();
     let defaults =
         map.get("thresholds").map_or(defaults.clone(), |node| thresholds::parse_thresholds(reader, node, &defaults));
-    let disruptive_limits =
+    let disruption_limits =
         map.get("disruptive").map_or_else(DisruptionLimits::default, |node| parse_disruptive_limits(reader, node));
-    let receivers = map
-        .get("notify")
-        .map_or_else(Vec::new, |node| notify::parse_notification_receivers(reader, node, base_dir, host_names.first()));
+    let notification_receivers = map.get("notify").map_or_else(Vec::new, |node| {
+        notify::parse_notification_receivers(reader, node, base_dir, dashboard_host_names.first())
+    });
     let journal_dir = writable_files_base_dir(base_dir).join(text("journal").unwrap_or("journal"));
     let playbooks_dir = text("playbooks").map(|text| base_dir.join(text));
     let hypervisors =
         map.get("hypervisors").map_or_else(Vec::new, |node| hypervisors::parse_hypervisors(reader, node, base_dir));
     let mut listeners: Vec<SocketAddr> = Vec::new();
-    listeners.extend(listen);
-    listeners.extend(metrics_listen.as_ref().map(|listener| listener.address));
-    let logs = map.get("logs").and_then(|node| log_receiver::parse_log_receiver(reader, node, &listeners));
-    listeners.extend(logs.map(|logs| logs.listen_address));
+    listeners.extend(dashboard_address);
+    listeners.extend(metrics_listener.as_ref().map(|listener| listener.address));
+    let log_receiver = map.get("logs").and_then(|node| log_receiver::parse_log_receiver(reader, node, &listeners));
+    listeners.extend(log_receiver.map(|log_receiver| log_receiver.listen_address));
     let globals = FileWideSettings {
         config_dir: base_dir,
         thresholds: &defaults,
         hypervisors: &hypervisors,
-        node_logs_parent_dir: logs.map(|_| &*journal_dir),
+        node_logs_parent_dir: log_receiver.map(|_| &*journal_dir),
     };
-    let clusters_node = if require_clusters { reader.required_value(&map, "clusters") } else { map.get("clusters") };
+    let clusters_node = match clusters_key {
+        ClustersKey::Required => reader.required_value(&map, "clusters"),
+        ClustersKey::Optional => map.get("clusters"),
+    };
     let parsed_clusters = clusters_node.map_or_else(Vec::new, |node| parse_clusters(reader, node, &globals));
-    check_across_clusters(reader, &parsed_clusters, &network_checks, &listeners);
+    check_across_clusters(reader, &parsed_clusters, &network_check_addresses, &listeners);
 
-    let (clusters, allowed) = split_clusters(parsed_clusters);
-    let network_checks = network_checks.into_iter().map(|(address, _)| address).collect();
+    let (clusters, allowed_playbooks) = split_clusters(parsed_clusters);
+    let network_check_addresses = network_check_addresses.into_iter().map(|(address, _)| address).collect();
     let config = Config {
         file: file.to_owned(),
         source_text: reader.source_text().to_owned(),
         mode: mode.unwrap_or_default(),
         journal_dir,
-        dashboard_address: listen.unwrap_or(DEFAULT_LISTEN),
-        metrics_listener: metrics_listen,
+        dashboard_address: dashboard_address.unwrap_or(DEFAULT_DASHBOARD_ADDRESS),
+        metrics_listener,
         has_high_cardinality_metrics: map
             .get("metrics")
             .and_then(|node| metrics::parse_metrics_detail(reader, node))
             .unwrap_or(false),
-        dashboard_host_names: host_names,
+        dashboard_host_names,
         playbooks_dir,
-        network_check_addresses: network_checks,
-        disruption_limits: disruptive_limits,
-        notification_receivers: receivers,
-        log_receiver: logs,
+        network_check_addresses,
+        disruption_limits,
+        notification_receivers,
+        log_receiver,
         hypervisors: hypervisors.into_iter().filter_map(|(_, hypervisor)| hypervisor).collect(),
         clusters,
     };
-    Some((config, allowed, map.get("playbooks").map(|node| node.position)))
+    Some((config, allowed_playbooks, map.get("playbooks").map(|node| node.position)))
 }
 
 /// Returns the clusters, and the playbooks that they allow.
 fn split_clusters(parsed_clusters: Vec<ParsedCluster>) -> (Vec<ClusterConfig>, Vec<AllowedPlaybook>) {
     let mut clusters = Vec::new();
-    let mut allowed = Vec::new();
+    let mut allowed_playbooks = Vec::new();
     for parsed in parsed_clusters {
         let cluster = parsed.config;
         let names = cluster.allowed_playbooks.iter().chain(&cluster.allowed_simulation_only_playbooks);
         for (name, position) in names.zip(parsed.allowed_playbook_positions) {
-            allowed.push(AllowedPlaybook {
+            allowed_playbooks.push(AllowedPlaybook {
                 name: name.clone(),
                 position,
                 thresholds: cluster.threshold_overrides.clone(),
@@ -210,7 +215,7 @@ fn split_clusters(parsed_clusters: Vec<ParsedCluster>) -> (Vec<ClusterConfig>, V
         }
         clusters.push(cluster);
     }
-    (clusters, allowed)
+    (clusters, allowed_playbooks)
 }
 
 fn parse_mode(reader: &YamlReader<'_>, map: &YamlMap<'_>) -> Option<OperatingMode> {
@@ -235,17 +240,13 @@ fn parse_disruptive_limits(reader: &YamlReader<'_>, node: &YamlNode) -> Disrupti
 ///
 /// # Errors
 /// The key or the value is invalid.
-pub fn override_disruptive_run_limit(
-    disruptive: &mut DisruptionLimits,
-    key: &str,
-    value: &str,
-) -> Result<(), YamlErrors> {
+pub fn override_disruptive_run_limit(limits: &mut DisruptionLimits, key: &str, value: &str) -> Result<(), YamlErrors> {
     let file = format!("disruptive.{key}");
     let reader = YamlReader::new(Path::new(&file), value);
     let result = yaml::parse_yaml(&reader).and_then(|node| {
         match key {
-            "per-node" => disruptive.per_node = reader.read_rate_limit(&node, key)?,
-            "per-fleet" => disruptive.per_fleet = reader.read_rate_limit(&node, key)?,
+            "per-node" => limits.per_node = reader.read_rate_limit(&node, key)?,
+            "per-fleet" => limits.per_fleet = reader.read_rate_limit(&node, key)?,
             _ => reader.report_error(
                 node.position,
                 format!(
@@ -259,7 +260,7 @@ pub fn override_disruptive_run_limit(
     reader.into_result(result)
 }
 
-fn parse_listen_addr(reader: &YamlReader<'_>, node: &YamlNode) -> Option<SocketAddr> {
+fn parse_dashboard_address(reader: &YamlReader<'_>, node: &YamlNode) -> Option<SocketAddr> {
     let address =
         canonicalize_addr(reader.parse_scalar(node, "listen", "an address with a port, such as 127.0.0.1:9870")?);
     if !address.ip().is_loopback() {
@@ -294,9 +295,9 @@ fn parse_network_checks(reader: &YamlReader<'_>, node: &YamlNode) -> Vec<(Socket
     let items = reader.read_bounded_list(node, "canaries", MAX_CONNECTIVITY_CHECK_ADDRESSES).unwrap_or_default();
     let parse_item =
         |node| parse_socket_addr(reader, node, "network check address", None).map(|address| (address, node.position));
-    let network_checks: Vec<_> = items.iter().filter_map(parse_item).collect();
-    reader.check_unique("network check address", network_checks.iter().copied());
-    network_checks
+    let network_check_addresses: Vec<_> = items.iter().filter_map(parse_item).collect();
+    reader.check_unique("network check address", network_check_addresses.iter().copied());
+    network_check_addresses
 }
 
 fn parse_clusters(reader: &YamlReader<'_>, node: &YamlNode, globals: &FileWideSettings<'_>) -> Vec<ParsedCluster> {

@@ -69,6 +69,14 @@ const MAX_SKIPPED_LISTED: usize = 8;
 /// The maximum size of a playbook file.
 const MAX_FILE_BYTES: u64 = 256 * 1024;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PlaybookOrigin {
+    /// Built into this binary or read from a file.
+    Current,
+    /// Saved with a recorded outage. It was accepted then, so stricter lints do not apply.
+    Recording,
+}
+
 /// A playbook with its source location.
 #[derive(Clone, Debug)]
 pub struct PlaybookWithSource {
@@ -103,7 +111,7 @@ fn is_builtin(playbook: &Playbook) -> bool {
 /// # Errors
 /// All errors within and between the files. At most 64 files of 256 KiB each are allowed.
 pub fn load_playbooks(builtin: &[(&str, &str)], dir: Option<&Path>) -> Result<Vec<Playbook>, YamlErrors> {
-    load_with_dir(builtin, false, dir)
+    load_with_dir(builtin, PlaybookOrigin::Current, dir)
 }
 
 /// Like [`load_playbooks`], with the playbooks of a recording instead of the built-in ones. They were in effect when
@@ -115,15 +123,19 @@ pub fn load_playbooks_from_flight_recording(
     recorded: &[(&str, &str)],
     dir: Option<&Path>,
 ) -> Result<Vec<Playbook>, YamlErrors> {
-    load_with_dir(recorded, true, dir)
+    load_with_dir(recorded, PlaybookOrigin::Recording, dir)
 }
 
-fn load_with_dir(builtin: &[(&str, &str)], recorded: bool, dir: Option<&Path>) -> Result<Vec<Playbook>, YamlErrors> {
+fn load_with_dir(
+    builtin: &[(&str, &str)],
+    origin: PlaybookOrigin,
+    dir: Option<&Path>,
+) -> Result<Vec<Playbook>, YamlErrors> {
     let files = match dir {
         Some(dir) => list_playbook_files(dir)?,
         None => Vec::new(),
     };
-    Ok(parse_sources(builtin, recorded, &files)?.into_iter().map(|source| source.playbook).collect())
+    Ok(parse_sources(builtin, origin, &files)?.into_iter().map(|source| source.playbook).collect())
 }
 
 /// Like [`load_playbooks`], with the source of each playbook. A directory in `paths` is expanded to its files.
@@ -142,26 +154,26 @@ pub fn load_playbooks_with_source(
             all_files.push((*path).to_owned());
         }
     }
-    parse_sources(builtin, false, &all_files)
+    parse_sources(builtin, PlaybookOrigin::Current, &all_files)
 }
 
 fn parse_sources(
     builtin: &[(&str, &str)],
-    recorded: bool,
+    origin: PlaybookOrigin,
     files: &[PathBuf],
 ) -> Result<Vec<PlaybookWithSource>, YamlErrors> {
     let mut problems: Vec<YamlError> = Vec::new();
     let mut sources: Vec<PlaybookWithSource> = Vec::new();
     for (name, text) in builtin {
-        match parse::parse_playbook_with_source(Path::new(&format!("shipped/{name}.yaml")), text, recorded) {
+        match parse::parse_playbook_with_source(Path::new(&format!("shipped/{name}.yaml")), text, origin) {
             Ok(source) => sources.push(source),
             Err(errors) => problems.extend(errors.0),
         }
     }
-    let mut custom: BTreeMap<String, PathBuf> = BTreeMap::new();
+    let mut custom_files: BTreeMap<String, PathBuf> = BTreeMap::new();
     for file in files {
         let parsed = yaml::read_text_file(file, MAX_FILE_BYTES)
-            .and_then(|text| parse::parse_playbook_with_source(file, &text, false));
+            .and_then(|text| parse::parse_playbook_with_source(file, &text, PlaybookOrigin::Current));
         let source = match parsed {
             Ok(source) => source,
             Err(errors) => {
@@ -170,12 +182,12 @@ fn parse_sources(
             }
         };
         let name = source.playbook.name.clone();
-        if let Some(existing) = custom.get(&name) {
+        if let Some(existing) = custom_files.get(&name) {
             let text = format!("playbook {name} is already defined in {}", existing.display());
             problems.push(YamlError::without_position(file, text));
             continue;
         }
-        custom.insert(name.clone(), file.clone());
+        custom_files.insert(name.clone(), file.clone());
         match sources.iter_mut().find(|existing| existing.playbook.name == name) {
             Some(replaced) => *replaced = source,
             None => sources.push(source),
@@ -183,27 +195,27 @@ fn parse_sources(
     }
     // A reference may point to a playbook that failed to parse, so unknown names are errors only if all files parsed.
     let all_parsed = problems.is_empty();
-    // A built-in playbook yields to a competing one (`find_superseding_playbook`), and recorded playbooks were in
-    // effect together.
-    let yields = |source: &PlaybookWithSource| {
-        is_builtin(&source.playbook) || recorded && !custom.contains_key(&source.playbook.name)
+    // A custom playbook supersedes a conflicting built-in one, and recorded playbooks were already in effect together.
+    let may_conflict = |source: &PlaybookWithSource| {
+        is_builtin(&source.playbook)
+            || origin == PlaybookOrigin::Recording && !custom_files.contains_key(&source.playbook.name)
     };
-    problems.extend(cross_playbook_lint::lint_across_playbooks(&sources, all_parsed, yields));
+    problems.extend(cross_playbook_lint::lint_across_playbooks(&sources, all_parsed, may_conflict));
     sources.sort_by_key(|source| priority_key(&source.playbook));
     if problems.is_empty() { Ok(sources) } else { Err(YamlErrors(problems)) }
 }
 
-/// The order if several playbooks could run. The less disruptive action comes first. Findings that affect service come
+/// Orders playbooks that could all run. The less disruptive action comes first. Findings that affect service come
 /// before risks. Then the lower layer comes first, because its repair also helps the layers above. Read-only playbooks
 /// come last, so that they never delay a repair.
 fn priority_key(playbook: &Playbook) -> (bool, ActionRiskLevel, u8, StackLayer) {
-    let finding = playbook.trigger.rule;
-    let severity = match finding.severity {
+    let rule = playbook.trigger.rule;
+    let severity_rank = match rule.severity {
         Severity::Outage | Severity::Degraded(_) => 0,
         Severity::Risk => 1,
         Severity::Advice => 2,
     };
-    (playbook.is_read_only(), playbook.action_class(), severity, finding.layer())
+    (playbook.is_read_only(), playbook.action_class(), severity_rank, rule.layer())
 }
 
 /// Returns a warning about directory entries that are not loaded as playbooks, or `None` if there are none.

@@ -46,7 +46,10 @@ fn value_schema(value_type: &ConfigValueType) -> Value {
         ConfigValueType::NumberInRange(min, max) => json!({ "type": "integer", "minimum": min, "maximum": max }),
         ConfigValueType::Map(keys) => object_schema(keys),
         ConfigValueType::NamedMaps(keys, max) => json!({
-            "type": "object", "propertyNames": string_schema(NAME_PATTERN), "additionalProperties": object_schema(keys), "maxProperties": max
+            "type": "object",
+            "propertyNames": string_schema(NAME_PATTERN),
+            "additionalProperties": object_schema(keys),
+            "maxProperties": max
         }),
         ConfigValueType::List(item, max) => json!({ "type": "array", "items": value_schema(item), "maxItems": max }),
         ConfigValueType::FindingThresholds => json!({ "$ref": "#/$defs/thresholds" }),

@@ -1,7 +1,7 @@
 //! `snapshots:` of a cluster: scheduled copies of its etcd's data, kept on this host.
 //!
 //! ```yaml
-//! snapshots: { every: 6h, keep: 14, folder: snapshots }   # the default of `keep` is 14; defib makes the folder
+//! snapshots: { every: 6h, keep: 14, folder: snapshots }   # `keep` defaults to 14; defib creates the directory
 //! ```
 
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use super::key_definitions::{self, key_names};
 /// Shorter intervals would be replication, which etcd does itself.
 const MIN_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_INTERVAL: Duration = Duration::from_secs(30 * 24 * 60 * 60);
-const DEFAULT_KEEP: usize = 14;
+const DEFAULT_RETENTION_COUNT: usize = 14;
 pub(super) const MAX_RETAINED_SNAPSHOTS: usize = 1_000;
 
 /// When snapshots of a cluster's etcd are taken, how many are kept, and where.
@@ -29,26 +29,25 @@ pub struct SnapshotSchedule {
     pub dir: PathBuf,
 }
 
-/// Parses the key. `has_etcd` is whether the cluster has a certificate for etcd, which a snapshot needs.
 pub(super) fn parse_snapshot_schedule(
     reader: &YamlReader<'_>,
     node: &YamlNode,
     base_dir: &Path,
-    has_etcd: bool,
+    has_etcd_credential: bool,
 ) -> Option<SnapshotSchedule> {
     let map = reader.read_map(node, "snapshots", &key_names(key_definitions::SNAPSHOT_SCHEDULE_KEYS))?;
-    if !has_etcd {
+    if !has_etcd_credential {
         reader.report_error(
             node.position,
             "`snapshots` requires an etcd client certificate (`etcd`) in the same cluster".to_owned(),
         );
     }
     let interval = reader.required_value(&map, "every").and_then(|node| parse_interval(reader, node));
-    let keep = map
-        .get("keep")
-        .map_or(Some(DEFAULT_KEEP), |node| reader.read_positive_integer(node, "keep", MAX_RETAINED_SNAPSHOTS));
+    let retention_count = map.get("keep").map_or(Some(DEFAULT_RETENTION_COUNT), |node| {
+        reader.read_positive_integer(node, "keep", MAX_RETAINED_SNAPSHOTS)
+    });
     let dir = parse_path(reader, &map, "folder", writable_files_base_dir(base_dir));
-    Some(SnapshotSchedule { interval: interval?, retention_count: keep?, dir: dir? })
+    Some(SnapshotSchedule { interval: interval?, retention_count: retention_count?, dir: dir? })
 }
 
 fn parse_interval(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Duration> {

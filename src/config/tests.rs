@@ -1,4 +1,4 @@
-//! Valid, invalid and random configurations.
+//! Valid, invalid and random configurations. `arm` lists the allowed playbooks, and `lifeline` is the API fallback.
 
 use std::path::Path;
 
@@ -41,7 +41,7 @@ fn load_text(text: impl AsRef<[u8]>) -> Result<Config, YamlErrors> {
 
 /// Every problem as `line:column: text`.
 fn error_lines(text: impl AsRef<[u8]>) -> Vec<String> {
-    let YamlErrors(problems) = load_text(text).expect_err("it is wrong");
+    let YamlErrors(problems) = load_text(text).expect_err("the configuration should be invalid");
     problems.iter().map(|problem| format!("{}:{}: {}", problem.line, problem.column, problem.message)).collect()
 }
 
@@ -97,7 +97,7 @@ fn service_writes_under_var_lib() {
         written_paths(&service),
         ["state/journal", "copies", "out"].map(|name| Path::new("/var/lib/defib").join(name))
     );
-    assert_eq!(service.playbooks_dir.as_deref(), Some(Path::new("/etc/defib/playbooks")), "what is only read");
+    assert_eq!(service.playbooks_dir.as_deref(), Some(Path::new("/etc/defib/playbooks")), "inputs stay in /etc");
     assert_eq!(written_paths(&parse("defib.yaml")), ["state/journal", "copies", "out"].map(PathBuf::from));
 }
 
@@ -122,7 +122,7 @@ fn kubeconfig_and_pem_files_are_mutually_exclusive() {
 fn parses_etcd_metrics_endpoint() {
     let etcd = "    etcd: { ca: a, certificate: b, key: c }";
     let parse = |lines: &str| load_text(config_with(lines)).unwrap().clusters[0].etcd_metrics;
-    let endpoint = |tls, port| Some(EtcdMetricsConfig { uses_tls: tls, port });
+    let endpoint = |uses_tls, port| Some(EtcdMetricsConfig { uses_tls, port });
     assert_eq!(parse(""), None);
     assert_eq!(parse(etcd), endpoint(true, 2379));
     assert_eq!(parse(&format!("{etcd}\n    ports: {{ etcd: 2479 }}")), endpoint(true, 2479));
@@ -352,7 +352,7 @@ fn api_fallback_cannot_forward_to_itself() {
     assert!(errors.len() == 1 && errors[0].contains("conflicts with another defib listener"), "{errors:?}");
     assert!(
         load_text(config_with(&(fallback_yaml("192.0.2.1:16444") + node))).is_ok(),
-        "another port is another program"
+        "a different port cannot cause a forwarding loop"
     );
 }
 

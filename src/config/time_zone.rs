@@ -9,7 +9,7 @@ use tz::TimeZone;
 /// The tzdata directory, unless `TZDIR` names another.
 const ZONEINFO_DIR: &str = "/usr/share/zoneinfo";
 const TZDIR_ENV_VAR: &str = "TZDIR";
-/// The largest file of tzdata has 4 KiB.
+/// The largest tzdata file is 4 KiB.
 const MAX_FILE_BYTES: u64 = 64 * 1024;
 /// Transitions from 2025 to 2100 are listed; the bounds are Unix seconds. Fixed dates give the same list on every load.
 const TRANSITIONS_FROM_UNIX_S: i64 = 1_735_689_600;
@@ -47,8 +47,8 @@ pub(super) fn load_time_zone(name: &str) -> Result<TimeZoneOffsets, TimeZoneErro
         Some(dir) if !dir.is_empty() => PathBuf::from(dir),
         _ => PathBuf::from(ZONEINFO_DIR),
     };
-    let missing = |_| if dir.is_dir() { TimeZoneError::Unknown } else { TimeZoneError::NoTzdata(dir.clone()) };
-    let bytes = input_file::read_with_size_limit(&dir.join(name), MAX_FILE_BYTES).map_err(missing)?;
+    let to_error = |_| if dir.is_dir() { TimeZoneError::Unknown } else { TimeZoneError::NoTzdata(dir.clone()) };
+    let bytes = input_file::read_with_size_limit(&dir.join(name), MAX_FILE_BYTES).map_err(to_error)?;
     let rules = TimeZone::from_tz_data(&bytes).map_err(|_| TimeZoneError::Unknown)?;
     list_transitions(&rules).ok_or(TimeZoneError::Unknown)
 }
@@ -62,16 +62,16 @@ fn list_transitions(rules: &TimeZone) -> Option<TimeZoneOffsets> {
     while at_s < TRANSITIONS_UNTIL_UNIX_S {
         let mut next_s = at_s + TRANSITION_SEARCH_STEP_S;
         // A file without a rule for later years ends early.
-        let Some(next) = offset_at(next_s) else { break };
-        if next != offset {
+        let Some(next_offset) = offset_at(next_s) else { break };
+        if next_offset != offset {
             while next_s - at_s > 1 {
                 let middle_s = at_s.midpoint(next_s);
                 if offset_at(middle_s)? == offset { at_s = middle_s } else { next_s = middle_s }
             }
-            zone.transitions.push((UnixMs(next_s * 1_000), next));
+            zone.transitions.push((UnixMs(next_s * 1_000), next_offset));
         }
         at_s = next_s;
-        offset = next;
+        offset = next_offset;
     }
     Some(zone)
 }

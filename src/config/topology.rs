@@ -23,11 +23,11 @@ pub(super) const ROLE_KEYWORDS: [(&str, NodeRoles); 2] =
 impl ClusterConfig {
     /// Returns the shape of the control plane, with the datastore that the other keys imply.
     pub fn topology(&self) -> ControlPlaneTopology {
-        let has_own_roles = |node: &&NodeConfig| node.roles != NodeRoles::Stacked;
+        let has_single_role = |node: &&NodeConfig| node.roles != NodeRoles::Stacked;
         ControlPlaneTopology {
             distribution: self.distribution,
             datastore: self.known_datastore(),
-            node_roles: self.nodes.iter().filter(has_own_roles).map(|node| (node.name.clone(), node.roles)).collect(),
+            node_roles: self.nodes.iter().filter(has_single_role).map(|node| (node.name.clone(), node.roles)).collect(),
         }
     }
 
@@ -62,14 +62,14 @@ impl ClusterConfig {
         if self.datastore.is_some() {
             return self.datastore;
         }
-        let names_etcd = self.etcd_credential.is_some()
+        let implies_etcd = self.etcd_credential.is_some()
             || self.etcd_metrics.is_some()
             || self.talos_credential.is_some()
             || self.nodes.iter().any(|node| node.roles == NodeRoles::EtcdOnly);
-        if names_etcd {
+        if implies_etcd {
             return Some(Datastore::Etcd);
         }
-        // The etcd of k0s accepts clients only on 127.0.0.1.
+        // On k0s, etcd accepts clients only on 127.0.0.1.
         if self.distribution == Some(Platform::K0s) { Some(Datastore::Unmonitored) } else { None }
     }
 }

@@ -27,7 +27,7 @@ impl Config {
 /// Warns once per pair of clusters that probe the same server.
 fn shared_server_warnings(clusters: &[ClusterConfig]) -> Vec<String> {
     let mut owners = BTreeMap::new();
-    let mut pairs = BTreeSet::new();
+    let mut warned_pairs = BTreeSet::new();
     let mut messages = Vec::new();
     for cluster in clusters {
         let mut servers: Vec<SocketAddr> = Vec::new();
@@ -43,7 +43,7 @@ fn shared_server_warnings(clusters: &[ClusterConfig]) -> Vec<String> {
         for server in servers {
             let name = &cluster.name;
             let owner = *owners.entry(server).or_insert(&cluster.name);
-            if owner != name && pairs.insert((owner, name)) {
+            if owner != name && warned_pairs.insert((owner, name)) {
                 messages.push(format!(
                     "clusters {owner} and {name} both use {server}, which can belong to only one of them. Correct \
                      the address or `ports` in one cluster"
@@ -56,11 +56,13 @@ fn shared_server_warnings(clusters: &[ClusterConfig]) -> Vec<String> {
 
 /// Returns the reason why `name` does not work everywhere, if any.
 fn name_problem(name: &str) -> Option<&'static str> {
-    match name {
-        "." | ".." => Some("browsers treat the name as a relative path, so the dashboard cannot show it"),
-        _ if name.starts_with('-') => Some("commands treat a name that starts with a dash as an option"),
-        _ => None,
+    if matches!(name, "." | "..") {
+        return Some("browsers treat the name as a relative path, so the dashboard cannot show it");
     }
+    if name.starts_with('-') {
+        return Some("commands treat a name that starts with a dash as an option");
+    }
+    None
 }
 
 #[cfg(test)]

@@ -2,8 +2,9 @@
 //! playbooks for one finding.
 //!
 //! Each finding has one escalation chain. The order of its playbooks must be explicit; their names do not decide it. If
-//! a custom playbook and a built-in one are unordered, the built-in one yields. Otherwise any new built-in playbook
-//! could stop a daemon. Playbooks that erase data are in no escalation, because only an operator may start them.
+//! a custom playbook and a built-in one are unordered, the custom one wins, so that an upgrade with a new built-in
+//! playbook cannot prevent the daemon from starting. Playbooks that erase data are never part of an escalation, because
+//! only an operator may start them.
 
 use defib_engine::playbook::Playbook;
 use defib_formats::yaml::{SourcePosition, YamlError, quote_value, unknown_value_message};
@@ -11,12 +12,11 @@ use defib_formats::yaml::{SourcePosition, YamlError, quote_value, unknown_value_
 use super::parse::ON_FAILURE_NOTIFY;
 use super::{PlaybookWithSource, is_builtin};
 
-/// Returns all errors in the set, in its order. Unless `all_parsed` is set, an unknown name is not an error. Nor is a
-/// conflict with a playbook for which `yields` returns true.
+/// Returns all errors in the set, in its order. Unknown names are errors only if `all_parsed` is set.
 pub(super) fn lint_across_playbooks(
     sources: &[PlaybookWithSource],
     all_parsed: bool,
-    yields: impl Fn(&PlaybookWithSource) -> bool,
+    may_conflict: impl Fn(&PlaybookWithSource) -> bool,
 ) -> Vec<YamlError> {
     let playbooks = || sources.iter().map(|source| &source.playbook);
     let mut errors = Vec::new();
@@ -54,7 +54,9 @@ pub(super) fn lint_across_playbooks(
             continue;
         }
         let conflicting = sources.iter().take(index).find(|candidate| {
-            !yields(source) && !yields(candidate) && conflicts_with(playbooks(), &source.playbook, &candidate.playbook)
+            !may_conflict(source)
+                && !may_conflict(candidate)
+                && conflicts_with(playbooks(), &source.playbook, &candidate.playbook)
         });
         if let Some(conflicting) = conflicting {
             let name = &source.playbook.name;
@@ -70,7 +72,7 @@ pub(super) fn lint_across_playbooks(
     errors
 }
 
-/// Returns the custom playbook to which this built-in one yields, if any. defib never starts a yielding playbook
+/// Returns the custom playbook that supersedes this built-in one, if any. defib never starts a superseded playbook
 /// automatically.
 pub fn find_superseding_playbook<'a>(playbooks: &'a [Playbook], playbook: &'a Playbook) -> Option<&'a Playbook> {
     playbooks.iter().find(|candidate| {

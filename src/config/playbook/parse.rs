@@ -5,7 +5,7 @@
 //! when: { finding: apiserver-down, for: 20s }
 //! require: [ talos-reachable, pod-settled: 5m ]        # names; with a duration if the check takes one
 //! limits: { per-node: 2 per 1h, per-cluster: 4 per 6h, cooldown: 5m }
-//! veto: 60s                                            # announced first; default: 60 s if disruptive
+//! veto: 60s                                            # time to cancel before the run; default: 60s if disruptive
 //! steps:
 //!   - collect-evidence
 //!   - restart-service: { service: kubelet, deadline: 60s }
@@ -31,13 +31,13 @@ use defib_engine::time::HumanDuration;
 use defib_formats::yaml;
 use defib_formats::yaml::{SourcePosition, YamlErrors, YamlMap, YamlNode, YamlReader, YamlValue};
 
-use super::{PlaybookWithSource, test_evidence};
+use super::{PlaybookOrigin, PlaybookWithSource, test_evidence};
 
 /// The end of an escalation: the journal, the log and the metrics report what is still open, and an operator decides.
 pub(super) const ON_FAILURE_NOTIFY: &str = "notify";
 /// Success is evaluated from observations over several intervals. A shorter verification would always fail.
 const MIN_VERIFY_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a disruptive run is announced by default.
+/// The default time between announcing a disruptive run and starting it, in which an operator can cancel it.
 pub(super) const DEFAULT_VETO_WINDOW: Duration = Duration::from_secs(60);
 const MAX_VETO_WINDOW: Duration = Duration::from_secs(60 * 60);
 pub(super) const MAX_STEPS: usize = 16;
@@ -49,28 +49,29 @@ pub(super) const MAX_REQUIREMENTS: usize = 32;
 /// # Errors
 /// All errors, in file order.
 pub fn parse_playbook(file: &Path, text: &str) -> Result<Playbook, YamlErrors> {
-    parse_playbook_with_source(file, text, false).map(|source| source.playbook)
+    parse_playbook_with_source(file, text, PlaybookOrigin::Current).map(|source| source.playbook)
 }
 
-/// Like [`parse_playbook`], with the source positions that the cross-playbook lint needs. A `recorded` playbook was in
-/// effect when recorded, so its timing values are not linted.
+/// Like [`parse_playbook`], with the source positions that the cross-playbook lint needs. The timing values of a
+/// recorded playbook are not linted.
 pub(super) fn parse_playbook_with_source(
     file: &Path,
     text: &str,
-    recorded: bool,
+    origin: PlaybookOrigin,
 ) -> Result<PlaybookWithSource, YamlErrors> {
     let reader = YamlReader::new(file, text);
-    let source =
-        parse_document(&reader, recorded).map(|(playbook, when_position, on_failure_position)| PlaybookWithSource {
+    let source = parse_document(&reader, origin).map(|(playbook, trigger_key_position, on_failure_key_position)| {
+        PlaybookWithSource {
             playbook: Playbook {
                 test_evidence: test_evidence::find_playbook_test_evidence(&playbook, text),
                 source_yaml: text.to_owned(),
                 ..playbook
             },
             file: file.to_owned(),
-            trigger_key_position: when_position,
-            on_failure_key_position: on_failure_position,
-        });
+            trigger_key_position,
+            on_failure_key_position,
+        }
+    });
     reader.into_result(source)
 }
 
@@ -105,14 +106,17 @@ pub fn deprecation_warning(playbook: &Playbook) -> Option<String> {
 }
 
 /// Returns the playbook and the positions of its `when` and `on-failure` keys.
-fn parse_document(reader: &YamlReader<'_>, recorded: bool) -> Option<(Playbook, SourcePosition, SourcePosition)> {
+fn parse_document(
+    reader: &YamlReader<'_>,
+    origin: PlaybookOrigin,
+) -> Option<(Playbook, SourcePosition, SourcePosition)> {
     let root = migrate_renamed_key(yaml::parse_yaml(reader)?);
     let map = reader.read_map(&root, "a playbook", &PLAYBOOK_KEYS)?;
     let name = reader.required_value(&map, "name").and_then(|node| reader.read_name(node, "name"));
     let when_node = reader.required_value(&map, "when");
-    let trigger = when_node.and_then(|node| parse_when(reader, node));
-    let when_position = when_node.map_or(root.position, |node| node.position);
-    let requirements = map.get("require").map_or_else(Vec::new, |node| parse_requirements(reader, node));
+    let trigger = when_node.and_then(|node| parse_trigger(reader, node));
+    let trigger_key_position = when_node.map_or(root.position, |node| node.position);
+    let required_checks = map.get("require").map_or_else(Vec::new, |node| parse_requirements(reader, node));
     let steps = reader.required_value(&map, "steps").and_then(|node| parse_steps(reader, node));
     let read_only = steps.as_ref().is_some_and(|steps| {
         !steps.is_empty() && steps.iter().all(|step| step.risk_level() == ActionRiskLevel::ReadOnly)
@@ -122,7 +126,7 @@ fn parse_document(reader: &YamlReader<'_>, recorded: bool) -> Option<(Playbook, 
         let playbook = Playbook {
             name: name?,
             trigger: trigger?,
-            required_checks: requirements,
+            required_checks,
             limits: PlaybookLimits::NONE,
             announcement_lead_time: Duration::ZERO,
             steps: steps?,
@@ -132,22 +136,24 @@ fn parse_document(reader: &YamlReader<'_>, recorded: bool) -> Option<(Playbook, 
             source_yaml: String::new(),
             interrupted_run_id: None,
         };
-        return Some((playbook, when_position, root.position));
+        return Some((playbook, trigger_key_position, root.position));
     }
     let limits = reader.required_value(&map, "limits").and_then(|node| parse_limits(reader, node));
-    let veto = map.get("veto").map(|node| parse_veto(reader, node));
-    let verify = reader.required_value(&map, "verify").and_then(|node| parse_verify(reader, node));
+    let veto = map.get("veto").map(|node| parse_veto_window(reader, node));
+    let verification = reader.required_value(&map, "verify").and_then(|node| parse_verification(reader, node));
     let on_failure_node = map.get("on-failure");
-    let on_failure =
+    let next_playbook_on_failure =
         on_failure_node.and_then(|node| reader.read_name(node, "on-failure")).filter(|name| name != ON_FAILURE_NOTIFY);
-    if !recorded && let Some((verify, within_position)) = &verify {
+    if origin == PlaybookOrigin::Current
+        && let Some((verification, within_position)) = &verification
+    {
         if let Some((limits, cooldown_position)) = &limits
-            && let Some(message) = cooldown_error(limits, verify)
+            && let Some(message) = cooldown_error(limits, verification)
         {
             reader.report_error(*cooldown_position, message);
         }
         if let Some(steps) = &steps
-            && let Some(message) = short_verification_timeout_error(steps, verify, &ThresholdOverrides::default())
+            && let Some(message) = short_verification_timeout_error(steps, verification, &ThresholdOverrides::default())
         {
             reader.report_error(*within_position, message);
         }
@@ -155,7 +161,7 @@ fn parse_document(reader: &YamlReader<'_>, recorded: bool) -> Option<(Playbook, 
 
     let steps = steps?;
     let disruptive = steps.iter().any(|step| step.risk_level() >= ActionRiskLevel::InterruptsMachine);
-    let veto_window = match veto {
+    let announcement_lead_time = match veto {
         Some(veto) => veto?,
         None if disruptive => DEFAULT_VETO_WINDOW,
         None => Duration::ZERO,
@@ -163,17 +169,17 @@ fn parse_document(reader: &YamlReader<'_>, recorded: bool) -> Option<(Playbook, 
     let playbook = Playbook {
         name: name?,
         trigger: trigger?,
-        required_checks: requirements,
+        required_checks,
         limits: limits?.0,
-        announcement_lead_time: veto_window,
+        announcement_lead_time,
         steps,
-        verification: verify?.0,
-        next_playbook_on_failure: on_failure,
+        verification: verification?.0,
+        next_playbook_on_failure,
         test_evidence: PlaybookTestEvidence::default(),
         source_yaml: String::new(),
         interrupted_run_id: None,
     };
-    Some((playbook, when_position, on_failure_node.map_or(root.position, |node| node.position)))
+    Some((playbook, trigger_key_position, on_failure_node.map_or(root.position, |node| node.position)))
 }
 
 /// Reports the keys that have no effect in a read-only playbook.
@@ -188,9 +194,9 @@ fn reject_repair_keys(reader: &YamlReader<'_>, map: &YamlMap<'_>) {
 }
 
 /// Returns an error if a run could start while the previous one is still being verified.
-fn cooldown_error(limits: &PlaybookLimits, verify: &Verification) -> Option<String> {
+fn cooldown_error(limits: &PlaybookLimits, verification: &Verification) -> Option<String> {
     let cooldown = limits.cooldown;
-    let verify_time = verify.max_duration();
+    let verify_time = verification.max_duration();
     if cooldown >= verify_time {
         return None;
     }
@@ -217,11 +223,11 @@ pub fn lint_playbook(playbook: &Playbook, thresholds: &ThresholdOverrides) -> Ve
     if playbook.is_read_only() {
         return Vec::new();
     }
-    let Playbook { limits, verification: verify, steps, .. } = playbook;
+    let Playbook { limits, verification, steps, .. } = playbook;
     let mut errors = Vec::new();
     errors.extend(limits_error(&limits.per_node, &limits.per_cluster));
-    errors.extend(cooldown_error(limits, verify));
-    errors.extend(short_verification_timeout_error(steps, verify, thresholds));
+    errors.extend(cooldown_error(limits, verification));
+    errors.extend(short_verification_timeout_error(steps, verification, thresholds));
     errors
 }
 
@@ -241,32 +247,32 @@ fn detection_delay(kind: ProbeKind) -> Duration {
 /// Returns an error if the verification ends before defib can observe that the action worked, and so would always fail.
 pub fn short_verification_timeout_error(
     steps: &[Action],
-    verify: &Verification,
+    verification: &Verification,
     thresholds: &ThresholdOverrides,
 ) -> Option<String> {
-    let slowest = steps.iter().max_by_key(|step| step.min_time_to_effect())?;
+    let slowest_step = steps.iter().max_by_key(|step| step.min_time_to_effect())?;
     let time_to_clear = |rule: &&'static DiagnosisRule| {
         let probe_delay = rule.probe_kinds.iter().map(|kind| detection_delay(*kind)).max().unwrap_or_default();
         (rule.name, thresholds.debounce_timing(rule.name, rule.debounce_timing).close_after + probe_delay)
     };
     let (slowest_finding, clear_time) =
-        verify.rules_to_clear.iter().map(time_to_clear).max_by_key(|(_, clear_time)| *clear_time)?;
-    let minimum = slowest.min_time_to_effect() + clear_time;
-    if verify.clear_timeout >= minimum {
+        verification.rules_to_clear.iter().map(time_to_clear).max_by_key(|(_, clear_time)| *clear_time)?;
+    let minimum = slowest_step.min_time_to_effect() + clear_time;
+    if verification.clear_timeout >= minimum {
         return None;
     }
     Some(format!(
-        "`within` ({}) must be at least {} because {slowest} needs {} to take effect and {} needs {} to resolve",
-        HumanDuration(verify.clear_timeout),
+        "`within` ({}) must be at least {} because {slowest_step} needs {} to take effect and {} needs {} to resolve",
+        HumanDuration(verification.clear_timeout),
         HumanDuration(minimum),
-        HumanDuration(slowest.min_time_to_effect()),
+        HumanDuration(slowest_step.min_time_to_effect()),
         slowest_finding,
         HumanDuration(clear_time)
     ))
 }
 
 /// Parses a duration; `0s` means no announcement.
-fn parse_veto(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Duration> {
+fn parse_veto_window(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Duration> {
     let text = reader.read_text(node, "veto")?;
     if humantime::parse_duration(text).is_ok_and(|duration| duration.is_zero()) {
         return Some(Duration::ZERO);
@@ -282,7 +288,7 @@ fn parse_veto(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Duration> {
     Some(veto)
 }
 
-fn parse_when(reader: &YamlReader<'_>, node: &YamlNode) -> Option<PlaybookTrigger> {
+fn parse_trigger(reader: &YamlReader<'_>, node: &YamlNode) -> Option<PlaybookTrigger> {
     let map = reader.read_map(node, "when", &["finding", "for"])?;
     let finding = reader.required_value(&map, "finding").and_then(|node| parse_finding(reader, node, "finding"));
     let open_for = required_duration(reader, &map, "for");
@@ -290,7 +296,7 @@ fn parse_when(reader: &YamlReader<'_>, node: &YamlNode) -> Option<PlaybookTrigge
 }
 
 /// Parses one finding or a list of findings. Empty if none could be parsed.
-fn parse_cleared(reader: &YamlReader<'_>, node: &YamlNode) -> Vec<&'static DiagnosisRule> {
+fn parse_rules_to_clear(reader: &YamlReader<'_>, node: &YamlNode) -> Vec<&'static DiagnosisRule> {
     let nodes = if let YamlValue::List(items) = &node.value { items.as_slice() } else { std::slice::from_ref(node) };
     if nodes.is_empty() || nodes.len() > MAX_FINDINGS_TO_VERIFY {
         reader.report_error(node.position, format!("`cleared` must list 1 to {MAX_FINDINGS_TO_VERIFY} findings"));
@@ -324,7 +330,8 @@ fn parse_requirements(reader: &YamlReader<'_>, node: &YamlNode) -> Vec<RequiredC
 }
 
 fn parse_requirement(reader: &YamlReader<'_>, node: &YamlNode) -> Option<RequiredCheck> {
-    let (name, position, argument) = parse_named_item(reader, node, "a requirement", "`NAME` or `NAME: DURATION`")?;
+    let NamedItem { name, position, value: argument } =
+        parse_named_item(reader, node, "a requirement", "`NAME` or `NAME: DURATION`")?;
     let names = safety_check::OPT_IN_SAFETY_CHECKS.iter().map(|check| check.name);
     let check = reader.look_up_keyword(position, name, "check", safety_check::find_requirement, names)?;
     let duration = match (check.takes_duration_argument, argument) {
@@ -342,19 +349,25 @@ fn parse_requirement(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Require
     Some(RequiredCheck { check, duration })
 }
 
+struct NamedItem<'n> {
+    name: &'n str,
+    position: SourcePosition,
+    value: Option<&'n YamlNode>,
+}
+
 /// Parses `name`, or the single-key map `name: value`.
 fn parse_named_item<'n>(
     reader: &YamlReader<'_>,
     node: &'n YamlNode,
     label: &str,
     syntax: &str,
-) -> Option<(&'n str, SourcePosition, Option<&'n YamlNode>)> {
+) -> Option<NamedItem<'n>> {
     match &node.value {
-        YamlValue::Scalar(name) => Some((name, node.position, None)),
+        YamlValue::Scalar(name) => Some(NamedItem { name, position: node.position, value: None }),
         YamlValue::Map(entries) => match entries.as_slice() {
             [entry] => {
                 let value = if matches!(entry.value.value, YamlValue::Null) { None } else { Some(&entry.value) };
-                Some((&entry.key, entry.position, value))
+                Some(NamedItem { name: &entry.key, position: entry.position, value })
             }
             _ => {
                 reader.report_error(
@@ -406,7 +419,7 @@ pub fn override_playbook_setting(playbook: &mut Playbook, key: &str, value: &str
             "per-cluster" => playbook.limits.per_cluster = reader.read_rate_limit(&node, key)?,
             "cooldown" => playbook.limits.cooldown = reader.read_duration(&node, key)?,
             "for" => playbook.trigger.min_finding_open_duration = reader.read_duration(&node, key)?,
-            "veto" => playbook.announcement_lead_time = parse_veto(&reader, &node)?,
+            "veto" => playbook.announcement_lead_time = parse_veto_window(&reader, &node)?,
             _ => reader.report_error(
                 node.position,
                 format!("unknown setting `{key}`; expected one of {}", OVERRIDABLE_KEYS.join(", ")),
@@ -427,12 +440,12 @@ fn parse_steps(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Vec<Action>> 
         return None;
     }
     let steps: Vec<_> = items.iter().filter_map(|item| parse_step(reader, item)).collect();
-    let mutating = steps.iter().filter(|step| step.risk_level() > ActionRiskLevel::ReadOnly).count();
-    if mutating > 1 {
+    let mutating_count = steps.iter().filter(|step| step.risk_level() > ActionRiskLevel::ReadOnly).count();
+    if mutating_count > 1 {
         // A run's limits and its verification are about one action. A second action needs its own playbook.
         reader.report_error(
             node.position,
-            format!("{mutating} steps make changes; a playbook can have at most one such step"),
+            format!("{mutating_count} steps make changes; a playbook can have at most one such step"),
         );
     }
     if steps.len() != items.len() {
@@ -442,7 +455,8 @@ fn parse_steps(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Vec<Action>> 
 }
 
 fn parse_step(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Action> {
-    let (name, position, args) = parse_named_item(reader, node, "a step", "`ACTION` or `ACTION: ARGUMENTS`")?;
+    let NamedItem { name, position, value: args } =
+        parse_named_item(reader, node, "a step", "`ACTION` or `ACTION: ARGUMENTS`")?;
     let names = action::ACTION_SPECS.iter().map(|spec| spec.name);
     let spec = reader.look_up_keyword(position, name, "action", action::find_action_spec, names)?;
     match (&spec.syntax, args) {
@@ -455,9 +469,9 @@ fn parse_step(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Action> {
             reader.report_error(position, format!("action `{name}` requires `{{ deadline: … }}`"));
             None
         }
-        (ActionSyntax::WithTimeout(make), Some(args)) => {
+        (ActionSyntax::WithTimeout(build_action), Some(args)) => {
             let map = reader.read_map(args, spec.name, &["deadline"])?;
-            Some(make(required_duration(reader, &map, "deadline")?.0))
+            Some(build_action(required_duration(reader, &map, "deadline")?.0))
         }
         (ActionSyntax::WithParameter(param), None) => {
             reader.report_error(position, format!("action `{name}` requires `{{ {}: …, deadline: … }}`", param.key));
@@ -482,9 +496,9 @@ fn parse_step(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Action> {
 }
 
 /// Returns the verification and the position of `within`.
-fn parse_verify(reader: &YamlReader<'_>, node: &YamlNode) -> Option<(Verification, SourcePosition)> {
+fn parse_verification(reader: &YamlReader<'_>, node: &YamlNode) -> Option<(Verification, SourcePosition)> {
     let map = reader.read_map(node, "verify", &["cleared", "within", "steady-for"])?;
-    let cleared = reader.required_value(&map, "cleared").map(|node| parse_cleared(reader, node));
+    let cleared = reader.required_value(&map, "cleared").map(|node| parse_rules_to_clear(reader, node));
     let within = required_duration(reader, &map, "within");
     let steady_for = required_duration(reader, &map, "steady-for");
     if let Some((within, position)) = within

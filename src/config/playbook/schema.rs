@@ -19,6 +19,7 @@ use super::parse::{
 /// The schema, as JSON Schema 2020-12.
 pub fn playbook_schema() -> Value {
     let findings: Vec<&str> = diagnosis::ALL_RULES.iter().map(|rule| rule.name).collect();
+    let requirements: Vec<Value> = OPT_IN_SAFETY_CHECKS.iter().map(|check| requirement_schema(check)).collect();
     let required: Vec<&str> = PLAYBOOK_KEYS
         .into_iter()
         .filter(|key| !["require", "limits", "veto", "verify", "on-failure"].contains(key))
@@ -50,7 +51,7 @@ pub fn playbook_schema() -> Value {
                 "description": "checks that must pass in addition to the built-in safety checks",
                 "type": "array",
                 "maxItems": MAX_REQUIREMENTS,
-                "items": { "anyOf": OPT_IN_SAFETY_CHECKS.iter().map(|check| requirement_schema(check)).collect::<Vec<_>>() },
+                "items": { "anyOf": requirements },
             },
             "limits": limits_schema(),
             "veto": {
@@ -141,7 +142,7 @@ fn step_schema(spec: &ActionSpec) -> Value {
     match &spec.syntax {
         ActionSyntax::NoArgs(_) => json!({ "const": spec.name, "description": spec.description }),
         ActionSyntax::WithTimeout(_) => timed_step_schema(spec, None),
-        ActionSyntax::WithParameter(detail) => timed_step_schema(spec, Some(detail)),
+        ActionSyntax::WithParameter(param) => timed_step_schema(spec, Some(param)),
     }
 }
 
@@ -230,7 +231,7 @@ mod tests {
                 }
                 "properties" => {
                     let keys = constraint.as_object().unwrap();
-                    let Some(map) = value.as_object() else { return Err("no map".to_owned()) };
+                    let Some(map) = value.as_object() else { return Err("not a map".to_owned()) };
                     let all_known = map.keys().all(|key| keys.contains_key(key));
                     let has_required = schema["required"]
                         .as_array()

@@ -1,9 +1,9 @@
 //! The built-in playbooks that have repaired their finding on real components, each with the test that showed it.
 //! `tests/tidy/main.rs` checks that each test exists.
 //!
-//! Scenarios and the simulated cluster do not count as proof: in 6 of 45 outages that people reported, a playbook that
-//! passed every scenario did something wrong. A proof applies to a playbook's content, not its name: a modified
-//! playbook is unproven.
+//! Scenarios and the simulated cluster do not count as evidence: in 6 of 45 publicly reported outages, a playbook that
+//! passed every scenario misbehaved. Evidence applies to a playbook's content, not its name, so a modified playbook
+//! counts as untested.
 
 use defib_engine::playbook::Playbook;
 use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
@@ -11,8 +11,8 @@ use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
 use super::builtin_playbook_yaml;
 use super::parse::DEPRECATED_KEY_AND_REPLACEMENT;
 
-/// Every built-in playbook with a proof.
-const PROOFS: &[(&str, PlaybookTestEvidence)] = &[
+/// The test lab runs real etcd, kubelets and API servers.
+const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
     (
         "restart-kubelet",
         PlaybookTestEvidence::LabTested {
@@ -81,14 +81,15 @@ const PROOFS: &[(&str, PlaybookTestEvidence)] = &[
 /// In these tests the nodes' real components run in process groups, not in VMs.
 const SUCCESS_RATE_ON_MOCK_PROXMOX: &str = "once in every `make test-lab` run, with a mock Proxmox VE API";
 
-/// Returns the playbook's proof. Changes to its comments are ignored.
+/// Returns the lab test evidence if `text` matches the built-in playbook, ignoring comments.
 pub(super) fn find_playbook_test_evidence(playbook: &Playbook, text: &str) -> PlaybookTestEvidence {
     let name = playbook.name.as_str();
-    let known = PROOFS.iter().find(|(known, _)| *known == name).map(|(_, proof)| *proof);
+    let lab_evidence =
+        LAB_TESTED_PLAYBOOKS.iter().find(|(tested_name, _)| *tested_name == name).map(|(_, evidence)| *evidence);
     let is_unmodified =
         builtin_playbook_yaml(name).is_some_and(|builtin| normalized_tokens(builtin).eq(normalized_tokens(text)));
-    match known {
-        Some(proof) if is_unmodified => proof,
+    match lab_evidence {
+        Some(evidence) if is_unmodified => evidence,
         _ => playbook.test_evidence,
     }
 }

@@ -188,7 +188,8 @@ fn reports_errors_in_every_file_of_directory() {
     assert!(absent.to_string().contains("absent: cannot read the directory: "));
 }
 
-/// Returns the errors between two playbooks, each derived from the valid one by text replacements.
+/// Returns the errors between two playbooks, each derived from the valid one by text replacements, or `"nothing"` if
+/// there are none.
 fn errors_between(first_edits: &[(&str, &str)], second_edits: &[(&str, &str)]) -> String {
     let dir = tempfile::tempdir().unwrap();
     for (file, edits) in [("a.yaml", first_edits), ("b.yaml", second_edits)] {
@@ -206,15 +207,15 @@ fn errors_between(first_edits: &[(&str, &str)], second_edits: &[(&str, &str)]) -
 
 #[test]
 fn erasing_playbooks_neither_escalate_nor_conflict() {
-    let replace = BUILTIN_PLAYBOOKS.iter().find(|(name, _)| *name == "replace-removed-member").unwrap().1;
-    let renamed = replace.replace("name: replace-removed-member", "name: mine");
+    let erasing_yaml = BUILTIN_PLAYBOOKS.iter().find(|(name, _)| *name == "replace-removed-member").unwrap().1;
+    let renamed = erasing_yaml.replace("name: replace-removed-member", "name: mine");
     let reboot = renamed.replace("replace-member: { deadline: 15m }", "reboot-node: { mode: default, deadline: 60s }");
     let try_load =
         |texts: &[(&str, &str)]| load_playbooks(texts, None).map(drop).map_err(|problems| problems.to_string());
-    assert_eq!(try_load(&[("replace-removed-member", replace), ("mine", &reboot)]), Ok(()));
-    assert_eq!(try_load(&[("replace-removed-member", replace), ("mine", &renamed)]), Ok(()));
+    assert_eq!(try_load(&[("replace-removed-member", erasing_yaml), ("mine", &reboot)]), Ok(()));
+    assert_eq!(try_load(&[("replace-removed-member", erasing_yaml), ("mine", &renamed)]), Ok(()));
     let escalating = reboot.replace("on-failure: notify", "on-failure: replace-removed-member");
-    let errors = try_load(&[("replace-removed-member", replace), ("mine", &escalating)]).unwrap_err();
+    let errors = try_load(&[("replace-removed-member", erasing_yaml), ("mine", &escalating)]).unwrap_err();
     assert!(errors.contains("cannot escalate to replace-removed-member because it erases"), "{errors}");
 }
 
@@ -265,7 +266,7 @@ fn accepts_deprecated_key_with_warning() {
     assert_eq!(old.next_playbook_on_failure.as_deref(), Some("reboot-unrevived"));
     assert!(
         new.test_evidence.is_tested_or_harmless() && old.test_evidence == new.test_evidence,
-        "a copy of the older program's playbook is proven, too"
+        "a copy with the deprecated key must keep its test evidence"
     );
     let warning = deprecation_warning(&old).unwrap();
     let line = text.lines().position(|line| line.starts_with("on-failure: ")).unwrap() + 1;
@@ -297,7 +298,7 @@ fn lints_added_playbooks_but_not_recorded_ones() {
 fn rejects_directory_with_too_many_files() {
     let dir = tempfile::tempdir().unwrap();
     for number in 0..65 {
-        // Each playbook is the next level of the one before.
+        // Each playbook escalates to the next.
         let text = with_replaced("name: restart-kubelet", &format!("name: p{number}"));
         let next = if number == 64 { "notify".to_owned() } else { format!("p{}", number + 1) };
         let text = text.replace("on-failure: notify", &format!("on-failure: {next}"));
@@ -317,7 +318,11 @@ proptest! {
     }
 
     #[test]
-    fn mutated_playbook_never_panics(offset in 0..VALID_PLAYBOOK.len(), removed in 0_usize..30, inserted in "[ -~\n\u{e9}]{0,8}") {
+    fn mutated_playbook_never_panics(
+        offset in 0..VALID_PLAYBOOK.len(),
+        removed in 0_usize..30,
+        inserted in "[ -~\n\u{e9}]{0,8}",
+    ) {
         let end = (offset + removed).min(VALID_PLAYBOOK.len());
         let text = format!("{}{inserted}{}", &VALID_PLAYBOOK[..offset], &VALID_PLAYBOOK[end..]);
         drop(parse_playbook(Path::new("p"), &text).map_err(|problems| problems.to_string()));

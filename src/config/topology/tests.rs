@@ -1,4 +1,5 @@
-//! The topology that a cluster's keys imply, and the keys that contradict it.
+//! The topology that a cluster's keys imply, and the keys that contradict it. `arm` and `arm-unproven` list the
+//! playbooks that may run.
 
 use std::path::Path;
 
@@ -8,10 +9,13 @@ use defib_formats::yaml::YamlErrors;
 use super::*;
 use crate::{KubectlSelection, UnvalidatedConfig};
 
+// Values of `nodes` for stacked etcd, no etcd node and external etcd.
 const STACKED: &str = "[{ name: cp1, address: 192.0.2.1 }]";
 const APISERVER_ONLY: &str = "[{ name: cp1, address: 192.0.2.1, roles: [apiserver] }]";
 const EXTERNAL: &str =
     "[{ name: cp1, address: 192.0.2.1, roles: [apiserver] }, { name: etcd1, address: 192.0.2.2, roles: [etcd] }]";
+
+// Credential entries.
 const ETCD: &str = "etcd: { ca: a, certificate: b, key: c }";
 const TALOS: &str = "talos: { talosconfig: t }";
 
