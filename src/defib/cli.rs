@@ -49,7 +49,6 @@ use crate::engine_settings_from_config;
 const DEFAULT_CONFIG_FILE: &str = "defib.yaml";
 /// The service's configuration, used if the current directory has none.
 const SYSTEM_CONFIG: &str = "/etc/defib/defib.yaml";
-/// The environment variable that names a configuration file.
 const CONFIG_ENV_VAR: &str = "DEFIB_CONFIG";
 /// Reading the configuration and its files takes milliseconds. After this time a message says what is being read.
 const SLOW_READ_THRESHOLD: std::time::Duration = std::time::Duration::from_secs(2);
@@ -238,10 +237,10 @@ pub fn main() -> CliExit {
 fn dispatch(cli: CliArgs) -> CliExit {
     let CliArgs { config, color, command } = cli;
     output::init_color(color);
-    let named_file = config.or_else(config_from_env);
-    let is_named = named_file.is_some();
-    let file = &named_file.unwrap_or_else(default_config_path);
-    let has_config = is_named || !matches!(file.try_exists(), Ok(false));
+    let explicit_file = config.or_else(config_from_env);
+    let is_explicit = explicit_file.is_some();
+    let file = &explicit_file.unwrap_or_else(default_config_path);
+    let has_config = is_explicit || !matches!(file.try_exists(), Ok(false));
     let uses_kubeconfig = |args: &KubeconfigArgs| args.is_given() || !has_config && args.has_kubeconfig_file();
     match command {
         None => help::print_getting_started(file, uses_kubeconfig(&KubeconfigArgs::default())),
@@ -282,28 +281,31 @@ fn dispatch_with_config_file(command: CliCommand, file: &Path) -> CliExit {
         }
         CliCommand::Snapshot(args) => run_with_config_and_warnings(file, |config, _| snapshot::main(&args, &config)),
         CliCommand::Explain(args) => {
-            with_lenient_config(file, |config, playbooks| explain::main(&args, config, playbooks))
+            run_with_lenient_config(file, |config, playbooks| explain::main(&args, config, playbooks))
         }
         CliCommand::Dashboard(args) => {
-            with_lenient_config(file, |config, _| daemon_commands::run_dashboard(&args, &config))
+            run_with_lenient_config(file, |config, _| daemon_commands::run_dashboard(&args, &config))
         }
-        CliCommand::Pause(args) => with_lenient_config(file, |config, _| daemon_commands::run_pause(args, &config)),
-        CliCommand::Resume(args) => with_lenient_config(file, |config, _| daemon_commands::run_resume(args, &config)),
-        CliCommand::Approve(args) => with_lenient_config(file, |config, _| daemon_commands::run_approve(args, &config)),
-        CliCommand::Ack(args) => with_lenient_config(file, |config, _| daemon_commands::run_ack(args, &config)),
-        CliCommand::Status(args) => with_lenient_config(file, |config, _| status::main(&args, &config)),
-        CliCommand::Top(args) => with_lenient_config(file, |config, _| top::main(&args, &config)),
+        CliCommand::Pause(args) => run_with_lenient_config(file, |config, _| daemon_commands::run_pause(args, &config)),
+        CliCommand::Resume(args) => {
+            run_with_lenient_config(file, |config, _| daemon_commands::run_resume(args, &config))
+        }
+        CliCommand::Approve(args) => {
+            run_with_lenient_config(file, |config, _| daemon_commands::run_approve(args, &config))
+        }
+        CliCommand::Ack(args) => run_with_lenient_config(file, |config, _| daemon_commands::run_ack(args, &config)),
+        CliCommand::Status(args) => run_with_lenient_config(file, |config, _| status::main(&args, &config)),
+        CliCommand::Top(args) => run_with_lenient_config(file, |config, _| top::main(&args, &config)),
         CliCommand::Notify(args) => run_with_config(file, |config, _| notify::main(&args, &config)),
         CliCommand::Report(args) => {
-            with_lenient_config(file, |config, playbooks| report::main(&args, &config, &playbooks))
+            run_with_lenient_config(file, |config, playbooks| report::main(&args, &config, &playbooks))
         }
-        CliCommand::Evidence(args) => with_lenient_config(file, |config, _| evidence::main(&args, &config)),
-        CliCommand::Logs(args) => with_lenient_config(file, |config, _| logs::main(&args, &config)),
-        CliCommand::History(args) => with_lenient_config(file, |config, _| history::main(&args, &config)),
+        CliCommand::Evidence(args) => run_with_lenient_config(file, |config, _| evidence::main(&args, &config)),
+        CliCommand::Logs(args) => run_with_lenient_config(file, |config, _| logs::main(&args, &config)),
+        CliCommand::History(args) => run_with_lenient_config(file, |config, _| history::main(&args, &config)),
     }
 }
 
-/// The configuration that the environment variable names.
 fn config_from_env() -> Option<PathBuf> {
     std::env::var_os(CONFIG_ENV_VAR).filter(|file| !file.is_empty()).map(PathBuf::from)
 }
@@ -325,7 +327,7 @@ fn run_with_config(file: &Path, command: impl FnOnce(Config, Vec<Playbook>) -> C
 
 /// Like [`run_with_config`], but tolerates an invalid file. For commands that talk to the daemon or read its journal:
 /// the running daemon still uses the valid configuration that it read before, and operators must be able to pause it.
-fn with_lenient_config(file: &Path, command: impl FnOnce(Config, Vec<Playbook>) -> CliExit) -> CliExit {
+fn run_with_lenient_config(file: &Path, command: impl FnOnce(Config, Vec<Playbook>) -> CliExit) -> CliExit {
     let problems = match load_config(file) {
         Ok((config, playbooks)) => return command(config, playbooks),
         Err(problems) => problems,
@@ -391,7 +393,7 @@ fn run_with_config_and_warnings(file: &Path, command: impl FnOnce(Config, Vec<Pl
         credentials::report_credential_faults(&config);
         drop(watchdog);
         let warnings = engine_settings_from_config::config_warnings(&config, &playbooks);
-        // The configuration of a rehearsal is generated, so the reader cannot correct it.
+        // The configuration of a rehearsal is generated, so the operator cannot correct it.
         if !warnings.is_empty() && !has_simulation_journal(&config) {
             warnings.iter().for_each(|text| print_error(&format!("defib: {text}")));
         }
@@ -442,8 +444,8 @@ fn require_configured_cluster(name: &str, config: &Config) -> Result<(), CliExit
 
 /// The name under which the journal is read for `--cluster`. The cluster may have been renamed or removed since.
 fn resolve_journal_cluster_name(name: &str, config: &Config) -> Result<String, CliExit> {
-    let is_former = !name.is_empty() && config.clusters.iter().all(|cluster| cluster.name != name);
-    if is_former && let Some(recorded) = find_recorded_or_renamed_cluster(name, config) {
+    let is_unconfigured = !name.is_empty() && config.clusters.iter().all(|cluster| cluster.name != name);
+    if is_unconfigured && let Some(recorded) = find_recorded_or_renamed_cluster(name, config) {
         return Ok(recorded);
     }
     require_configured_cluster(name, config)?;
@@ -457,7 +459,7 @@ fn find_recorded_or_renamed_cluster(name: &str, config: &Config) -> Option<Strin
     if has_rows { Some(name.to_owned()) } else { reader.cluster_renames().ok()?.renamed_to(name).map(str::to_owned) }
 }
 
-/// Whether the journal belongs to a rehearsal.
+/// Whether the journal belongs to a simulated outage (`defib rehearse`).
 fn has_simulation_journal(config: &Config) -> bool {
     JournalReader::open(&config.journal_dir).is_ok_and(|reader| reader.is_simulated())
 }
@@ -511,7 +513,7 @@ fn require_configured_node(name: &str, cluster: &ClusterConfig) -> Result<(), Cl
     Err(CliExit::UsageError)
 }
 
-/// Reports a journal that cannot be read. A missing journal is no misuse: its state is unknown.
+/// Reports a journal that cannot be read. A missing journal is not a usage error.
 fn report_journal_error(error: &JournalError) -> CliExit {
     match error {
         JournalError::Missing(_) => {

@@ -28,10 +28,10 @@ use defib_transport::tls::{PemCredentialLoader, TlsCredentialError};
 pub struct ConfigFileProblem {
     /// Where the configuration names the file: `defib.yaml:12:25`.
     position: String,
-    /// What the file is for: `etcd of prod`.
+    /// What the file is for: `etcd for cluster prod`.
     purpose: String,
     message: String,
-    /// The cluster that is only observed because of this problem. `None`: it is a warning, or it has another effect.
+    /// The cluster that is only observed because of this problem. `None` if repairs are unaffected.
     pub cluster_with_repairs_disabled: Option<String>,
     /// The configuration may be right: a certificate has expired or is not valid yet, a file may be the wrong one, or
     /// a file cannot be written now.
@@ -70,13 +70,9 @@ pub fn check_referenced_files(config: &Config) -> Vec<ConfigFileProblem> {
     for cluster in &config.clusters {
         for (purpose, path, error) in check_credentials(cluster) {
             let is_warning = is_validity_error(&error);
-            let observe_only_cluster = if is_warning { None } else { Some(cluster.name.clone()) };
+            let cluster_with_repairs_disabled = if is_warning { None } else { Some(cluster.name.clone()) };
             let problem = to_problem(cluster, purpose, &error_file(&error).unwrap_or(path), &error);
-            problems.push(ConfigFileProblem {
-                is_warning,
-                cluster_with_repairs_disabled: observe_only_cluster,
-                ..problem
-            });
+            problems.push(ConfigFileProblem { is_warning, cluster_with_repairs_disabled, ..problem });
         }
         // An unresponsive Cluster API blocks nothing, so defib continues as it would without it.
         if let Some(user) = cluster.cluster_api.as_ref().map(|cluster_api| &cluster_api.management_cluster_user) {
@@ -111,8 +107,8 @@ fn is_validity_error(error: &CredentialError) -> bool {
 }
 
 fn check_metrics_listener(config: &Config) -> Option<ConfigFileProblem> {
-    let listen = config.metrics_listener.as_ref()?;
-    let error = metrics_auth::find_metrics_auth_error(listen)?;
+    let listener = config.metrics_listener.as_ref()?;
+    let error = metrics_auth::find_metrics_auth_error(listener)?;
     let is_warning = matches!(
         error,
         MetricsAuthError::Tls(TlsCredentialError::Expired { .. } | TlsCredentialError::NotYetValid { .. })
@@ -120,7 +116,7 @@ fn check_metrics_listener(config: &Config) -> Option<ConfigFileProblem> {
     let message = format_error_chain(&error);
     let path = match error {
         MetricsAuthError::Tls(error) => error_file(&CredentialError::Tls(error)),
-        MetricsAuthError::Token(_) => listen.token_file.clone(),
+        MetricsAuthError::Token(_) => listener.token_file.clone(),
     };
     let position =
         path.and_then(|file| find_position(config, &file)).unwrap_or_else(|| config.file.display().to_string());
@@ -148,24 +144,24 @@ pub(crate) fn check_receiver_files(config: &Config, receiver: &NotificationRecei
     };
     let read_secret = |path: &Path, usage| secret::read_secret(path, usage).map_err(unusable);
     let to_result = |error: Option<NotificationSendError>| error.map_or(Ok(()), |error| Err(error.to_string()));
-    let address =
+    let check_url =
         |path: &Path| to_result(notify::find_url_error(receiver, &read_secret(path, SecretKind::UnicodeText)?));
-    let topic =
+    let check_ack_topic =
         |path: &Path| to_result(notify::find_ntfy_ack_topic_error(&read_secret(path, SecretKind::UnicodeText)?));
-    let ca = |path: &Path| {
+    let check_ca = |path: &Path| {
         input_file::read_with_size_limit(path, 0).map_err(|error| unusable(error.into()))?;
         to_result(notify::find_ca_file_error(path))
     };
     let binary = receiver.command_argv.first().map(PathBuf::from);
     let files: [(Option<&PathBuf>, &FileCheck<'_>); 6] = [
-        (receiver.url_file.as_ref(), &address),
-        (receiver.ack_topic_url_file.as_ref(), &topic),
+        (receiver.url_file.as_ref(), &check_url),
+        (receiver.ack_topic_url_file.as_ref(), &check_ack_topic),
         (binary.as_ref(), &|path| to_result(notify::find_program_error(path))),
         (receiver.token_file.as_ref(), &|path| read_secret(path, SecretKind::HttpHeaderToken).map(drop)),
         (receiver.signing_secret_file.as_ref(), &|path| {
             input_file::read_first_line(path).map(drop).map_err(|error| unusable(error.into()))
         }),
-        (receiver.ca_file.as_ref(), &ca),
+        (receiver.ca_file.as_ref(), &check_ca),
     ];
     files.into_iter().filter_map(|(path, check)| check_receiver_file(config, receiver, path?, check)).collect()
 }
@@ -212,7 +208,7 @@ fn check_receiver_file(
 /// Reads a file, and says what is wrong with it.
 type FileCheck<'a> = dyn Fn(&Path) -> Result<(), String> + 'a;
 
-/// Checks a hypervisor's files. defib still watches and repairs its clusters without the hypervisor.
+/// Checks a hypervisor's files. defib still monitors and repairs its clusters without the hypervisor.
 fn check_hypervisor(config: &Config, HypervisorConfig { name, proxmox }: &HypervisorConfig) -> Vec<ConfigFileProblem> {
     let to_problem = |path: &Path, message: String| ConfigFileProblem {
         position: position_or_config_file(config, path),
@@ -301,13 +297,13 @@ fn error_file(error: &CredentialError) -> Option<PathBuf> {
 /// Where the configuration names this file: `defib.yaml:12:25`.
 fn find_position(config: &Config, file: &Path) -> Option<String> {
     let dir = config.file.parent().unwrap_or(Path::new(""));
-    let written = file.strip_prefix(dir).unwrap_or(file).to_str()?;
+    let path_as_written = file.strip_prefix(dir).unwrap_or(file).to_str()?;
     let is_boundary = |letter: Option<char>| letter.is_none_or(|letter| " \t\"',{}[]:".contains(letter));
     for (index, text) in config.source_text.lines().enumerate() {
         let code = text.split(" #").next().unwrap_or_default();
-        for (offset, _) in code.match_indices(written) {
+        for (offset, _) in code.match_indices(path_as_written) {
             let before = &code[..offset];
-            let after = &code[offset + written.len()..];
+            let after = &code[offset + path_as_written.len()..];
             if is_boundary(before.chars().next_back()) && is_boundary(after.chars().next()) {
                 let line = index + 1;
                 let column = before.chars().count() + 1;

@@ -1,6 +1,6 @@
 //! `defib run`: wires up the observer, the engine, the journal, the executor and the listener.
 //!
-//! The loop never blocks on the disk, a target or the terminal: every port hands its work to another thread. One thread
+//! The loop never blocks on the disk, a target or the terminal: all I/O is handed to another thread. One thread
 //! talks to the clusters and decodes their responses. Before each iteration, the loop drains all pending events.
 //!
 //! SIGTERM, SIGINT, SIGUSR1 and SIGUSR2 stop the daemon within 2 s. If Talos would leave an action half done after a
@@ -104,7 +104,7 @@ pub enum DaemonError {
     /// The thread that talks to the clusters did not start.
     #[error("cannot start the probe thread")]
     SpawnProbeThread(#[source] std::io::Error),
-    /// The dashboard's token cannot be made.
+    /// The dashboard's token cannot be generated.
     #[error("cannot generate the dashboard token")]
     CreateDashboardToken(#[source] std::io::Error),
     /// The handlers for signals cannot be installed.
@@ -113,7 +113,7 @@ pub enum DaemonError {
     /// `defib recover` needs the socket for its one command.
     #[error("cannot create socket {}", path.display())]
     BindUnixSocket { path: PathBuf, source: std::io::Error },
-    /// The thread that sends messages did not start.
+    /// The thread that sends notifications did not start.
     #[error("cannot start the notification thread")]
     SpawnNotifierThread(#[source] std::io::Error),
     /// The thread that receives the machines' logs did not start.
@@ -153,10 +153,10 @@ pub async fn run(
     let listener = web::bind(config.dashboard_address)
         .await
         .map_err(|source| DaemonError::BindListener { address: config.dashboard_address, source })?;
-    let mut listening = WebServerSetup::new(listener, recorder, &config.dashboard_host_names)
+    let mut web_server = WebServerSetup::new(listener, recorder, &config.dashboard_host_names)
         .map_err(DaemonError::CreateDashboardToken)?;
-    listening.metrics_listener_config.clone_from(&config.metrics_listener);
-    run_loop(config, playbooks, print, startup, (fallbacks, Some(listening)), signals).await
+    web_server.metrics_listener_config.clone_from(&config.metrics_listener);
+    run_loop(config, playbooks, print, startup, fallbacks, Some(web_server), signals).await
 }
 
 /// Runs for one cluster, without the listener, until `signals` receives a message. `defib recover` uses this if no
@@ -178,7 +178,7 @@ pub async fn run_for_recover_command(
     }
     // Filter only after opening the journal, which must still see the other clusters as configured.
     config.clusters.retain(|entry| entry.name == cluster);
-    run_loop(config, playbooks, print, startup, (ApiFallbackProxies::default(), None), signals).await.map(drop)
+    run_loop(config, playbooks, print, startup, ApiFallbackProxies::default(), None, signals).await.map(drop)
 }
 
 /// Starts everything around the loop, and runs the loop.
@@ -187,13 +187,14 @@ async fn run_loop(
     playbooks: Vec<Playbook>,
     print: impl FnMut(&UnsavedRecord) + Send + 'static,
     mut startup: DaemonStartupState,
-    (fallbacks, listening): (ApiFallbackProxies, Option<WebServerSetup>),
+    fallbacks: ApiFallbackProxies,
+    web_server: Option<WebServerSetup>,
     mut signals: SignalReceiver,
 ) -> Result<DaemonExit, DaemonError> {
     let clock = startup.clock;
     let no_journal_reason = report_missing_journal(&startup);
     let settings = engine_settings_from_config::engine_settings(&config, playbooks.clone());
-    let is_daemon = listening.is_some();
+    let is_daemon = web_server.is_some();
     let is_daemon_with_journal = is_daemon && no_journal_reason.is_none();
     let journal_restored =
         self_monitor::wait_until_journal_usable(no_journal_reason.as_ref().map(|_| config.journal_dir.clone()), clock);
@@ -202,14 +203,14 @@ async fn run_loop(
     let journal = startup.journal.map(Arc::new).map_err(|error| format_error_chain(&error));
     let weak_journal = journal.as_ref().map(Arc::downgrade).unwrap_or_default();
     let saved = startup.pauses_and_limits.saved_state_at(clock.now()).clone();
-    let parts = DaemonInputs {
+    let daemon_inputs = DaemonInputs {
         clock,
         settings: &settings,
         hub_settings: status_hub_settings(&config, &settings, no_journal_reason.clone()),
         constraints: startup.pauses_and_limits,
         journal,
         journal_dir: &config.journal_dir,
-        dashboard_listener: listening,
+        dashboard_listener: web_server,
         printer_tx: spawn_printer_thread(print)?,
         start_record,
     };
@@ -223,7 +224,7 @@ async fn run_loop(
         engine_driver: mut driver,
         started_at,
         _servers,
-    } = AssembledDaemon::new(parts, make_backend)?;
+    } = AssembledDaemon::new(daemon_inputs, make_backend)?;
     driver.ports.append_to_journal(startup.configured_machines_batch);
     log_receiver::move_renamed_log_dirs(&ReceivedLogsRoot::in_journal_dir(&config.journal_dir), &startup.renames);
     spawn_heartbeat_task(&config, no_journal_reason.is_none());
@@ -288,12 +289,12 @@ fn build_start_record(
     startup: &DaemonStartupState,
     no_journal_reason: Option<String>,
 ) -> ProcessStartBody {
-    let unproven = settings.playbooks.iter().filter(|playbook| !playbook.test_evidence.is_tested_or_harmless());
+    let simulation_only = settings.playbooks.iter().filter(|playbook| !playbook.test_evidence.is_tested_or_harmless());
     ProcessStartBody {
         cluster_descriptions: config.clusters.iter().map(describe_cluster).collect(),
         journal_dir: Some(config.journal_dir.display().to_string()),
         dashboard_address: Some(config.dashboard_address.to_string()),
-        simulation_tested_playbooks: unproven.map(|playbook| playbook.name.clone()).collect(),
+        simulation_tested_playbooks: simulation_only.map(|playbook| playbook.name.clone()).collect(),
         last_heartbeat_at_ms: startup.last_heartbeat_at_ms,
         interrupted_steps: startup.interrupted_steps.clone(),
         unfinished_runs: startup.unfinished_runs.clone(),
@@ -323,7 +324,6 @@ struct LoopInputs<'a> {
     reloads: &'a mut mpsc::Receiver<ReloadAttempt>,
     journal_acks: &'a mut mpsc::Receiver<EngineEvent>,
     commands: &'a mut mpsc::Receiver<QueuedCommand>,
-    /// Observations and step outcomes.
     observations_and_outcomes: &'a mut mpsc::Receiver<EngineEvent>,
 }
 
@@ -342,16 +342,16 @@ async fn run_until_exit(
     let mut pending: VecDeque<EngineEvent> = VecDeque::new();
     let mut last_journal_check = clock.monotonic_now();
     loop {
-        let wake = run_loop_iteration(driver, pending.drain(..), clock.now());
+        let wake_at = run_loop_iteration(driver, pending.drain(..), clock.now());
         if clock.monotonic_now().duration_since(last_journal_check) >= JOURNAL_CHECK_INTERVAL {
             // The batch is usually empty, and writes nothing. It fails if the journal was removed or replaced.
             last_journal_check = clock.monotonic_now();
-            let watched = driver.ports.action_constraints.take_unsaved_machines();
+            let unsaved = driver.ports.action_constraints.take_unsaved_machines();
             driver
                 .ports
-                .append_to_journal(WriteBatch { start_time_and_watched_machines: watched, ..WriteBatch::default() });
+                .append_to_journal(WriteBatch { start_time_and_watched_machines: unsaved, ..WriteBatch::default() });
         }
-        let wake = clock.to_instant(wake.unwrap_or_else(|| clock.monotonic_now()).max(clock.monotonic_now()));
+        let wake_at = clock.to_instant(wake_at.unwrap_or_else(|| clock.monotonic_now()).max(clock.monotonic_now()));
         tokio::select! {
             biased;
             reason = next_signal(signals) => {
@@ -363,12 +363,14 @@ async fn run_until_exit(
                 tokio::spawn(async move { hub.request_reload(reason.to_owned()).await });
             }
             () = &mut journal_restored => break ("the journal is usable again", DaemonExit::JournalMustBeReopened),
-            () = journal_replaced.notified(), if is_daemon => break ("the journal was removed or replaced", DaemonExit::JournalMustBeReopened),
+            () = journal_replaced.notified(), if is_daemon => {
+                break ("the journal was removed or replaced", DaemonExit::JournalMustBeReopened);
+            }
             Some(reloaded) = reloads.recv() => config_manager.finish_reload(reloaded, driver, clock),
             Some(ack) = journal_acks.recv() => pending.push_back(ack),
             Some(command) = commands.recv() => pending.push_back(driver.ports.register_operator_command(command)),
             Some(event) = incoming.recv() => pending.push_back(event),
-            () = tokio::time::sleep_until(wake.into()) => {}
+            () = tokio::time::sleep_until(wake_at.into()) => {}
         }
         while pending.len() < MAX_EVENTS_PER_ITERATION {
             let Ok(event) = journal_acks.try_recv().or_else(|_| incoming.try_recv()) else { break };
@@ -382,12 +384,12 @@ async fn run_until_exit(
 }
 
 /// Runs one loop iteration and updates the liveness indicators.
-fn run_loop_iteration<O: ClusterBackend>(
-    driver: &mut EngineDriver<DaemonEngineIo<O>>,
+fn run_loop_iteration<B: ClusterBackend>(
+    driver: &mut EngineDriver<DaemonEngineIo<B>>,
     events: impl IntoIterator<Item = EngineEvent>,
     now: ClockReading,
 ) -> Option<MonotonicTime> {
-    let wake = driver.run_iteration(events, now);
+    let wake_at = driver.run_iteration(events, now);
     let DaemonEngineIo { status_hub: hub, systemd_notifier: systemd, .. } = &mut driver.ports;
     hub.record_loop_iteration();
     systemd.notify_after_loop_iteration(now.monotonic, || hub.all_states_known(), || hub.worst_state_line());
@@ -395,15 +397,15 @@ fn run_loop_iteration<O: ClusterBackend>(
     driver.ports.write_changed_layer_states(now);
     driver.ports.flush_uptime_if_due(now);
     metrics::record_loop_heartbeat(now.wall.0);
-    wake
+    wake_at
 }
 
 /// The daemon's access to the clusters, real or simulated.
 trait ClusterBackend {
     /// Probes a target immediately.
     fn request_probe(&mut self, target: ProbeTarget, kind: ProbeKind);
-    /// Starts a step. `first_reported_host_name` is the one that the target machine first reported.
-    fn start_step(&mut self, step: StepExecutionPermit, host_name: Option<&str>);
+    /// Starts a step. `first_reported_host_name` is used to verify that the address still leads to the same node.
+    fn start_step(&mut self, step: StepExecutionPermit, first_reported_host_name: Option<&str>);
     /// Sets the route for clients of the cluster's API servers.
     fn set_api_route(&mut self, cluster: &ClusterId, route: ApiRoute);
 }

@@ -49,15 +49,13 @@ pub(super) fn main(args: &AuditArgs, mut config: Config, playbooks: Vec<Playbook
         return exit;
     }
     if config.clusters.iter().all(|cluster| cluster.hypervisor.is_none()) {
-        print_styled_line("");
         let text = "If the nodes are Proxmox VMs, add `hypervisor` to defib.yaml to audit their hosts as well.";
-        wrap_words(text, 0, TERMINAL_COLUMNS).iter().for_each(|line| print_styled_line(line));
+        print_paragraph(text);
     }
     if config.log_receiver.is_none() && config.clusters.iter().any(|cluster| cluster.talos_credential.is_some()) {
-        print_styled_line("");
         let text = "To keep the last log lines of a failed node, add `logs: { listen: ADDRESS:6050 }` to defib.yaml. \
                     Then run this command again to get the Talos patch.";
-        wrap_words(text, 0, TERMINAL_COLUMNS).iter().for_each(|line| print_styled_line(line));
+        print_paragraph(text);
     }
     exit
 }
@@ -66,7 +64,9 @@ pub(super) fn main(args: &AuditArgs, mut config: Config, playbooks: Vec<Playbook
 pub(super) fn main_with_kubeconfig(args: &AuditArgs) -> CliExit {
     let result = DiscoveredConfig::discover(&args.kubeconfig_args, args.cluster.as_deref()).and_then(|discovered| {
         let runtime = build_tokio_runtime()?;
-        let mut reports = runtime.block_on(check::probe_and_diagnose_once(&discovered.config, false, Vec::new()));
+        let multi_cluster = false;
+        let mut reports =
+            runtime.block_on(check::probe_and_diagnose_once(&discovered.config, multi_cluster, Vec::new()));
         runtime.shutdown_background();
         reports.iter_mut().for_each(|report| discovered.adapt_report(report));
         let exit = print_reports(&reports, args.output, &discovered.command_prefix);
@@ -75,13 +75,17 @@ pub(super) fn main_with_kubeconfig(args: &AuditArgs) -> CliExit {
             let text = &format!(
                 "With more credentials in defib.yaml, defib also audits etcd and the nodes. See `defib {init}`."
             );
-            print_styled_line("");
             let text = substitute_cli_invocation(text, &discovered.command_prefix);
-            wrap_words(&text, 0, TERMINAL_COLUMNS).iter().for_each(|line| print_styled_line(line));
+            print_paragraph(&text);
         }
         Ok(exit)
     });
     result.unwrap_or_else(|exit| exit)
+}
+
+fn print_paragraph(text: &str) {
+    print_styled_line("");
+    wrap_words(text, 0, TERMINAL_COLUMNS).iter().for_each(|line| print_styled_line(line));
 }
 
 /// Prints the reports and returns the exit code.
@@ -100,18 +104,18 @@ fn print_reports(reports: &[CheckReport], output: OutputFormat, command_prefix: 
     exit
 }
 
-/// Adds the patch for the nodes that send no logs.
+/// Adds the Talos configuration patch that enables log shipping on the nodes that send no logs.
 fn add_log_shipping_patch(report: &mut CheckReport, config: &Config) {
     let cluster = config.clusters.iter().find(|cluster| {
         cluster.name == report.state.cluster && cluster.meets_probe_requirement(ProbeConfigPrerequisite::LogReceiver)
     });
     let Some(cluster) = cluster else { return };
-    let Some(logs) = config.log_receiver else { return };
+    let Some(log_receiver) = config.log_receiver else { return };
     let log_dir = ReceivedLogsRoot::in_journal_dir(&config.journal_dir);
     // Log files that this user cannot read do not count as missing.
     let has_lines =
         |node: &NodeConfig| !matches!(log_dir.node_log(&cluster.name, &node.name).last_received_at_ms(), Ok(None));
-    let listen_ip = logs.listen_address.ip();
+    let listen_ip = log_receiver.listen_address.ip();
     let local_ip = match cluster.nodes.first() {
         Some(node) if listen_ip.is_unspecified() => local_address_for(node.address).unwrap_or(listen_ip),
         _ => listen_ip,
@@ -120,7 +124,7 @@ fn add_log_shipping_patch(report: &mut CheckReport, config: &Config) {
         &mut report.advice,
         &cluster.nodes,
         has_lines,
-        SocketAddr::new(local_ip, logs.listen_address.port()),
+        SocketAddr::new(local_ip, log_receiver.listen_address.port()),
     );
 }
 
@@ -142,11 +146,11 @@ fn render_audit(report: &CheckReport, command_prefix: &str) -> Vec<String> {
         1 => "1 recommendation".to_owned(),
         count => format!("{count} recommendations"),
     };
-    let state = report.state.headline.health_level;
+    let level = report.state.headline.health_level;
     let mut lines = vec![format!("{}: {summary}", report.state.cluster)];
-    if state.urgency_rank() > HealthLevel::Risk.urgency_rank() {
-        let state = state.display_name().to_lowercase();
-        lines.push(format!("  The cluster is not healthy ({state}). Run this first: {command_prefix} check"));
+    if level.urgency_rank() > HealthLevel::Risk.urgency_rank() {
+        let level = level.display_name().to_lowercase();
+        lines.push(format!("  The cluster is not healthy ({level}). Run this first: {command_prefix} check"));
     }
     for finding in blind_spots {
         let text =

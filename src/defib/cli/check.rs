@@ -42,8 +42,9 @@ use crate::engine_settings_from_config;
 const DAEMON_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long `--wait` waits by default: longer than a kubelet's longest back-off and a reboot together.
 const DEFAULT_WAIT_TIMEOUT: Duration = Duration::from_secs(600);
-/// Minimum and maximum interval between passes of `--wait`. Within this range it is a quarter of the elapsed time.
-const WAIT_INTERVAL_RANGE: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(15));
+/// The interval between passes of `--wait` is a quarter of the elapsed time, within these bounds.
+const MIN_WAIT_INTERVAL: Duration = Duration::from_secs(3);
+const MAX_WAIT_INTERVAL: Duration = Duration::from_secs(15);
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
@@ -126,10 +127,12 @@ pub(super) fn main(args: &CheckArgs, mut config: Config, playbooks: Vec<Playbook
 pub(super) fn main_with_kubeconfig(args: &CheckArgs) -> CliExit {
     let result = DiscoveredConfig::discover(&args.kubeconfig_args, args.cluster.as_deref()).and_then(|discovered| {
         let runtime = build_tokio_runtime()?;
-        let mut reports = runtime.block_on(check_until_condition(args, &discovered.config, false, Vec::new()));
+        let multi_cluster = false;
+        let daemon_running = false;
+        let mut reports = runtime.block_on(check_until_condition(args, &discovered.config, multi_cluster, Vec::new()));
         runtime.shutdown_background();
         reports.iter_mut().for_each(|report| discovered.adapt_report(report));
-        Ok(print_reports(args, &reports, &discovered.command_prefix, false))
+        Ok(print_reports(args, &reports, &discovered.command_prefix, daemon_running))
     });
     result.unwrap_or_else(|exit| exit)
 }
@@ -172,13 +175,13 @@ async fn check_until_condition(
             .filter(|report| args.exit_code(report) != CliExit::Success)
             .max_by_key(|report| args.exit_code(report));
         let Some(worst) = worst else { return reports };
-        let ClusterStateJson { cluster, headline, root_cause: root, .. } = &worst.state;
+        let ClusterStateJson { cluster, headline, root_cause, .. } = &worst.state;
         let remaining = limit.saturating_sub(started.elapsed());
         if remaining.is_zero() {
             print_error(&format!("defib: {cluster} did not reach the requested state within {}", HumanDuration(limit)));
             return reports;
         }
-        let current = Some((cluster.clone(), headline.health_level, root.clone()));
+        let current = Some((cluster.clone(), headline.health_level, root_cause.clone()));
         if current != last_printed {
             let remaining = HumanDuration(Duration::from_secs(remaining.as_secs() + 1));
             let state = headline.health_level.display_name().to_lowercase();
@@ -188,19 +191,19 @@ async fn check_until_condition(
             ));
         }
         last_printed = current;
-        sleep((started.elapsed() / 4).clamp(WAIT_INTERVAL_RANGE.0, WAIT_INTERVAL_RANGE.1).min(remaining)).await;
+        sleep((started.elapsed() / 4).clamp(MIN_WAIT_INTERVAL, MAX_WAIT_INTERVAL).min(remaining)).await;
     }
 }
 
-/// Returns the broken safety nets per cluster, which only the daemon knows. The daemon is optional here, so the timeout
-/// is short.
+/// Returns each cluster's failures in defib's own safety nets (notifications and the API fallback), which only a
+/// running daemon can report.
 async fn fetch_failed_subsystems(config: &Config) -> BTreeMap<ClusterId, String> {
     if defib_journal::writer_pid(&config.journal_dir).is_none() {
         return BTreeMap::new();
     }
-    let answer =
+    let response =
         timeout(DAEMON_TIMEOUT, DaemonClient::new(&config.journal_dir).get::<Vec<ClusterStateJson>>("status")).await;
-    let Ok(Ok(states)) = answer else { return BTreeMap::new() };
+    let Ok(Ok(states)) = response else { return BTreeMap::new() };
     let mut failed_subsystems = BTreeMap::new();
     for state in states {
         let broken = state
@@ -222,7 +225,7 @@ fn bind_warnings(config: &Config) -> impl Iterator<Item = String> {
     let metrics = config.metrics_listener.iter().map(|listen| ("metrics-listen".to_owned(), listen.address));
     fallbacks.chain(metrics).filter_map(|(label, address)| {
         let error = std::net::TcpListener::bind(address).err()?;
-        // The daemon may be another user, with other rights.
+        // The daemon may run as a more privileged user.
         if error.kind() == ErrorKind::PermissionDenied {
             return None;
         }
@@ -262,8 +265,8 @@ struct ClusterChecker<'a> {
     clients: Arc<FleetClients>,
     observer: Arc<ClusterObserver>,
     /// Warnings are printed on the first pass only.
-    warned: bool,
-    _heartbeat: JoinSet<std::convert::Infallible>,
+    has_printed_warnings: bool,
+    _stall_timer: JoinSet<std::convert::Infallible>,
 }
 
 impl ClusterChecker<'_> {
@@ -277,8 +280,8 @@ impl ClusterChecker<'_> {
             &config.network_check_addresses,
             clock,
         ));
-        let mut heartbeat = JoinSet::new();
-        heartbeat.spawn(stall_free_time::run_stall_detection_timer());
+        let mut stall_timer = JoinSet::new();
+        stall_timer.spawn(stall_free_time::run_stall_detection_timer());
         ClusterChecker {
             config,
             multi_cluster,
@@ -286,13 +289,13 @@ impl ClusterChecker<'_> {
             settings,
             clients,
             observer,
-            warned: false,
-            _heartbeat: heartbeat,
+            has_printed_warnings: false,
+            _stall_timer: stall_timer,
         }
     }
 
     async fn check_once(&mut self) -> Vec<CheckReport> {
-        let first_pass = !std::mem::replace(&mut self.warned, true);
+        let first_pass = !std::mem::replace(&mut self.has_printed_warnings, true);
         let ClusterChecker { config, multi_cluster, clock, settings, clients, observer, .. } = &*self;
         let mut probes = JoinSet::new();
         let mut observations = Vec::<Observation>::new();
@@ -328,7 +331,7 @@ impl ClusterChecker<'_> {
         }
 
         let resolved = crate::daemon::map_host_names_to_nodes(config, &observations);
-        let mut driver = EngineDriver::new(settings, &SavedState::default(), clock.now(), NoopEngineEnvironment);
+        let mut driver = EngineDriver::new(settings, &SavedState::default(), clock.now(), NoopEngineIo);
         let now = clock.now();
         driver.run_iteration(resolved.into_iter().map(EngineEvent::ProbeCompleted), now);
         let build_report = |cluster: &defib_config::ClusterConfig| {
@@ -337,30 +340,30 @@ impl ClusterChecker<'_> {
                 .filter(|observation| observation.target.cluster().is_none_or(|id| *id == cluster.name))
                 .collect();
             let status = driver.cluster_status(&cluster.name)?;
-            let missing = api::missing_credentials(|needs| {
-                let has_no_use = needs == ProbeConfigPrerequisite::EtcdCredential && !cluster.has_etcd();
-                has_no_use || cluster.meets_probe_requirement(needs)
+            let missing_credentials = api::missing_credentials(|prerequisite| {
+                let is_unneeded = prerequisite == ProbeConfigPrerequisite::EtcdCredential && !cluster.has_etcd();
+                is_unneeded || cluster.meets_probe_requirement(prerequisite)
             });
-            let allowed = settings.clusters.get(&cluster.name)?.allowed_playbooks.iter().cloned().collect();
-            let watched = MonitoredClusterInfo {
-                allowed_playbooks: allowed,
+            let allowed_playbooks = settings.clusters.get(&cluster.name)?.allowed_playbooks.iter().cloned().collect();
+            let cluster_info = MonitoredClusterInfo {
+                allowed_playbooks,
                 ..engine_settings_from_config::to_watched_cluster(cluster, *multi_cluster)
             };
             Some(api::build_check_report(
-                watched.context_for_output_text(config.mode),
+                cluster_info.context_for_output_text(config.mode),
                 status,
                 &cluster_observations,
-                missing,
+                missing_credentials,
             ))
         };
         config.clusters.iter().filter_map(build_report).collect()
     }
 }
 
-/// No-op ports for a single pass: there is no journal, and no action is started.
-struct NoopEngineEnvironment;
+/// Discards the engine's output in a single pass: there is no journal, and no action is started.
+struct NoopEngineIo;
 
-impl EngineIo for NoopEngineEnvironment {
+impl EngineIo for NoopEngineIo {
     fn write_journal_batch(&mut self, _: JournalBatch) {}
     fn request_probe(&mut self, _: ProbeTarget, _: ProbeKind) {}
     fn start_step(&mut self, _: StepExecutionPermit) {}

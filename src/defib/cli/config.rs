@@ -49,11 +49,11 @@ enum ConfigSubcommand {
     Schema,
 }
 
-pub(super) fn main(args: &ConfigArgs, config: &Path) -> CliExit {
+pub(super) fn main(args: &ConfigArgs, default_file: &Path) -> CliExit {
     match &args.command {
         ConfigSubcommand::Schema => print_json(&defib_config::config_schema()),
         ConfigSubcommand::Check { file, without_credentials } => {
-            run_with_config(file.as_deref().unwrap_or(config), |config, playbooks| {
+            run_with_config(file.as_deref().unwrap_or(default_file), |config, playbooks| {
                 validate_config(&config, &playbooks, *without_credentials)
             })
         }

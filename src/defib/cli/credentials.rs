@@ -98,7 +98,7 @@ pub(super) fn main(args: &CredentialsArgs, file: &Path) -> CliExit {
     }
 }
 
-/// Prints every fault. Returns the names of the clusters with a source that cannot be read.
+/// Prints every fault. Returns the names of the clusters in which an unusable credential disables repairs.
 pub(super) fn report_credential_faults(config: &Config) -> BTreeSet<String> {
     let faults = config_file_checks::check_referenced_files(config);
     faults.iter().for_each(|fault| print_error(&fault.to_string()));

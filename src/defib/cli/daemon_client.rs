@@ -1,4 +1,4 @@
-//! Client for the daemon's Unix socket, which is next to the journal.
+//! Client for the daemon's Unix socket, which is next to the journal (defib's database).
 //!
 //! Each request has its own connection, deadline and size limit. "No daemon is listening" is a distinct error, because
 //! the command may then do the work itself. The daemon locks the journal before it listens, so the client retries while
@@ -60,7 +60,6 @@ pub(super) enum DaemonClientError {
          Restart the daemon, for example with `sudo systemctl restart defib`"
     )]
     VersionMismatch(serde_json::Error),
-    /// The daemon refuses the request.
     #[error("the daemon rejected the request: {0}")]
     Refused(String),
     /// The response was missing, late or unreadable.
@@ -71,15 +70,19 @@ pub(super) enum DaemonClientError {
 /// Sends requests to the daemon of one journal.
 #[derive(Debug)]
 pub(super) struct DaemonClient {
-    journal: PathBuf,
+    journal_dir: PathBuf,
     socket: PathBuf,
     /// Suppresses the notice about a slow response.
     quiet: bool,
 }
 
 impl DaemonClient {
-    pub(super) fn new(journal: &Path) -> DaemonClient {
-        DaemonClient { journal: journal.to_owned(), socket: api::control_socket_path(journal), quiet: false }
+    pub(super) fn new(journal_dir: &Path) -> DaemonClient {
+        DaemonClient {
+            journal_dir: journal_dir.to_owned(),
+            socket: api::control_socket_path(journal_dir),
+            quiet: false,
+        }
     }
 
     /// Suppresses the notice about a slow response, for live views that show their own.
@@ -88,7 +91,7 @@ impl DaemonClient {
     }
 
     pub(super) fn journal_dir(&self) -> &Path {
-        &self.journal
+        &self.journal_dir
     }
 
     /// Sends a GET request for `path`, relative to the API root.
@@ -111,10 +114,10 @@ impl DaemonClient {
         &self,
         request: &OperatorCommandRequest,
     ) -> Result<CommandResponse, DaemonClientError> {
-        let answer = self.send_command("recover", request).await?;
-        match answer.outcome {
-            CommandOutcome::Refused | CommandOutcome::Unknown => Err(DaemonClientError::Refused(answer.text)),
-            _ => Ok(answer),
+        let response = self.send_command("recover", request).await?;
+        match response.outcome {
+            CommandOutcome::Refused | CommandOutcome::Unknown => Err(DaemonClientError::Refused(response.text)),
+            _ => Ok(response),
         }
     }
 
@@ -132,8 +135,8 @@ impl DaemonClient {
                 Ok(Err(DaemonClientError::NotListening(_))) if self.is_daemon_starting(started.elapsed()) => {
                     tokio::time::sleep(CONNECT_INTERVAL).await;
                 }
-                Ok(answer) => {
-                    return serde_json::from_slice(&answer?).map_err(|error| {
+                Ok(response) => {
+                    return serde_json::from_slice(&response?).map_err(|error| {
                         if error.is_data() {
                             DaemonClientError::VersionMismatch(error)
                         } else {
@@ -150,7 +153,7 @@ impl DaemonClient {
 
     /// Whether a process has locked the journal and may listen soon.
     fn is_daemon_starting(&self, waited: Duration) -> bool {
-        waited < STARTUP_TIMEOUT && defib_journal::writer_pid(&self.journal).is_some()
+        waited < STARTUP_TIMEOUT && defib_journal::writer_pid(&self.journal_dir).is_some()
     }
 
     async fn send_once(&self, method: Method, path: &str, body: Bytes) -> Result<Bytes, DaemonClientError> {
@@ -164,7 +167,7 @@ impl DaemonClient {
             _ => to_error(&error),
         })?;
         let peer_uid = stream.peer_cred().map_err(|error| to_error(&error))?.uid();
-        if !is_trusted_peer(peer_uid, current_uid(), &self.journal) {
+        if !is_trusted_peer(peer_uid, current_uid(), &self.journal_dir) {
             return Err(DaemonClientError::UntrustedPeer {
                 socket: self.socket.clone(),
                 user: operator_name::user_at_host(peer_uid),
@@ -187,8 +190,8 @@ impl DaemonClient {
         if !not_found {
             return Ok(body);
         }
-        let answer: CommandResponse = serde_json::from_slice(&body).map_err(|error| to_error(&error))?;
-        Err(DaemonClientError::Refused(answer.text))
+        let response: CommandResponse = serde_json::from_slice(&body).map_err(|error| to_error(&error))?;
+        Err(DaemonClientError::Refused(response.text))
     }
 
     fn request_failed(&self, reason: String) -> DaemonClientError {
@@ -209,8 +212,8 @@ async fn with_slow_notice<T>(response: impl Future<Output = T>) -> T {
 
 /// Returns whether the peer is root, the current user or the owner of the journal directory. The owner is not trusted
 /// if the parent directory is world-writable.
-fn is_trusted_peer(peer_uid: u32, current_uid: Option<u32>, journal: &Path) -> bool {
-    let dir = std::path::absolute(journal).and_then(std::fs::canonicalize);
+fn is_trusted_peer(peer_uid: u32, current_uid: Option<u32>, journal_dir: &Path) -> bool {
+    let dir = std::path::absolute(journal_dir).and_then(std::fs::canonicalize);
     let parent = dir.as_deref().ok().and_then(Path::parent).map(std::fs::metadata);
     let world_writable = parent.is_none_or(|parent| parent.is_ok_and(|parent| parent.mode() & 0o002 != 0));
     let owner = dir.and_then(std::fs::metadata).map(|dir| dir.uid());
@@ -221,13 +224,13 @@ fn current_uid() -> Option<u32> {
     std::fs::metadata("/proc/self").ok().map(|metadata| metadata.uid())
 }
 
-/// Returns one line for each configured cluster that the daemon does not watch.
+/// Returns one line for each configured cluster that the daemon does not monitor.
 pub(super) fn unwatched_cluster_lines<'a>(
     config: &Config,
-    watched: impl Iterator<Item = &'a str> + Clone,
+    monitored: impl Iterator<Item = &'a str> + Clone,
 ) -> Vec<String> {
     let names = config.clusters.iter().map(|cluster| cluster.name.as_str());
-    let missing = names.filter(|name| !watched.clone().any(|watched_name| watched_name == *name));
+    let missing = names.filter(|name| !monitored.clone().any(|monitored_name| monitored_name == *name));
     missing.map(|name| format!("? {name}: not monitored by the running daemon; {RELOAD_CONFIG_HINT}")).collect()
 }
 
@@ -302,7 +305,7 @@ mod tests {
             stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\n7").await.unwrap();
         };
         // The order matters: the first attempt must find no listener.
-        let (answer, ()) = tokio::join!(biased; client.get::<u32>("status"), server);
-        assert_eq!(answer.unwrap(), 7);
+        let (response, ()) = tokio::join!(biased; client.get::<u32>("status"), server);
+        assert_eq!(response.unwrap(), 7);
     }
 }

@@ -1,5 +1,5 @@
 //! `defib pause`, `resume`, `reload`, `ack`, `approve`, `dashboard`: commands to the daemon. A command that changes
-//! something returns only when the change is in force and on the disk.
+//! something returns only when the change is in effect and persisted.
 
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
@@ -151,18 +151,17 @@ pub(super) struct ApproveArgs {
     output: OutputFormat,
 }
 
-/// A reason must not be empty.
 fn parse_reason(text: &str) -> Result<String, String> {
     let text = text.trim();
     if text.is_empty() { Err("the reason must not be empty".to_owned()) } else { Ok(text.to_owned()) }
 }
 
 pub(super) fn run_pause(args: PauseArgs, config: &Config) -> CliExit {
-    let for_ms = u64::try_from(args.duration.as_millis()).unwrap_or(u64::MAX);
+    let duration_ms = u64::try_from(args.duration.as_millis()).unwrap_or(u64::MAX);
     let request = OperatorCommandRequest {
         cluster: args.cluster,
         reason: Some(args.reason),
-        pause_duration_ms: Some(for_ms),
+        pause_duration_ms: Some(duration_ms),
         ..OperatorCommandRequest::default()
     };
     send_command("pause", &request, args.output, config)
@@ -201,7 +200,7 @@ pub(super) fn run_ack(args: AckArgs, config: &Config) -> CliExit {
 /// Runs locally, because a daemon cannot use a lost journal. A running daemon detects the acknowledgement itself.
 fn acknowledge_journal_loss(output: OutputFormat, config: &Config) -> CliExit {
     let respond = |outcome: CommandOutcome, text: String| {
-        print_answer(
+        print_response(
             &CommandResponse {
                 api_version: API_VERSION,
                 simulated: false,
@@ -255,27 +254,27 @@ fn send_command(name: &str, request: &OperatorCommandRequest, output: OutputForm
         Err(exit) => return exit,
     };
     match runtime.block_on(DaemonClient::new(&config.journal_dir).send_command(name, request)) {
-        Ok(answer) => print_answer(&answer, output),
+        Ok(response) => print_response(&response, output),
         Err(error) => report_daemon_unreachable(&error, config),
     }
 }
 
-fn print_answer(answer: &CommandResponse, output: OutputFormat) -> CliExit {
-    let exit = match answer.outcome {
+fn print_response(response: &CommandResponse, output: OutputFormat) -> CliExit {
+    let exit = match response.outcome {
         CommandOutcome::Done | CommandOutcome::NothingToDo | CommandOutcome::RunStarted | CommandOutcome::Preview => {
             CliExit::Success
         }
         CommandOutcome::Refused | CommandOutcome::Blocked | CommandOutcome::PlanChanged => CliExit::Blocked,
         CommandOutcome::Unknown => CliExit::StateUnknown,
     };
-    if answer.simulated && output == OutputFormat::Text {
+    if response.simulated && output == OutputFormat::Text {
         print_line(SIMULATION_NOTICE);
     }
     match (output, exit) {
-        (OutputFormat::Json, _) => return print_json(answer).max(exit),
-        (OutputFormat::Text, CliExit::Success) => print_line(&answer.text),
-        (OutputFormat::Text, CliExit::StateUnknown) => print_error(&format!("defib: {}", answer.text)),
-        (OutputFormat::Text, _) => print_error(&format!("defib: rejected: {}", answer.text)),
+        (OutputFormat::Json, _) => return print_json(response).max(exit),
+        (OutputFormat::Text, CliExit::Success) => print_line(&response.text),
+        (OutputFormat::Text, CliExit::StateUnknown) => print_error(&format!("defib: {}", response.text)),
+        (OutputFormat::Text, _) => print_error(&format!("defib: rejected: {}", response.text)),
     }
     exit
 }

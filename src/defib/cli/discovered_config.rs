@@ -106,7 +106,7 @@ fn build_config(cluster: &DiscoveredCluster, selection: KubectlSelection) -> Res
     Ok(config)
 }
 
-/// Replaces the cause and the steps that treat the kubeconfig's server as a node that one can log in to.
+/// Replaces the cause and the steps that treat the kubeconfig's server as a node that an operator can log in to.
 fn replace_steps_for_endpoint(state: &mut ClusterStateJson, reason: EndpointOnlyReason) {
     for finding in state.open_findings.iter_mut().filter(|finding| finding.key.scope == ENDPOINT_NODE_NAME) {
         finding.next_steps.clear();

@@ -1,5 +1,5 @@
-//! `defib evidence`: the evidence of an incident: logs that were saved before an action, the lines that the machines
-//! sent, snapshots of etcd, and the flight recording.
+//! `defib evidence`: lists the files saved for an incident: logs collected before an action, logs received from nodes,
+//! etcd snapshots, and the flight recording (defib's probe results, for `defib replay`).
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -67,7 +67,6 @@ enum EvidenceKind {
     /// The lines that a machine sent around the incident.
     #[serde(rename = "received")]
     ReceivedLogs,
-    /// etcd's data.
     #[serde(rename = "snapshot")]
     EtcdSnapshot,
     /// The input of defib's decisions.
@@ -86,7 +85,8 @@ pub(super) fn main(args: &EvidenceArgs, config: &Config) -> CliExit {
     let command_prefix = defib_command_prefix(config);
     if args.output == OutputFormat::Json {
         return print_json(&serde_json::json!({
-            "version": API_VERSION, "model": incident.is_simulated, "cluster": cluster, "incident": id, "kept": evidence,
+            "version": API_VERSION, "model": incident.is_simulated, "cluster": cluster, "incident": id,
+            "kept": evidence,
         }));
     }
     if incident.is_simulated {
@@ -130,8 +130,8 @@ impl EvidenceFile {
         };
         let node = self.node.as_ref().map(|node| format!(", {node}")).unwrap_or_default();
         let at = wall_clock::format_utc_date_time(self.at_ms);
-        let size = self.bytes.div_ceil(1024);
-        format!("{at}  {label}{node}, {size} KiB:")
+        let size_kib = self.bytes.div_ceil(1024);
+        format!("{at}  {label}{node}, {size_kib} KiB:")
     }
 }
 
@@ -159,8 +159,8 @@ fn print_evidence(item: &EvidenceFile) -> CliExit {
 }
 
 /// Collects the files saved by the incident's actions, the log lines stored with it, and its recording.
-fn collect_evidence(incident: &LoadedIncident, journal: &Path) -> Vec<EvidenceFile> {
-    let files: Vec<PathBuf> = match std::fs::read_dir(journal.join(EVIDENCE_DIR)) {
+fn collect_evidence(incident: &LoadedIncident, journal_dir: &Path) -> Vec<EvidenceFile> {
+    let files: Vec<PathBuf> = match std::fs::read_dir(journal_dir.join(EVIDENCE_DIR)) {
         Ok(entries) => entries.flatten().map(|entry| entry.path()).collect(),
         Err(_) => Vec::new(),
     };
@@ -191,7 +191,7 @@ fn collect_evidence(incident: &LoadedIncident, journal: &Path) -> Vec<EvidenceFi
             }
         }
     }
-    let received_logs = ReceivedLogsRoot::in_journal_dir(journal)
+    let received_logs = ReceivedLogsRoot::in_journal_dir(journal_dir)
         .list_incident_logs(&incident.cluster, &incident.id)
         .unwrap_or_default();
     for (node, log) in received_logs {
@@ -201,7 +201,7 @@ fn collect_evidence(incident: &LoadedIncident, journal: &Path) -> Vec<EvidenceFi
         }
     }
     let find_recording =
-        |name: &String| recording::find_recording(journal, name, &incident.id, UnixMs(incident.opened_at_ms));
+        |name: &String| recording::find_recording(journal_dir, name, &incident.id, UnixMs(incident.opened_at_ms));
     let recordings: BTreeSet<PathBuf> =
         incident.cluster_names_during_incident.iter().filter_map(find_recording).collect();
     evidence.extend(

@@ -1,13 +1,13 @@
-//! Exit codes. Nothing else decides them.
+//! The exit codes of all commands.
 //!
 //! | code | `check`, `status`, `explain` | `recover` | the others |
 //! |---|---|---|---|
 //! | 0 | healthy, or at risk | recovered, or nothing to do | done; `replay`: no action differs |
 //! | 1 | an outage: no reads, no writes, or no progress | acted and not recovered | `replay`: an action differs |
-//! | 2 | misuse, or a configuration that is wrong | the same, or no terminal to ask on | the same |
+//! | 2 | usage or configuration error | the same, or no terminal for the prompt | the same |
 //! | 3 | `explain`: the journal is locked, no answer | the same, or blocked, or declined | the same, or refused |
-//! | 4 | unknown: an outage cannot be excluded; `status`: no daemon answers | unknown | no daemon answers |
-//! | 5 | degraded: a node no longer does its part, and people can use the cluster; with `--strict` also: at risk | | |
+//! | 4 | unknown: an outage cannot be excluded; `status`: no daemon responds | unknown | no daemon responds |
+//! | 5 | degraded: a node has failed, but the cluster is available; with `--strict`, also at risk | | |
 //!
 //! `recover --dry-run` is also 0 if nothing blocks the plan. After `recover` has acted on a terminal or with
 //! `--until-well`, the first column applies.
@@ -60,15 +60,17 @@ impl CliExit {
         }
     }
 
-    /// Returns the exit code for all `watched` clusters. Never succeeds if a cluster is unwatched or none is watched. A
-    /// known outage takes precedence over an unwatched cluster.
+    /// Returns the exit code for all monitored clusters. Never succeeds if a cluster is unmonitored or none is
+    /// monitored. A known outage takes precedence over an unmonitored cluster.
     pub(super) fn from_health_levels(
-        watched: impl Iterator<Item = HealthLevel>,
+        monitored_levels: impl Iterator<Item = HealthLevel>,
         has_unmonitored_cluster: bool,
         strict: bool,
     ) -> CliExit {
-        let worst =
-            watched.map(|level| CliExit::from_health_level(level, strict)).max().unwrap_or(CliExit::StateUnknown);
+        let worst = monitored_levels
+            .map(|level| CliExit::from_health_level(level, strict))
+            .max()
+            .unwrap_or(CliExit::StateUnknown);
         if has_unmonitored_cluster { worst.max(CliExit::StateUnknown) } else { worst }
     }
 }
@@ -78,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unwatched_cluster_is_unknown_unless_there_is_an_outage() {
+    fn unmonitored_cluster_is_unknown_unless_there_is_an_outage() {
         let exit_for = |levels: &[HealthLevel], has_unmonitored_cluster| {
             CliExit::from_health_levels(levels.iter().copied(), has_unmonitored_cluster, false)
         };

@@ -1,4 +1,5 @@
-//! `defib explain`: shows why defib acts or is blocked: each finding with its causes, each blocker with its values.
+//! `defib explain`: shows why defib acts or is blocked: each finding with its causes, each failed safety check
+//! (blocker) with its values.
 //!
 //! Queries the daemon first, because only the daemon knows when a finding began. Without a daemon it probes once and
 //! says so. After a rehearsal has ended there is no cluster to probe, so nothing is explained.
@@ -51,6 +52,12 @@ pub(super) struct ExplainArgs {
     strict: bool,
 }
 
+impl ExplainArgs {
+    fn has_filter(&self) -> bool {
+        self.playbook.is_some() || self.node.is_some()
+    }
+}
+
 /// Above this number, allowed playbooks are counted instead of listed.
 const MAX_LISTED_PLAYBOOKS: usize = 4;
 
@@ -88,7 +95,7 @@ pub(super) fn main(args: &ExplainArgs, config: Config, playbooks: Vec<Playbook>)
         }
         Err(error) => return report_daemon_unreachable(&error, &config),
     };
-    let unwatched = match args.cluster {
+    let unmonitored = match args.cluster {
         Some(_) => Vec::new(),
         None => {
             unwatched_cluster_lines(&config, explanations.iter().map(|explanation| explanation.state.cluster.as_str()))
@@ -96,7 +103,7 @@ pub(super) fn main(args: &ExplainArgs, config: Config, playbooks: Vec<Playbook>)
     };
     let exit = CliExit::from_health_levels(
         explanations.iter().map(|explanation| explanation.state.headline.health_level),
-        !unwatched.is_empty(),
+        !unmonitored.is_empty(),
         args.strict,
     );
     if args.output == OutputFormat::Json {
@@ -110,7 +117,7 @@ pub(super) fn main(args: &ExplainArgs, config: Config, playbooks: Vec<Playbook>)
         explanations
             .iter()
             .flat_map(|explanation| render_explanation(explanation, args, &command_prefix))
-            .chain(unwatched),
+            .chain(unmonitored),
     );
     exit
 }
@@ -189,14 +196,14 @@ async fn fetch_explanations(
             is_preview: true,
             ..OperatorCommandRequest::default()
         };
-        let answer = client.preview_recovery_plans(&request).await?;
+        let response = client.preview_recovery_plans(&request).await?;
         let filter = PlanFilter {
             playbook: args.playbook.as_deref(),
             node: args.node.as_deref(),
             include_untriggered: args.all,
         };
-        let (plans, other_plans) = filter.split_shown_and_hidden_plans(answer.plans);
-        explanations.push(ClusterExplanation { state, plans, hidden_plans: other_plans });
+        let (plans, hidden_plans) = filter.split_shown_and_hidden_plans(response.plans);
+        explanations.push(ClusterExplanation { state, plans, hidden_plans });
     }
     Ok(explanations)
 }
@@ -211,7 +218,7 @@ fn render_explanation(explanation: &ClusterExplanation, args: &ExplainArgs, comm
     lines.push(String::new());
     lines.extend(render_decisions(state, args));
     // One playbook or one node is shown with every check.
-    if !args.all && (args.playbook.is_some() || args.node.is_some()) {
+    if !args.all && args.has_filter() {
         lines.extend(explanation.plans.iter().flat_map(plan_display::render_plan));
     }
     if args.all {
@@ -244,35 +251,40 @@ fn render_decisions(state: &ClusterStateJson, args: &ExplainArgs) -> Vec<String>
     if let Some(run) = run {
         lines.push(format!("  {} on {} {}", run.playbook, run.node, run.phase));
     }
-    let is_shown = |plan: &&PlaybookDecisionJson| {
-        let is_running = run.is_some_and(|run| run.playbook == plan.playbook && run.node == plan.node);
+    let is_shown = |evaluation: &&PlaybookDecisionJson| {
+        let is_running = run.is_some_and(|run| run.playbook == evaluation.playbook && run.node == evaluation.node);
         !is_running
-            && is_selected(&plan.playbook, &plan.node)
-            && (args.all || args.playbook.is_some() || !plan.is_inapplicable_or_read_only)
+            && is_selected(&evaluation.playbook, &evaluation.node)
+            && (args.all || args.playbook.is_some() || !evaluation.is_inapplicable_or_read_only)
     };
-    let plans: Vec<&PlaybookDecisionJson> = state.playbook_evaluations.iter().filter(is_shown).collect();
-    if plans.is_empty() && run.is_none() {
-        let text = match state.headline.health_level {
-            HealthLevel::Healthy => "Nothing to repair.",
-            _ if args.playbook.is_some() || args.node.is_some() => "No allowed playbook matches your selection.",
-            HealthLevel::Unknown => "No allowed playbook applies.",
-            _ => "No allowed playbook fixes this problem.",
+    let evaluations: Vec<&PlaybookDecisionJson> = state.playbook_evaluations.iter().filter(is_shown).collect();
+    if evaluations.is_empty() && run.is_none() {
+        let level = state.headline.health_level;
+        let text = if level == HealthLevel::Healthy {
+            "Nothing to repair."
+        } else if args.has_filter() {
+            "No allowed playbook matches your selection."
+        } else if level == HealthLevel::Unknown {
+            "No allowed playbook applies."
+        } else {
+            "No allowed playbook fixes this problem."
         };
         lines.push(format!("  {text}"));
     }
-    for plan in plans.iter().filter(|plan| plan.lacks_only_operator_permission) {
-        let pending: Vec<&str> = plan.blockers.iter().map(|blocker| blocker.text.as_str()).collect();
+    for evaluation in evaluations.iter().filter(|evaluation| evaluation.lacks_only_operator_permission) {
+        let pending: Vec<&str> = evaluation.blockers.iter().map(|blocker| blocker.text.as_str()).collect();
         let pending =
             if pending.is_empty() { "starting now".to_owned() } else { format!("ready, but {}", pending.join("; ")) };
-        lines.push(format!("  {} on {}: {pending}", plan.playbook, plan.node));
-        if plan.is_only_tested_in_simulation {
+        lines.push(format!("  {} on {}: {pending}", evaluation.playbook, evaluation.node));
+        if evaluation.is_only_tested_in_simulation {
             lines.push(plan_display::UNPROVEN_PLAYBOOK_WARNING.to_owned());
         }
     }
-    let blocked = plans.iter().filter(|plan| !plan.lacks_only_operator_permission);
-    let blocked = blocked.map(|plan| (plan.playbook.as_str(), plan.node.as_str(), plan.blockers.as_slice()));
+    let blocked = evaluations.iter().filter(|evaluation| !evaluation.lacks_only_operator_permission);
+    let blocked = blocked
+        .map(|evaluation| (evaluation.playbook.as_str(), evaluation.node.as_str(), evaluation.blockers.as_slice()));
     // Explicitly selected playbooks are shown with all their blockers.
-    let detailed = args.all || args.playbook.is_some() || args.node.is_some();
+    let detailed = args.all || args.has_filter();
     let blocked = if detailed {
         render_lines_by_playbook(blocked)
     } else {

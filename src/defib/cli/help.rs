@@ -124,14 +124,15 @@ pub(super) fn print_getting_started(file: &Path, has_only_kubeconfig: bool) -> C
     CliExit::UsageError
 }
 
-/// Prints shell completions, including the story names.
+/// Prints shell completions, including the scenario names.
 pub(super) fn print_completions(command: clap::Command, shell: Shell) -> CliExit {
     // clap requires `'static` names.
     let scenario_names: Vec<&'static str> =
-        scenario::all_scenarios().into_iter().map(|story| &*story.name.leak()).collect();
+        scenario::all_scenarios().into_iter().map(|scenario| &*scenario.name.leak()).collect();
     let names = PossibleValuesParser::new(scenario_names.iter().copied());
+    // `story` is the ID of the scenario argument.
     let mut command =
-        command.mut_subcommand("rehearse", |rehearse| rehearse.mut_arg("story", |story| story.value_parser(names)));
+        command.mut_subcommand("rehearse", |rehearse| rehearse.mut_arg("story", |arg| arg.value_parser(names)));
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut command, "defib", &mut script);
     print_line(String::from_utf8_lossy(&script).trim_end());

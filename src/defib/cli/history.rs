@@ -1,4 +1,6 @@
 //! `defib history`: reads the journal, whether or not the daemon is running.
+//!
+//! The journal holds records (events) and step intents (write-ahead entries saved before each action).
 
 use std::io::IsTerminal as _;
 
@@ -13,11 +15,11 @@ use super::{
     resolve_journal_cluster_name,
 };
 
-/// Row kinds without a text line. They do not count against `--limit`.
+/// Stored names of bookkeeping rows, which have no text form. They do not count against `--limit`.
 const HIDDEN_KINDS: [&str; 4] = ["layers", "state", "delivered", "heirs"];
-/// Row kinds that record what defib did, on which node, and with which result.
+/// Stored names of the rows for a chosen repair, a step result, a finished run and a repair that made things worse.
 const ACTION_KINDS: [&str; 4] = ["decision", "outcome", "run", "harm"];
-/// The row kind that records a blocker appearing or clearing.
+/// Stored name of the row written when a safety check starts or stops blocking a playbook.
 const BLOCKER_KIND: &str = "hold";
 
 #[derive(Debug, clap::Args)]
@@ -35,7 +37,8 @@ pub(super) struct HistoryArgs {
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
     /// Number of most recent entries to show
-    #[arg(short = 'n', long, default_value_t = 100, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(short = 'n', long, default_value_t = 100, value_name = "N")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
     /// Show only defib's actions, with undo commands
     #[arg(long)]
@@ -143,14 +146,14 @@ impl HistoryArgs {
 
 fn print_rows(rows: &[RecordRow], config: &Config) {
     let is_terminal = std::io::stdout().is_terminal();
-    let mut day = String::new();
+    let mut last_printed_date = String::new();
     for row in rows {
         let Some(line) = journal_record_line::render_record_line(&row.body) else { continue };
         let at = wall_clock::format_utc_date_time(row.at_ms);
         let (date, time) = at.split_once('T').unwrap_or((&at, ""));
-        if date != day {
+        if date != last_printed_date {
             print_line(&format!("{date} (UTC)"));
-            date.clone_into(&mut day);
+            date.clone_into(&mut last_printed_date);
         }
         let cluster = if config.clusters.len() > 1 { format!("{} ", row.cluster) } else { String::new() };
         let line = format!("  {time} {cluster}{line}");
@@ -197,7 +200,9 @@ fn print_row(seq: i64, output: OutputFormat, config: &Config) -> CliExit {
 }
 
 fn history_json(records: &[RecordRow], intents: &[Value], is_simulated: bool) -> Value {
-    serde_json::json!({ "version": defib_presentation::api::API_VERSION, "model": is_simulated, "records": records, "intents": intents })
+    serde_json::json!({
+        "version": defib_presentation::api::API_VERSION, "model": is_simulated, "records": records, "intents": intents,
+    })
 }
 
 fn intent_json(intent: &StepIntentRow) -> Value {

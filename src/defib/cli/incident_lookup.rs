@@ -41,40 +41,36 @@ impl IncidentSelector {
     pub(super) fn load_incident(&self, config: &Config) -> Result<LoadedIncident, CliExit> {
         let cluster = self.cluster.as_deref().map(|name| resolve_journal_cluster_name(name, config)).transpose()?;
         let reader = JournalReader::open(&config.journal_dir).map_err(|error| report_journal_error(&error))?;
-        let configured = |name: &str| {
+        let find_configured_cluster = |name: &str| {
             let cluster = config.clusters.iter().find(|entry| entry.name == name)?;
             Some(crate::engine_settings_from_config::to_watched_cluster(cluster, config.clusters.len() > 1))
         };
-        let (journaled_incidents, unreadable_rows) = incidents::list_incidents(&reader, cluster.as_deref(), configured)
-            .map_err(|error| report_journal_error(&error))?;
+        let (journaled_incidents, unreadable_rows) =
+            incidents::list_incidents(&reader, cluster.as_deref(), find_configured_cluster)
+                .map_err(|error| report_journal_error(&error))?;
         let incident = self.select(&journaled_incidents, &unreadable_rows, config)?;
-        let IncidentRecords { rows, unreadable_rows, is_truncated: truncated } =
+        let IncidentRecords { rows, unreadable_rows, is_truncated } =
             incidents::read_incident_records(&reader, incident).map_err(|error| report_journal_error(&error))?;
-        if truncated {
+        if is_truncated {
             print_error(&format!(
                 "defib: {} has more than {MAX_ROWS_READ_PER_REPORT} journal entries; the oldest are omitted",
                 incident.id
             ));
         }
-        let IncidentListEntry {
-            cluster,
-            cluster_names_during_incident: stored_names,
-            id,
-            first_record_at_ms: first_ms,
-            ..
-        } = incident.clone();
+        let IncidentListEntry { cluster, cluster_names_during_incident, id, first_record_at_ms: opened_at_ms, .. } =
+            incident.clone();
         Ok(LoadedIncident {
             cluster,
-            cluster_names_during_incident: stored_names,
+            cluster_names_during_incident,
             id,
-            opened_at_ms: first_ms,
+            opened_at_ms,
             rows,
             unreadable_rows,
             is_simulated: reader.is_simulated(),
         })
     }
 
-    /// Selects the incident that the arguments name. `known` is sorted newest first.
+    /// Selects the incident that the arguments name. `journaled_incidents` is sorted newest first.
     fn select<'a>(
         &self,
         journaled_incidents: &'a [IncidentListEntry],

@@ -235,8 +235,8 @@ fn build_draft(args: &InitArgs, talosconfig: PathBuf) -> Result<ConfigDraft, Str
             .join(", ");
         print_error(&format!("defib: skipped {names}. Add each control plane node and its address under `nodes`"));
     }
-    let api = kubeconfig.map(|(file, context)| api_access(file, context)).transpose();
-    let api = api.unwrap_or_else(|reason| {
+    let apiserver_access = kubeconfig.map(|(file, context)| api_access(file, context)).transpose();
+    let apiserver_access = apiserver_access.unwrap_or_else(|reason| {
         print_error(&format!("defib: API server monitoring was not configured ({reason})"));
         None
     });
@@ -253,7 +253,7 @@ fn build_draft(args: &InitArgs, talosconfig: PathBuf) -> Result<ConfigDraft, Str
         talos_credential: talos,
         control_plane,
         vip,
-        apiserver_access: api,
+        apiserver_access,
         config_dir: output_dir(&args.output),
     })
 }
@@ -353,9 +353,9 @@ async fn query_members(
     let credential = Arc::new(CredentialCache::new(ConfigFileCredential::new(talos)));
     let mut queries = JoinSet::new();
     for &address in addresses {
-        let machine = talos::TalosClient::new(Arc::clone(&credential), address);
+        let client = talos::TalosClient::new(Arc::clone(&credential), address);
         let remaining = deadline.saturating_duration_since(Instant::now());
-        queries.spawn(async move { (address, timeout_at(deadline, machine.etcd_members(remaining)).await) });
+        queries.spawn(async move { (address, timeout_at(deadline, client.etcd_members(remaining)).await) });
     }
     let mut errors = Vec::new();
     while let Some(result) = queries.join_next().await {
@@ -364,10 +364,10 @@ async fn query_members(
                 Some(nodes) => {
                     // A forwarded port is only valid at the address that forwards it.
                     let is_member = nodes.iter().any(|node| node.address == address.ip());
-                    let port = if is_member { address.port() } else { talos::TALOS_API_PORT };
+                    let talos_port = if is_member { address.port() } else { talos::TALOS_API_PORT };
                     return Ok(DiscoveredControlPlane {
                         nodes,
-                        talos_port: port,
+                        talos_port,
                         node_list_source_endpoint: Some(address),
                         unconfirmed_talosconfig_hosts: Vec::new(),
                     });
@@ -407,7 +407,7 @@ fn nodes_from_members(list: &EtcdMembers) -> Option<Vec<DiscoveredNode>> {
 }
 
 /// Builds a control plane from addresses, with generated node names.
-fn guess_control_plane(addresses: &[SocketAddr], omitted: Vec<String>) -> DiscoveredControlPlane {
+fn guess_control_plane(addresses: &[SocketAddr], unconfirmed_talosconfig_hosts: Vec<String>) -> DiscoveredControlPlane {
     let mut nodes: Vec<DiscoveredNode> = Vec::new();
     for address in addresses {
         if !nodes.iter().any(|known| known.address == address.ip()) {
@@ -421,12 +421,7 @@ fn guess_control_plane(addresses: &[SocketAddr], omitted: Vec<String>) -> Discov
              {mismatch} will not be probed on its own port"
         ));
     }
-    DiscoveredControlPlane {
-        nodes,
-        talos_port: port,
-        node_list_source_endpoint: None,
-        unconfirmed_talosconfig_hosts: omitted,
-    }
+    DiscoveredControlPlane { nodes, talos_port: port, node_list_source_endpoint: None, unconfirmed_talosconfig_hosts }
 }
 
 /// Returns the user and server of a kubeconfig context, or the reason why defib cannot use it.
@@ -478,7 +473,8 @@ fn with_schema_comment(config: &str) -> String {
 /// Writes the schema next to the configuration. An existing one is always replaced: it is generated and never edited.
 fn write_schema(config_file: &Path) {
     let schema = config_file.with_file_name(SCHEMA_FILE);
-    if let Err(error) = write_atomically(&schema, &format!("{:#}\n", defib_config::config_schema()), true) {
+    let overwrite = true;
+    if let Err(error) = write_atomically(&schema, &format!("{:#}\n", defib_config::config_schema()), overwrite) {
         print_error(&format!("defib: cannot write the editor schema {} ({error})", schema.display()));
     }
 }

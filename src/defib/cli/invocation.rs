@@ -17,7 +17,7 @@ pub(super) fn program_name() -> &'static str {
     if is_kubectl_plugin() { "kubectl defib" } else { "defib" }
 }
 
-/// Moves the cluster selection flags behind the command, which defines them. They cannot be global flags, because
+/// Moves the cluster selection flags after the subcommand, which defines them. They cannot be global flags, because
 /// other commands use `--node` for a node's name.
 pub(super) fn move_selection_flags_to_command(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut arguments = arguments.into_iter();

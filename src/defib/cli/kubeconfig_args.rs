@@ -16,7 +16,7 @@ use defib_transport::dns::resolve_host;
 use super::invocation::program_name;
 use super::{CliExit, print_error, shell_quote};
 
-const MAX_GIVEN_NODES: usize = 9;
+const MAX_NODE_FLAGS: usize = 9;
 const NODE_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -119,22 +119,23 @@ impl KubeconfigArgs {
             print_error(&format!("defib: {error}"));
             CliExit::UsageError
         };
-        let given = self.resolve_nodes().await.map_err(|error| usage_error(&error))?;
+        let explicit_nodes = self.resolve_nodes().await.map_err(|error| usage_error(&error))?;
         let client = KubectlClient::load(&self.selection()).map_err(|error| usage_error(&error))?;
         if client.skips_tls_verification() {
             print_error("warning: the kubeconfig sets insecure-skip-tls-verify, so no server's identity is verified");
         }
         let cache =
             cache_dir().filter(|_| !client.skips_tls_verification()).map(|dir| DiscoveryCache::new(&dir, &client));
-        let remembered = cache.as_ref().and_then(|cache| {
+        let cached_cluster = cache.as_ref().and_then(|cache| {
             cache.load().unwrap_or_else(|error| {
                 print_error(&format!("defib: ignoring the nodes saved in {} ({error})", cache.file.display()));
                 None
             })
         });
-        let cluster = discovery::discover(&client, &given, remembered.as_ref(), Clock::start().now().wall.0).await;
+        let cluster =
+            discovery::discover(&client, &explicit_nodes, cached_cluster.as_ref(), Clock::start().now().wall.0).await;
         // A mistyped --node must not reappear in the next outage.
-        if given.is_empty()
+        if explicit_nodes.is_empty()
             && let Some(cache) = &cache
             && let Err(error) = cache.store(&cluster)
         {
@@ -144,8 +145,8 @@ impl KubeconfigArgs {
     }
 
     async fn resolve_nodes(&self) -> Result<Vec<GivenNode>, String> {
-        if self.nodes.len() > MAX_GIVEN_NODES {
-            return Err(format!("too many --node flags ({}, maximum {MAX_GIVEN_NODES})", self.nodes.len()));
+        if self.nodes.len() > MAX_NODE_FLAGS {
+            return Err(format!("too many --node flags ({}, maximum {MAX_NODE_FLAGS})", self.nodes.len()));
         }
         let mut ports = self.nodes.iter().filter_map(|node| node.port);
         if let Some(first) = ports.next()
@@ -153,11 +154,11 @@ impl KubeconfigArgs {
         {
             return Err(format!("--node has the ports {first} and {other}; all API servers must use the same port"));
         }
-        let mut given = Vec::new();
+        let mut explicit_nodes = Vec::new();
         for node in &self.nodes {
-            given.push(node.resolve().await?);
+            explicit_nodes.push(node.resolve().await?);
         }
-        Ok(given)
+        Ok(explicit_nodes)
     }
 }
 

@@ -60,7 +60,7 @@ pub(super) struct LogsArgs {
     output: OutputFormat,
 }
 
-/// Node name or sender address (omit to list all senders)
+/// A node, or an unknown address, that may send logs.
 #[derive(Debug, Serialize)]
 struct LogSender {
     /// Null for an unknown sender.
@@ -68,7 +68,8 @@ struct LogSender {
     /// The node's name, or the unknown sender's address.
     name: String,
     /// Arrival time of the last line, Unix milliseconds. Null if defib has no line from this sender.
-    last_ms: Option<i64>,
+    #[serde(rename = "last_ms")]
+    last_received_ms: Option<i64>,
     #[serde(skip)]
     log: NodeLogDirectory,
     /// An unknown sender shares its log with others.
@@ -162,8 +163,8 @@ fn node_senders(clusters: &[&ClusterConfig], log_dir: &ReceivedLogsRoot) -> io::
         unconfigured.retain(|(_, log)| configured.iter().all(|(_, known)| known != log));
         for (name, log) in configured.into_iter().chain(unconfigured) {
             let cluster = Some(cluster.name.clone());
-            let last_ms = log.last_received_at_ms()?;
-            senders.push(LogSender { cluster, name, last_ms, log, address: None });
+            let last_received_ms = log.last_received_at_ms()?;
+            senders.push(LogSender { cluster, name, last_received_ms, log, address: None });
         }
     }
     Ok(senders)
@@ -181,12 +182,12 @@ fn unknown_senders(log_dir: &ReceivedLogsRoot, filter: Option<IpAddr>) -> io::Re
     let sender = |(address, at_ms): (IpAddr, i64)| LogSender {
         cluster: None,
         name: address.to_string(),
-        last_ms: Some(at_ms),
+        last_received_ms: Some(at_ms),
         log: log_dir.unknown_senders_log(),
         address: Some(address),
     };
     let mut senders: Vec<LogSender> = last_seen.into_iter().map(sender).collect();
-    senders.sort_by_key(|sender| std::cmp::Reverse(sender.last_ms));
+    senders.sort_by_key(|sender| std::cmp::Reverse(sender.last_received_ms));
     senders.truncate(MAX_UNKNOWN_SENDERS);
     Ok(senders)
 }
@@ -197,8 +198,8 @@ fn print_senders(senders: &[LogSender], output: OutputFormat, now: UnixMs) -> Cl
     }
     let mut rows = vec![["SENDER", "CLUSTER", "LAST RECEIVED"].map(str::to_owned)];
     for sender in senders {
-        let last = match sender.last_ms {
-            Some(last_ms) => format_time_ago(last_ms, now),
+        let last = match sender.last_received_ms {
+            Some(last_received_ms) => format_time_ago(last_received_ms, now),
             None => "none".to_owned(),
         };
         rows.push([sender.name.clone(), sender.cluster.clone().unwrap_or_else(|| "(unknown)".to_owned()), last]);
@@ -218,8 +219,10 @@ fn format_time_ago(at_ms: i64, now: UnixMs) -> String {
 
 fn print_lines(sender: &LogSender, args: &LogsArgs, config: &Config, now: UnixMs) -> io::Result<CliExit> {
     let name = &sender.name;
-    let last_line_note = match sender.last_ms {
-        Some(last_ms) => format!("the last line from {name} was received at {}", format_time_ago(last_ms, now)),
+    let last_line_note = match sender.last_received_ms {
+        Some(last_received_ms) => {
+            format!("the last line from {name} was received at {}", format_time_ago(last_received_ms, now))
+        }
         None => format!(
             "no logs have been received from {name}. `{} audit` prints the Talos patch that enables log forwarding",
             defib_command_prefix(config)
@@ -239,8 +242,8 @@ fn print_lines(sender: &LogSender, args: &LogsArgs, config: &Config, now: UnixMs
     };
     let mut stdout = BufWriter::new(io::stdout());
     let mut found = false;
-    let written = loop {
-        let written = match lines.next().transpose()? {
+    let write_result = loop {
+        let write_result = match lines.next().transpose()? {
             Some(line) if is_selected(&line) => {
                 found = true;
                 let text = match args.output {
@@ -254,14 +257,14 @@ fn print_lines(sender: &LogSender, args: &LogsArgs, config: &Config, now: UnixMs
             None => break stdout.flush(),
         };
         // A closed pipe also ends `--follow`.
-        if written.is_err() {
-            break written;
+        if write_result.is_err() {
+            break write_result;
         }
     };
-    output::record_stdout_write_result(written);
+    output::record_stdout_write_result(write_result);
     if !args.follow {
-        let prefix = if found || sender.last_ms.is_none() { "" } else { "no matching lines; " };
+        let prefix = if found || sender.last_received_ms.is_none() { "" } else { "no matching lines; " };
         print_error(&format!("defib: {prefix}{last_line_note}"));
     }
-    Ok(if found || sender.last_ms.is_some() { CliExit::Success } else { CliExit::StateUnknown })
+    Ok(if found || sender.last_received_ms.is_some() { CliExit::Success } else { CliExit::StateUnknown })
 }

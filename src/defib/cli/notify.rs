@@ -45,12 +45,13 @@ pub(super) fn main(args: &NotifyArgs, config: &Config) -> CliExit {
 
 async fn send_test_messages(config: &Config) -> CliExit {
     let now = Clock::start().now().wall;
-    let notice = NotificationBody {
+    let notification = NotificationBody {
         idempotency_key: format!("test/{}", now.0),
         event: NotificationEvent::Test,
         outage_id: "test".to_owned(),
         outage_started_at_ms: now.0,
         at_ms: now.0,
+        // The wire name of the healthy level.
         health_level: "well".to_owned(),
         title: "defib: test notification".to_owned(),
         text: "This is a test notification from defib. No action is required.".to_owned(),
@@ -62,13 +63,13 @@ async fn send_test_messages(config: &Config) -> CliExit {
         for warning in config_file_checks::receiver_warnings(config, receiver) {
             print_error(&warning.to_string());
         }
-        let sent = send_notification(receiver, &notice, now).await;
-        if let Ok(response) = &sent
+        let result = send_notification(receiver, &notification, now).await;
+        if let Ok(response) = &result
             && let Some(warning) = DeliveryConfirmationError::find_warning_only_error(receiver.kind, response)
         {
             print_error(&format!("defib: warning: {name}: {warning}"));
         }
-        match sent {
+        match result {
             Ok(response) if response.is_empty() => print_wrapped_text(&format!("✓ {name} accepted the notification")),
             Ok(response) => print_wrapped_text(&format!(
                 "✓ {name} accepted the notification (response: {})",

@@ -57,14 +57,14 @@ enum PlaybookSubcommand {
     Schema,
 }
 
-pub(super) fn main(args: &PlaybookArgs, config: &Path) -> CliExit {
+pub(super) fn main(args: &PlaybookArgs, config_file: &Path) -> CliExit {
     let result = match &args.command {
         PlaybookSubcommand::Schema => return print_json(&playbook::playbook_schema()),
-        PlaybookSubcommand::Lint { files } => lint(files, config),
-        PlaybookSubcommand::List { output } => load_config_and_playbooks(config)
+        PlaybookSubcommand::Lint { files } => lint(files, config_file),
+        PlaybookSubcommand::List { output } => load_config_and_playbooks(config_file)
             .map(|(config, sources)| list_playbooks(*output, config.as_ref(), &sources)),
         PlaybookSubcommand::Show { name } => {
-            load_config_and_playbooks(config).map(|(_, sources)| show_playbook(name, &sources))
+            load_config_and_playbooks(config_file).map(|(_, sources)| show_playbook(name, &sources))
         }
     };
     result.unwrap_or_else(|problems| {
@@ -98,21 +98,21 @@ fn load_sources(paths: &[&Path]) -> Result<Vec<PlaybookWithSource>, YamlErrors> 
     playbook::load_playbooks_with_source(BUILTIN_PLAYBOOKS, paths)
 }
 
-fn lint(files: &[PathBuf], file: &Path) -> Result<CliExit, YamlErrors> {
+fn lint(files: &[PathBuf], config_file: &Path) -> Result<CliExit, YamlErrors> {
     let mut paths: Vec<PathBuf> = files.to_vec();
     if files.is_empty() {
-        paths.extend(read_optional_config(file)?.and_then(|config| config.playbooks_dir));
+        paths.extend(read_optional_config(config_file)?.and_then(|config| config.playbooks_dir));
     }
     let paths: Vec<&Path> = paths.iter().map(PathBuf::as_path).collect();
     let sources = load_sources(&paths)?;
-    let custom = sources.iter().filter(|source| !source.is_builtin()).count();
+    let custom_count = sources.iter().filter(|source| !source.is_builtin()).count();
     let playbooks = to_playbooks(&sources);
     let warnings = playbooks
         .iter()
         .filter_map(playbook::deprecation_warning)
         .chain(engine_settings_from_config::superseded_playbook_warnings(&playbooks));
     warnings.for_each(|text| print_error(&format!("defib: {text}")));
-    print_line(&format!("all playbooks are valid ({custom} custom, {} built-in)", sources.len() - custom));
+    print_line(&format!("all playbooks are valid ({custom_count} custom, {} built-in)", sources.len() - custom_count));
     Ok(CliExit::Success)
 }
 
@@ -136,8 +136,8 @@ fn show_playbook(name: &str, sources: &[PlaybookWithSource]) -> CliExit {
         }
         _ => "",
     };
-    let proof = format!("Testing: {}{copy_note}.", source.playbook.test_evidence);
-    wrap_words(&proof, 0, TERMINAL_COLUMNS - 2).iter().for_each(|line| print_line(&format!("# {line}")));
+    let testing_note = format!("Testing: {}{copy_note}.", source.playbook.test_evidence);
+    wrap_words(&testing_note, 0, TERMINAL_COLUMNS - 2).iter().for_each(|line| print_line(&format!("# {line}")));
     print_line("#");
     print_line(source.playbook.source_yaml.trim_end());
     CliExit::Success
@@ -177,10 +177,14 @@ fn list_playbooks(output: OutputFormat, config: Option<&Config>, sources: &[Play
     for source in sources {
         let playbook = &source.playbook;
         let steps: Vec<String> = playbook.steps.iter().map(ToString::to_string).collect();
-        let when = &playbook.trigger;
-        let class = playbook.action_class();
-        print_line(&format!("{} (risk class: {class})", playbook.name));
-        print_row(format!("  trigger    {} for {}", when.rule.name, HumanDuration(when.min_finding_open_duration)));
+        let trigger = &playbook.trigger;
+        let risk_class = playbook.action_class();
+        print_line(&format!("{} (risk class: {risk_class})", playbook.name));
+        print_row(format!(
+            "  trigger    {} for {}",
+            trigger.rule.name,
+            HumanDuration(trigger.min_finding_open_duration)
+        ));
         print_row(format!("  steps      {}", steps.join(", then ")));
         print_row(format!("  on failure {}", playbook.next_playbook_on_failure.as_deref().unwrap_or("notify")));
         let allowed = allowed_clusters(playbook);

@@ -93,14 +93,14 @@ pub(super) struct RecoverArgs {
     #[arg(short, long)]
     yes: bool,
     /// With --yes, run the planned actions one at a time until the cluster is healthy
-    #[arg(long, requires = "yes")]
-    until_well: bool,
+    #[arg(long = "until-well", requires = "yes")]
+    until_healthy: bool,
     /// Do not wait until the finding has been open for the playbook's `for` duration
-    #[arg(long)]
-    waive_for: bool,
+    #[arg(long = "waive-for")]
+    skip_trigger_wait: bool,
     /// Override rate limits and cooldowns (requires typing the node name, or --confirm)
-    #[arg(long)]
-    pass_limits: bool,
+    #[arg(long = "pass-limits")]
+    ignore_limits: bool,
     /// Confirm a reboot or --pass-limits with the node name
     #[arg(long, value_name = "NODE")]
     confirm: Option<String>,
@@ -116,7 +116,7 @@ pub(super) struct RecoverArgs {
 impl RecoverArgs {
     /// Returns whether the command continues after its first action. Scripts written for a single action get only one.
     fn allows_follow_up_actions(&self) -> bool {
-        self.until_well || !self.yes && self.output == OutputFormat::Text
+        self.until_healthy || !self.yes && self.output == OutputFormat::Text
     }
 }
 
@@ -128,7 +128,8 @@ struct RecoverResultJson {
     /// Whether the cluster is simulated.
     #[serde(rename = "model")]
     simulated: bool,
-    /// `nothing-to-do`, `would`, `held`, `declined`, `recovered`, `refused`, `told`, `not-recovered`, `cannot-tell`.
+    /// `nothing-to-do`, `would` (dry run), `held` (blocked), `declined`, `recovered`, `refused`, `told` (read-only
+    /// steps ran), `not-recovered` or `cannot-tell`.
     result: &'static str,
     text: String,
     /// The state of the cluster before the command, as in `status`.
@@ -147,7 +148,7 @@ struct RecoverResultJson {
     run: Option<String>,
     /// Every run, oldest first.
     runs: Vec<String>,
-    /// The cluster after the run, as in `status`; null: nothing ran, or the daemon no longer answers.
+    /// The cluster after the run, as in `status`. Null if nothing ran or the daemon no longer responds.
     #[serde(rename = "after")]
     headline_after_run: Option<api::ClusterHeadline>,
 }
@@ -157,13 +158,12 @@ struct RecoverOutcome {
     exit_code: CliExit,
     result_keyword: &'static str,
     message: String,
-    /// The cluster after a run.
     state_after_run: Option<Box<ClusterStateJson>>,
 }
 
 impl RecoverOutcome {
-    fn new(exit: CliExit, result: &'static str, text: impl Into<String>) -> RecoverOutcome {
-        RecoverOutcome { exit_code: exit, result_keyword: result, message: text.into(), state_after_run: None }
+    fn new(exit_code: CliExit, result_keyword: &'static str, message: impl Into<String>) -> RecoverOutcome {
+        RecoverOutcome { exit_code, result_keyword, message: message.into(), state_after_run: None }
     }
 }
 
@@ -180,10 +180,10 @@ pub(super) fn main(args: RecoverArgs, config: Config, playbooks: Vec<Playbook>) 
         Ok(runtime) => runtime,
         Err(exit) => return exit,
     };
-    let client = DaemonClient::new(&config.journal_dir);
+    let daemon_client = DaemonClient::new(&config.journal_dir);
     let exit = runtime.block_on(async {
         let command_prefix = defib_command_prefix(&config);
-        let session = RecoverSession::new(&args, &client, &cluster, false, &command_prefix);
+        let session = RecoverSession::new(&args, &daemon_client, &cluster, &command_prefix);
         match session.check_daemon().await {
             Ok(()) => return session.run().await,
             Err(DaemonClientError::NotListening(_)) if defib_journal::writer_pid(&config.journal_dir).is_none() => {}
@@ -192,7 +192,7 @@ pub(super) fn main(args: RecoverArgs, config: Config, playbooks: Vec<Playbook>) 
         if let Err(exit) = reject_simulation_journal(&config) {
             return exit;
         }
-        if let Some(exit) = recover_in_process(&args, &client, &cluster, config.clone(), playbooks).await {
+        if let Some(exit) = recover_in_process(&args, &daemon_client, &cluster, config.clone(), playbooks).await {
             return exit;
         }
         // Another daemon has locked the journal in the meantime.
@@ -224,7 +224,7 @@ fn validate_args(args: &RecoverArgs, cluster: &ClusterConfig, playbooks: &[Playb
     for name in [&args.node, &args.confirm].into_iter().flatten() {
         require_configured_node(name, cluster)?;
     }
-    if args.dry_run || args.yes && (!args.pass_limits || args.confirm.is_some()) {
+    if args.dry_run || args.yes && (!args.ignore_limits || args.confirm.is_some()) {
         return Ok(());
     }
     if !args.yes && !is_interactive(args) {
@@ -234,7 +234,7 @@ fn validate_args(args: &RecoverArgs, cluster: &ClusterConfig, playbooks: &[Playb
                 .to_owned(),
         );
     }
-    if args.pass_limits && args.confirm.is_none() && !is_interactive(args) {
+    if args.ignore_limits && args.confirm.is_none() && !is_interactive(args) {
         return usage_error(
             "--pass-limits requires confirmation, but defib cannot prompt without a terminal. Add --confirm NODE"
                 .to_owned(),
@@ -254,7 +254,7 @@ fn is_interactive(args: &RecoverArgs) -> bool {
 /// nothing started, if another process holds the journal lock.
 async fn recover_in_process(
     args: &RecoverArgs,
-    client: &DaemonClient,
+    daemon_client: &DaemonClient,
     cluster: &str,
     mut config: Config,
     playbooks: Vec<Playbook>,
@@ -271,7 +271,8 @@ async fn recover_in_process(
     let (stop_tx, stop_rx) = tokio::sync::mpsc::channel(1);
     let daemon_loop = daemon::run_for_recover_command(config, cluster, playbooks, print_shutdown_progress, stop_rx);
     tokio::pin!(daemon_loop);
-    let session = RecoverSession::new(args, client, cluster, true, &command_prefix);
+    let session =
+        RecoverSession { in_process: true, ..RecoverSession::new(args, daemon_client, cluster, &command_prefix) };
     let recovery = async {
         tokio::select! {
             exit = session.run() => (exit, "defib recover finished", false),
@@ -348,7 +349,6 @@ struct RecoverSession<'a> {
     has_requested_run: Cell<bool>,
 }
 
-/// The diagnosis and the plans.
 #[derive(Clone)]
 struct DiagnosisWithPlans {
     cluster_state: ClusterStateJson,
@@ -357,31 +357,24 @@ struct DiagnosisWithPlans {
     unmatched_plans: Vec<OnDemandPlanJson>,
 }
 
-impl DiagnosisWithPlans {
-    fn with_plans(self, (plans, other_plans): (Vec<OnDemandPlanJson>, Vec<OnDemandPlanJson>)) -> DiagnosisWithPlans {
-        DiagnosisWithPlans { plans, unmatched_plans: other_plans, ..self }
-    }
-}
-
 impl<'a> RecoverSession<'a> {
     fn new(
         args: &'a RecoverArgs,
-        client: &'a DaemonClient,
+        daemon_client: &'a DaemonClient,
         cluster: &'a str,
-        in_process: bool,
         command_prefix: &'a str,
     ) -> RecoverSession<'a> {
         RecoverSession {
             args,
-            daemon_client: client,
+            daemon_client,
             cluster,
-            in_process,
+            in_process: false,
             command_prefix,
             has_requested_run: Cell::new(false),
         }
     }
 
-    /// Checks that a daemon answers and watches the cluster.
+    /// Checks that a daemon responds and monitors the cluster.
     async fn check_daemon(&self) -> Result<(), DaemonClientError> {
         self.fetch_cluster_state().await.map(drop)
     }
@@ -393,7 +386,7 @@ impl<'a> RecoverSession<'a> {
         let mut last_message = String::new();
         loop {
             match self.fetch_diagnosis_with_plans().await {
-                Ok(options) => {
+                Ok(diagnosis) => {
                     let elapsed = started.elapsed();
                     let evaluated = !self.in_process || elapsed >= WARMUP_TIME;
                     let wait_requested = self.args.wait.is_some();
@@ -402,16 +395,16 @@ impl<'a> RecoverSession<'a> {
                             .iter()
                             .all(|blocker| should_wait_for_blocker(blocker.unblock_category, wait_requested))
                     };
-                    let ready = options.plans.iter().any(|plan| plan.is_runnable);
-                    let worth_waiting = options.plans.iter().any(may_unblock) && elapsed < wait;
+                    let ready = diagnosis.plans.iter().any(|plan| plan.is_runnable);
+                    let worth_waiting = diagnosis.plans.iter().any(may_unblock) && elapsed < wait;
                     let no_data =
-                        self.in_process && options.cluster_state.is_inconclusive() && elapsed < EVALUATION_TIMEOUT;
+                        self.in_process && diagnosis.cluster_state.is_inconclusive() && elapsed < EVALUATION_TIMEOUT;
                     if evaluated && (ready || !worth_waiting && !no_data) {
-                        return Ok(options);
+                        return Ok(diagnosis);
                     }
                     self.print_progress_if_changed(
                         &mut last_message,
-                        plan_display::progress_message(&options.plans, evaluated),
+                        plan_display::progress_message(&diagnosis.plans, evaluated),
                     );
                 }
                 // The loop has just started, and does not listen yet.
@@ -432,20 +425,20 @@ impl<'a> RecoverSession<'a> {
 
     async fn fetch_diagnosis_with_plans(&self) -> Result<DiagnosisWithPlans, DaemonClientError> {
         let state = self.fetch_cluster_state().await?;
-        let answer = self.daemon_client.preview_recovery_plans(&self.build_recover_request(None, true)).await?;
-        let (plans, other_plans) = self.partition_matching_plans(answer.plans);
-        Ok(DiagnosisWithPlans { cluster_state: state, plans, unmatched_plans: other_plans })
+        let response = self.daemon_client.preview_recovery_plans(&self.build_recover_request(None)).await?;
+        let (plans, unmatched_plans) = self.partition_matching_plans(response.plans);
+        Ok(DiagnosisWithPlans { cluster_state: state, plans, unmatched_plans })
     }
 
     async fn fetch_cluster_state(&self) -> Result<ClusterStateJson, DaemonClientError> {
         let states: Vec<ClusterStateJson> = self.daemon_client.get(&format!("status?cluster={}", self.cluster)).await?;
-        let not_watched = || {
+        let not_monitored = || {
             DaemonClientError::Refused(format!(
                 "{} is not monitored by this daemon; {RELOAD_CONFIG_HINT}",
                 self.cluster
             ))
         };
-        states.into_iter().next().ok_or_else(not_watched)
+        states.into_iter().next().ok_or_else(not_monitored)
     }
 
     /// Splits plans into those that match the arguments and the rest. Without arguments, a plan matches if an open
@@ -456,28 +449,29 @@ impl<'a> RecoverSession<'a> {
             .split_shown_and_hidden_plans(plans)
     }
 
-    fn build_recover_request(&self, plan: Option<&OnDemandPlanJson>, preview: bool) -> OperatorCommandRequest {
+    /// Builds the request to run `plan`, or to preview all plans if it is `None`.
+    fn build_recover_request(&self, plan: Option<&OnDemandPlanJson>) -> OperatorCommandRequest {
         OperatorCommandRequest {
             cluster: Some(self.cluster.to_owned()),
             playbook: plan.map(|plan| plan.playbook.clone()).or_else(|| self.args.playbook.clone()),
             node: plan.map(|plan| plan.node.clone()).or_else(|| self.args.node.clone()),
             plan_fingerprint: plan.map(|plan| plan.fingerprint.clone()),
-            skip_trigger_wait: self.args.waive_for,
-            ignore_limits: self.args.pass_limits,
-            is_preview: preview,
+            skip_trigger_wait: self.args.skip_trigger_wait,
+            ignore_limits: self.args.ignore_limits,
+            is_preview: plan.is_none(),
             ..OperatorCommandRequest::default()
         }
     }
 
     /// Prints the cluster state and the plan. With `changed`, prints only the changed plan.
-    fn print_plan(&self, options: &DiagnosisWithPlans, chosen: Option<&OnDemandPlanJson>, changed: bool) {
+    fn print_plan(&self, diagnosis: &DiagnosisWithPlans, chosen: Option<&OnDemandPlanJson>, changed: bool) {
         if self.args.output != OutputFormat::Text {
             return;
         }
         if changed {
             print_styled_line("The plan has changed:");
         } else {
-            let mut state = options.cluster_state.clone();
+            let mut state = diagnosis.cluster_state.clone();
             // The plan follows, so drop next steps that suggest this command.
             state.headline.next_steps.retain(|step| !step.starts_with(api::RECOVER_SUGGESTION_PREFIX));
             // The plan also shows what defib would do or is waiting for.
@@ -494,22 +488,23 @@ impl<'a> RecoverSession<'a> {
         let has_filter = self.args.playbook.is_some() || self.args.node.is_some();
         let detailed: Vec<_> = match chosen {
             Some(plan) => vec![plan],
-            None if has_filter && !self.args.all => options.plans.iter().collect(),
+            None if has_filter && !self.args.all => diagnosis.plans.iter().collect(),
             None => Vec::new(),
         };
         print_wrapped(detailed.iter().flat_map(|plan| plan_display::render_plan(plan)));
         let mut shown = detailed.len();
         if chosen.is_none() && detailed.is_empty() {
-            shown = options.plans.iter().filter(|plan| plan_display::would_help_if_unblocked(plan)).count();
-            print_wrapped(plan_display::render_blocked_plans(&options.plans).into_iter());
+            shown = diagnosis.plans.iter().filter(|plan| plan_display::would_help_if_unblocked(plan)).count();
+            print_wrapped(plan_display::render_blocked_plans(&diagnosis.plans).into_iter());
         }
         if self.args.all {
             print_wrapped(
-                plan_display::render_plan_summaries(options.plans.iter().chain(&options.unmatched_plans)).into_iter(),
+                plan_display::render_plan_summaries(diagnosis.plans.iter().chain(&diagnosis.unmatched_plans))
+                    .into_iter(),
             );
         } else if self.args.dry_run {
             print_wrapped(
-                plan_display::hidden_plans_note(options.plans.len() + options.unmatched_plans.len() - shown)
+                plan_display::hidden_plans_note(diagnosis.plans.len() + diagnosis.unmatched_plans.len() - shown)
                     .into_iter(),
             );
         }
@@ -525,24 +520,24 @@ impl<'a> RecoverSession<'a> {
     fn print_outcome(
         &self,
         outcome: RecoverOutcome,
-        options: &DiagnosisWithPlans,
+        diagnosis: &DiagnosisWithPlans,
         plan: Option<OnDemandPlanJson>,
         runs: Vec<String>,
     ) -> CliExit {
         if self.args.output == OutputFormat::Json {
-            let other_plans = if self.args.all { options.unmatched_plans.as_slice() } else { &[] };
+            let unmatched_plans = if self.args.all { diagnosis.unmatched_plans.as_slice() } else { &[] };
             let json = RecoverResultJson {
                 version: api::API_VERSION,
                 cluster: self.cluster.to_owned(),
-                simulated: options.cluster_state.simulated,
+                simulated: diagnosis.cluster_state.simulated,
                 result: outcome.result_keyword,
                 text: outcome.message,
-                state: options.cluster_state.headline.health_level,
-                state_description: options.cluster_state.headline.state_description.clone(),
-                legacy_health_level: options.cluster_state.legacy_health_level.clone(),
-                root_cause: options.cluster_state.root_cause.clone(),
+                state: diagnosis.cluster_state.headline.health_level,
+                state_description: diagnosis.cluster_state.headline.state_description.clone(),
+                legacy_health_level: diagnosis.cluster_state.legacy_health_level.clone(),
+                root_cause: diagnosis.cluster_state.root_cause.clone(),
                 plan,
-                plans: options.plans.iter().chain(other_plans).cloned().collect(),
+                plans: diagnosis.plans.iter().chain(unmatched_plans).cloned().collect(),
                 run: runs.last().cloned(),
                 runs,
                 headline_after_run: outcome.state_after_run.map(|after| after.headline),

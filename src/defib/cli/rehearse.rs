@@ -1,6 +1,6 @@
 //! `defib rehearse`: runs the whole program against a simulated outage. Works on any system, without root.
 //!
-//! All output is labelled as a model: the text, the dashboard and the JSON, as well as `status`, `history` and
+//! All output is labeled as a simulation: the text, the dashboard and the JSON, as well as `status`, `history` and
 //! `explain` on its journal and `replay` on its recordings. Commands that would probe or act on a cluster refuse and
 //! say why. Nothing here can reach a real cluster.
 
@@ -39,11 +39,14 @@ use crate::{config_file_checks, engine_settings_from_config};
 const DEFAULT_DURATION_SECS: f64 = 10.0;
 /// At a higher speed, an outage may be over before anybody is notified.
 const MAX_NOTIFY_SPEED: f64 = 10.0;
-/// The usual time from the last cue to the end of a story.
+/// The usual time from the last event to the end of a scenario.
 const SECS_AFTER_LAST_SCENARIO_EVENT: f64 = 60.0;
 /// The simulated cluster's configuration, next to its journal.
 const CONFIG_FILE: &str = "defib.yaml";
+const NODE_COUNT: u64 = 3;
 const MAX_JSON_LINES: usize = 20_000;
+/// Marks a JSON line that comes from the simulated cluster rather than from defib.
+const SIMULATOR_SOURCE: &str = "model";
 /// The column of the text, after the time and the source.
 const TEXT_INDENT: usize = 20;
 
@@ -72,8 +75,8 @@ const TEXT_INDENT: usize = 20;
                   4  the rehearsal was interrupted")]
 pub(super) struct RehearseArgs {
     /// Scenario to run, such as incident-a, incident-b, back-off or vip-lost (see --list)
-    #[arg(value_name = "STORY", default_value = "incident-a")]
-    story: String,
+    #[arg(id = "story", value_name = "STORY", default_value = "incident-a")]
+    scenario: String,
     /// List all scenarios
     #[arg(long)]
     list: bool,
@@ -103,8 +106,8 @@ pub(super) struct RehearseArgs {
     #[arg(long)]
     notify: bool,
     /// Also show blocked playbooks and what blocks them
-    #[arg(long)]
-    holds: bool,
+    #[arg(long = "holds")]
+    show_blockers: bool,
     /// Show every journal entry instead of the condensed timeline
     #[arg(long)]
     all: bool,
@@ -146,13 +149,13 @@ fn parse_speed(text: &str) -> Result<RehearsalSpeed, String> {
     }
 }
 
-pub(super) fn main(args: &RehearseArgs, config: &Path) -> CliExit {
+pub(super) fn main(args: &RehearseArgs, config_file: &Path) -> CliExit {
     if args.list {
         return scenario_list::main(args.output);
     }
-    let name = &args.story;
-    let Some(story) = scenario::find_scenario(name) else {
-        let names: Vec<String> = scenario::all_scenarios().into_iter().map(|story| story.name).collect();
+    let name = &args.scenario;
+    let Some(scenario) = scenario::find_scenario(name) else {
+        let names: Vec<String> = scenario::all_scenarios().into_iter().map(|scenario| scenario.name).collect();
         let hint = did_you_mean(name, names.iter().map(String::as_str));
         let hint = hint.unwrap_or_else(|| "run `defib rehearse --list` to see all scenarios".to_owned());
         print_error(&format!("defib: scenario {name} not found; {hint}"));
@@ -176,8 +179,8 @@ pub(super) fn main(args: &RehearseArgs, config: &Path) -> CliExit {
         print_error(&format!("defib: {address} is not a loopback address; use --listen 127.0.0.1:PORT"));
         return CliExit::UsageError;
     }
-    let notify = match notify_receivers(args, config) {
-        Ok(notify) => notify,
+    let notification_receivers = match notify_receivers(args, config_file) {
+        Ok(notification_receivers) => notification_receivers,
         Err(reason) => {
             print_error(&reason);
             return CliExit::UsageError;
@@ -194,34 +197,37 @@ pub(super) fn main(args: &RehearseArgs, config: &Path) -> CliExit {
             return CliExit::UsageError;
         }
     };
-    let listen = match args.listen {
+    let dashboard_address = match args.listen {
         None if args.keep => Some(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))),
-        listen => listen,
+        dashboard_address => dashboard_address,
     };
-    let mut settings = world::simulated_fleet_settings(3, args.mode.into(), playbooks);
-    settings.clusters.values_mut().for_each(|cluster| cluster.allowed_playbooks.retain(|name| allowed.contains(name)));
-    if story.nodes_on_first_host.is_some() {
-        world::enable_hypervisor_probes(&mut settings);
+    let mut engine_settings = world::simulated_fleet_settings(NODE_COUNT, args.mode.into(), playbooks);
+    engine_settings
+        .clusters
+        .values_mut()
+        .for_each(|cluster| cluster.allowed_playbooks.retain(|name| allowed.contains(name)));
+    if scenario.nodes_on_first_host.is_some() {
+        world::enable_hypervisor_probes(&mut engine_settings);
     }
     let rehearsal = RehearsalConfig {
-        engine_settings: settings,
+        engine_settings,
         journal_dir: dir.path.clone(),
-        dashboard_address: listen,
-        speed_factor: speed_factor(args.speed, &story, !notify.is_empty()),
+        dashboard_address,
+        speed_factor: speed_factor(args.speed, &scenario, !notification_receivers.is_empty()),
         random_seed: args.seed,
         keep_running: args.keep,
-        notification_receivers: notify,
-        scenario: story,
+        notification_receivers,
+        scenario,
     };
     run_rehearsal(args, &rehearsal, &dir)
 }
 
 /// Returns virtual seconds per real second. `None` means as fast as possible.
-fn speed_factor(speed: Option<RehearsalSpeed>, story: &Scenario, notifies: bool) -> Option<f64> {
+fn speed_factor(speed: Option<RehearsalSpeed>, scenario: &Scenario, notifies: bool) -> Option<f64> {
     match speed {
         None => {
             let default =
-                ((story.duration().as_secs_f64() + SECS_AFTER_LAST_SCENARIO_EVENT) / DEFAULT_DURATION_SECS).round();
+                ((scenario.duration().as_secs_f64() + SECS_AFTER_LAST_SCENARIO_EVENT) / DEFAULT_DURATION_SECS).round();
             Some(if notifies { default.min(MAX_NOTIFY_SPEED) } else { default })
         }
         Some(RehearsalSpeed::Factor(factor)) => Some(factor),
@@ -274,7 +280,7 @@ fn run_rehearsal(args: &RehearseArgs, rehearsal: &RehearsalConfig, dir: &Rehears
     let mut printer = RehearsalPrinter {
         is_text: args.output == OutputFormat::Text,
         command_prefix: format!("defib --config {}", shell_quote(&dir.config_path())),
-        timeline: if args.all { None } else { Some(TimelineBuilder::new(read_only_playbooks, args.holds)) },
+        timeline: if args.all { None } else { Some(TimelineBuilder::new(read_only_playbooks, args.show_blockers)) },
         lines: Vec::new(),
         pending_proposal: None,
         verdict: None,
@@ -310,8 +316,9 @@ fn run_rehearsal(args: &RehearseArgs, rehearsal: &RehearsalConfig, dir: &Rehears
     }
     if args.output == OutputFormat::Json {
         let mut value = json!({
-            "version": defib_presentation::api::API_VERSION, "model": true, "story": rehearsal.scenario.name, "seed": rehearsal.random_seed,
-            "mode": rehearsal.engine_settings.mode.to_string(), "lines": printer.lines, "verdict": verdict,
+            "version": defib_presentation::api::API_VERSION, "model": true, "story": rehearsal.scenario.name,
+            "seed": rehearsal.random_seed, "mode": rehearsal.engine_settings.mode.to_string(),
+            "lines": printer.lines, "verdict": verdict,
         });
         if keeps_journal && let Some(fields) = value.as_object_mut() {
             fields.insert("journal".to_owned(), json!(dir.path.display().to_string()));
@@ -322,7 +329,7 @@ fn run_rehearsal(args: &RehearseArgs, rehearsal: &RehearsalConfig, dir: &Rehears
 }
 
 fn evaluate_rehearsal(rehearsal: &RehearsalConfig, rehearsal_result: &RehearsalResult) -> RehearsalVerdict {
-    // The baseline is the same story and seed without actions. The difference is the effect of defib.
+    // The baseline is the same scenario and seed without actions. The difference is the effect of defib.
     let baseline = rehearsal::simulate_without_defib(&rehearsal.scenario, rehearsal.random_seed);
     RehearsalVerdict::new(&rehearsal.scenario, rehearsal.engine_settings.mode, rehearsal_result, &baseline)
 }
@@ -381,10 +388,10 @@ impl RehearsalPrinter {
         }
         match event {
             RehearsalEvent::ScenarioEventApplied(scenario_event) => {
-                self.emit_line(at, "model", &scenario_event.to_string())
+                self.emit_line(at, SIMULATOR_SOURCE, &scenario_event.to_string())
             }
-            RehearsalEvent::DefibActed(text) => self.emit_line(at, "model", text),
-            RehearsalEvent::ModelChanged(change) => self.emit_line(at, "model", &change.to_string()),
+            RehearsalEvent::DefibActed(text) => self.emit_line(at, SIMULATOR_SOURCE, text),
+            RehearsalEvent::ModelChanged(change) => self.emit_line(at, SIMULATOR_SOURCE, &change.to_string()),
             RehearsalEvent::RecordWritten(record) => {
                 if let Some(line) = journal_record_line::render_record_line(&record.body) {
                     self.emit_line(UnixMs(record.at_ms), "defib", &line.to_string());
@@ -446,7 +453,7 @@ impl RehearsalPrinter {
 
     fn emit_line(&mut self, at: UnixMs, source: &str, text: &str) {
         if self.is_text {
-            let actor = if source == "model" { "cluster" } else { source };
+            let actor = if source == SIMULATOR_SOURCE { "cluster" } else { source };
             let line = format!("{}  {actor:<7}  {text}", format_elapsed(at));
             wrap_words(&line, TEXT_INDENT, TERMINAL_COLUMNS).iter().for_each(|line| print_styled_line(line));
         } else if self.lines.len() < MAX_JSON_LINES {
@@ -557,7 +564,8 @@ fn render_config(args: &RehearseArgs, allowed: &[String]) -> Result<String, Stri
         let absolute = |dir: &Path| std::path::absolute(dir).map_err(|error| format!("{}: {error}", dir.display()));
         text.push_str(&format!("playbooks: {}\n", json!(absolute(playbooks)?.display().to_string())));
     }
-    let nodes: Vec<_> = (1..=3).map(|number| format!("{{ name: cp{number}, address: 192.0.2.{number} }}")).collect();
+    let nodes: Vec<_> =
+        (1..=NODE_COUNT).map(|number| format!("{{ name: cp{number}, address: 192.0.2.{number} }}")).collect();
     text.push_str(&format!(
         "clusters:\n  - name: {}\n    vip: 192.0.2.100\n    arm-unproven: [{}]\n    nodes: [{}]\n",
         world::SIMULATED_CLUSTER_NAME,

@@ -60,8 +60,8 @@ pub(super) struct ReplayArgs {
     #[arg(long, value_parser = parse_mode, value_name = "MODE")]
     mode: Option<OperatingMode>,
     /// Also allow this playbook
-    #[arg(long, value_name = "PLAYBOOK")]
-    arm: Vec<String>,
+    #[arg(long = "arm", value_name = "PLAYBOOK")]
+    extra_allowed_playbooks: Vec<String>,
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: OutputFormat,
@@ -83,14 +83,14 @@ pub(super) fn main(args: &ReplayArgs) -> CliExit {
         }
     };
     let header = &recording.header;
-    let (recorded, settings, changes) = match apply_overrides(args, header) {
+    let ReplaySettings { recorded, overridden, changes } = match apply_overrides(args, header) {
         Ok(result) => result,
         Err(problems) => {
             problems.iter().for_each(|problem| print_error(problem));
             return CliExit::UsageError;
         }
     };
-    let replay_result = replay::replay_recording(&recording, &recorded, &settings);
+    let replay_result = replay::replay_recording(&recording, &recorded, &overridden);
     if args.output == OutputFormat::Json {
         print_json(&replay_json(&recording, &changes, &replay_result));
     } else {
@@ -99,11 +99,14 @@ pub(super) fn main(args: &ReplayArgs) -> CliExit {
     if replay_result.first_action_diff.is_some() { CliExit::Unhealthy } else { CliExit::Success }
 }
 
-/// Returns the recorded settings, the overridden settings, and a description of each change.
-fn apply_overrides(
-    args: &ReplayArgs,
-    header: &RecordingHeader,
-) -> Result<(FleetSettings, FleetSettings, Vec<String>), Vec<String>> {
+struct ReplaySettings {
+    recorded: FleetSettings,
+    overridden: FleetSettings,
+    /// One description per override.
+    changes: Vec<String>,
+}
+
+fn apply_overrides(args: &ReplayArgs, header: &RecordingHeader) -> Result<ReplaySettings, Vec<String>> {
     let texts: Vec<(&str, &str)> =
         header.playbook_sources.iter().map(|(name, text)| (name.as_str(), text.as_str())).collect();
     let load = |dir| {
@@ -114,12 +117,12 @@ fn apply_overrides(
     let mut changes = describe_playbook_changes(header, &playbooks);
     let mut problems = Vec::new();
     let mut thresholds = header.settings.cluster.threshold_overrides.clone();
-    let mut disruptive = header.settings.disruption_limits;
+    let mut disruption_limits = header.settings.disruption_limits;
     let allowed: BTreeSet<String> =
-        header.settings.cluster.allowed_playbooks.iter().chain(&args.arm).cloned().collect();
+        header.settings.cluster.allowed_playbooks.iter().chain(&args.extra_allowed_playbooks).cloned().collect();
     let existing_problems = lint_playbooks(&playbooks, &allowed, &thresholds);
     for assignment in &args.set {
-        match apply_assignment(assignment, &mut playbooks, &mut thresholds, &mut disruptive) {
+        match apply_assignment(assignment, &mut playbooks, &mut thresholds, &mut disruption_limits) {
             Ok(change) => changes.push(change),
             Err(problem) => problems.push(problem),
         }
@@ -131,7 +134,7 @@ fn apply_overrides(
         }
     }
     let names: Vec<&str> = playbooks.iter().map(|playbook| playbook.name.as_str()).collect();
-    for name in &args.arm {
+    for name in &args.extra_allowed_playbooks {
         if !names.contains(&name.as_str()) {
             problems.push(unknown_name_message(name, &names));
         }
@@ -145,7 +148,7 @@ fn apply_overrides(
         return Err(problems);
     }
     let mut settings = replay::settings_from_recording(header, playbooks.clone());
-    settings.disruption_limits = disruptive;
+    settings.disruption_limits = disruption_limits;
     for cluster in settings.clusters.values_mut() {
         cluster.threshold_overrides = thresholds.clone();
     }
@@ -159,7 +162,7 @@ fn apply_overrides(
     if let Some(text) = args.playbooks.as_deref().and_then(playbook::skipped_files_warning) {
         print_error(&format!("defib: {text}"));
     }
-    Ok((replay::settings_from_recording(header, recorded), settings, changes))
+    Ok(ReplaySettings { recorded: replay::settings_from_recording(header, recorded), overridden: settings, changes })
 }
 
 /// Describes each playbook that is new, or differs from the recorded one.
@@ -181,7 +184,7 @@ fn describe_playbook_changes(header: &RecordingHeader, playbooks: &[Playbook]) -
 fn override_allowed_playbooks(args: &ReplayArgs, playbooks: &[Playbook], settings: &mut FleetSettings) -> Vec<String> {
     let mut changes = Vec::new();
     for cluster in settings.clusters.values_mut() {
-        for name in &args.arm {
+        for name in &args.extra_allowed_playbooks {
             if cluster.allowed_playbooks.insert(name.clone()) {
                 changes.push(format!("{name} is allowed"));
             }
@@ -216,7 +219,7 @@ fn apply_assignment(
     assignment: &str,
     playbooks: &mut [Playbook],
     thresholds: &mut ThresholdOverrides,
-    disruptive: &mut DisruptionLimits,
+    disruption_limits: &mut DisruptionLimits,
 ) -> Result<String, String> {
     let parts = assignment.split_once('=').and_then(|(path, value)| Some((path.rsplit_once('.')?, value)));
     let Some(((name, key), value)) = parts else {
@@ -225,7 +228,8 @@ fn apply_assignment(
         ));
     };
     if name == DISRUPTION_LIMIT_KEY {
-        override_disruptive_run_limit(disruptive, key, value).map_err(|problems| format!("defib: --set {problems}"))?;
+        override_disruptive_run_limit(disruption_limits, key, value)
+            .map_err(|problems| format!("defib: --set {problems}"))?;
         return Ok(format!("{name}.{key} is {value}"));
     }
     if let Some(rule) = diagnosis::find_rule(name) {
@@ -248,7 +252,7 @@ fn unknown_name_message(name: &str, names: &[&str]) -> String {
 
 fn print_replay(recording: &Recording, changes: &[String], replay_result: &ReplayResult) {
     let header = &recording.header;
-    let time = |now: ClockReading| wall_clock::format_utc_time_of_day(now.wall.0);
+    let time = |at: ClockReading| wall_clock::format_utc_time_of_day(at.wall.0);
     let nodes = pluralize(header.settings.cluster.nodes.len(), "node");
     if header.simulated {
         print_line(SIMULATION_NOTICE);
@@ -268,9 +272,9 @@ fn print_replay(recording: &Recording, changes: &[String], replay_result: &Repla
         [] => print_wrapped_text("no settings changed"),
         changes => changes.iter().for_each(|change| print_wrapped_text(&format!("changed: {change}"))),
     }
-    if let Some(guard) = replay_result.skipped_safety_check {
+    if let Some(check) = replay_result.skipped_safety_check {
         print_wrapped_text(&format!(
-            "this recording is from an older version of defib that collected less data, so the safety check {guard} \
+            "this recording is from an older version of defib that collected less data, so the safety check {check} \
              is skipped and the latest probe results before an action count as fresh"
         ));
     }
@@ -278,9 +282,9 @@ fn print_replay(recording: &Recording, changes: &[String], replay_result: &Repla
         print_wrapped_text(&format!("  {} {} (same as recorded)", time(*at), describe_action(action)));
     }
     let length = replay_result.last_iteration_at.monotonic.duration_since(header.first_iteration_at.monotonic);
-    if let Some(DecisionDiff { diverged_at: at, recorded: then, replayed: now }) = &replay_result.first_action_diff {
+    if let Some(DecisionDiff { diverged_at: at, recorded, replayed }) = &replay_result.first_action_diff {
         print_wrapped_text(&format!("  {} first difference", time(*at)));
-        let sides = [("recorded", describe_decision(then)), ("replayed", describe_decision(now))];
+        let sides = [("recorded", describe_decision(recorded)), ("replayed", describe_decision(replayed))];
         if terminal_columns() >= 2 * DECISION_COLUMN_WIDTH + 4 {
             render_side_by_side(&sides).iter().for_each(|line| print_line(line));
         } else {
@@ -346,6 +350,7 @@ fn describe_decision(decision: &ReplayDecision) -> (String, Vec<String>) {
     }
 }
 
+/// The recorded and the replayed decision, each as `(label, (summary, check lines))`.
 type DecisionPair = [(&'static str, (String, Vec<String>)); 2];
 
 fn render_stacked(sides: &DecisionPair) -> Vec<String> {
@@ -377,15 +382,26 @@ fn terminal_columns() -> usize {
 
 fn replay_json(recording: &Recording, changes: &[String], replay_result: &ReplayResult) -> Value {
     let header = &recording.header;
-    let act = |act: &RecordedAction| json!({"run": act.run_id, "step": act.step_id, "playbook": act.playbook, "node": act.node, "action": act.action});
+    let action_json = |action: &RecordedAction| {
+        json!({
+            "run": action.run_id, "step": action.step_id, "playbook": action.playbook, "node": action.node,
+            "action": action.action,
+        })
+    };
+    let matching_actions: Vec<Value> = replay_result
+        .actions_matching_recording
+        .iter()
+        .map(|(at, action)| json!({"at_ms": at.wall.0, "act": action_json(action)}))
+        .collect();
     let decision = |decision: &ReplayDecision| match decision {
         ReplayDecision::Acted(action, passed) => {
             let passed = passed.iter().map(|(check, text)| json!({"check": check, "text": text}));
-            json!({"act": act(action), "passed": passed.collect::<Vec<_>>()})
+            json!({"act": action_json(action), "passed": passed.collect::<Vec<_>>()})
         }
         ReplayDecision::Blocked(blockers) => {
-            let blocker_json = |(check, text, unblock): &(String, String, String)| json!({"check": check, "text": text, "lifts": unblock});
-            json!({"held": blockers.iter().map(blocker_json).collect::<Vec<_>>()})
+            let blockers =
+                blockers.iter().map(|(check, text, unblock)| json!({"check": check, "text": text, "lifts": unblock}));
+            json!({"held": blockers.collect::<Vec<_>>()})
         }
         ReplayDecision::NoSuchPlaybook(playbook) => json!({"held": [], "no_playbook": playbook}),
     };
@@ -393,12 +409,14 @@ fn replay_json(recording: &Recording, changes: &[String], replay_result: &Replay
         "version": defib_presentation::api::API_VERSION, "model": header.simulated,
         "cluster": header.cluster, "incident": header.incident, "program": header.defib_version,
         "mode": header.mode.to_string(), "from_start": header.begins_at_process_start,
-        "begins_at_ms": header.first_iteration_at.wall.0, "opened_at_ms": header.incident_opened_at.wall.0, "until_ms": replay_result.last_iteration_at.wall.0,
+        "begins_at_ms": header.first_iteration_at.wall.0, "opened_at_ms": header.incident_opened_at.wall.0,
+        "until_ms": replay_result.last_iteration_at.wall.0,
         "ended": recording.end_reason, "turns": replay_result.engine_iteration_count, "changes": changes,
         "guard_left_out": replay_result.skipped_safety_check,
-        "same": replay_result.actions_matching_recording.iter().map(|(at, action)| json!({"at_ms": at.wall.0, "act": act(action)})).collect::<Vec<_>>(),
+        "same": matching_actions,
         "differs": replay_result.first_action_diff.as_ref().map(|difference| json!({
-            "at_ms": difference.diverged_at.wall.0, "then": decision(&difference.recorded), "now": decision(&difference.replayed),
+            "at_ms": difference.diverged_at.wall.0,
+            "then": decision(&difference.recorded), "now": decision(&difference.replayed),
         })),
         "rows_same": replay_result.matching_record_count,
         "row_differs": replay_result.first_record_diff.as_ref().map(|row| json!({

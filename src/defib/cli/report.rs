@@ -40,14 +40,15 @@ pub(super) fn main(args: &ReportArgs, config: &Config, playbooks: &[Playbook]) -
     };
     let cluster = config.clusters.iter().find(|entry| entry.name == incident.cluster);
     let multi_cluster = config.clusters.len() > 1;
-    let watched = match cluster {
+    let cluster_info = match cluster {
         Some(cluster) => engine_settings_from_config::to_watched_cluster(cluster, multi_cluster),
         None => MonitoredClusterInfo { name: incident.cluster.clone(), ..MonitoredClusterInfo::default() },
     };
     // The simulated machines run Talos.
-    let environment = if incident.is_simulated { ClusterEnvironment::TALOS_ON_PROXMOX } else { watched.environment };
-    let watched = MonitoredClusterInfo { environment, ..watched };
-    let context = watched.context_for_output_text(config.mode);
+    let environment =
+        if incident.is_simulated { ClusterEnvironment::TALOS_ON_PROXMOX } else { cluster_info.environment };
+    let cluster_info = MonitoredClusterInfo { environment, ..cluster_info };
+    let context = cluster_info.context_for_output_text(config.mode);
     let read_only_playbooks = playbooks
         .iter()
         .filter(|playbook| playbook.test_evidence == PlaybookTestEvidence::NotNeededForReadOnly)
@@ -77,11 +78,11 @@ pub(super) fn main(args: &ReportArgs, config: &Config, playbooks: &[Playbook]) -
 
 /// Returns the last time that the journal covers, in Unix milliseconds. A simulation has its own clock.
 fn journal_end_ms(incident: &LoadedIncident, daemon_running: bool, config: &Config) -> i64 {
-    let last_ms = incident.rows.last().map_or(incident.opened_at_ms, |row| row.at_ms);
+    let last_row_ms = incident.rows.last().map_or(incident.opened_at_ms, |row| row.at_ms);
     let daemon_last_alive_at_ms = match (daemon_running, incident.is_simulated) {
         (true, _) => Some(Clock::start().now().wall.0),
         (false, false) => heartbeat::last_heartbeat_at_ms(&config.journal_dir),
         (false, true) => None,
     };
-    daemon_last_alive_at_ms.map_or(last_ms, |daemon_last_alive_at_ms| daemon_last_alive_at_ms.max(last_ms))
+    daemon_last_alive_at_ms.map_or(last_row_ms, |alive_ms| alive_ms.max(last_row_ms))
 }

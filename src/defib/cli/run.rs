@@ -18,11 +18,11 @@ use crate::engine_settings_from_config;
 const DEFAULT_LOG_FILTER: &str = "warn,defib::state=info";
 
 pub(super) fn main(config: Config, playbooks: Vec<Playbook>) -> CliExit {
-    let unreadable = credentials::report_credential_faults(&config);
-    if !unreadable.is_empty() && config.mode != OperatingMode::Observe {
+    let observe_only_clusters = credentials::report_credential_faults(&config);
+    if !observe_only_clusters.is_empty() && config.mode != OperatingMode::Observe {
         print_error(&format!(
             "defib: only observing {} until the credentials are fixed; no playbook will run there automatically",
-            Vec::from_iter(unreadable).join(", ")
+            Vec::from_iter(observe_only_clusters).join(", ")
         ));
     }
     init_logging(DEFAULT_LOG_FILTER);

@@ -60,14 +60,14 @@ pub(super) fn main(args: &StatusArgs, config: &Config) -> CliExit {
         return print_status(args, config, fetch_status(config), || ());
     }
     let redraws = args.output == OutputFormat::Text && output::is_ansi_terminal();
-    let mut shown = None;
+    let mut last_key = None;
     let mut exit = CliExit::Success;
     while output::is_stdout_open() {
         let response = fetch_status(config);
         let key = change_key(&response);
         if redraws {
             exit = print_status(args, config, response, output::clear_screen);
-        } else if shown.as_ref() != Some(&key) {
+        } else if last_key.as_ref() != Some(&key) {
             let print_time = || {
                 if args.output == OutputFormat::Text {
                     print_line(&format!("--- {}", wall_clock::format_utc_date_time(Clock::start().now().wall.0)));
@@ -75,7 +75,7 @@ pub(super) fn main(args: &StatusArgs, config: &Config) -> CliExit {
             };
             exit = print_status(args, config, response, print_time);
         }
-        shown = Some(key);
+        last_key = Some(key);
         std::thread::sleep(WATCH_INTERVAL);
     }
     exit
@@ -86,18 +86,20 @@ fn change_key(response: &LiveStatus) -> Option<Vec<Value>> {
     let key_for = |state: &ClusterStateJson| {
         let findings: Vec<_> = state.open_findings.iter().map(|finding| &finding.key).collect();
         let proposed = state.proposed_run.as_ref().map(|proposal| &proposal.run);
-        let route = state.api_route.bypasses_vip;
-        let ClusterStateJson {
+        let bypasses_vip = state.api_route.bypasses_vip;
+        let ClusterStateJson { cluster, headline, mode, root_cause, active_run, harmful_repair, pauses, .. } = state;
+        json!([
             cluster,
-            headline,
+            headline.health_level,
             mode,
-            root_cause: root,
-            active_run: run,
-            harmful_repair: harm,
+            root_cause,
+            findings,
+            active_run,
+            proposed,
+            harmful_repair,
             pauses,
-            ..
-        } = state;
-        json!([cluster, headline.health_level, mode, root, findings, run, proposed, harm, pauses, route])
+            bypasses_vip
+        ])
     };
     let Some(Ok(states)) = response else { return None };
     Some(states.iter().map(key_for).collect())
@@ -126,13 +128,13 @@ fn print_status(args: &StatusArgs, config: &Config, response: LiveStatus, before
     };
     let history = JournalHistory::from_rows(rows.iter().rev());
     let journal_writer_pid = defib_journal::writer_pid(&config.journal_dir);
-    let unwatched = match &live {
+    let unmonitored = match &live {
         Some(states) => unwatched_cluster_lines(config, states.iter().map(|state| state.cluster.as_str())),
         None => Vec::new(),
     };
     // The journal proves neither current health nor a current outage, so only live responses decide the exit code.
     let levels = live.iter().flatten().map(|state| state.headline.health_level);
-    let exit = CliExit::from_health_levels(levels, !unwatched.is_empty(), args.strict);
+    let exit = CliExit::from_health_levels(levels, !unmonitored.is_empty(), args.strict);
     if args.output == OutputFormat::Json {
         let document = status_json(&history, &rows, journal_writer_pid, live.as_deref());
         if !args.watch {
@@ -146,30 +148,32 @@ fn print_status(args: &StatusArgs, config: &Config, response: LiveStatus, before
     let now_ms = Clock::start().now().wall.0;
     let command_prefix = defib_command_prefix(config);
     if let Some(states) = live {
-        render_status(states, unwatched, &history, &command_prefix).iter().for_each(|line| print_styled_line(line));
+        render_status(states, unmonitored, &history, &command_prefix).iter().for_each(|line| print_styled_line(line));
         return exit;
     }
-    let warning = match journal_writer_pid {
-        _ if matches!(daemon_error, Some(DaemonClientError::VersionMismatch(_))) => {
-            "? The daemon runs a different version of defib. Showing data from its journal.".to_owned()
-        }
-        Some(pid) => unresponsive_line(pid, last_ms, now_ms),
-        // The times in the journal are the model's, so no age is shown.
-        None if history.simulated => "? The rehearsal has ended. Showing its final state.".to_owned(),
-        None if is_dashboard_port_in_use(config) => {
-            format!("? This data may be stale: {}", port_busy_journal_unlocked_message(config))
-        }
-        None => not_running_line(last_ms, now_ms),
+    let warning = if matches!(daemon_error, Some(DaemonClientError::VersionMismatch(_))) {
+        "? The daemon runs a different version of defib. Showing data from its journal.".to_owned()
+    } else if let Some(pid) = journal_writer_pid {
+        unresponsive_line(pid, last_ms, now_ms)
+    } else if history.simulated {
+        // The times in the journal are simulated, so no age is shown.
+        "? The rehearsal has ended. Showing its final state.".to_owned()
+    } else if is_dashboard_port_in_use(config) {
+        format!("? This data may be stale: {}", port_busy_journal_unlocked_message(config))
+    } else {
+        not_running_line(last_ms, now_ms)
     };
-    let watched: Vec<_> = config
+    let monitored: Vec<_> = config
         .clusters
         .iter()
         .map(|cluster| engine_settings_from_config::to_watched_cluster(cluster, config.clusters.len() > 1))
         .collect();
     let states =
-        states_from_journal(&history, watched, !config.network_check_addresses.is_empty(), last_ms.unwrap_or(now_ms));
-    let surrounding = (vec![warning], vec![format!("For past events, run `{command_prefix} history`.")]);
-    render_clusters(states, surrounding, &history, &command_prefix).iter().for_each(|line| print_styled_line(line));
+        states_from_journal(&history, monitored, !config.network_check_addresses.is_empty(), last_ms.unwrap_or(now_ms));
+    let footer = vec![format!("For past events, run `{command_prefix} history`.")];
+    render_clusters(states, vec![warning], footer, &history, &command_prefix)
+        .iter()
+        .for_each(|line| print_styled_line(line));
     exit
 }
 
@@ -191,7 +195,7 @@ pub fn render_status(
         format!("{}{pause_hint}", describe_mode(mode, &states)),
         format!("For details, run `{command_prefix} explain`."),
     ];
-    render_clusters(states, (Vec::new(), notes.into_iter().chain(footer).collect()), history, command_prefix)
+    render_clusters(states, Vec::new(), notes.into_iter().chain(footer).collect(), history, command_prefix)
 }
 
 /// Says whether defib repairs these clusters in `mode`.
@@ -199,12 +203,16 @@ fn describe_mode(mode: &str, states: &[ClusterStateJson]) -> String {
     let is_suspended = |state: &ClusterStateJson| {
         !state.pauses.is_empty() || state.no_journal_reason.is_some() || state.observe_only_reason.is_some()
     };
-    let status = match mode {
-        "observe" => "are disabled",
-        _ if states.iter().all(|state| state.allowed_playbooks.is_empty()) => "need an allowed playbook",
-        _ if states.iter().all(is_suspended) => "are suspended",
-        "ask" => "need approval",
-        _ => "are enabled",
+    let status = if mode == "observe" {
+        "are disabled"
+    } else if states.iter().all(|state| state.allowed_playbooks.is_empty()) {
+        "need an allowed playbook"
+    } else if states.iter().all(is_suspended) {
+        "are suspended"
+    } else if mode == "ask" {
+        "need approval"
+    } else {
+        "are enabled"
     };
     format!("Automatic repairs {status} ({mode} mode).")
 }
@@ -213,7 +221,7 @@ fn describe_mode(mode: &str, states: &[ClusterStateJson]) -> String {
 /// the end of the journal.
 fn states_from_journal(
     history: &JournalHistory,
-    mut watched: Vec<MonitoredClusterInfo>,
+    mut monitored: Vec<MonitoredClusterInfo>,
     has_network_checks: bool,
     at_ms: i64,
 ) -> Vec<ClusterStateJson> {
@@ -221,39 +229,40 @@ fn states_from_journal(
         let open = !cluster.open_finding_rows.is_empty()
             || !cluster.unacknowledged_harmful_repairs.is_empty()
             || cluster.vip_bypass_route.is_some();
-        if open && watched.iter().all(|known| known.name != *name) {
-            watched.push(MonitoredClusterInfo { name: name.clone(), ..MonitoredClusterInfo::default() });
+        if open && monitored.iter().all(|known| known.name != *name) {
+            monitored.push(MonitoredClusterInfo { name: name.clone(), ..MonitoredClusterInfo::default() });
         }
     }
-    let to_state = |watched: MonitoredClusterInfo| {
+    let to_state = |monitored: MonitoredClusterInfo| {
         // The simulated machines run Talos.
-        let environment = if history.simulated { ClusterEnvironment::TALOS_ON_PROXMOX } else { watched.environment };
-        let watched = MonitoredClusterInfo { environment, ..watched };
-        let state = history.cluster(&watched.name).state_at(
-            watched.context_for_output_text(OperatingMode::Observe),
+        let environment = if history.simulated { ClusterEnvironment::TALOS_ON_PROXMOX } else { monitored.environment };
+        let monitored = MonitoredClusterInfo { environment, ..monitored };
+        let state = history.cluster(&monitored.name).state_at(
+            monitored.context_for_output_text(OperatingMode::Observe),
             has_network_checks || history.simulated,
             at_ms,
         );
         ClusterStateJson { simulated: history.simulated, ..state }
     };
-    watched.into_iter().map(to_state).collect()
+    monitored.into_iter().map(to_state).collect()
 }
 
-/// Renders the clusters, worst first, between `before` and `after`. A single cluster fits on one screen. The last
+/// Renders the clusters, worst first, between `header` and `footer`. A single cluster fits on one screen. The last
 /// action is included if there is room.
 fn render_clusters(
     mut states: Vec<ClusterStateJson>,
-    (before, after): (Vec<String>, Vec<String>),
+    header: Vec<String>,
+    footer: Vec<String>,
     history: &JournalHistory,
     command_prefix: &str,
 ) -> Vec<String> {
     let wrap_all =
         |lines: Vec<String>| lines.iter().flat_map(|line| wrap_words(line, 4, TERMINAL_COLUMNS)).collect::<Vec<_>>();
-    let before = wrap_all(before);
-    let after = wrap_all(after);
-    let last = wrap_all(last_action_line(history).into_iter().collect());
+    let header = wrap_all(header);
+    let footer = wrap_all(footer);
+    let last_action = wrap_all(last_action_line(history).into_iter().collect());
     states.sort_by_key(|state| Reverse(state.headline.health_level.urgency_rank()));
-    let room = TERMINAL_HEIGHT.saturating_sub(count_terminal_rows(&before) + count_terminal_rows(&after));
+    let room = TERMINAL_HEIGHT.saturating_sub(count_terminal_rows(&header) + count_terminal_rows(&footer));
     let render_cluster = |state: &ClusterStateJson| {
         status_screen::render_status_screen(
             state,
@@ -263,8 +272,12 @@ fn render_clusters(
         )
     };
     let lines: Vec<String> = states.iter().flat_map(render_cluster).collect();
-    let last = if count_terminal_rows(&lines) + last.len() <= room || states.len() > 1 { last } else { Vec::new() };
-    [before, lines, last, after].concat()
+    let last_action = if count_terminal_rows(&lines) + last_action.len() <= room || states.len() > 1 {
+        last_action
+    } else {
+        Vec::new()
+    };
+    [header, lines, last_action, footer].concat()
 }
 
 /// `LAST  restart-kubelet on cp1 succeeded (2026-02-17T00:11:55Z)`.
@@ -323,12 +336,13 @@ fn status_json(
     live: Option<&[ClusterStateJson]>,
 ) -> Value {
     // A row is shown as it was written, with keys that this version does not know.
-    let written: BTreeMap<i64, &Value> = records.iter().map(|row| (row.seq, &row.raw_body)).collect();
+    let raw_bodies: BTreeMap<i64, &Value> = records.iter().map(|row| (row.seq, &row.raw_body)).collect();
     let rows = |select: fn(&ClusterHistory) -> Vec<RecordSeqAndTime>| {
         let selected =
             history.clusters.iter().flat_map(|(name, cluster)| select(cluster).into_iter().map(move |row| (name, row)));
-        let row_json = |(name, row): (_, RecordSeqAndTime)| json!({"at_ms": row.at_ms, "cluster": name, "body": written.get(&row.seq)});
-        selected.map(row_json).collect::<Vec<_>>()
+        selected
+            .map(|(name, row)| json!({"at_ms": row.at_ms, "cluster": name, "body": raw_bodies.get(&row.seq)}))
+            .collect::<Vec<_>>()
     };
     json!({
         "version": defib_presentation::api::API_VERSION,
@@ -355,31 +369,34 @@ mod tests {
 
     const NOTHING_OPEN: &str = "? UNKNOWN prod at 00:00:00Z: the journal has no open findings";
 
+    fn journaled_states(history: &JournalHistory, cluster: MonitoredClusterInfo) -> Vec<ClusterStateJson> {
+        let has_network_checks = false;
+        let journal_end_ms = 9;
+        states_from_journal(history, vec![cluster], has_network_checks, journal_end_ms)
+    }
+
     /// Renders these rows (newest first) and collapses the output into one line.
     fn rendered(rows: &[RecordRow], platform: Platform) -> String {
         let nodes = vec!["cp1".to_owned(), "cp2".to_owned()];
-        let addresses = vec!["192.0.2.1".to_owned()];
-        let watched = MonitoredClusterInfo {
+        let node_addresses = vec!["192.0.2.1".to_owned()];
+        let monitored = MonitoredClusterInfo {
             name: "prod".to_owned(),
             nodes,
-            node_addresses: addresses,
+            node_addresses,
             environment: ClusterEnvironment { platform, ..ClusterEnvironment::TALOS_ON_PROXMOX },
             ..MonitoredClusterInfo::default()
         };
         let history = JournalHistory::from_rows(rows.iter().rev());
-        let lines = render_clusters(
-            states_from_journal(&history, vec![watched], false, 9),
-            Default::default(),
-            &history,
-            "defib",
-        );
+        let lines = render_clusters(journaled_states(&history, monitored), Vec::new(), Vec::new(), &history, "defib");
         lines.join(" ").split_whitespace().collect::<Vec<_>>().join(" ")
     }
 
     #[test]
     fn next_step_matches_cluster_type_without_daemon() {
         let hung = json!({"finding": "etcd-member-hung", "scope": "cp1", "change": "raised"});
-        let incident = json!({"incident": "I-1", "state": "open", "root": "etcd-member-hung", "root_scope": "cp1", "findings": [hung]});
+        let incident = json!({
+            "incident": "I-1", "state": "open", "root": "etcd-member-hung", "root_scope": "cp1", "findings": [hung],
+        });
         let rows = [row(2, "incident", incident), row(1, "finding", hung)];
         assert!(rendered(&rows, Platform::Kubeadm).contains("`crictl stop"));
         assert!(rendered(&rows, Platform::Talos).contains("`talosctl -n 192.0.2.1 dmesg`"));
@@ -388,8 +405,8 @@ mod tests {
     #[test]
     fn reads_recent_change_from_journal_without_daemon() {
         let rows = [row(1, "state", json!({"state": "outage", "changed": "suspect, 2m before: new namespace a"}))];
-        let watched = MonitoredClusterInfo { name: "prod".to_owned(), ..MonitoredClusterInfo::default() };
-        let states = states_from_journal(&JournalHistory::from_rows(&rows), vec![watched], false, 9);
+        let monitored = MonitoredClusterInfo { name: "prod".to_owned(), ..MonitoredClusterInfo::default() };
+        let states = journaled_states(&JournalHistory::from_rows(&rows), monitored);
         assert_eq!(states[0].headline.recent_changes.as_deref(), Some("suspect, 2m before: new namespace a"));
     }
 
@@ -434,7 +451,7 @@ mod tests {
                 && rendered(&rows, Platform::Talos).contains("`defib ack --cluster prod --playbook restart-kubelet")
         );
         rows.insert(0, row(4, "command", ack("cp2")));
-        assert!(shows_harm(&rows), "another node's");
+        assert!(shows_harm(&rows), "an ack for another node must not clear it");
         rows.insert(0, row(5, "command", ack("cp1")));
         assert!(!shows_harm(&rows));
     }
@@ -459,11 +476,15 @@ mod tests {
     fn shows_data_age_when_daemon_is_not_running() {
         let expected = "? defib is not running. Showing data from 1970-01-01T00:00:01Z (2m 5s ago).";
         assert_eq!(not_running_line(Some(1_000), 126_900), expected);
-        assert!(not_running_line(Some(5_000), 1_000).contains("(0s ago)"), "a clock that went back");
+        assert!(
+            not_running_line(Some(5_000), 1_000).contains("(0s ago)"),
+            "the age is zero if the clock went backward"
+        );
     }
 
     #[test]
     fn harmful_repair_follows_renames() {
+        // `heirs` is the stored name of a rename record: cluster a becomes b, and node x becomes n.
         let successors = json!({"heirs": [{"from": "a", "to": "b", "sure": true, "nodes": {"x": ["n"]}}]});
         let rows = [
             ("b", "command", json!({"command": "ack", "playbook": "reboot", "node": "n"})),

@@ -169,17 +169,17 @@ async fn poll_monitor(monitor: &InProcessMonitor, discovered: &DiscoveredConfig,
 /// Polls the daemon for its states and new records, one request at a time.
 async fn poll_daemon(config: &Config, update_tx: mpsc::Sender<TopUpdate>) {
     let client = DaemonClient::new(&config.journal_dir).without_slow_response_notice();
-    let mut process = String::new();
+    let mut daemon_instance_id = String::new();
     let mut last_seen_revision = 0;
     loop {
         let started = Instant::now();
         let mut response = client.get::<Vec<ClusterStateJson>>("status").await.map(|states| (states, Vec::new()));
         if let Ok((states, records)) = &mut response {
-            // A new process counts its records from the start.
+            // Revisions start again from zero after a daemon restart.
             if let Some(first) = states.first()
-                && first.daemon_instance_id != process
+                && first.daemon_instance_id != daemon_instance_id
             {
-                process.clone_from(&first.daemon_instance_id);
+                daemon_instance_id.clone_from(&first.daemon_instance_id);
                 last_seen_revision = 0;
             }
             *records = client

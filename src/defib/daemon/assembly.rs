@@ -1,4 +1,4 @@
-//! Assembles the engine, its ports, the listeners and the journal, for both real and simulated clusters.
+//! Assembles the engine, its I/O, the listeners and the journal, for both real and simulated clusters.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub(super) struct DaemonInputs<'a> {
     pub(super) clock: Clock,
     pub(super) settings: &'a FleetSettings,
     pub(super) hub_settings: StatusHubSettings,
-    /// The state that earlier processes left.
+    /// The pauses, rate limit counters and safety stops restored from the journal.
     pub(super) constraints: PauseAndLimitStore,
     /// The journal, or why there is none.
     pub(super) journal: Result<Arc<Journal>, String>,
@@ -39,28 +39,26 @@ pub(super) struct DaemonInputs<'a> {
     pub(super) start_record: ProcessStartBody,
 }
 
-pub(super) struct AssembledDaemon<O> {
+pub(super) struct AssembledDaemon<B> {
+    /// Shares the current status with the dashboard and the control socket.
     pub(super) status_hub: Arc<StatusHub>,
-    /// Operator commands.
     pub(super) operator_command_rx: mpsc::Receiver<QueuedCommand>,
     pub(super) journal_ack_rx: mpsc::Receiver<EngineEvent>,
-    pub(super) engine_driver: EngineDriver<DaemonEngineIo<O>>,
+    pub(super) engine_driver: EngineDriver<DaemonEngineIo<B>>,
     /// When the engine started.
     pub(super) started_at: ClockReading,
     /// Dropping this stops the socket and HTTP servers.
     pub(super) _servers: ServerThreads,
 }
 
-impl<O: ClusterBackend> AssembledDaemon<O> {
-    /// `make_backend` creates the cluster backend.
-    ///
+impl<B: ClusterBackend> AssembledDaemon<B> {
     /// # Errors
     /// Fails if a component cannot start, before any cluster is probed. A rehearsal continues if its socket or listener
     /// fails.
     pub(super) fn new(
-        parts: DaemonInputs<'_>,
-        make_backend: impl FnOnce(&Arc<StatusHub>) -> Result<O, DaemonError>,
-    ) -> Result<AssembledDaemon<O>, DaemonError> {
+        inputs: DaemonInputs<'_>,
+        make_backend: impl FnOnce(&Arc<StatusHub>) -> Result<B, DaemonError>,
+    ) -> Result<AssembledDaemon<B>, DaemonError> {
         let DaemonInputs {
             clock,
             settings,
@@ -69,13 +67,13 @@ impl<O: ClusterBackend> AssembledDaemon<O> {
             journal,
             journal_dir,
             dashboard_listener,
-            printer_tx: print_tx,
+            printer_tx,
             start_record,
-        } = parts;
+        } = inputs;
         let simulated = hub_settings.simulated;
-        let (hub, commands) = StatusHub::new(clock, hub_settings);
-        let hub = Arc::new(hub);
-        let servers = match start_servers(&hub, journal_dir, dashboard_listener, journal.is_ok()) {
+        let (status_hub, operator_command_rx) = StatusHub::new(clock, hub_settings);
+        let status_hub = Arc::new(status_hub);
+        let servers = match start_servers(&status_hub, journal_dir, dashboard_listener, journal.is_ok()) {
             Err(error) if simulated => {
                 tracing::warn!(
                     error = format_error_chain(&error),
@@ -85,7 +83,7 @@ impl<O: ClusterBackend> AssembledDaemon<O> {
             }
             servers => servers?,
         };
-        let backend = make_backend(&hub)?;
+        let backend = make_backend(&status_hub)?;
         let started_at = clock.now();
         let saved = &constraints.saved_state_at(started_at).clone();
         let recorder = if journal.is_ok() {
@@ -93,16 +91,21 @@ impl<O: ClusterBackend> AssembledDaemon<O> {
         } else {
             None
         };
-        let (ack_tx, journal_acks) = mpsc::channel(JOURNAL_ACK_QUEUE_CAPACITY);
-        let ports =
-            DaemonEngineIo::new((journal, ack_tx), backend, (Arc::clone(&hub), print_tx), recorder, constraints);
-        ports.write_lifecycle_record(RecordBody::ProcessStart(start_record), clock);
-        let driver = EngineDriver::new(settings, saved, started_at, ports);
+        let (ack_tx, journal_ack_rx) = mpsc::channel(JOURNAL_ACK_QUEUE_CAPACITY);
+        let engine_io = DaemonEngineIo::new(
+            (journal, ack_tx),
+            backend,
+            (Arc::clone(&status_hub), printer_tx),
+            recorder,
+            constraints,
+        );
+        engine_io.write_lifecycle_record(RecordBody::ProcessStart(start_record), clock);
+        let engine_driver = EngineDriver::new(settings, saved, started_at, engine_io);
         Ok(AssembledDaemon {
-            status_hub: hub,
-            operator_command_rx: commands,
-            journal_ack_rx: journal_acks,
-            engine_driver: driver,
+            status_hub,
+            operator_command_rx,
+            journal_ack_rx,
+            engine_driver,
             started_at,
             _servers: servers,
         })

@@ -1,4 +1,5 @@
-//! An in-memory copy of the pauses, limits and stops that a restart would read from the journal.
+//! An in-memory copy of the pauses, rate limits and safety stops that a restart would read from the journal. A safety
+//! stop disables repairs after one has made the cluster worse.
 //!
 //! A start and a reload transfer them to renamed clusters and nodes in the same way (see [`state_transfer_on_rename`]).
 //! This does not wait for the journal, and also works without one.
@@ -29,15 +30,18 @@ pub(super) struct PauseAndLimitStore {
     /// The reference time of the ages in `saved`.
     ages_computed_at: ClockReading,
     known_machines: Vec<EverMonitoredNode>,
-    /// Whether `machines` has a host name or UUID that the journal lacks.
+    /// Whether `known_machines` has a host name or UUID that the journal lacks.
     has_unsaved_machine_identities: bool,
-    /// When the current turn began.
     pub(super) engine_turn_started_at: ClockReading,
 }
 
 impl PauseAndLimitStore {
     /// Starts from the state restored from the journal.
-    pub(super) fn new(mut saved: SavedState, known: Vec<EverMonitoredNode>, now: ClockReading) -> PauseAndLimitStore {
+    pub(super) fn new(
+        mut saved: SavedState,
+        known_machines: Vec<EverMonitoredNode>,
+        now: ClockReading,
+    ) -> PauseAndLimitStore {
         // Fix the ages now, so that later wall clock changes do not affect them.
         for (age, at) in restore::ages_mut(&mut saved) {
             age.get_or_insert_with(|| now.wall.duration_since(at));
@@ -45,7 +49,7 @@ impl PauseAndLimitStore {
         PauseAndLimitStore {
             saved,
             ages_computed_at: now,
-            known_machines: known,
+            known_machines,
             has_unsaved_machine_identities: false,
             engine_turn_started_at: now,
         }
@@ -58,7 +62,8 @@ impl PauseAndLimitStore {
         &self.saved
     }
 
-    /// Applies a batch of the current turn. As in the engine, it takes effect even if the journal rejects it.
+    /// Applies a batch of the current engine iteration. As in the engine, it takes effect even if the journal rejects
+    /// it.
     pub(super) fn apply_journal_batch(&mut self, batch: &JournalBatch) {
         restore::apply_batch(
             &mut self.saved,
@@ -68,39 +73,40 @@ impl PauseAndLimitStore {
         self.ages_computed_at = self.engine_turn_started_at;
     }
 
-    /// Switches to the machines of this configuration. Returns the successors and the journal batch.
+    /// Switches to the machines of this configuration. Returns the detected renames and the journal batch.
     pub(super) fn apply_config(&mut self, config: &Config, now: ClockReading) -> (RenamesRecordBody, WriteBatch) {
-        let watched: Vec<EverMonitoredNode> = config.clusters.iter().flat_map(configured_machines).collect();
-        let (successors, known) =
-            state_transfer_on_rename::detect_renames(&self.known_machines, &watched, self.last_run_number());
-        self.known_machines = known;
-        let batch = self.transfer_pauses_and_limits(&successors, now);
-        (successors, batch)
+        let configured: Vec<EverMonitoredNode> = config.clusters.iter().flat_map(configured_machines).collect();
+        let (renames, known_machines) =
+            state_transfer_on_rename::detect_renames(&self.known_machines, &configured, self.last_run_number());
+        self.known_machines = known_machines;
+        let batch = self.transfer_pauses_and_limits(&renames, now);
+        (renames, batch)
     }
 
     fn last_run_number(&self) -> u64 {
         self.saved.last_run_number.values().copied().max().unwrap_or(0)
     }
 
-    /// Transfers pauses, limits and stops to the successors. Returns the journal batch.
-    fn transfer_pauses_and_limits(&mut self, successors: &RenamesRecordBody, now: ClockReading) -> WriteBatch {
-        state_transfer_on_rename::transfer_state_to_successors(&mut self.saved, successors);
-        for ClusterRenameMapping { old_cluster: from, new_cluster: to, node_successors: nodes, .. } in
-            &successors.successors
-        {
-            if from != to {
-                tracing::warn!("the pauses, rate limits and safety stops of {from} now apply to {to}");
+    /// Transfers pauses, limits and stops to the new names. Returns the journal batch.
+    fn transfer_pauses_and_limits(&mut self, renames: &RenamesRecordBody, now: ClockReading) -> WriteBatch {
+        state_transfer_on_rename::transfer_state_to_successors(&mut self.saved, renames);
+        for ClusterRenameMapping { old_cluster, new_cluster, node_successors, .. } in &renames.successors {
+            if old_cluster != new_cluster {
+                tracing::warn!("the pauses, rate limits and safety stops of {old_cluster} now apply to {new_cluster}");
             }
-            for (old_name, names) in nodes {
+            for (old_name, names) in node_successors {
                 for new_name in names.iter().filter(|new_name| *new_name != old_name) {
-                    tracing::warn!("{to}: the rate limits and safety stops of {old_name} now apply to {new_name}");
+                    tracing::warn!(
+                        "{new_cluster}: the rate limits and safety stops of {old_name} now apply to {new_name}"
+                    );
                 }
             }
         }
         WriteBatch { start_time_and_watched_machines: Some(self.watched_machines(now)), ..WriteBatch::default() }
     }
 
-    /// Returns the watched machines if any has reported a host name or UUID since they were last journaled.
+    /// Returns the Unix time in milliseconds and the configured machines, if any has reported a host name or UUID that
+    /// is not yet journaled.
     pub(super) fn take_unsaved_machines(&mut self) -> Option<(i64, Vec<EverMonitoredNode>)> {
         if !self.has_unsaved_machine_identities {
             return None;
@@ -125,8 +131,8 @@ fn configured_machines(cluster: &ClusterConfig) -> impl Iterator<Item = EverMoni
     cluster.nodes.iter().map(machine)
 }
 
-impl<O: ClusterBackend> EngineDriver<DaemonEngineIo<O>> {
-    /// Applies a new configuration and returns the successors. The `moved` clusters must have no active run.
+impl<B: ClusterBackend> EngineDriver<DaemonEngineIo<B>> {
+    /// Applies a new configuration and returns the detected renames. `readdressed_clusters` must have no active run.
     pub(super) fn apply_reloaded_config(
         &mut self,
         config: &Config,
@@ -134,21 +140,21 @@ impl<O: ClusterBackend> EngineDriver<DaemonEngineIo<O>> {
         readdressed_clusters: &BTreeSet<ClusterId>,
         now: ClockReading,
     ) -> RenamesRecordBody {
-        let (successors, batch) = self.ports.action_constraints.apply_config(config, now);
+        let (renames, batch) = self.ports.action_constraints.apply_config(config, now);
         self.ports.append_to_journal(batch);
         // Any other cluster has the same machines as before, so it only passed constraints on and received none.
         let is_changed = |id: &&ClusterId| readdressed_clusters.contains(*id) || self.cluster_status(id).is_none();
-        let changed: BTreeSet<ClusterId> = successors.affected_clusters().filter(is_changed).cloned().collect();
+        let changed: BTreeSet<ClusterId> = renames.affected_clusters().filter(is_changed).cloned().collect();
         self.apply_settings(settings, (readdressed_clusters, &changed), now);
-        if successors.has_renames() {
-            // The threads for messages and logs follow the new names.
+        if renames.has_renames() {
+            // The notification and log threads need the new names.
             let record = engine_output_to_rows::new_daemon_wide_record(
-                RecordBody::ClusterOrNodeRenames(successors.clone()),
+                RecordBody::ClusterOrNodeRenames(renames.clone()),
                 now.wall,
             );
             self.ports.status_hub.publish_record(&record);
         }
-        successors
+        renames
     }
 
     /// Passes the settings to the engine, with the current constraints of the `changed` clusters.

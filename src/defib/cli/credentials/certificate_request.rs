@@ -1,4 +1,4 @@
-//! What `defib init` and `defib credentials renew` share: their flags for a certificate, and the text about the result.
+//! Certificate flags and messages shared by `defib init` and `defib credentials renew`.
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -83,8 +83,9 @@ pub(in crate::cli) fn read_server_ca(client: &KubectlClient) -> Result<String, C
     read_certificates_as_pem(&source).map_err(|error| report_usage_error(&format_error_chain(&error)))
 }
 
-/// Prints the error and what to do about it, and returns the exit code. `defib` invokes defib for the same cluster.
-pub(in crate::cli) fn report_setup_error(error: &SetupError, defib: &str) -> CliExit {
+/// Prints the error and what to do about it, and returns the exit code. `invocation` is the defib command line that
+/// selects the same cluster.
+pub(in crate::cli) fn report_setup_error(error: &SetupError, invocation: &str) -> CliExit {
     let (exit, next_step) = match error {
         SetupError::Rejected { status: 401, .. } => {
             (CliExit::UsageError, "The API server does not accept the kubeconfig's credential.".to_owned())
@@ -111,11 +112,11 @@ pub(in crate::cli) fn report_setup_error(error: &SetupError, defib: &str) -> Cli
             CliExit::StateUnknown,
             format!(
                 "kube-controller-manager signs for {SIGNER_NAME}, so it is probably down or has no CA key \
-                 (--cluster-signing-key-file). Run `{defib} check`, then try again. If the cluster has no signer, \
+                 (--cluster-signing-key-file). Run `{invocation} check`, then try again. If the cluster has no signer, \
                  sign a certificate with the CA key (see `defib help credentials issue`)."
             ),
         ),
-        _ => (CliExit::StateUnknown, format!("Run `{defib} check` to diagnose the cluster, then try again.")),
+        _ => (CliExit::StateUnknown, format!("Run `{invocation} check` to diagnose the cluster, then try again.")),
     };
     print_error(&format!("defib: {}", format_error_chain(error)));
     print_error(&next_step);

@@ -57,7 +57,7 @@ struct CertificateProfile {
     other_ca_keywords: &'static [&'static str],
 }
 
-const KUBERNETES: CertificateProfile = CertificateProfile {
+const KUBERNETES_PROFILE: CertificateProfile = CertificateProfile {
     name: "kubernetes",
     group: Some(MONITORING_GROUP),
     permissions: "can only read API server health and metrics",
@@ -74,7 +74,7 @@ const RBAC_HINT: [&str; 3] = [
 /// k3s and RKE2 keep the CA of their API servers in this file, next to the CA that signs client certificates.
 const SERVER_CA_FILE: &str = "server-ca.crt";
 
-const ETCD: CertificateProfile = CertificateProfile {
+const ETCD_PROFILE: CertificateProfile = CertificateProfile {
     name: "etcd",
     group: None,
     permissions: "has FULL read and write access to etcd unless you have configured etcd roles, so protect its key \
@@ -128,21 +128,21 @@ pub(super) fn main(args: &IssueCredentialsArgs) -> CliExit {
 }
 
 fn issue_certificates(args: &IssueCredentialsArgs) -> Result<Vec<String>, String> {
-    let pair = |files: &[PathBuf]| match files {
+    let key_pair = |files: &[PathBuf]| match files {
         [certificate, key, ..] => Some((PemSource::File(certificate.clone()), PemSource::File(key.clone()))),
         _ => None,
     };
-    let cas = match &args.from {
+    let ca_key_pairs = match &args.from {
         Some(file) => talos_ca::read_ca_key_pairs(file)
             .map_err(|problems| format_error_chain(&CredentialError::from(problems)))?,
-        None => talos_ca::ClusterCaKeyPairs { kubernetes: pair(&args.kubernetes), etcd: pair(&args.etcd) },
+        None => talos_ca::ClusterCaKeyPairs { kubernetes: key_pair(&args.kubernetes), etcd: key_pair(&args.etcd) },
     };
-    if let (Some(file), None) = (&args.from, &cas.etcd) {
+    if let (Some(file), None) = (&args.from, &ca_key_pairs.etcd) {
         print_error(&format!("defib: {} contains no etcd CA, so no etcd certificate is issued", file.display()));
     }
     let now = SystemTime::now();
     let mut bundles = Vec::new();
-    for (profile, ca) in [(&KUBERNETES, cas.kubernetes), (&ETCD, cas.etcd)] {
+    for (profile, ca) in [(&KUBERNETES_PROFILE, ca_key_pairs.kubernetes), (&ETCD_PROFILE, ca_key_pairs.etcd)] {
         let Some((certificate, key)) = ca else { continue };
         let to_message =
             |error: CaError| format!("cannot issue a certificate for {}: {}", profile.name, format_error_chain(&error));
@@ -156,7 +156,7 @@ fn issue_certificates(args: &IssueCredentialsArgs) -> Result<Vec<String>, String
                  {service} will reject the certificate"
             ));
         }
-        let server_ca_file = if profile.name == KUBERNETES.name { find_server_ca(args, &ca)? } else { None };
+        let server_ca_file = if profile.name == KUBERNETES_PROFILE.name { find_server_ca(args, &ca)? } else { None };
         let ca_pem = match server_ca_file {
             Some(file) => read_certificates_as_pem(&PemSource::File(file)).map_err(|error| to_message(error.into()))?,
             None => ca.certificate_pem(),
@@ -214,15 +214,15 @@ fn render_summary(dir: &Path, bundles: &[CertificateBundle]) -> Vec<String> {
     let display_path = |name: &str| dir.join(name).display().to_string();
     let mut lines = Vec::new();
     for CertificateBundle { profile, issued, .. } in bundles {
-        let until = humantime::format_rfc3339_seconds(issued.not_after).to_string();
-        let day = until.split('T').next().unwrap_or_default();
+        let expiry = humantime::format_rfc3339_seconds(issued.not_after).to_string();
+        let day = expiry.split('T').next().unwrap_or_default();
         lines.push(format!(
             "{}: {}; expires on {day}",
             display_path(&format!("{}.crt", profile.name)),
             profile.permissions
         ));
     }
-    if bundles.iter().any(|bundle| bundle.profile.name == KUBERNETES.name) {
+    if bundles.iter().any(|bundle| bundle.profile.name == KUBERNETES_PROFILE.name) {
         lines.extend(RBAC_HINT.map(str::to_owned));
     }
     lines.push(

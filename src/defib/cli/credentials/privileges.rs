@@ -26,7 +26,7 @@ async fn missing_for_cluster(cluster: &ClusterClients, observations: &[Observati
             observations.iter().filter(|observation| observation.target.cluster() == Some(&cluster.config.name));
         in_cluster.filter(|observation| observation.path == ProbeAccessRoute::Hypervisor)
     };
-    // If the hypervisor does not answer, or refuses a token, a finding reports it.
+    // If the hypervisor is unreachable or rejects a token, that is reported as a finding instead.
     let is_reachable = hypervisor_observations().any(|observation| {
         matches!(
             observation.outcome,

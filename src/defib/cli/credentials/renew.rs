@@ -76,17 +76,17 @@ async fn renew(
     cluster: &ClusterConfig,
     files: &PemFilePaths,
     client: &KubectlClient,
-    defib: &str,
+    command_prefix: &str,
 ) -> Result<(), CliExit> {
     let group = read_current_group(&files.certificate_file)?;
     let ca_pem = read_certificates_as_pem(&PemSource::File(files.ca_file.clone()))
         .map_err(|error| report_usage_error(&format_error_chain(&error)))?;
     let addresses: Vec<SocketAddr> =
         cluster.apiserver_nodes().map(|node| SocketAddr::new(node.address, cluster.ports.apiserver)).collect();
-    require_same_cluster(client, &cluster.name, &files.ca_file, &addresses, defib).await?;
+    require_same_cluster(client, &cluster.name, &files.ca_file, &addresses, command_prefix).await?;
 
     let issued = signing_request::request_certificate(client, args.certificate.options(group)).await;
-    let issued = issued.map_err(|error| report_setup_error(&error, defib))?;
+    let issued = issued.map_err(|error| report_setup_error(&error, command_prefix))?;
     let report = verify_certificate(&ca_pem, &issued, &addresses, AUTHENTICATED_PATH).await;
     print_verification_failures(&report);
     if report.accepted_count == 0 {
@@ -107,14 +107,14 @@ fn read_current_group(file: &Path) -> Result<Option<&'static str>, CliExit> {
         Err(TlsCredentialError::Read { source, .. }) if source.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(report_usage_error(&format_error_chain(&error))),
     };
-    let Some(own) = certificates.iter().find(|der| common_name(der).as_deref() == Some(USER_NAME)) else {
+    let Some(defib_certificate) = certificates.iter().find(|der| common_name(der).as_deref() == Some(USER_NAME)) else {
         return Err(report_usage_error(&format!(
             "{} is not a certificate of the user {USER_NAME}, so defib does not replace it. To give defib its own \
              certificate, see `defib help init`",
             file.display()
         )));
     };
-    let is_member = subject_organizations(own).iter().any(|group| group == MONITORING_GROUP);
+    let is_member = subject_organizations(defib_certificate).iter().any(|group| group == MONITORING_GROUP);
     Ok(is_member.then_some(MONITORING_GROUP))
 }
 
@@ -123,7 +123,7 @@ async fn require_same_cluster(
     cluster: &str,
     ca_file: &Path,
     addresses: &[SocketAddr],
-    defib: &str,
+    command_prefix: &str,
 ) -> Result<(), CliExit> {
     let context = client.context_name();
     let kubeconfig_ca = PemSource::Inline(context.into(), read_server_ca(client)?.into_bytes());
@@ -136,7 +136,7 @@ async fn require_same_cluster(
         )
     } else if cluster_identity::is_other_cluster(client, addresses)
         .await
-        .map_err(|error| report_setup_error(&error, defib))?
+        .map_err(|error| report_setup_error(&error, command_prefix))?
     {
         "its kube-system namespace has another UID".to_owned()
     } else {

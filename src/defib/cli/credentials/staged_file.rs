@@ -1,4 +1,4 @@
-//! A file that is complete on disk, with its owner and mode, before it gets its name.
+//! Atomic file replacement: writes and syncs a temporary file, then renames it.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -13,17 +13,17 @@ pub(in crate::cli) struct StagedFile {
 }
 
 impl StagedFile {
-    /// Creates the file with mode 0600. `set_access` may change its owner and mode.
+    /// Creates the file with mode 0600, then calls `set_owner_and_mode` on it.
     pub(in crate::cli) fn write(
         destination: &Path,
         text: &str,
-        set_access: impl FnOnce(&File) -> io::Result<()>,
+        set_owner_and_mode: impl FnOnce(&File) -> io::Result<()>,
     ) -> io::Result<StagedFile> {
         let name = destination.file_name().unwrap_or_default().display();
         let temp_path = destination.with_file_name(format!(".{name}.{}.new", std::process::id()));
         let mut file = private_files::create_new_private_file(&temp_path)?;
         let staged = StagedFile { temp_path, destination: destination.to_owned() };
-        set_access(&file)?;
+        set_owner_and_mode(&file)?;
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
         Ok(staged)

@@ -22,11 +22,13 @@ fn adapt_step(step: &str, kubectl_flags: &str) -> String {
         return CREDENTIAL_STEP.to_owned();
     }
     let rewrite = |(index, part): (usize, &str)| {
-        if index % 2 == 1 { adapt_command(part, kubectl_flags) } else { part.to_owned() }
+        let is_in_backticks = index % 2 == 1;
+        if is_in_backticks { adapt_command(part, kubectl_flags) } else { part.to_owned() }
     };
     let step = step.split('`').enumerate().map(rewrite).collect::<Vec<_>>().join("`");
-    let works = |sentence: &&str| defib_commands(sentence).all(|command| STANDALONE_COMMANDS.contains(&command));
-    split_sentences(&step).into_iter().filter(works).collect::<Vec<_>>().join(" ")
+    let works_standalone =
+        |sentence: &&str| defib_commands(sentence).all(|command| STANDALONE_COMMANDS.contains(&command));
+    split_sentences(&step).into_iter().filter(works_standalone).collect::<Vec<_>>().join(" ")
 }
 
 fn adapt_command(command: &str, kubectl_flags: &str) -> String {

@@ -63,11 +63,11 @@ pub(super) fn run(args: &InitArgs, kubeconfig: &KubeconfigArgs) -> Result<(), Cl
 async fn plan_and_apply(args: &InitArgs, kubeconfig: &KubeconfigArgs, files: SetupFiles) -> Result<(), CliExit> {
     let (client, mut cluster) = kubeconfig.discover_cluster().await?;
     cluster.endpoint_only = detect_indirect_access(&client).or(cluster.endpoint_only);
-    let defib = &kubeconfig.command_prefix();
-    require_known_nodes(&cluster, defib)?;
+    let invocation = &kubeconfig.command_prefix();
+    require_known_nodes(&cluster, invocation)?;
     let server_ca_pem = read_server_ca(&client)?;
     omit_unverifiable_vip(&client, &mut cluster).await;
-    let rbac_changes = rbac::plan_changes(&client).await.map_err(|error| report_setup_error(&error, defib))?;
+    let rbac_changes = rbac::plan_changes(&client).await.map_err(|error| report_setup_error(&error, invocation))?;
     let plan = SetupPlan { args, files, client, cluster, server_ca_pem, rbac_changes };
     plan.print();
     if args.dry_run {
@@ -79,19 +79,19 @@ async fn plan_and_apply(args: &InitArgs, kubeconfig: &KubeconfigArgs, files: Set
         return Err(CliExit::Blocked);
     }
     let issued = request_certificate(&plan.client, args.certificate.options(None)).await;
-    let issued = issued.map_err(|error| report_setup_error(&error, defib))?;
-    let result = plan.install(&issued, defib).await;
+    let issued = issued.map_err(|error| report_setup_error(&error, invocation))?;
+    let result = plan.install(&issued, invocation).await;
     plan.print_text("To revoke defib's permissions and remove its objects from the cluster, run:");
     plan.print_unwrapped(&format!("  {}", plan.removal_command()));
     result
 }
 
 /// Refuses a cluster whose API servers the daemon could not probe directly.
-fn require_known_nodes(cluster: &DiscoveredCluster, defib: &str) -> Result<(), CliExit> {
+fn require_known_nodes(cluster: &DiscoveredCluster, invocation: &str) -> Result<(), CliExit> {
     let Some(reason) = cluster.endpoint_only else { return Ok(()) };
     let next_step = match reason {
         EndpointOnlyReason::ManagedCluster(_) | EndpointOnlyReason::HostedControlPlane => {
-            &format!("Use `{defib} check` instead, which needs no setup.")
+            &format!("Use `{invocation} check` instead, which needs no setup.")
         }
         EndpointOnlyReason::Proxy(ProxyKind::ForwardProxy) => {
             "The daemon uses no proxy. Run this command on a host that reaches the nodes, without proxy-url and \
@@ -108,7 +108,9 @@ fn require_known_nodes(cluster: &DiscoveredCluster, defib: &str) -> Result<(), C
         EndpointOnlyReason::NodesUnreachable => {
             "Run this command on a host that reaches the nodes, or specify other addresses with --node ADDRESS."
         }
-        EndpointOnlyReason::ApiUnavailable => &format!("Run `{defib} check` to diagnose the cluster, then try again."),
+        EndpointOnlyReason::ApiUnavailable => {
+            &format!("Run `{invocation} check` to diagnose the cluster, then try again.")
+        }
     };
     let name = &cluster.name;
     print_error(&format!("defib: cannot set up cluster {name}, because the daemon must reach its control plane nodes"));
@@ -188,10 +190,10 @@ impl SetupPlan<'_> {
     }
 
     /// Creates the RBAC objects, tests the certificate and writes the files.
-    async fn install(&self, issued: &IssuedCertificate, defib: &str) -> Result<(), CliExit> {
+    async fn install(&self, issued: &IssuedCertificate, invocation: &str) -> Result<(), CliExit> {
         rbac::apply_changes(&self.client, &self.rbac_changes)
             .await
-            .map_err(|error| report_setup_error(&error, defib))?;
+            .map_err(|error| report_setup_error(&error, invocation))?;
         let nodes = self.cluster.nodes.iter().filter(|node| node.runs_apiserver);
         let addresses = Vec::from_iter(nodes.map(|node| SocketAddr::new(node.address, self.cluster.apiserver_port)));
         let report = verify_certificate(&self.server_ca_pem, issued, &addresses, AUTHORIZED_PATH).await;
@@ -214,16 +216,16 @@ impl SetupPlan<'_> {
     }
 
     fn print_next_steps(&self) {
-        let defib = match &self.files.config_file {
+        let invocation = match &self.files.config_file {
             Some(file) if file != Path::new(DEFAULT_CONFIG_FILE) => {
                 format!("{} --config {}", program_name(), shell_quote(file))
             }
             _ => program_name().to_owned(),
         };
         self.print_text("To check the cluster once, and then monitor it, run:");
-        self.print_unwrapped(&format!("  {defib} check\n  {defib} run"));
+        self.print_unwrapped(&format!("  {invocation} check\n  {invocation} run"));
         self.print_text("To renew the certificate before it expires, run:");
-        self.print_unwrapped(&format!("  {defib} credentials renew {}", self.kubeconfig_flags()));
+        self.print_unwrapped(&format!("  {invocation} credentials renew {}", self.kubeconfig_flags()));
     }
 
     fn removal_command(&self) -> String {

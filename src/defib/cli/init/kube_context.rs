@@ -28,7 +28,7 @@ pub(super) enum ProxiedServerError {
     #[error("its server URL has a path")]
     UrlPath,
     #[error("it sets {0}")]
-    ProxyKey(&'static str),
+    ProxySetting(&'static str),
     /// As with Omni. A Talos cluster's own API servers have a private CA.
     #[error("it has neither a cluster CA nor a client certificate")]
     PublicCa,
@@ -60,7 +60,8 @@ pub(super) fn context_from_default_kubeconfigs(cluster: &str) -> Option<Selected
     contexts.filter(|context| context.name_matches).min_by_key(|context| context.server.is_err())
 }
 
-/// The context of `cluster`, or else the current context. Of several, a direct one is preferred, then the current one.
+/// The context of `cluster`, or else the current context. Among several matches, prefers an unproxied context, then the
+/// current context.
 pub(super) fn read_cluster_context(file: &Path, cluster: &str) -> Result<SelectedKubeContext, YamlErrors> {
     let source = yaml::read_text_file(file, kubeconfig::MAX_KUBECONFIG_BYTES)?;
     let reader = YamlReader::new(file, &source);
@@ -94,7 +95,7 @@ fn server_endpoint(context: &kubeconfig::KubeconfigContext<'_>) -> Result<Option
         return Err(ProxiedServerError::UrlPath);
     }
     if let Some(key) = ["proxy-url", "tls-server-name"].into_iter().find(|key| cluster.get(key).is_some()) {
-        return Err(ProxiedServerError::ProxyKey(key));
+        return Err(ProxiedServerError::ProxySetting(key));
     }
     let has_any = |node: &yaml::YamlNode, keys: &[&str]| keys.iter().any(|key| node.get(key).is_some());
     let has_ca = has_any(cluster, &["certificate-authority", "certificate-authority-data"]);

@@ -13,7 +13,7 @@ use super::{DiscoveredControlPlane, DiscoveredNode};
 /// The default kube-apiserver port.
 pub(super) const DEFAULT_APISERVER_PORT: u16 = 6_443;
 
-/// The start of every generated configuration.
+/// The start of every generated configuration. `arm` lists the playbooks that may run.
 pub(super) const TOP_LEVEL_LINES: [&str; 4] = [
     "mode: observe                 # read-only; `act` runs the playbooks listed under `arm`",
     "listen: 127.0.0.1:9870",
@@ -160,7 +160,7 @@ mod tests {
 
     use super::*;
 
-    fn sample_draft(port: u16, reported_by: Option<&str>, server: Option<&str>) -> ConfigDraft {
+    fn sample_draft(talos_port: u16, source_endpoint: Option<&str>, server: Option<&str>) -> ConfigDraft {
         let node = |number: u8| DiscoveredNode { name: format!("cp{number}"), address: [192, 0, 2, number].into() };
         let user = KubeconfigUser { kubeconfig_file: "/tmp/admin.conf".into(), context: Some("admin@prod".to_owned()) };
         let mut draft = ConfigDraft {
@@ -172,24 +172,25 @@ mod tests {
             },
             control_plane: DiscoveredControlPlane {
                 nodes: vec![node(1), node(2)],
-                talos_port: port,
-                node_list_source_endpoint: reported_by.map(|text| text.parse().unwrap()),
+                talos_port,
+                node_list_source_endpoint: source_endpoint.map(|text| text.parse().unwrap()),
                 unconfirmed_talosconfig_hosts: vec!["cp3\n.example".to_owned()],
             },
             apiserver_access: server.map(|server| KubeApiAccess { user, server: TalosEndpoint::parse(server) }),
             config_dir: PathBuf::new(),
         };
         // Offline, and as if no node had responded, so that nothing is queried.
-        let reported_by = draft.control_plane.node_list_source_endpoint.take();
+        let source_endpoint = draft.control_plane.node_list_source_endpoint.take();
         let server = server.and_then(TalosEndpoint::parse);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let offline = true;
         draft.vip = runtime.block_on(crate::cli::init::vip::detect_vip(
             server.as_ref(),
             &draft.control_plane,
             &draft.talos_credential,
-            true,
+            offline,
         ));
-        draft.control_plane.node_list_source_endpoint = reported_by;
+        draft.control_plane.node_list_source_endpoint = source_endpoint;
         draft
     }
 

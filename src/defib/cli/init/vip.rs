@@ -25,7 +25,7 @@ pub(super) struct DetectedVip {
 /// Returns the VIP if there is exactly one candidate. `server` is the kubeconfig's server.
 pub(super) async fn detect_vip(
     server: Option<&TalosEndpoint>,
-    plane: &DiscoveredControlPlane,
+    control_plane: &DiscoveredControlPlane,
     talos: &TalosCredential,
     offline: bool,
 ) -> Option<DetectedVip> {
@@ -42,42 +42,46 @@ pub(super) async fn detect_vip(
         None => Vec::new(),
     };
     // A loopback server for remote nodes is a tunnel. Its port says nothing about the VIP's port either.
-    let is_tunnel =
-        server_ips.iter().any(IpAddr::is_loopback) && !plane.nodes.iter().any(|node| node.address.is_loopback());
+    let is_tunnel = server_ips.iter().any(IpAddr::is_loopback)
+        && !control_plane.nodes.iter().any(|node| node.address.is_loopback());
     let server = if is_tunnel { None } else { server };
     if let (Some(server), [address]) = (server, server_ips.as_slice())
-        && plane.nodes.iter().all(|node| node.address != *address)
-        && !plane.unconfirmed_talosconfig_hosts.contains(&address.to_string())
+        && control_plane.nodes.iter().all(|node| node.address != *address)
+        && !control_plane.unconfirmed_talosconfig_hosts.contains(&address.to_string())
     {
-        let caveat =
-            if plane.node_list_source_endpoint.is_some() { "" } else { "; remove it if this is a node's own address" };
-        let reason = format!("the server address in the kubeconfig{caveat}");
-        return Some(DetectedVip { address: SocketAddr::new(*address, server.port), detection_reason: reason });
+        let caveat = if control_plane.node_list_source_endpoint.is_some() {
+            ""
+        } else {
+            "; remove it if this is a node's own address"
+        };
+        let detection_reason = format!("the server address in the kubeconfig{caveat}");
+        return Some(DetectedVip { address: SocketAddr::new(*address, server.port), detection_reason });
     }
     // If no endpoint responded, the nodes cannot be asked for their addresses.
-    plane.node_list_source_endpoint?;
-    let (node, address) = sole_extra_address(&fetch_node_addresses(plane, talos).await?)?;
-    let reason =
+    control_plane.node_list_source_endpoint?;
+    let (node, address) = sole_extra_address(&fetch_node_addresses(control_plane, talos).await?)?;
+    let detection_reason =
         format!("a secondary address that only {} has; remove it if it is not a floating IP", node.escape_debug());
     Some(DetectedVip {
         address: SocketAddr::new(address, server.map_or(DEFAULT_APISERVER_PORT, |server| server.port)),
-        detection_reason: reason,
+        detection_reason,
     })
 }
 
 /// Returns every node with all its addresses. `None` if any node does not respond.
 async fn fetch_node_addresses(
-    plane: &DiscoveredControlPlane,
+    control_plane: &DiscoveredControlPlane,
     talos: &TalosCredential,
 ) -> Option<Vec<(DiscoveredNode, Vec<IpAddr>)>> {
     let credential = Arc::new(CredentialCache::new(ConfigFileCredential::new(talos)));
     let deadline = Instant::now() + DISCOVERY_TIMEOUT;
     let mut queries = JoinSet::new();
-    for node in plane.nodes.iter().cloned() {
-        let machine = talos::TalosClient::new(Arc::clone(&credential), SocketAddr::new(node.address, plane.talos_port));
+    for node in control_plane.nodes.iter().cloned() {
+        let client =
+            talos::TalosClient::new(Arc::clone(&credential), SocketAddr::new(node.address, control_plane.talos_port));
         queries.spawn(async move {
             let resource =
-                timeout_at(deadline, machine.read_cosi_resource::<NodeAddresses>("current", DISCOVERY_TIMEOUT))
+                timeout_at(deadline, client.read_cosi_resource::<NodeAddresses>("current", DISCOVERY_TIMEOUT))
                     .await
                     .ok()?
                     .ok()?;
@@ -133,6 +137,6 @@ mod tests {
             "cp2 192.0.2.100"
         );
         assert_eq!(detect([&["10.244.0.1"], &[]]), None);
-        assert_eq!(detect([&["192.0.2.100"], &["192.0.2.200"]]), None, "one of them belongs to a Service");
+        assert_eq!(detect([&["192.0.2.100"], &["192.0.2.200"]]), None, "two candidates are ambiguous");
     }
 }

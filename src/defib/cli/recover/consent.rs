@@ -42,7 +42,7 @@ pub(super) struct OperatorConsent {
     /// The plans that were printed and have not run yet.
     remaining: Vec<OnDemandPlanJson>,
     printed_at: LocalAndDaemonInstant,
-    daemon_process_id: String,
+    daemon_instance_id: String,
     pauses: Vec<PauseEntry>,
     findings: BTreeSet<FindingKeyJson>,
     /// The names of the root cause findings, regardless of node.
@@ -54,8 +54,10 @@ pub(super) struct OperatorConsent {
 pub(super) enum ConsentRevocation {
     /// What got worse after an action.
     Regression(String),
-    /// Who paused, and why.
-    Paused(String, String),
+    Paused {
+        by: String,
+        reason: String,
+    },
     NewCause(FindingKeyJson),
     DaemonRestarted,
     Expired,
@@ -65,7 +67,7 @@ impl fmt::Display for ConsentRevocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             ConsentRevocation::Regression(text) => write!(f, "the cluster got worse after an action ({text})"),
-            ConsentRevocation::Paused(by, reason) => write!(f, "{by} paused defib ({reason})"),
+            ConsentRevocation::Paused { by, reason } => write!(f, "{by} paused defib ({reason})"),
             ConsentRevocation::NewCause(FindingKeyJson { finding, scope }) => {
                 let node = if scope == "cluster" { "" } else { scope };
                 write!(f, "a new root cause was detected ({})", finding_title(finding, &[node]))
@@ -82,7 +84,7 @@ impl OperatorConsent {
         OperatorConsent {
             remaining: plans,
             printed_at: LocalAndDaemonInstant::from_cluster_state(state),
-            daemon_process_id: state.daemon_instance_id.clone(),
+            daemon_instance_id: state.daemon_instance_id.clone(),
             pauses: state.pauses.clone(),
             findings: state.open_findings.iter().map(|finding| finding.key.clone()).collect(),
             root_causes: state.incidents.iter().map(|incident| incident.root_cause.finding.clone()).collect(),
@@ -101,8 +103,8 @@ impl OperatorConsent {
     /// Returns whether a covered plan has only time-based blockers that clear before the consent expires.
     pub(super) fn should_wait_for_plan(&self, plan: &OnDemandPlanJson, state: &ClusterStateJson) -> bool {
         let time_left = CONSENT_TTL.saturating_sub(self.printed_at.elapsed(state));
-        let clears_in_time = |until: &UnblockConditionJson| match until {
-            UnblockConditionJson::TimePasses { remaining_ms: in_ms } => Duration::from_millis(*in_ms) < time_left,
+        let clears_in_time = |condition: &UnblockConditionJson| match condition {
+            UnblockConditionJson::TimePasses { remaining_ms } => Duration::from_millis(*remaining_ms) < time_left,
             _ => false,
         };
         self.covers_plan(plan) && plan.blockers.iter().all(|blocker| clears_in_time(&blocker.unblock_condition))
@@ -114,9 +116,9 @@ impl OperatorConsent {
             return Some(ConsentRevocation::Regression(harm.text.clone()));
         }
         if let Some(pause) = state.pauses.iter().find(|pause| !self.pauses.contains(pause)) {
-            return Some(ConsentRevocation::Paused(pause.requested_by.clone(), pause.reason.clone()));
+            return Some(ConsentRevocation::Paused { by: pause.requested_by.clone(), reason: pause.reason.clone() });
         }
-        if state.daemon_instance_id != self.daemon_process_id {
+        if state.daemon_instance_id != self.daemon_instance_id {
             return Some(ConsentRevocation::DaemonRestarted);
         }
         let is_new = |root: &&FindingKeyJson| {
@@ -146,21 +148,25 @@ pub(super) fn is_read_only(plan: &OnDemandPlanJson) -> bool {
 /// Returns whether the operator must type the node name. Unknown action classes require it too.
 fn requires_node_name(args: &RecoverArgs, plan: &OnDemandPlanJson) -> bool {
     let low_risk = [ActionRiskLevel::ReadOnly, ActionRiskLevel::AffectsOneService, ActionRiskLevel::ModifiesEtcdData];
-    args.pass_limits || low_risk.iter().all(|class| class.name() != plan.action_class)
+    args.ignore_limits || low_risk.iter().all(|class| class.name() != plan.action_class)
 }
 
-/// Returns the other plans that consent to `first` covers. Typing a node name confirms only one action.
+/// Returns the other plans that consent to `first_plan` covers. Typing a node name confirms only one action.
 pub(super) fn follow_up_plans(
     args: &RecoverArgs,
-    first: &OnDemandPlanJson,
+    first_plan: &OnDemandPlanJson,
     plans: &[OnDemandPlanJson],
 ) -> Vec<OnDemandPlanJson> {
     let is_routine = |plan: &OnDemandPlanJson| !requires_node_name(args, plan) && !is_read_only(plan);
-    let continues = args.allows_follow_up_actions() && args.confirm.is_none() && is_routine(first);
+    let continues = args.allows_follow_up_actions() && args.confirm.is_none() && is_routine(first_plan);
     if !continues {
         return Vec::new();
     }
-    plans.iter().filter(|plan| plan.is_runnable && is_routine(plan) && !is_same_plan(plan, first)).cloned().collect()
+    plans
+        .iter()
+        .filter(|plan| plan.is_runnable && is_routine(plan) && !is_same_plan(plan, first_plan))
+        .cloned()
+        .collect()
 }
 
 /// Renders the follow-up plans and the terms of the consent.
@@ -206,17 +212,19 @@ impl RecoverSession<'_> {
         }
         let prompt = format!("Run {} on {} in cluster {}", plan.playbook, plan.node, self.cluster);
         let (question, accepted) = if needs_name && args.confirm.is_none() {
-            let impact = match (erases, args.pass_limits) {
+            let impact = match (erases, args.ignore_limits) {
                 (true, _) => "which takes the node offline and erases its data, including pod volumes",
                 (false, true) => "overriding its rate limits",
                 (false, false) => "which takes the node offline",
             };
             (format!("{prompt}, {impact}? Type the node name to confirm: "), vec![plan.node.as_str()])
         } else {
-            let suffix = match follow_ups {
-                _ if is_read_only(plan) => " (only saves logs and changes nothing)".to_owned(),
-                0 => String::new(),
-                _ => format!(", followed by {follow_ups} more as listed above"),
+            let suffix = if is_read_only(plan) {
+                " (only saves logs and changes nothing)".to_owned()
+            } else if follow_ups == 0 {
+                String::new()
+            } else {
+                format!(", followed by {follow_ups} more as listed above")
             };
             (format!("{prompt}{suffix}? [y/N] "), vec!["y", "Y", "yes"])
         };
@@ -233,21 +241,21 @@ mod tests {
 
     use super::*;
 
-    fn offer(playbook: &str, node: &str, class: &str) -> OnDemandPlanJson {
-        let offer = json!({
+    fn runnable_plan(playbook: &str, node: &str, class: &str) -> OnDemandPlanJson {
+        let fields = json!({
             "playbook": playbook, "node": node, "called_for": null, "steps": ["restart"], "class": class, "would": true,
             "passed": [], "holds": [], "limits": "", "verify": "", "fingerprint": "",
         });
-        serde_json::from_value(offer).unwrap()
+        serde_json::from_value(fields).unwrap()
     }
 
     fn parse_args(line: &str) -> RecoverArgs {
         #[derive(clap::Parser)]
         struct TestCommandLine {
             #[command(flatten)]
-            typed: RecoverArgs,
+            args: RecoverArgs,
         }
-        <TestCommandLine as clap::Parser>::parse_from(line.split(' ')).typed
+        <TestCommandLine as clap::Parser>::parse_from(line.split(' ')).args
     }
 
     /// Builds a cluster state with these root causes, each on a node.
@@ -272,7 +280,10 @@ mod tests {
     fn wait_message_names_the_plan_blocked_only_by_time() {
         let blocked_plan = |node, unblocked_by| {
             let blocker = json!({"check": "when", "text": "", "lifts": "", "lifted_by": unblocked_by});
-            OnDemandPlanJson { blockers: vec![serde_json::from_value(blocker).unwrap()], ..offer("a", node, "service") }
+            OnDemandPlanJson {
+                blockers: vec![serde_json::from_value(blocker).unwrap()],
+                ..runnable_plan("a", node, "service")
+            }
         };
         let plans = [
             blocked_plan("cp1", api::UnblockCategory::OperatorActs),
@@ -286,8 +297,8 @@ mod tests {
 
     #[test]
     fn consent_excludes_reboot_and_erase_and_plain_yes_covers_one_action() {
-        let plans =
-            ["service", "data", "harmless", "disruptive", "erasing", "novel"].map(|class| offer(class, "cp1", class));
+        let plans = ["service", "data", "harmless", "disruptive", "erasing", "novel"]
+            .map(|class| runnable_plan(class, "cp1", class));
         let follow_ups = |line, first: usize| {
             Vec::from_iter(
                 follow_up_plans(&parse_args(line), &plans[first], &plans).into_iter().map(|plan| plan.playbook),
@@ -307,12 +318,14 @@ mod tests {
 
     #[test]
     fn consent_covers_each_printed_plan_once() {
-        let printed = offer("restart-kubelet", "cp1", "service");
+        let printed = runnable_plan("restart-kubelet", "cp1", "service");
         let mut consent = OperatorConsent::new(vec![printed.clone()], &state_with_roots(&[]));
-        assert!(consent.covers_plan(&printed) && !consent.covers_plan(&offer("restart-kubelet", "cp2", "service")));
+        assert!(
+            consent.covers_plan(&printed) && !consent.covers_plan(&runnable_plan("restart-kubelet", "cp2", "service"))
+        );
         assert!(
             !consent.covers_plan(&OnDemandPlanJson { steps: vec!["reboot".to_owned()], ..printed.clone() }),
-            "after a reload"
+            "a reload changed the steps, so the consent no longer applies"
         );
         consent.mark_plan_used(&printed);
         assert!(!consent.covers_plan(&printed));
@@ -322,14 +335,18 @@ mod tests {
     fn consent_ends_on_new_cause_restart_or_expiry() {
         let before = state_with_roots(&[("host-starved", "cp1")]);
         let consent = OperatorConsent::new(Vec::new(), &before);
-        assert_eq!(consent.revocation_reason(&state_with_roots(&[("host-starved", "cp2")])), None, "the same cause");
+        assert_eq!(
+            consent.revocation_reason(&state_with_roots(&[("host-starved", "cp2")])),
+            None,
+            "the same cause on another node is not new"
+        );
         let mut frozen = state_with_roots(&[("host-starved", "cp1"), ("machine-frozen", "cp3")]);
         assert_eq!(
             consent.revocation_reason(&frozen),
             Some(ConsentRevocation::NewCause(frozen.open_findings[1].key.clone()))
         );
         frozen.open_findings[1].explained_by = vec![frozen.open_findings[0].key.clone()];
-        assert_eq!(consent.revocation_reason(&frozen), None, "an effect");
+        assert_eq!(consent.revocation_reason(&frozen), None, "a symptom of a known cause is not a new cause");
         assert_eq!(
             consent.revocation_reason(&ClusterStateJson { daemon_instance_id: "other".to_owned(), ..before.clone() }),
             Some(ConsentRevocation::DaemonRestarted)

@@ -24,7 +24,7 @@ pub(crate) fn inaction_and_proposal_notices(state: &ClusterStateJson) -> Vec<Str
     if state.is_evaluated() && !state.journal_writable && state.no_journal_reason.is_none() {
         lines.push("  ! the journal is not responding, so no action can start".to_owned());
     }
-    // An outage would hide this finding, and that is when the safety net is needed.
+    // An outage would hide this finding, just when notifications and the API fallback are needed.
     let broken = state
         .open_findings
         .iter()
@@ -61,17 +61,19 @@ pub(crate) fn inaction_and_proposal_notices(state: &ClusterStateJson) -> Vec<Str
             lines.push(UNPROVEN_PLAYBOOK_WARNING.to_owned());
         }
     }
-    // While the first line says that the VIP fails, no other line may say that it works.
-    let contradicts = state.vip_holder.is_some() && state.headline.health_level == HealthLevel::Outage;
-    if state.api_route.bypasses_vip && !contradicts {
+    // While the headline reports an outage, no other line may say that the VIP works.
+    let contradicts_headline = state.vip_holder.is_some() && state.headline.health_level == HealthLevel::Outage;
+    if state.api_route.bypasses_vip && !contradicts_headline {
         let since = state
             .api_route
             .vip_bypassed_since_ms
             .map_or(String::new(), |since| format!(" (since {})", wall_clock::format_utc_time_of_day(since)));
-        lines.push(match state.api_route.describe_apiserver_access() {
-            _ if state.vip_holder.is_some() => "  route   the VIP is working again".to_owned(),
-            Some(address) => format!("  route   the API is reachable at {address} but not at the VIP{since}"),
-            None => format!("  route   no API server is ready{since}"),
+        lines.push(if state.vip_holder.is_some() {
+            "  route   the VIP is working again".to_owned()
+        } else if let Some(address) = state.api_route.describe_apiserver_access() {
+            format!("  route   the API is reachable at {address} but not at the VIP{since}")
+        } else {
+            format!("  route   no API server is ready{since}")
         });
     }
     lines
@@ -117,7 +119,7 @@ pub(crate) struct PlanFilter<'a> {
 
 impl PlanFilter<'_> {
     /// The plans to show in full, and the other plans that match. With a named playbook or node, all matching plans are
-    /// shown in full. With `all`, or without a name, only those that an open finding calls for are.
+    /// shown in full. With `include_untriggered`, or without a name, only triggered plans are shown in full.
     pub(crate) fn split_shown_and_hidden_plans(
         &self,
         plans: Vec<OnDemandPlanJson>,
@@ -208,11 +210,9 @@ pub(super) fn no_runnable_plan_outcome(state: &ClusterStateJson, plans: &[OnDema
                 "the cluster state is unknown because {} could not run; nothing was done",
                 pluralize(state.unknown_findings.len(), "check")
             );
-            RecoverOutcome::new(CliExit::StateUnknown, "cannot-tell", text)
+            RecoverOutcome::unknown(text)
         }
-        ([], HealthLevel::Degraded | HealthLevel::Outage) => RecoverOutcome::new(
-            CliExit::Blocked,
-            "held",
+        ([], HealthLevel::Degraded | HealthLevel::Outage) => RecoverOutcome::blocked(
             "no playbook can repair this problem, so operator action is required; nothing was done",
         ),
         // The operator named these plans, but no open finding calls for them.
@@ -225,7 +225,7 @@ pub(super) fn no_runnable_plan_outcome(state: &ClusterStateJson, plans: &[OnDema
                 "no open finding triggers the selected playbook; nothing to do",
             )
         }
-        (plans, _) => RecoverOutcome::new(CliExit::Blocked, "held", blocked_message(plans)),
+        (plans, _) => RecoverOutcome::blocked(blocked_message(plans)),
     }
 }
 
@@ -303,6 +303,6 @@ mod tests {
         };
         assert!(has_notice(Some(&ClusterStatus::default())));
         assert!(!has_notice(Some(&ClusterStatus { is_journal_available: true, ..ClusterStatus::default() })));
-        assert!(!has_notice(None), "nothing was asked of it yet");
+        assert!(!has_notice(None), "the journal has not been used yet");
     }
 }

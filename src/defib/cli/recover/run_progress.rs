@@ -12,18 +12,19 @@ use defib_presentation::api::{EventRecordJson, OnDemandPlanJson};
 use defib_presentation::report::journal_record_line;
 use defib_system::wall_clock;
 
+use super::workflow::RESULT_READ_ONLY_STEPS_RAN;
 use super::{DAEMON_POLL_INTERVAL, RecoverOutcome, RecoverSession};
 use crate::cli::daemon_client::DaemonClientError;
 use crate::cli::{CliExit, OutputFormat, print_wrapped_text};
 
-/// How many of the newest intents are searched for the run.
+/// A step intent is a write-ahead journal entry, saved before the action starts.
 const MAX_STEP_INTENTS_SEARCHED: usize = 200;
 /// No run takes longer: an action's deadline and its verification take minutes.
 const RUN_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 impl RecoverSession<'_> {
-    /// The number of the newest record; 0 if it is unknown.
-    pub(super) async fn latest_record_number(&self) -> u64 {
+    /// The revision of the newest record; 0 if it is unknown.
+    pub(super) async fn latest_record_revision(&self) -> u64 {
         let records: Result<Vec<EventRecordJson>, DaemonClientError> = self.daemon_client.get("history").await;
         records.ok().and_then(|records| records.last().map(|last| last.revision)).unwrap_or(0)
     }
@@ -33,7 +34,7 @@ impl RecoverSession<'_> {
         &self,
         run: &str,
         mut last_seen_revision: u64,
-        process: &str,
+        daemon_instance_id: &str,
     ) -> (RecoverOutcome, bool) {
         let started = tokio::time::Instant::now();
         let mut phase = String::new();
@@ -49,18 +50,18 @@ impl RecoverSession<'_> {
                 Ok(polled) => polled,
                 Err(error) => {
                     let text = format!("{error}; {run} may still be in progress (check `defib status`)");
-                    return (RecoverOutcome::new(CliExit::StateUnknown, "cannot-tell", text), false);
+                    return (RecoverOutcome::unknown(text), false);
                 }
             };
-            if state.daemon_instance_id != process {
+            if state.daemon_instance_id != daemon_instance_id {
                 return (outcome_from_journal(self.daemon_client.journal_dir(), self.cluster, run), false);
             }
             for record in &records {
                 last_seen_revision = record.revision;
                 if let Some(outcome) = self.handle_record(run, record) {
                     let helped =
-                        |run_end| matches!(run_end, Some(RunOutcome::Recovered | RunOutcome::PartiallyRecovered));
-                    return (outcome, matches!(&record.body, RecordBody::RunEnd(run) if helped(run.outcome())));
+                        |result| matches!(result, Some(RunOutcome::Recovered | RunOutcome::PartiallyRecovered));
+                    return (outcome, matches!(&record.body, RecordBody::RunEnd(run_end) if helped(run_end.outcome())));
                 }
             }
             let active = match state.active_run {
@@ -73,7 +74,7 @@ impl RecoverSession<'_> {
             }
             if started.elapsed() > RUN_TIMEOUT {
                 let text = format!("{run} did not finish within {} minutes", RUN_TIMEOUT.as_secs() / 60);
-                return (RecoverOutcome::new(CliExit::StateUnknown, "cannot-tell", text), false);
+                return (RecoverOutcome::unknown(text), false);
             }
             tokio::time::sleep(DAEMON_POLL_INTERVAL).await;
         }
@@ -96,19 +97,21 @@ impl RecoverSession<'_> {
         let RecordBody::RunEnd(finished) = &record.body else { return None };
         let text = format!("{run}: {}", finished.text);
         Some(match finished.outcome() {
-            Some(RunOutcome::ReadOnlyStepsDispatched) => RecoverOutcome::new(CliExit::Success, "told", text),
+            Some(RunOutcome::ReadOnlyStepsDispatched) => {
+                RecoverOutcome::new(CliExit::Success, RESULT_READ_ONLY_STEPS_RAN, text)
+            }
             Some(RunOutcome::Recovered) => RecoverOutcome::new(CliExit::Success, "recovered", text),
             Some(RunOutcome::PartiallyRecovered) => RecoverOutcome::new(
                 CliExit::Unhealthy,
                 "not-recovered",
                 format!("{text}. The problem is only partially fixed"),
             ),
-            Some(RunOutcome::CancelledBeforeStart) => RecoverOutcome::new(CliExit::Blocked, "held", text),
+            Some(RunOutcome::CancelledBeforeStart) => RecoverOutcome::blocked(text),
             Some(RunOutcome::RefusedByTarget) => RecoverOutcome::new(CliExit::Blocked, "refused", text),
             Some(RunOutcome::Interrupted) => {
                 let text =
                     format!("{text}; run `defib status` to see whether the problem is fixed or needs manual steps");
-                RecoverOutcome::new(CliExit::StateUnknown, "cannot-tell", text)
+                RecoverOutcome::unknown(text)
             }
             Some(RunOutcome::Failed | RunOutcome::FindingRecurred) | None => {
                 RecoverOutcome::new(CliExit::Unhealthy, "not-recovered", format!("{text}; operator action is required"))
@@ -123,27 +126,29 @@ impl RecoverSession<'_> {
             Err(_) => None,
         };
         let reason = reason.unwrap_or_else(|| "a safety check failed on fresh probe results".to_owned());
-        RecoverOutcome::new(CliExit::Blocked, "held", format!("{run} was not started ({reason}); nothing was done"))
+        RecoverOutcome::blocked(format!("{run} was not started ({reason}); nothing was done"))
     }
 }
 
 /// Reads a run's outcome from the journal after its daemon has exited.
 fn outcome_from_journal(journal: &Path, cluster: &str, run: &str) -> RecoverOutcome {
-    let unknown = |text: String| RecoverOutcome::new(CliExit::StateUnknown, "cannot-tell", text);
-    let intents =
-        match JournalReader::open(journal).and_then(|reader| reader.recent_step_intents(MAX_STEP_INTENTS_SEARCHED)) {
-            Ok(intents) => intents.rows,
-            Err(error) => return unknown(format!("defib restarted, and the result of {run} is unknown ({error})")),
-        };
+    let intents = match JournalReader::open(journal)
+        .and_then(|reader| reader.recent_step_intents(MAX_STEP_INTENTS_SEARCHED))
+    {
+        Ok(intents) => intents.rows,
+        Err(error) => {
+            return RecoverOutcome::unknown(format!("defib restarted, and the result of {run} is unknown ({error})"));
+        }
+    };
     let run_intents: Vec<_> =
         intents.iter().filter(|intent| intent.cluster == cluster && intent.run_id == run).collect();
     let Some(intent) = run_intents.first() else {
         let text = format!("defib restarted before {run} started any action; nothing was done");
-        return RecoverOutcome::new(CliExit::Blocked, "held", text);
+        return RecoverOutcome::blocked(text);
     };
     let action = &intent.action;
     let node = &intent.node;
-    unknown(match intent.outcome {
+    RecoverOutcome::unknown(match intent.outcome {
         Some(StepIntentOutcome::Done) => {
             format!(
                 "defib restarted after {run} completed {action} on {node}; run `defib status` to see whether the \

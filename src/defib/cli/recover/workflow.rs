@@ -14,6 +14,11 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often a plan may change between its choice and its start.
 const MAX_PLAN_CHANGES: usize = 20;
 
+// Values of `result` in the JSON output.
+const RESULT_BLOCKED: &str = "held";
+const RESULT_DRY_RUN: &str = "would";
+pub(super) const RESULT_READ_ONLY_STEPS_RAN: &str = "told";
+
 /// What the command has done so far.
 #[derive(Default)]
 struct RecoverProgress {
@@ -28,15 +33,17 @@ struct RecoverProgress {
 }
 
 enum RecoverStep {
-    /// Show a plan and prompt. The flag is set if the plan changed after it was shown.
-    Prompt(Box<DiagnosisWithPlans>, bool),
+    Prompt { diagnosis: Box<DiagnosisWithPlans>, plan_changed: bool },
     Finish(RecoverOutcome),
 }
 
 /// The result of requesting a run.
 enum RunRequestResult {
-    /// The run has finished. The flag is set if it recovered or helped.
-    Finished(RecoverOutcome, bool),
+    /// `helped` is set if the cluster recovered fully or partially.
+    Finished {
+        outcome: RecoverOutcome,
+        helped: bool,
+    },
     /// Nothing was started, and these are the plans now.
     PlanChanged(Vec<OnDemandPlanJson>),
     Blocked(RecoverOutcome, Vec<OnDemandPlanJson>),
@@ -69,22 +76,18 @@ impl RecoverSession<'_> {
             Err(error) => return self.report_daemon_unreachable(&error),
         };
         let mut progress = RecoverProgress::default();
-        let mut step = RecoverStep::Prompt(Box::new(initial.clone()), false);
+        let mut step = RecoverStep::Prompt { diagnosis: Box::new(initial.clone()), plan_changed: false };
         let mut outcome = loop {
             step = match step {
                 RecoverStep::Finish(outcome) => break outcome,
-                RecoverStep::Prompt(diagnosis, changed) => {
+                RecoverStep::Prompt { diagnosis, plan_changed } => {
                     if progress.run_ids.is_empty() {
                         initial.clone_from(&diagnosis);
                     }
-                    match self.prompt_and_run(*diagnosis, changed, &mut progress).await {
+                    match self.prompt_and_run(*diagnosis, plan_changed, &mut progress).await {
                         Ok(step) => step,
                         Err(error) if progress.run_ids.is_empty() => return self.report_daemon_unreachable(&error),
-                        Err(error) => RecoverStep::Finish(RecoverOutcome::new(
-                            CliExit::StateUnknown,
-                            "cannot-tell",
-                            error.to_string(),
-                        )),
+                        Err(error) => RecoverStep::Finish(RecoverOutcome::unknown(error.to_string())),
                     }
                 }
             };
@@ -100,11 +103,11 @@ impl RecoverSession<'_> {
     async fn prompt_and_run(
         &self,
         diagnosis: DiagnosisWithPlans,
-        changed: bool,
+        plan_changed: bool,
         progress: &mut RecoverProgress,
     ) -> Result<RecoverStep, DaemonClientError> {
         let chosen = progress.choose_plan(&diagnosis.plans, self.args.allows_follow_up_actions()).cloned();
-        self.print_plan(&diagnosis, chosen.as_ref(), changed);
+        self.print_plan(&diagnosis, chosen.as_ref(), plan_changed);
         let Some(plan) = chosen else {
             return Ok(RecoverStep::Finish(plan_display::no_runnable_plan_outcome(
                 &diagnosis.cluster_state,
@@ -122,12 +125,12 @@ impl RecoverSession<'_> {
             let text = format!(
                 "all safety checks passed, so defib would run {playbook} on {node} (dry run; nothing was changed)"
             );
-            return Ok(RecoverStep::Finish(RecoverOutcome::new(CliExit::Success, "would", text)));
+            return Ok(RecoverStep::Finish(RecoverOutcome::new(CliExit::Success, RESULT_DRY_RUN, text)));
         }
         // Consent given on the command line applied to the earlier plan.
-        if changed && (self.args.yes || !is_interactive(self.args)) {
+        if plan_changed && (self.args.yes || !is_interactive(self.args)) {
             let text = "the plan changed after it was selected, so nothing was done; run the command again";
-            return Ok(RecoverStep::Finish(RecoverOutcome::new(CliExit::Blocked, "held", text)));
+            return Ok(RecoverStep::Finish(RecoverOutcome::blocked(text)));
         }
         let follow_ups = consented_plans.len();
         consented_plans.insert(0, plan.clone());
@@ -140,25 +143,35 @@ impl RecoverSession<'_> {
         if self.args.allows_follow_up_actions()
             && let Some(revocation) = consent.revocation_reason(&self.fetch_cluster_state().await?)
         {
-            return Ok(RecoverStep::Finish(progress.stop_outcome(CliExit::Blocked, "held", &revocation.to_string())));
+            return Ok(RecoverStep::Finish(progress.stop_outcome(
+                CliExit::Blocked,
+                RESULT_BLOCKED,
+                &revocation.to_string(),
+            )));
         }
         match self.request_run(&plan, &diagnosis.cluster_state, progress).await? {
-            RunRequestResult::PlanChanged(plans) => {
-                Ok(RecoverStep::Prompt(Box::new(diagnosis.with_plans(self.partition_matching_plans(plans))), true))
-            }
+            RunRequestResult::PlanChanged(plans) => Ok(RecoverStep::Prompt {
+                diagnosis: Box::new(self.replace_plans(diagnosis, plans)),
+                plan_changed: true,
+            }),
             RunRequestResult::Blocked(outcome, plans) => {
                 if !plans.is_empty() {
-                    self.print_plan(&diagnosis.with_plans(self.partition_matching_plans(plans)), None, true);
+                    self.print_plan(&self.replace_plans(diagnosis, plans), None, true);
                 }
                 Ok(RecoverStep::Finish(outcome))
             }
-            RunRequestResult::Finished(outcome, helped) if helped && self.args.allows_follow_up_actions() => {
+            RunRequestResult::Finished { outcome, helped } if helped && self.args.allows_follow_up_actions() => {
                 consent.mark_plan_used(&plan);
                 progress.last_outcome = Some(outcome);
                 self.run_follow_ups(consent, progress).await
             }
-            RunRequestResult::Finished(outcome, _) => Ok(RecoverStep::Finish(outcome)),
+            RunRequestResult::Finished { outcome, .. } => Ok(RecoverStep::Finish(outcome)),
         }
+    }
+
+    fn replace_plans(&self, diagnosis: DiagnosisWithPlans, plans: Vec<OnDemandPlanJson>) -> DiagnosisWithPlans {
+        let (plans, unmatched_plans) = self.partition_matching_plans(plans);
+        DiagnosisWithPlans { plans, unmatched_plans, ..diagnosis }
     }
 
     /// After an action that helped, runs the other covered plans as they become ready and waits for the cluster.
@@ -174,7 +187,7 @@ impl RecoverSession<'_> {
             let state = &diagnosis.cluster_state;
             if let Some(revocation) = consent.revocation_reason(state) {
                 let reason = revocation.to_string();
-                return Ok(RecoverStep::Finish(progress.stop_outcome(CliExit::Blocked, "held", &reason)));
+                return Ok(RecoverStep::Finish(progress.stop_outcome(CliExit::Blocked, RESULT_BLOCKED, &reason)));
             }
             let next = diagnosis.plans.iter().find(|plan| plan.is_runnable && consent.covers_plan(plan));
             if let Some(plan) = next
@@ -183,8 +196,8 @@ impl RecoverSession<'_> {
             {
                 progress.plan = Some(plan.clone());
                 match self.request_run(plan, state, progress).await? {
-                    RunRequestResult::Finished(outcome, false) => return Ok(RecoverStep::Finish(outcome)),
-                    RunRequestResult::Finished(outcome, true) => {
+                    RunRequestResult::Finished { outcome, helped: false } => return Ok(RecoverStep::Finish(outcome)),
+                    RunRequestResult::Finished { outcome, helped: true } => {
                         consent.mark_plan_used(plan);
                         progress.last_outcome = Some(outcome);
                         idle_since = None;
@@ -206,7 +219,7 @@ impl RecoverSession<'_> {
                 .filter(|plan| !is_read_only(plan) && !consent.covers_plan(plan));
             if !busy && uncovered.is_some() && !self.args.yes {
                 self.print_text("");
-                return Ok(RecoverStep::Prompt(Box::new(diagnosis), false));
+                return Ok(RecoverStep::Prompt { diagnosis: Box::new(diagnosis), plan_changed: false });
             }
             if busy || idle_since.is_none() {
                 idle_since = Some(LocalAndDaemonInstant::from_cluster_state(state));
@@ -222,7 +235,7 @@ impl RecoverSession<'_> {
                     }
                     None => "no other playbook can run now".to_owned(),
                 };
-                return Ok(RecoverStep::Finish(progress.stop_outcome(CliExit::Blocked, "held", &reason)));
+                return Ok(RecoverStep::Finish(progress.stop_outcome(CliExit::Blocked, RESULT_BLOCKED, &reason)));
             }
             let text = match awaited {
                 Some(awaited) => plan_display::waiting_for_plan_message(awaited),
@@ -233,50 +246,58 @@ impl RecoverSession<'_> {
         }
     }
 
-    /// Requests one run and follows it. The daemon evaluates every guard again.
+    /// Requests one run and follows it. The daemon evaluates every safety check again.
     async fn request_run(
         &self,
         plan: &OnDemandPlanJson,
         state: &ClusterStateJson,
         progress: &mut RecoverProgress,
     ) -> Result<RunRequestResult, DaemonClientError> {
-        let last_seen_revision = self.latest_record_number().await;
+        let last_seen_revision = self.latest_record_revision().await;
         self.has_requested_run.set(true);
-        let answer = self.daemon_client.send_command("recover", &self.build_recover_request(Some(plan), false)).await?;
-        let (exit, result) = match answer.outcome {
+        let response = self.daemon_client.send_command("recover", &self.build_recover_request(Some(plan))).await?;
+        let (exit, result) = match response.outcome {
             CommandOutcome::RunStarted => {
-                let run = answer.started_run_id.unwrap_or_default();
+                let run = response.started_run_id.unwrap_or_default();
                 let (outcome, helped) =
                     self.follow_run_to_end(&run, last_seen_revision, &state.daemon_instance_id).await;
                 progress.started.push(plan.clone());
                 progress.run_ids.push(run);
-                return Ok(RunRequestResult::Finished(outcome, helped));
+                return Ok(RunRequestResult::Finished { outcome, helped });
             }
             CommandOutcome::PlanChanged => {
                 self.has_requested_run.set(!progress.run_ids.is_empty());
-                return Ok(RunRequestResult::PlanChanged(answer.plans));
+                return Ok(RunRequestResult::PlanChanged(response.plans));
             }
             CommandOutcome::Unknown => {
-                return Ok(RunRequestResult::Finished(
-                    RecoverOutcome::new(CliExit::StateUnknown, "cannot-tell", answer.text),
-                    false,
-                ));
+                return Ok(RunRequestResult::Finished {
+                    outcome: RecoverOutcome::unknown(response.text),
+                    helped: false,
+                });
             }
-            CommandOutcome::Blocked | CommandOutcome::Refused => (CliExit::Blocked, "held"),
+            CommandOutcome::Blocked | CommandOutcome::Refused => (CliExit::Blocked, RESULT_BLOCKED),
             CommandOutcome::NothingToDo | CommandOutcome::Done | CommandOutcome::Preview => {
                 (CliExit::Success, "nothing-to-do")
             }
         };
-        Ok(RunRequestResult::Blocked(RecoverOutcome::new(exit, result, answer.text), answer.plans))
+        Ok(RunRequestResult::Blocked(RecoverOutcome::new(exit, result, response.text), response.plans))
     }
 }
 
 impl RecoverOutcome {
+    pub(super) fn blocked(message: impl Into<String>) -> RecoverOutcome {
+        RecoverOutcome::new(CliExit::Blocked, RESULT_BLOCKED, message)
+    }
+
+    pub(super) fn unknown(message: impl Into<String>) -> RecoverOutcome {
+        RecoverOutcome::new(CliExit::StateUnknown, "cannot-tell", message)
+    }
+
     /// Adjusts the outcome to the current cluster state. In multi-step mode the state decides. After a single action, a
     /// run that resolved its own finding still fails if the outage continues.
-    fn with_cluster_state(self, last_seen_revision: Option<ClusterStateJson>, multi_step: bool) -> RecoverOutcome {
-        let level = last_seen_revision.as_ref().map(|last_seen_revision| last_seen_revision.headline.health_level);
-        let (exit, result) = match level {
+    fn with_cluster_state(self, state: Option<ClusterStateJson>, multi_step: bool) -> RecoverOutcome {
+        let level = state.as_ref().map(|state| state.headline.health_level);
+        let (exit_code, result_keyword) = match level {
             _ if self.exit_code == CliExit::StateUnknown => (self.exit_code, self.result_keyword),
             Some(HealthLevel::Healthy | HealthLevel::Risk) if multi_step => (CliExit::Success, "recovered"),
             Some(HealthLevel::Unknown) | None if multi_step => (CliExit::StateUnknown, "cannot-tell"),
@@ -289,10 +310,10 @@ impl RecoverOutcome {
         };
         let suffix = if level == Some(HealthLevel::Outage) { ". The outage continues" } else { "" };
         RecoverOutcome {
-            exit_code: exit,
-            result_keyword: result,
+            exit_code,
+            result_keyword,
             message: self.message + suffix,
-            state_after_run: last_seen_revision.map(Box::new),
+            state_after_run: state.map(Box::new),
         }
     }
 }
@@ -307,10 +328,10 @@ mod tests {
     #[test]
     fn exit_code_reflects_ongoing_outage_and_multi_step_state() {
         let result_for = |level, multi_step| {
-            let mut last_seen_revision = api::build_cluster_state(ClusterStateContext::default(), None);
-            last_seen_revision.headline.health_level = level;
-            let outcome = RecoverOutcome::new(CliExit::Success, "recovered", "gone")
-                .with_cluster_state(Some(last_seen_revision), multi_step);
+            let mut state = api::build_cluster_state(ClusterStateContext::default(), None);
+            state.headline.health_level = level;
+            let outcome =
+                RecoverOutcome::new(CliExit::Success, "recovered", "gone").with_cluster_state(Some(state), multi_step);
             (outcome.exit_code, outcome.result_keyword)
         };
         for multi_step in [false, true] {

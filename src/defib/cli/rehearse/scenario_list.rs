@@ -1,5 +1,5 @@
-//! `defib rehearse --list`: lists the stories by their impact on cluster users without defib. Each story is simulated
-//! to determine that impact.
+//! `defib rehearse --list`: lists the scenarios by their impact on cluster users, which is determined by simulating
+//! each scenario without defib.
 
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -17,14 +17,15 @@ use crate::daemon::rehearsal;
 
 /// A shorter outage is over before anybody investigates.
 const MIN_NOTICEABLE_OUTAGE: Duration = Duration::from_secs(45);
+const RANDOM_SEED: u64 = 1;
 const MIN_FLAPPING_OUTAGES: usize = 3;
-/// The model counts an API server as working while it has these faults.
+/// The simulator counts an API server as working while it has these faults.
 const REJECTING_FAULTS: [FaultKind; 3] =
     [FaultKind::ApiserverCertExpired, FaultKind::ApiserverOverloaded, FaultKind::RefuseKubeletWrites];
 /// The node of a single fault, unless the list names another.
 const DEFAULT_FAULT_NODE: &str = "cp1";
 
-/// A story's impact on the users of the cluster.
+/// A scenario's impact on the users of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 enum UserImpact {
@@ -38,12 +39,12 @@ enum UserImpact {
 }
 
 impl UserImpact {
-    fn from_scenario(story: &Scenario) -> UserImpact {
-        let (transitions, ended) = rehearsal::simulate_without_defib(story, 1);
-        let outages: Vec<Duration> = outage_durations(&transitions, ended).collect();
+    fn from_scenario(scenario: &Scenario) -> UserImpact {
+        let (transitions, duration) = rehearsal::simulate_without_defib(scenario, RANDOM_SEED);
+        let outages: Vec<Duration> = outage_durations(&transitions, duration).collect();
         let total: Duration = outages.iter().sum();
         let rejects_requests =
-            story.events.iter().flat_map(|cue| &cue.faults).any(|fault| REJECTING_FAULTS.contains(&fault.kind));
+            scenario.events.iter().flat_map(|event| &event.faults).any(|fault| REJECTING_FAULTS.contains(&fault.kind));
         match outages.iter().max() {
             None if rejects_requests => UserImpact::RequestsRejected,
             None => UserImpact::Unnoticed,
@@ -65,19 +66,23 @@ impl UserImpact {
 }
 
 pub(super) fn main(output: OutputFormat) -> CliExit {
-    let mut scenarios: Vec<(UserImpact, Scenario)> =
-        scenario::all_scenarios().into_iter().map(|story| (UserImpact::from_scenario(&story), story)).collect();
+    let mut scenarios: Vec<(UserImpact, Scenario)> = scenario::all_scenarios()
+        .into_iter()
+        .map(|scenario| (UserImpact::from_scenario(&scenario), scenario))
+        .collect();
     scenarios.sort_by_key(|(impact, _)| *impact);
     if output == OutputFormat::Json {
-        let row = |(impact, story): &(UserImpact, Scenario)| json!({"story": story.name, "about": story.description, "looks": impact});
-        let rows: Vec<_> = scenarios.iter().map(row).collect();
+        let mut rows = Vec::new();
+        for (impact, scenario) in &scenarios {
+            rows.push(json!({"story": scenario.name, "about": scenario.description, "looks": impact}));
+        }
         return print_json(&json!({"version": defib_presentation::api::API_VERSION, "model": true, "stories": rows}));
     }
     print_line(defib_presentation::api::SIMULATION_NOTICE);
     if !std::io::stdout().is_terminal() {
         // One line per scenario, starting with its name, for `grep` and `cut`.
-        for (impact, story) in &scenarios {
-            print_line(&format!("{:<23} {}: {}", story.name, impact.description(), describe_scenario(story)));
+        for (impact, scenario) in &scenarios {
+            print_line(&format!("{:<23} {}: {}", scenario.name, impact.description(), describe_scenario(scenario)));
         }
         return CliExit::Success;
     }
@@ -87,19 +92,19 @@ pub(super) fn main(output: OutputFormat) -> CliExit {
         if let Some((impact, _)) = group.first() {
             print_line(&format!("\n{}:", impact.description()));
         }
-        for (_, story) in group {
-            let row = format!("  {:<23} {}", story.name, describe_scenario(story));
+        for (_, scenario) in group {
+            let row = format!("  {:<23} {}", scenario.name, describe_scenario(scenario));
             wrap_words(&row, 26, TERMINAL_COLUMNS).iter().for_each(|line| print_line(line));
         }
     }
     CliExit::Success
 }
 
-/// Describes a story. Omits the node if it is the default one.
-fn describe_scenario(story: &Scenario) -> String {
-    let faults = story.events.first().map_or(&[][..], |cue| &cue.faults);
-    if !faults.first().is_some_and(|first| first.kind.name() == story.name && first.node == DEFAULT_FAULT_NODE) {
-        return story.description.clone();
+/// Describes a scenario. Omits the node if it is the default one.
+fn describe_scenario(scenario: &Scenario) -> String {
+    let faults = scenario.events.first().map_or(&[][..], |event| &event.faults);
+    if !faults.first().is_some_and(|first| first.kind.name() == scenario.name && first.node == DEFAULT_FAULT_NODE) {
+        return scenario.description.clone();
     }
     faults.iter().map(|fault| fault.kind.description()).collect::<Vec<_>>().join(", and then ")
 }

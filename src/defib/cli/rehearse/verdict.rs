@@ -49,13 +49,13 @@ pub(super) struct RehearsalVerdict {
     /// The first thing that defib could not check for a while, and why.
     #[serde(skip)]
     first_monitoring_gap: Option<String>,
-    /// Those of `playbooks` that were tested only in simulation.
+    /// The playbooks that ran and were tested only in simulation.
     #[serde(skip)]
-    simulation_tested_playbooks: BTreeSet<String>,
+    simulation_only_playbooks: BTreeSet<String>,
     /// defib announced or proposed a run.
     #[serde(skip)]
     was_run_announced: bool,
-    /// The findings that the story should raise.
+    /// The findings that the scenario should raise.
     #[serde(skip)]
     expected_findings: &'static [&'static str],
     /// The expected findings that defib did not raise.
@@ -69,7 +69,6 @@ pub(super) struct RehearsalVerdict {
     /// When defib first showed a route without the VIP.
     #[serde(rename = "led_past_ms")]
     time_to_vip_bypass_ms: Option<u64>,
-    /// How often it did so.
     #[serde(rename = "led_past")]
     vip_bypass_count: u32,
     #[serde(rename = "lost")]
@@ -77,7 +76,6 @@ pub(super) struct RehearsalVerdict {
     /// How long after `recovery_start_event` the API recovered permanently.
     #[serde(rename = "restored_ms")]
     api_recovery_ms: Option<u64>,
-    /// The same without defib.
     #[serde(rename = "alone_restored_ms")]
     recovery_without_defib_ms: Option<u64>,
     /// Recovery time without defib, divided by recovery time with defib.
@@ -86,7 +84,6 @@ pub(super) struct RehearsalVerdict {
     /// The total time without the API.
     #[serde(rename = "away_ms")]
     downtime_ms: u64,
-    /// The same without defib.
     #[serde(rename = "alone_away_ms")]
     downtime_without_defib_ms: u64,
     /// The event from which the API's recovery time is measured.
@@ -98,7 +95,7 @@ pub(super) struct RehearsalVerdict {
     /// The cluster's final state as defib reports it. Null if the rehearsal was interrupted.
     #[serde(rename = "now")]
     final_state: Option<ClusterHeadline>,
-    /// How to prevent a repetition; null: nothing was wrong before.
+    /// How to prevent a recurrence, if there was a problem.
     #[serde(rename = "prevention")]
     prevention_advice: Option<String>,
     /// The same under its old name, for programs that still read it.
@@ -146,25 +143,27 @@ impl RehearsalVerdict {
     pub(super) fn new(
         scenario: &Scenario,
         mode: OperatingMode,
-        played: &RehearsalResult,
+        result: &RehearsalResult,
         baseline: &(Vec<(Duration, bool)>, Duration),
     ) -> RehearsalVerdict {
         let recovery_start_offset = scenario.recovery_start_offset();
-        let (restored, downtime) =
-            recovery_and_downtime(&played.api_availability_changes, played.duration, recovery_start_offset);
-        let (baseline_restored, baseline_downtime) =
-            recovery_and_downtime(&baseline.0, baseline.1, recovery_start_offset);
+        let (recovery, downtime) =
+            recovery_and_downtime(&result.api_availability_changes, result.duration, recovery_start_offset);
+        let (baseline_transitions, baseline_duration) = baseline;
+        let (baseline_recovery, baseline_downtime) =
+            recovery_and_downtime(baseline_transitions, *baseline_duration, recovery_start_offset);
+        let start_event = scenario.events.get(scenario.recovery_start_event_index);
         let mut verdict = RehearsalVerdict {
             has_passed: false,
-            completed: !matches!(played.end_reason, RehearsalEndReason::Signal(_)),
+            completed: !matches!(result.end_reason, RehearsalEndReason::Signal(_)),
             time_to_first_finding_ms: None,
             time_to_failure_detection_ms: None,
             root_causes: Vec::new(),
             playbook_by_run: BTreeMap::new(),
             nodes_by_finding: BTreeMap::new(),
             raised_findings: Vec::new(),
-            first_monitoring_gap: played.first_monitoring_gap.clone(),
-            simulation_tested_playbooks: BTreeSet::new(),
+            first_monitoring_gap: result.first_monitoring_gap.clone(),
+            simulation_only_playbooks: BTreeSet::new(),
             was_run_announced: false,
             expected_findings: scenario.expected_findings,
             missed_findings: scenario.expected_findings.to_vec(),
@@ -173,30 +172,23 @@ impl RehearsalVerdict {
             time_to_vip_bypass_ms: None,
             vip_bypass_count: 0,
             api_failed: !downtime.is_zero(),
-            api_recovery_ms: restored.map(to_millis),
-            recovery_without_defib_ms: baseline_restored.map(to_millis),
-            recovery_speedup: match (restored, baseline_restored) {
+            api_recovery_ms: recovery.map(to_millis),
+            recovery_without_defib_ms: baseline_recovery.map(to_millis),
+            recovery_speedup: match (recovery, baseline_recovery) {
                 (Some(with_defib), Some(baseline)) => recovery_ratio(with_defib, baseline),
                 _ => None,
             },
             downtime_ms: to_millis(downtime),
             downtime_without_defib_ms: to_millis(baseline_downtime),
-            recovery_start_event: scenario
-                .events
-                .get(scenario.recovery_start_event_index)
-                .map(|scenario_event| scenario_event.text.clone())
-                .unwrap_or_default(),
-            recovery_starts_at_fault_end: scenario
-                .events
-                .get(scenario.recovery_start_event_index)
-                .is_some_and(|scenario_event| !scenario_event.injects_faults),
-            final_state: played.final_headline.clone(),
-            prevention_advice: played.prevention_advice.clone(),
-            legacy_prevention_advice: played.prevention_advice.clone(),
-            open_findings: open_findings(&played.records),
+            recovery_start_event: start_event.map(|event| event.text.clone()).unwrap_or_default(),
+            recovery_starts_at_fault_end: start_event.is_some_and(|event| !event.injects_faults),
+            final_state: result.final_headline.clone(),
+            prevention_advice: result.prevention_advice.clone(),
+            legacy_prevention_advice: result.prevention_advice.clone(),
+            open_findings: open_findings(&result.records),
             mode: mode.to_string(),
         };
-        for record in &played.records {
+        for record in &result.records {
             if let Some(since) = since_first_scenario_event(UnixMs(record.at_ms)) {
                 verdict.apply_record(record, to_millis(since));
             }
@@ -205,25 +197,25 @@ impl RehearsalVerdict {
         if !verdict.actions.is_empty() && downtime < defib_simulator::vip::KUBE_VIP_LEASE_DURATION {
             verdict.missed_findings.retain(|expected| *expected != "vip-lost");
         }
-        verdict.has_passed = played.end_reason == RehearsalEndReason::Recovered && verdict.missed_findings.is_empty();
+        verdict.has_passed = result.end_reason == RehearsalEndReason::Recovered && verdict.missed_findings.is_empty();
         verdict
     }
 
-    fn apply_record(&mut self, record: &UnsavedRecord, after_ms: u64) {
+    fn apply_record(&mut self, record: &UnsavedRecord, since_first_fault_ms: u64) {
         match &record.body {
             RecordBody::Finding(finding) if finding.change == ConditionChange::Raised => {
                 let name = &finding.finding;
-                self.time_to_first_finding_ms.get_or_insert(after_ms);
+                self.time_to_first_finding_ms.get_or_insert(since_first_fault_ms);
                 let nodes = self.nodes_by_finding.entry(name.clone()).or_default();
                 if finding.node_or_cluster != "cluster" {
                     nodes.insert(finding.node_or_cluster.clone());
                 }
                 self.missed_findings.retain(|expected| expected != name);
-                let class = defib_engine::diagnosis::find_rule(name).map(|rule| rule.severity);
-                if class.is_some_and(|class| class.is_failure()) {
-                    self.time_to_failure_detection_ms.get_or_insert(after_ms);
+                let severity = defib_engine::diagnosis::find_rule(name).map(|rule| rule.severity);
+                if severity.is_some_and(|severity| severity.is_failure()) {
+                    self.time_to_failure_detection_ms.get_or_insert(since_first_fault_ms);
                 }
-                if class != Some(Severity::Advice) && !self.raised_findings.contains(name) {
+                if severity != Some(Severity::Advice) && !self.raised_findings.contains(name) {
                     self.raised_findings.push(name.clone());
                 }
             }
@@ -236,7 +228,7 @@ impl RehearsalVerdict {
                     self.root_causes.push(RehearsalRootCause {
                         finding: finding.clone(),
                         scopes: vec![scope.clone()],
-                        since_first_fault_ms: after_ms,
+                        since_first_fault_ms,
                     });
                 }
             },
@@ -246,7 +238,7 @@ impl RehearsalVerdict {
             RecordBody::RunSelected(decision) => {
                 let playbook = format!("{} on {}", decision.playbook, decision.node);
                 if decision.is_only_tested_in_simulation {
-                    self.simulation_tested_playbooks.insert(playbook.clone());
+                    self.simulation_only_playbooks.insert(playbook.clone());
                 }
                 self.playbook_by_run.insert(decision.run.clone(), playbook);
             }
@@ -258,11 +250,11 @@ impl RehearsalVerdict {
                     playbook,
                     action: action.clone(),
                     outcome: outcome.clone(),
-                    since_first_fault_ms: after_ms,
+                    since_first_fault_ms,
                 });
             }
             RecordBody::ApiRoute(route) if route.bypasses_vip => {
-                self.time_to_vip_bypass_ms.get_or_insert(after_ms);
+                self.time_to_vip_bypass_ms.get_or_insert(since_first_fault_ms);
                 self.vip_bypass_count += 1;
             }
             _ => {}
@@ -282,7 +274,7 @@ impl RehearsalVerdict {
         let mut rows: Vec<(&str, String)> = vec![("root cause", self.describe_cause())];
         let describe_action =
             |RehearsalAction { playbook, outcome, since_first_fault_ms: after_ms, .. }: &RehearsalAction| {
-                let is_unproven = self.simulation_tested_playbooks.contains(playbook);
+                let is_unproven = self.simulation_only_playbooks.contains(playbook);
                 let unproven = if is_unproven { "; this playbook is tested only in simulation" } else { "" };
                 let outcome = match outcome.as_str() {
                     "done" => String::new(),
@@ -306,19 +298,20 @@ impl RehearsalVerdict {
             rows.push(("defib", reason.to_owned()));
         }
         rows.extend(self.availability_rows());
-        if let Some(now) = &self.final_state {
+        if let Some(headline) = &self.final_state {
             rows.push((
                 "status",
-                format!("{}: {}", now.health_level.display_name().to_uppercase(), now.state_description),
+                format!("{}: {}", headline.health_level.display_name().to_uppercase(), headline.state_description),
             ));
-            if now.health_level != HealthLevel::Healthy {
-                rows.push(("defib", now.current_activity_text.clone()));
+            if headline.health_level != HealthLevel::Healthy {
+                rows.push(("defib", headline.current_activity_text.clone()));
             }
         }
         // Preventing a recurrence matters more than a remaining risk.
-        if let Some(now) = &self.final_state
-            && (self.prevention_advice.is_none() || now.health_level.urgency_rank() > HealthLevel::Risk.urgency_rank())
-            && let Some(step) = now.next_steps.first()
+        if let Some(headline) = &self.final_state
+            && (self.prevention_advice.is_none()
+                || headline.health_level.urgency_rank() > HealthLevel::Risk.urgency_rank())
+            && let Some(step) = headline.next_steps.first()
         {
             rows.push(("you", substitute_cli_invocation(step, command_prefix)));
         }
@@ -356,7 +349,7 @@ impl RehearsalVerdict {
             .or(self.raised_findings.first());
         let Some(finding) = self.main_root_cause().map(|root| &root.finding).or(fallback) else {
             return match (&self.first_monitoring_gap, self.api_failed) {
-                (Some(unchecked), _) => format!("none found; {unchecked}"),
+                (Some(gap), _) => format!("none found; {gap}"),
                 (None, false) => "none found; defib detected no problem and the API stayed up".to_owned(),
                 (None, true) => "none found; defib detected no problem".to_owned(),
             };
@@ -422,8 +415,9 @@ impl RehearsalVerdict {
                     0 => "; defib took no action".to_owned(),
                     actions => format!("; defib took {}", pluralize(actions, "action")),
                 };
-                let is_healthy =
-                    |now: &ClusterHeadline| matches!(now.health_level, HealthLevel::Healthy | HealthLevel::Risk);
+                let is_healthy = |headline: &ClusterHeadline| {
+                    matches!(headline.health_level, HealthLevel::Healthy | HealthLevel::Risk)
+                };
                 let caveat = if self.final_state.as_ref().is_none_or(is_healthy) {
                     ""
                 } else {
@@ -460,10 +454,10 @@ fn open_findings(records: &[UnsavedRecord]) -> BTreeSet<String> {
 /// `None` if it never recovered, and zero if it already worked at `recovery_start_offset`.
 fn recovery_and_downtime(
     transitions: &[(Duration, bool)],
-    ended: Duration,
+    run_end: Duration,
     recovery_start_offset: Duration,
 ) -> (Option<Duration>, Duration) {
-    let downtime = outage_durations(transitions, ended).sum();
+    let downtime = outage_durations(transitions, run_end).sum();
     let recovery = match transitions.last() {
         Some((at, true)) => Some(at.saturating_sub(recovery_start_offset)),
         _ => None,
@@ -471,12 +465,13 @@ fn recovery_and_downtime(
     (recovery, downtime)
 }
 
-pub(super) fn outage_durations(transitions: &[(Duration, bool)], ended: Duration) -> impl Iterator<Item = Duration> {
-    let ends = transitions.iter().skip(1).map(|(at, _)| *at).chain([ended]);
+/// Each transition is a time and whether the API is available from then on.
+pub(super) fn outage_durations(transitions: &[(Duration, bool)], run_end: Duration) -> impl Iterator<Item = Duration> {
+    let ends = transitions.iter().skip(1).map(|(at, _)| *at).chain([run_end]);
     transitions
         .iter()
         .zip(ends)
-        .filter(|((_, served), _)| !served)
+        .filter(|((_, is_available), _)| !is_available)
         .map(|((from, _), until)| until.saturating_sub(*from))
 }
 
@@ -503,12 +498,17 @@ mod tests {
         )
     }
 
-    fn played(end: RehearsalEndReason, service: &[(u32, bool)], records: Vec<UnsavedRecord>) -> RehearsalResult {
-        let service = service.iter().map(|(at, served)| (SECOND * *at, *served)).collect();
+    fn rehearsal_result(
+        end_reason: RehearsalEndReason,
+        api_availability_changes: &[(u32, bool)],
+        records: Vec<UnsavedRecord>,
+    ) -> RehearsalResult {
+        let api_availability_changes =
+            api_availability_changes.iter().map(|(at, is_available)| (SECOND * *at, *is_available)).collect();
         RehearsalResult {
-            end_reason: end,
+            end_reason,
             duration: MonotonicTime(600_000).duration_since(MonotonicTime(0)),
-            api_availability_changes: service,
+            api_availability_changes,
             records,
             final_headline: None,
             prevention_advice: None,
@@ -527,7 +527,7 @@ mod tests {
             record(350, "outcome", json!({"action": "restart-service kubelet on cp1", "outcome": "done"})),
         ];
         let baseline = (vec![(SECOND, false), (SECOND * 445, true)], SECOND * 500);
-        let with_defib = played(RehearsalEndReason::Recovered, &[(1, false), (355, true)], records);
+        let with_defib = rehearsal_result(RehearsalEndReason::Recovered, &[(1, false), (355, true)], records);
         let verdict = RehearsalVerdict::new(&scenario, OperatingMode::Act, &with_defib, &baseline);
         assert!(verdict.has_passed && verdict.exit_code() == CliExit::Success, "{verdict:?}");
         assert_eq!((verdict.api_recovery_ms, verdict.recovery_without_defib_ms), (Some(10_000), Some(100_000)));
@@ -549,14 +549,14 @@ mod tests {
             row("vip-lost", "cluster", "raised"),
             row("apiserver-down", "cp2", "cleared"),
         ];
-        let played = RehearsalResult {
+        let result = RehearsalResult {
             prevention_advice: Some("Add memory.".to_owned()),
-            ..played(RehearsalEndReason::Recovered, &[], records)
+            ..rehearsal_result(RehearsalEndReason::Recovered, &[], records)
         };
         let verdict = json!(RehearsalVerdict::new(
             &scenario::find_scenario("vip-lost").unwrap(),
             OperatingMode::Act,
-            &played,
+            &result,
             &(Vec::new(), SECOND)
         ));
         assert_eq!(verdict["open"], json!(["apiserver-down cp1", "vip-lost"]));
@@ -570,7 +570,7 @@ mod tests {
         let missed = RehearsalVerdict::new(
             &scenario,
             OperatingMode::Act,
-            &played(RehearsalEndReason::Recovered, &[], Vec::new()),
+            &rehearsal_result(RehearsalEndReason::Recovered, &[], Vec::new()),
             &baseline,
         );
         assert!(missed.exit_code() == CliExit::Unhealthy && missed.summary().contains("vip-lost"), "{missed:?}");
@@ -578,7 +578,7 @@ mod tests {
         let unrecovered = RehearsalVerdict::new(
             &scenario,
             OperatingMode::Act,
-            &played(RehearsalEndReason::TimedOut, &[(1, false)], Vec::new()),
+            &rehearsal_result(RehearsalEndReason::TimedOut, &[(1, false)], Vec::new()),
             &baseline,
         );
         assert!(
@@ -589,7 +589,7 @@ mod tests {
         let interrupted = RehearsalVerdict::new(
             &scenario,
             OperatingMode::Act,
-            &played(RehearsalEndReason::Signal("SIGINT"), &[], Vec::new()),
+            &rehearsal_result(RehearsalEndReason::Signal("SIGINT"), &[], Vec::new()),
             &baseline,
         );
         assert_eq!(interrupted.exit_code(), CliExit::StateUnknown);

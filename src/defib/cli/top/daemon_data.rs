@@ -24,9 +24,9 @@ const STALE_AFTER: Duration = Duration::from_secs(5);
 pub(super) struct PlottedMetric {
     pub(super) short_title: &'static str,
     pub(super) title: &'static str,
-    /// The layer whose status colors the samples.
+    /// The stack layer (such as etcd) whose status colors the samples.
     pub(super) layer: StackLayer,
-    read_ms: fn(&NodeMetricsJson) -> Option<f64>,
+    latency_ms_of: fn(&NodeMetricsJson) -> Option<f64>,
 }
 
 pub(super) const PLOTTED_LATENCY_METRICS: [PlottedMetric; 2] = [
@@ -34,13 +34,13 @@ pub(super) const PLOTTED_LATENCY_METRICS: [PlottedMetric; 2] = [
         short_title: "fsync p99",
         title: "etcd WAL fsync p99",
         layer: StackLayer::Etcd,
-        read_ms: |metrics| metrics.fsync_p99_ms,
+        latency_ms_of: |metrics| metrics.fsync_p99_ms,
     },
     PlottedMetric {
         short_title: "/readyz",
         title: "API latency (/readyz)",
         layer: StackLayer::Apiserver,
-        read_ms: |metrics| metrics.readyz_latency_ms,
+        latency_ms_of: |metrics| metrics.readyz_latency_ms,
     },
 ];
 
@@ -72,7 +72,7 @@ pub(super) struct TopDaemonData {
     series: BTreeMap<(String, String), NodeSeries>,
     updated_at: Option<Instant>,
     /// Why the last request failed.
-    failure: Option<String>,
+    fetch_error: Option<String>,
 }
 
 impl TopDaemonData {
@@ -84,33 +84,33 @@ impl TopDaemonData {
     ) {
         states.sort_by_key(|state| Reverse(state.headline.health_level.urgency_rank()));
         // Seconds without a response become a gap in the series.
-        let missed = match self.updated_at {
+        let missed_seconds = match self.updated_at {
             Some(at) if self.stale_reason(now).is_some() => now.duration_since(at).as_secs(),
             _ => 0,
         };
-        let missed = usize::try_from(missed).unwrap_or(usize::MAX).min(MAX_SAMPLES_PER_SERIES);
+        let missed_seconds = usize::try_from(missed_seconds).unwrap_or(usize::MAX).min(MAX_SAMPLES_PER_SERIES);
         let mut previous = std::mem::take(&mut self.series);
         for (state, node) in states.iter().flat_map(|state| state.nodes.iter().map(move |node| (state, node))) {
             let key = (state.cluster.clone(), node.clone());
             let mut node_series = previous.remove(&key).unwrap_or_default();
             for (samples, metric) in node_series.iter_mut().zip(&PLOTTED_LATENCY_METRICS) {
-                let level = level_from_leading_symbol(&state.status_cell(metric.layer, node).to_string())
+                let health_level = level_from_leading_symbol(&state.status_cell(metric.layer, node).to_string())
                     .unwrap_or(HealthLevel::Unknown);
-                let ms = if is_daemon_main_loop_stalled(state) {
+                let latency_ms = if is_daemon_main_loop_stalled(state) {
                     None
                 } else {
-                    state.node_metrics.get(node).and_then(metric.read_ms)
+                    state.node_metrics.get(node).and_then(metric.latency_ms_of)
                 };
                 samples.extend(std::iter::repeat_n(
                     MetricSample { latency_ms: None, health_level: HealthLevel::Unknown },
-                    missed,
+                    missed_seconds,
                 ));
-                samples.push_back(MetricSample { latency_ms: ms, health_level: level });
+                samples.push_back(MetricSample { latency_ms, health_level });
                 samples.drain(..samples.len().saturating_sub(MAX_SAMPLES_PER_SERIES));
             }
             self.series.insert(key, node_series);
         }
-        // Blocker records are too numerous to list. The findings view shows the current blockers.
+        // Records of blocked playbooks are too numerous to list. The findings view shows the current blockers.
         for record in records {
             if !matches!(record.body, RecordBody::Blocker(_))
                 && let Some(line) = journal_record_line::render_record_line(&record.body)
@@ -121,11 +121,11 @@ impl TopDaemonData {
         self.events.drain(..self.events.len().saturating_sub(MAX_EVENTS));
         self.cluster_states = states;
         self.updated_at = Some(now);
-        self.failure = None;
+        self.fetch_error = None;
     }
 
     pub(super) fn set_fetch_error(&mut self, reason: String) {
-        self.failure = Some(reason);
+        self.fetch_error = Some(reason);
     }
 
     pub(super) fn node_metric_series(&self, state: &ClusterStateJson, node: &str) -> Option<&NodeSeries> {
@@ -134,8 +134,8 @@ impl TopDaemonData {
 
     /// Returns why the states are stale and what to do, or `None` if they are current.
     pub(super) fn stale_reason(&self, now: Instant) -> Option<String> {
-        if self.failure.is_some() {
-            return self.failure.clone();
+        if self.fetch_error.is_some() {
+            return self.fetch_error.clone();
         }
         let problem = match self.updated_at {
             None => return Some("Connecting to the daemon …".to_owned()),

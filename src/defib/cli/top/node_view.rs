@@ -1,4 +1,4 @@
-//! The node table, with a status per layer, and the graphs of node metrics.
+//! The node table, with a status per stack layer (machine, etcd, API server), and the graphs of node metrics.
 
 use defib_engine::diagnosis;
 use defib_engine::finding::StackLayer;
@@ -18,6 +18,10 @@ const MIN_SPARKLINE_WIDTH: usize = VALUE_WIDTH + 4;
 const MIN_LAYER_WIDTH: usize = 11;
 /// Limits the node name in a graph.
 const MAX_NAME_WIDTH: usize = 16;
+
+// Indices into `PLOTTED_LATENCY_METRICS`.
+const FSYNC_METRIC_INDEX: usize = 0;
+const READYZ_METRIC_INDEX: usize = 1;
 
 /// Formats one metric. `None` if it is unknown.
 type MetricFormatter = fn(&NodeMetricsJson) -> Option<String>;
@@ -67,7 +71,7 @@ pub(super) fn render_node_table(
     with_sparklines: bool,
     width: usize,
 ) -> Vec<StyledLine> {
-    let inner = width.saturating_sub(3);
+    let inner_width = width.saturating_sub(3);
     let mut columns = vec![TopTableColumn::new(state, "node", 0, |node| styled_line(node, BOLD))];
     let layer = |layer: StackLayer| {
         TopTableColumn::new(state, layer.name(), MIN_LAYER_WIDTH, |node| {
@@ -76,8 +80,9 @@ pub(super) fn render_node_table(
     };
     columns.extend(state.per_node_stack_layers().into_iter().map(layer));
     // The layer statuses matter more than sparklines.
-    let with_sparklines = with_sparklines && inner >= 76;
-    let room = inner - if with_sparklines { PLOTTED_LATENCY_METRICS.len() * (MIN_SPARKLINE_WIDTH + 1) } else { 0 };
+    let with_sparklines = with_sparklines && inner_width >= 76;
+    let room =
+        inner_width - if with_sparklines { PLOTTED_LATENCY_METRICS.len() * (MIN_SPARKLINE_WIDTH + 1) } else { 0 };
     while total_width(&columns) > room {
         let has_slack = |column: &TopTableColumn| column.cells.iter().all(|cell| cell.width() < column.width);
         let widest = columns
@@ -88,12 +93,12 @@ pub(super) fn render_node_table(
         }
     }
     if with_sparklines {
-        let cell_width = (inner - total_width(&columns)) / PLOTTED_LATENCY_METRICS.len() - 1;
+        let cell_width = (inner_width - total_width(&columns)) / PLOTTED_LATENCY_METRICS.len() - 1;
         for (index, plotted) in PLOTTED_LATENCY_METRICS.iter().enumerate() {
             if !state.topology.has_layer(plotted.layer, "cluster") {
                 continue;
             }
-            let cell = |node: &str| concat_lines(metric_sparkline(daemon_data, (state, node), index, cell_width, 1));
+            let cell = |node: &str| concat_lines(metric_sparkline(daemon_data, state, node, index, cell_width, 1));
             columns.push(TopTableColumn::new(state, plotted.short_title, 0, cell));
         }
     }
@@ -107,7 +112,7 @@ pub(super) fn render_node_table(
             None => "n/a".to_owned(),
         };
         let column = TopTableColumn::new(state, title, title.len() + 1, |node| styled_line(value(node), PLAIN_STYLE));
-        if total_width(&columns) + column.width < inner {
+        if total_width(&columns) + column.width < inner_width {
             columns.push(column);
         }
     }
@@ -132,11 +137,11 @@ fn cluster_footer(state: &ClusterStateJson) -> StyledLine {
         Some(_) => state.status_cell(StackLayer::Vip, "cluster").to_string(),
         None => "- not configured".to_owned(),
     };
-    let lost = state.open_findings.iter().any(|finding| {
+    let is_quorum_lost = state.open_findings.iter().any(|finding| {
         finding.key.finding == diagnosis::ETCD_QUORUM_LOST_FINDING && !finding.is_flapping_and_currently_clear
     });
     let mut parts = vec![styled_line("VIP ", BOLD), color_by_status_symbol(&vip)];
-    if lost {
+    if is_quorum_lost {
         parts.extend([styled_line(" ── ", DIM), styled_line("quorum ", BOLD), color_by_status_symbol("✗ lost")]);
     }
     concat_lines(parts)
@@ -145,7 +150,8 @@ fn cluster_footer(state: &ClusterStateJson) -> StyledLine {
 /// Renders one [`PLOTTED_LATENCY_METRICS`] metric of one node: its sparkline, and its newest value on the bottom row.
 fn metric_sparkline(
     daemon_data: &TopDaemonData,
-    (state, node): (&ClusterStateJson, &str),
+    state: &ClusterStateJson,
+    node: &str,
     index: usize,
     width: usize,
     rows: usize,
@@ -179,13 +185,7 @@ pub(super) fn render_metric_graphs(
         state.nodes.iter().map(|node| node.chars().count()).max().unwrap_or(0).min(MAX_NAME_WIDTH).min(width / 8) + 1;
     let graph = |index: usize, width: usize| {
         let node_rows = |node: &String| {
-            let plot = metric_sparkline(
-                daemon_data,
-                (state, node.as_str()),
-                index,
-                width.saturating_sub(4 + name_width),
-                rows,
-            );
+            let plot = metric_sparkline(daemon_data, state, node, index, width.saturating_sub(4 + name_width), rows);
             side_by_side(align_bottom(pad_or_truncate(styled_line(node, BOLD), name_width - 1), rows), name_width, plot)
         };
         let lines = state.nodes.iter().flat_map(node_rows).collect();
@@ -197,7 +197,7 @@ pub(super) fn render_metric_graphs(
         )
     };
     if !state.topology.has_etcd() {
-        return graph(1, width);
+        return graph(READYZ_METRIC_INDEX, width);
     }
-    side_by_side(graph(0, width / 2), width / 2, graph(1, width - width / 2))
+    side_by_side(graph(FSYNC_METRIC_INDEX, width / 2), width / 2, graph(READYZ_METRIC_INDEX, width - width / 2))
 }

@@ -13,7 +13,7 @@ use super::daemon_data::{TopDaemonData, TopEvent};
 use super::node_view;
 use super::widgets::{
     BOLD, BOLD_REVERSED_STYLE, DIM, LABEL_WIDTH, PLAIN_STYLE, StyledLine, concat_lines, draw_box, format_stopwatch,
-    health_level_style, labeled_paragraph, pad_or_truncate, render_large_digits, side_by_side, styled_line,
+    health_level_style, indent, labeled_paragraph, pad_or_truncate, render_large_digits, side_by_side, styled_line,
     wrap_paragraph,
 };
 use crate::cli::recover::plan_display::inaction_and_proposal_notices;
@@ -24,7 +24,7 @@ const MIN_TEXT_ROWS: usize = 6;
 const MIN_BOX_ROWS: usize = 3;
 /// Per node.
 const MAX_GRAPH_ROWS: usize = 3;
-/// From this width on, limits are shown next to the events.
+/// The minimum width at which rate limits are shown next to the events.
 const WIDE_LAYOUT_WIDTH: usize = 120;
 const LIMITS_WIDTH: usize = 60;
 /// A longer duration has no large digits.
@@ -51,25 +51,36 @@ pub(super) struct ClusterRenderer<'a> {
 impl ClusterRenderer<'_> {
     /// Lays out the overview in `rows` rows.
     pub(super) fn render_overview(&self, rows: usize) -> ViewSections {
-        let above = self.banner();
-        let mut below = self.render_defib_activity();
-        let nodes = self.cluster_state.nodes.len().max(1);
-        let mut middle = self.fitting_diagnosis(rows.saturating_sub(above.len() + below.len() + nodes + 2));
-        let mut spare = rows.saturating_sub(above.len() + middle.len() + below.len() + nodes + 2);
-        let show_graphs = spare >= nodes + 2;
-        below.extend(node_view::render_node_table(self.daemon_data, self.cluster_state, !show_graphs, self.width));
+        let fixed_top = self.banner();
+        let mut fixed_bottom = self.render_defib_activity();
+        let node_count = self.cluster_state.nodes.len().max(1);
+        let mut middle =
+            self.fitting_diagnosis(rows.saturating_sub(fixed_top.len() + fixed_bottom.len() + node_count + 2));
+        let mut spare_rows = rows.saturating_sub(fixed_top.len() + middle.len() + fixed_bottom.len() + node_count + 2);
+        let show_graphs = spare_rows >= node_count + 2;
+        fixed_bottom.extend(node_view::render_node_table(
+            self.daemon_data,
+            self.cluster_state,
+            !show_graphs,
+            self.width,
+        ));
         if show_graphs {
-            let graph_rows = (spare.saturating_sub(2) / 2 / nodes).clamp(1, MAX_GRAPH_ROWS);
-            below.extend(node_view::render_metric_graphs(self.daemon_data, self.cluster_state, graph_rows, self.width));
-            spare -= graph_rows * nodes + 2;
+            let graph_rows = (spare_rows.saturating_sub(2) / 2 / node_count).clamp(1, MAX_GRAPH_ROWS);
+            fixed_bottom.extend(node_view::render_metric_graphs(
+                self.daemon_data,
+                self.cluster_state,
+                graph_rows,
+                self.width,
+            ));
+            spare_rows -= graph_rows * node_count + 2;
         }
-        if spare >= MIN_BOX_ROWS {
-            below.extend(self.recent_events(spare - 2));
+        if spare_rows >= MIN_BOX_ROWS {
+            fixed_bottom.extend(self.recent_events(spare_rows - 2));
         }
-        if rows < above.len() + middle.len().min(MIN_TEXT_ROWS) + below.len() {
-            middle.append(&mut below);
+        if rows < fixed_top.len() + middle.len().min(MIN_TEXT_ROWS) + fixed_bottom.len() {
+            middle.append(&mut fixed_bottom);
         }
-        ViewSections { fixed_top: above, scrollable_middle: middle, fixed_bottom: below }
+        ViewSections { fixed_top, scrollable_middle: middle, fixed_bottom }
     }
 
     /// Renders the state and its summary, next to the duration in large digits.
@@ -101,7 +112,7 @@ impl ClusterRenderer<'_> {
             if urgent { BOLD } else { PLAIN_STYLE },
             width - 1,
         );
-        side_by_side([vec![first], side_by_side(Vec::new(), 1, sentence)].concat(), width, digits)
+        side_by_side([vec![first], indent(1, sentence)].concat(), width, digits)
     }
 
     fn labeled_text(&self, label: &str, text: &str) -> Vec<StyledLine> {
@@ -118,17 +129,17 @@ impl ClusterRenderer<'_> {
     /// Renders the impact, the paragraphs of the `cause` and, directly below them, the next steps.
     fn diagnosis(&self, cause: &[String]) -> Vec<StyledLine> {
         let ClusterHeadline {
-            health_level: state,
-            impact: affected,
+            health_level,
+            impact,
             recent_changes,
             other_problems,
             next_steps,
-            owner_contact: owner,
+            owner_contact,
             runbook,
             ..
         } = &self.cluster_state.headline;
         let mut lines = Vec::new();
-        lines.extend(affected.iter().flat_map(|text| self.labeled_text("affects", text)));
+        lines.extend(impact.iter().flat_map(|text| self.labeled_text("affects", text)));
         for (index, text) in cause.iter().enumerate() {
             lines.extend(self.labeled_text(if index == 0 { "why" } else { "" }, text));
         }
@@ -149,8 +160,8 @@ impl ClusterRenderer<'_> {
         }
         lines.extend(other_problems.iter().flat_map(|text| self.labeled_text("also", text)));
         lines.extend(recent_changes.iter().flat_map(|text| self.labeled_text("changed", text)));
-        if *state != HealthLevel::Healthy {
-            if let Some(text) = owner {
+        if *health_level != HealthLevel::Healthy {
+            if let Some(text) = owner_contact {
                 lines.extend(self.labeled_text("owner", text));
             }
             if let Some(text) = runbook {
@@ -176,7 +187,7 @@ impl ClusterRenderer<'_> {
                 health_level_style(HealthLevel::Risk),
                 self.width - 1,
             );
-            lines.extend(side_by_side(Vec::new(), 1, notice));
+            lines.extend(indent(1, notice));
         }
         let limits = self.render_limit_gauges();
         if let Some(first) = limits.first() {
@@ -265,10 +276,12 @@ fn limit_gauge(limit: &RunLimitJson) -> StyledLine {
     let full = *exhausted || used >= max_runs;
     let filled = if full { CELLS } else { (used.saturating_mul(CELLS) / max_runs).max(1) };
     let bar: String = (0..CELLS).map(|cell| if cell < filled { '■' } else { '□' }).collect();
-    let usage = match retry_after_ms {
-        _ if *exhausted => "limit reached; needs `defib ack`".to_owned(),
-        Some(ms) => format!("next run allowed in {}", format_seconds(Duration::from_secs(ms / 1000))),
-        None => format!("{used} of {max_runs} in {}", HumanDuration(Duration::from_secs(*window_s))),
+    let usage = if *exhausted {
+        "limit reached; needs `defib ack`".to_owned()
+    } else if let Some(ms) = retry_after_ms {
+        format!("next run allowed in {}", format_seconds(Duration::from_secs(ms / 1000)))
+    } else {
+        format!("{used} of {max_runs} in {}", HumanDuration(Duration::from_secs(*window_s)))
     };
     concat_lines([
         styled_line(bar, if full { health_level_style(HealthLevel::Risk) } else { PLAIN_STYLE }),

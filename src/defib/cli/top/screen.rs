@@ -13,13 +13,14 @@ use super::key_bindings::KeyAction;
 use super::overview::{ClusterRenderer, ViewSections, event_time_and_kind, format_seconds};
 use super::widgets::{
     BOLD, BOLD_REVERSED_STYLE, DIM, PLAIN_STYLE, StyledLine, align_left_and_right, color_by_status_symbol,
-    concat_lines, health_level_style, level_from_leading_symbol, pad_or_truncate, side_by_side, styled_line,
+    concat_lines, health_level_style, indent, level_from_leading_symbol, pad_or_truncate, side_by_side, styled_line,
     wrap_paragraph,
 };
 use crate::cli::recover::plan_display::inaction_and_proposal_notices;
 
 /// On a smaller screen only the states are shown.
-const MIN_SCREEN_SIZE: (usize, usize) = (40, 10);
+const MIN_SCREEN_WIDTH: usize = 40;
+const MIN_SCREEN_HEIGHT: usize = 10;
 
 /// What the middle of the screen shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -143,7 +144,7 @@ impl TopScreen {
     fn render(&mut self, daemon_data: &TopDaemonData, now: Instant, width: usize, height: usize) -> Vec<StyledLine> {
         let state = daemon_data.cluster_states.get(self.selected_index(daemon_data));
         let stale_reason = daemon_data.stale_reason(now);
-        if width < MIN_SCREEN_SIZE.0 || height < MIN_SCREEN_SIZE.1 {
+        if width < MIN_SCREEN_WIDTH || height < MIN_SCREEN_HEIGHT {
             let mut lines = Vec::new();
             if stale_reason.is_some() {
                 lines.push(styled_line("STALE", BOLD_REVERSED_STYLE.fg(Color::Red)));
@@ -159,16 +160,15 @@ impl TopScreen {
         }
         let mut lines = vec![header_line(daemon_data, state, now, width)];
         if let Some(reason) = &stale_reason {
-            lines.extend(side_by_side(
-                Vec::new(),
+            lines.extend(indent(
                 1,
                 wrap_paragraph(&substitute_cli_invocation(reason, &self.command_prefix), BOLD, width - 1),
             ));
         }
         let notes = self.notes.iter().flat_map(|note| wrap_paragraph(note, DIM, width - 1));
-        lines.extend(side_by_side(Vec::new(), 1, notes.take(height / 6).collect()));
+        lines.extend(indent(1, notes.take(height / 6).collect()));
         let rows = (height - 1).saturating_sub(lines.len());
-        let sections = self.view_sections(daemon_data, state, now, (width, rows));
+        let sections = self.view_sections(daemon_data, state, now, width, rows);
         let mut view = self.scroll(sections, rows, width);
         // Dim stale data, so that it is not mistaken for the current state.
         if stale_reason.is_some() && self.view != TopView::Help {
@@ -185,7 +185,8 @@ impl TopScreen {
         daemon_data: &TopDaemonData,
         state: Option<&ClusterStateJson>,
         now: Instant,
-        (width, rows): (usize, usize),
+        width: usize,
+        rows: usize,
     ) -> ViewSections {
         let renderer = state.map(|state| ClusterRenderer {
             daemon_data,
@@ -216,7 +217,7 @@ impl TopScreen {
                         wrap_paragraph(&event.line.text, PLAIN_STYLE, width - 21),
                     )
                 };
-                side_by_side(Vec::new(), 1, renderer.events_newest_first().flat_map(event_lines).collect())
+                indent(1, renderer.events_newest_first().flat_map(event_lines).collect())
             }
             (TopView::Clusters, Some(_)) => {
                 self.scroll_offset = (self.selected_index(daemon_data) + 3).saturating_sub(rows);
@@ -229,11 +230,11 @@ impl TopScreen {
     /// Fits a view into `rows` rows. If the middle section overflows, its last row shows how many lines are hidden.
     fn scroll(
         &mut self,
-        ViewSections { fixed_top: above, scrollable_middle: mut middle, fixed_bottom: below }: ViewSections,
+        ViewSections { fixed_top, scrollable_middle: mut middle, fixed_bottom }: ViewSections,
         rows: usize,
         width: usize,
     ) -> Vec<StyledLine> {
-        let room = rows.saturating_sub(above.len() + below.len());
+        let room = rows.saturating_sub(fixed_top.len() + fixed_bottom.len());
         if middle.len() <= room {
             self.scroll_offset = 0;
         } else {
@@ -250,7 +251,7 @@ impl TopScreen {
             );
             middle = middle.into_iter().skip(self.scroll_offset).take(shown).chain([more]).collect();
         }
-        [above, middle, below].concat()
+        [fixed_top, middle, fixed_bottom].concat()
     }
 
     fn key_bar(&self, multi_cluster: bool, width: usize) -> StyledLine {
@@ -261,7 +262,7 @@ impl TopScreen {
                 concat_lines([styled_line(format!(" {key}"), BOLD), styled_line(format!(" {name} "), DIM)])
             }
         };
-        let views = concat_lines(VIEWS.iter().map(|(view, sign, name)| key(sign, name, *view == self.view)));
+        let views = concat_lines(VIEWS.iter().map(|(view, shortcut, name)| key(shortcut, name, *view == self.view)));
         let mut other_keys = Vec::new();
         if width >= 80 {
             other_keys.push(key("↑↓", "scroll", false));
@@ -346,7 +347,7 @@ fn findings_view(renderer: &ClusterRenderer<'_>) -> Vec<StyledLine> {
     if !limits.is_empty() {
         lines.extend([StyledLine::default(), styled_line("RATE LIMIT USAGE", BOLD)]);
     }
-    lines.extend(side_by_side(Vec::new(), 2, limits));
+    lines.extend(indent(2, limits));
     lines.into_iter().map(|line| pad_or_truncate(line, renderer.width)).collect()
 }
 
@@ -383,9 +384,9 @@ fn clusters_view(daemon_data: &TopDaemonData, selected: usize, now: Instant, wid
             styled_line(cause, if state.headline.health_level == HealthLevel::Healthy { DIM } else { PLAIN_STYLE });
         row(if index == selected { " > " } else { "   " }, [name, state_label(state), duration, cause])
     };
-    let above = vec![row("   ", ["cluster", "state", "for", "root cause"].map(|title| styled_line(title, DIM)))];
+    let fixed_top = vec![row("   ", ["cluster", "state", "for", "root cause"].map(|title| styled_line(title, DIM)))];
     ViewSections {
-        fixed_top: above,
+        fixed_top,
         scrollable_middle: daemon_data.cluster_states.iter().enumerate().map(cluster).collect(),
         fixed_bottom: Vec::new(),
     }

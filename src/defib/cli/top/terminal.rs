@@ -71,8 +71,8 @@ impl AnsiBackend {
 
     /// crossterm writes even the basic colors as 256-color sequences, which not every terminal supports.
     fn push_style(&mut self, cell: &Cell) -> io::Result<()> {
-        let color = match cell.fg {
-            _ if !self.use_color => "",
+        let foreground = if self.use_color { cell.fg } else { Color::Reset };
+        let color = match foreground {
             Color::Red => ";31",
             Color::Green => ";32",
             Color::Yellow => ";33",
@@ -94,13 +94,13 @@ impl Backend for AnsiBackend {
     type Error = io::Error;
 
     fn draw<'a, I: Iterator<Item = (u16, u16, &'a Cell)>>(&mut self, cells: I) -> io::Result<()> {
-        let mut next = None;
-        let mut style = None;
+        let mut cursor_position = None;
+        let mut current_style = None;
         for (x, y, cell) in cells {
-            if next.replace((x + 1, y)) != Some((x, y)) {
+            if cursor_position.replace((x + 1, y)) != Some((x, y)) {
                 queue!(self.frame, MoveTo(x, y))?;
             }
-            if style.replace((cell.fg, cell.modifier)) != Some((cell.fg, cell.modifier)) {
+            if current_style.replace((cell.fg, cell.modifier)) != Some((cell.fg, cell.modifier)) {
                 self.push_style(cell)?;
             }
             self.frame.extend(cell.symbol().bytes());

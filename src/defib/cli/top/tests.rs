@@ -22,14 +22,14 @@ const SECOND: Duration = Duration::from_secs(1);
 
 fn healthy(name: &str) -> ClusterStateJson {
     let nodes = ["cp1", "cp2", "cp3"].map(str::to_owned).to_vec();
-    let watched = MonitoredClusterInfo {
+    let cluster = MonitoredClusterInfo {
         name: name.to_owned(),
         nodes,
         vip: Some("192.0.2.100:6443".to_owned()),
         ..MonitoredClusterInfo::default()
     };
     let mut state = api::build_cluster_state(
-        ClusterStateContext { cluster: watched, evaluated_at_ms: 100_000, ..ClusterStateContext::default() },
+        ClusterStateContext { cluster, evaluated_at_ms: 100_000, ..ClusterStateContext::default() },
         None,
     );
     (state.headline.health_level, state.headline.state_description) =
@@ -77,7 +77,7 @@ fn outage(name: &str) -> ClusterStateJson {
     state
 }
 
-fn record(text: &str) -> EventRecordJson {
+fn route_event(text: &str) -> EventRecordJson {
     let body = defib_journal::RecordBody::from_columns("route", &json!({"direct": true, "ready": [], "text": text}));
     EventRecordJson { revision: 1, at_ms: 40_000, cluster: "prod".to_owned(), body_version: 1, body }
 }
@@ -92,7 +92,7 @@ impl TopHarness {
     fn new(states: Vec<ClusterStateJson>) -> TopHarness {
         let screen = TopScreen::new("defib -c x".to_owned(), None);
         let mut harness = TopHarness { screen, daemon_data: TopDaemonData::default(), now: Instant::now() };
-        harness.daemon_data.apply_response(states, &[record("direct to cp2")], harness.now);
+        harness.daemon_data.apply_response(states, &[route_event("direct to cp2")], harness.now);
         harness
     }
 
@@ -205,7 +205,10 @@ fn worst_cluster_is_first_and_selection_persists() {
     assert_in_order(&harness.press_keys("j\r").render_text(80, 24), &["HEALTHY  lab"]);
     harness.daemon_data.apply_response(vec![healthy("a"), healthy("prod"), healthy("lab")], &[], harness.now);
     assert!(harness.render_text(80, 24).contains("HEALTHY  lab"));
-    assert!(!harness.press_keys("3").render_text(80, 24).contains("direct to cp2"), "it happened in another cluster");
+    assert!(
+        !harness.press_keys("3").render_text(80, 24).contains("direct to cp2"),
+        "events of other clusters must be hidden"
+    );
 }
 
 #[test]
@@ -230,7 +233,7 @@ fn every_view_fits_every_size_and_escapes_control_characters() {
 fn samples_and_events_are_bounded() {
     let mut harness = TopHarness::new(vec![healthy("gone")]);
     for _ in 0..=MAX_SAMPLES_PER_SERIES {
-        harness.daemon_data.apply_response(vec![healthy("prod")], &vec![record("x"); 3], harness.now);
+        harness.daemon_data.apply_response(vec![healthy("prod")], &vec![route_event("x"); 3], harness.now);
     }
     let series = harness.daemon_data.node_metric_series(&healthy("prod"), "cp1").unwrap();
     assert_eq!((series[0].len(), harness.daemon_data.events.len()), (MAX_SAMPLES_PER_SERIES, MAX_EVENTS));

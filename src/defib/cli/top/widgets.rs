@@ -59,8 +59,8 @@ pub(super) fn level_from_leading_symbol(text: &str) -> Option<HealthLevel> {
 /// Colors text by its leading status symbol. For a healthy status only the symbol is colored.
 pub(super) fn color_by_status_symbol(text: &str) -> StyledLine {
     match (level_from_leading_symbol(text), text.split_once(' ')) {
-        (Some(HealthLevel::Healthy), Some((sign, rest))) => StyledLine::from(vec![
-            span(format!("{sign} "), health_level_style(HealthLevel::Healthy)),
+        (Some(HealthLevel::Healthy), Some((symbol, rest))) => StyledLine::from(vec![
+            span(format!("{symbol} "), health_level_style(HealthLevel::Healthy)),
             span(rest, PLAIN_STYLE),
         ]),
         (Some(level), _) => styled_line(text, health_level_style(level)),
@@ -98,16 +98,22 @@ pub(super) fn align_left_and_right(left: StyledLine, right: StyledLine, width: u
     concat_lines([pad_or_truncate(left, width.saturating_sub(right.width())), right])
 }
 
-/// Places two blocks side by side. `width` is the width of the left one.
-pub(super) fn side_by_side(left: Vec<StyledLine>, width: usize, right: Vec<StyledLine>) -> Vec<StyledLine> {
+pub(super) fn side_by_side(left: Vec<StyledLine>, left_width: usize, right: Vec<StyledLine>) -> Vec<StyledLine> {
     let rows = left.len().max(right.len());
     let mut left = left.into_iter();
     let mut right = right.into_iter();
     (0..rows)
         .map(|_| {
-            concat_lines([pad_or_truncate(left.next().unwrap_or_default(), width), right.next().unwrap_or_default()])
+            concat_lines([
+                pad_or_truncate(left.next().unwrap_or_default(), left_width),
+                right.next().unwrap_or_default(),
+            ])
         })
         .collect()
+}
+
+pub(super) fn indent(columns: usize, lines: Vec<StyledLine>) -> Vec<StyledLine> {
+    side_by_side(Vec::new(), columns, lines)
 }
 
 /// Draws a box with a title and a footer in its borders. The content is four columns narrower than `width`.

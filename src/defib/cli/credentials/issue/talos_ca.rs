@@ -19,7 +19,7 @@ pub(super) struct ClusterCaKeyPairs {
 /// Where a CA may be: the document's `kind` if it has one, and the YAML path.
 type CaLocation = (Option<&'static str>, &'static [&'static str]);
 
-/// In the secrets, in a machine configuration, and in a document of its own from Talos 1.14 on.
+/// The secrets bundle, the machine configuration, and a separate document (since Talos 1.14).
 const KUBERNETES_CA_LOCATIONS: [CaLocation; 3] =
     [(None, &["certs", "k8s"]), (None, &["cluster", "ca"]), (Some("KubeAPIServerCAConfig"), &["issuingCA"])];
 const ETCD_CA_LOCATIONS: [CaLocation; 2] = [(None, &["certs", "etcd"]), (None, &["cluster", "etcd", "ca"])];

@@ -32,25 +32,25 @@ fn replacement_steps(files: &PemFilePaths, issued: &IssuedCertificate) -> Vec<(P
     let IssuedCertificate { certificate_pem, key_pem, .. } = issued;
     let [ca_file, certificate_file, key_file] = [&files.ca_file, &files.certificate_file, &files.key_file]
         .map(|file| file.canonicalize().unwrap_or_else(|_| file.clone()));
-    let old = read_certificates_as_pem(&PemSource::File(certificate_file.clone())).unwrap_or_default();
+    let old_pem = read_certificates_as_pem(&PemSource::File(certificate_file.clone())).unwrap_or_default();
     // A file that is also the CA file keeps its certificates.
-    let kept = if certificate_file == ca_file { old.as_str() } else { "" };
+    let retained_pem = if certificate_file == ca_file { old_pem.as_str() } else { "" };
     if certificate_file == key_file {
-        return vec![(key_file, format!("{certificate_pem}{kept}{key_pem}"))];
+        return vec![(key_file, format!("{certificate_pem}{retained_pem}{key_pem}"))];
     }
     vec![
-        (certificate_file.clone(), format!("{certificate_pem}{old}")),
+        (certificate_file.clone(), format!("{certificate_pem}{old_pem}")),
         (key_file, key_pem.clone()),
-        (certificate_file, format!("{certificate_pem}{kept}")),
+        (certificate_file, format!("{certificate_pem}{retained_pem}")),
     ]
 }
 
 fn replace_file(file: &Path, text: &str) -> io::Result<()> {
-    StagedFile::write(file, text, |temp| copy_access(file, temp))?.commit()
+    StagedFile::write(file, text, |temp| copy_owner_and_mode(file, temp))?.commit()
 }
 
 /// Gives `temp` the owner and mode of `original`, because the daemon may run as another user.
-fn copy_access(original: &Path, temp: &File) -> io::Result<()> {
+fn copy_owner_and_mode(original: &Path, temp: &File) -> io::Result<()> {
     match original.metadata() {
         Ok(metadata) => {
             fchown(temp, Some(metadata.uid()), Some(metadata.gid()))?;
