@@ -205,23 +205,23 @@ impl RuleVerdict {
     }
 
     /// Marks a warning as severe: it explains new faults, however long it has lasted.
-    pub fn mark_explains_new_faults_if(self, value: bool) -> RuleVerdict {
-        if value { self.map_evidence(|evidence| evidence.last_severe_age = Some(Duration::ZERO)) } else { self }
+    pub fn mark_explains_new_faults_if(self, condition: bool) -> RuleVerdict {
+        if condition { self.map_evidence(|evidence| evidence.last_severe_age = Some(Duration::ZERO)) } else { self }
     }
 
     /// See [`CausalLinkModifiers::is_too_minor_for_cause`].
-    pub fn mark_not_a_cause_if(self, value: bool) -> RuleVerdict {
-        self.map_evidence(|evidence| evidence.causal_flags.is_too_minor_for_cause = value)
+    pub fn mark_not_a_cause_if(self, condition: bool) -> RuleVerdict {
+        self.map_evidence(|evidence| evidence.causal_flags.is_too_minor_for_cause = condition)
     }
 
     /// See [`CausalLinkModifiers::states_own_cause`].
-    pub fn mark_cause_known_if(self, value: bool) -> RuleVerdict {
-        self.map_evidence(|evidence| evidence.causal_flags.states_own_cause = value)
+    pub fn mark_cause_known_if(self, condition: bool) -> RuleVerdict {
+        self.map_evidence(|evidence| evidence.causal_flags.states_own_cause = condition)
     }
 
     /// See [`CausalLinkModifiers::is_etcd_leader_fault`].
-    pub fn mark_etcd_leader_fault_if(self, value: bool) -> RuleVerdict {
-        self.map_evidence(|evidence| evidence.causal_flags.is_etcd_leader_fault = value)
+    pub fn mark_etcd_leader_fault_if(self, condition: bool) -> RuleVerdict {
+        self.map_evidence(|evidence| evidence.causal_flags.is_etcd_leader_fault = condition)
     }
 
     fn map_evidence(mut self, change: impl FnOnce(&mut Evidence)) -> RuleVerdict {

@@ -34,9 +34,9 @@ pub struct FleetEngine {
     engines: IndexedClusterEngines,
     /// Clusters that were removed from the settings. Their observations are dropped, but past actions there still count
     /// toward the limits.
-    retired: BTreeMap<ClusterId, ClusterEngine>,
+    removed_clusters: BTreeMap<ClusterId, ClusterEngine>,
     last_responses: LastClusterResponseTimes,
-    defib_connectivity_checks: BTreeMap<String, Option<Observation>>,
+    latest_network_checks: BTreeMap<String, Option<Observation>>,
     /// The recent lag of defib's own timers. Every evaluation reads it, so it never counts against a single cluster.
     timer_lag: Duration,
     /// The reason in the pause file; `None` if there is no such file. Every cluster has been notified of it.
@@ -58,15 +58,15 @@ impl FleetEngine {
             .rate_limit_reservations
             .iter()
             .filter(|reservation| reservation.action_class >= ActionRiskLevel::InterruptsMachine);
-        let retired: BTreeSet<_> = disruptive
+        let removed_clusters: BTreeSet<_> = disruptive
             .map(|reservation| &reservation.cluster)
             .filter(|id| !settings.clusters.contains_key(*id))
             .collect();
         FleetEngine {
             engines: IndexedClusterEngines::new(settings.clusters.keys().map(new_cluster)),
-            retired: retired.into_iter().map(|id| (id.clone(), new_cluster(id))).collect(),
+            removed_clusters: removed_clusters.into_iter().map(|id| (id.clone(), new_cluster(id))).collect(),
             last_responses: LastClusterResponseTimes::default(),
-            defib_connectivity_checks: settings
+            latest_network_checks: settings
                 .network_check_addresses
                 .iter()
                 .map(|address| (address.clone(), None))
@@ -80,13 +80,13 @@ impl FleetEngine {
     }
 
     /// Applies new settings. Each cluster keeps its observations, actions, operator requests and pause. Clusters in
-    /// `moved` (their machines or addresses changed) lose their observations. A re-added cluster keeps its past
+    /// `readdressed` (their machines or addresses changed) lose their observations. A re-added cluster keeps its past
     /// actions. A new cluster starts from `saved`, as of `saved_at`.
     pub fn reconfigure(
         &mut self,
         settings: &FleetSettings,
         (saved, saved_at): (&SavedState, ClockReading),
-        moved: &BTreeSet<ClusterId>,
+        readdressed: &BTreeSet<ClusterId>,
         now: ClockReading,
     ) {
         let playbooks = shared_playbooks(settings);
@@ -97,12 +97,12 @@ impl FleetEngine {
         for (id, config) in &settings.clusters {
             let existing = previous.remove(id);
             let is_added = existing.is_none();
-            let cluster = existing.or_else(|| self.retired.remove(id));
+            let cluster = existing.or_else(|| self.removed_clusters.remove(id));
             let mut cluster = cluster.unwrap_or_else(|| {
                 ClusterEngine::new(restore_cluster_state(id, settings, &playbooks, saved, saved_at))
             });
-            let moved_at = if is_added || moved.contains(id) { Some(now.monotonic) } else { None };
-            cluster.reconfigure(config.clone(), settings.mode, Arc::clone(&playbooks), moved_at);
+            let reset_observations_at = if is_added || readdressed.contains(id) { Some(now.monotonic) } else { None };
+            cluster.reconfigure(config.clone(), settings.mode, Arc::clone(&playbooks), reset_observations_at);
             if is_added {
                 let health = DefibProcessHealth {
                     timer_lag: self.timer_lag,
@@ -114,13 +114,13 @@ impl FleetEngine {
         }
         for (id, mut cluster) in previous {
             cluster.reconfigure(ClusterSettings::default(), settings.mode, Arc::clone(&playbooks), Some(now.monotonic));
-            self.retired.insert(id, cluster);
+            self.removed_clusters.insert(id, cluster);
         }
         self.engines = IndexedClusterEngines::new(configured.into_iter());
         // The tracker identifies clusters by index, and the indexes have changed.
         self.last_responses = LastClusterResponseTimes::default();
-        let carry_over = |address: &String| (address.clone(), self.defib_connectivity_checks.remove(address).flatten());
-        self.defib_connectivity_checks = settings.network_check_addresses.iter().map(carry_over).collect();
+        let carry_over = |address: &String| (address.clone(), self.latest_network_checks.remove(address).flatten());
+        self.latest_network_checks = settings.network_check_addresses.iter().map(carry_over).collect();
         self.disruption_limits = settings.disruption_limits;
     }
 
@@ -139,7 +139,7 @@ impl FleetEngine {
             let inherit = |cluster: &mut ClusterEngine| {
                 cluster.inherit_safety_state(restore_cluster_state(id, settings, &playbooks, saved, now))
             };
-            match (self.engines.find(id), self.retired.get_mut(id)) {
+            match (self.engines.find(id), self.removed_clusters.get_mut(id)) {
                 (Some(index), _) => self.engines.update(index, inherit),
                 (None, Some(cluster)) => inherit(cluster),
                 (None, None) => {}
@@ -196,7 +196,7 @@ impl FleetEngine {
                 }
             },
         };
-        self.replies.expect(command.request_id, targets.len());
+        self.replies.expect_replies(command.request_id, targets.len());
         for index in targets {
             self.engines
                 .update(index, |cluster| cluster.handle_event(EngineEvent::CommandReceived(command.clone()), now));
@@ -205,7 +205,7 @@ impl FleetEngine {
 
     fn record_network_check(&mut self, observation: &Observation) {
         if let ProbeTarget::NetworkCheck(address) = &observation.target
-            && let Some(latest) = self.defib_connectivity_checks.get_mut(address)
+            && let Some(latest) = self.latest_network_checks.get_mut(address)
         {
             *latest = Some(observation.clone());
         }
@@ -241,7 +241,7 @@ impl FleetEngine {
     /// may be down.
     fn due_network_checks(&mut self, now: ClockReading) -> Vec<(ProbeTarget, ProbeKind)> {
         let mut due = Vec::new();
-        for (address, latest) in &self.defib_connectivity_checks {
+        for (address, latest) in &self.latest_network_checks {
             let last_sent_at = latest.as_ref().map(|observation| observation.sent_at);
             if self.probe_budget.try_acquire_if_stale(last_sent_at, now.monotonic) {
                 due.push((ProbeTarget::NetworkCheck(address.clone()), ProbeKind::Canary));
@@ -255,23 +255,27 @@ impl FleetEngine {
         let max_age = ProbeKind::Canary.max_age();
         let is_fresh = |time: MonotonicTime| now.monotonic.duration_since(time) <= max_age;
         let recent_checks =
-            || self.defib_connectivity_checks.values().flatten().filter(|check| is_fresh(check.finished_at));
+            || self.latest_network_checks.values().flatten().filter(|check| is_fresh(check.finished_at));
         let check_responded = recent_checks().any(|check| check.outcome.has_responded());
-        let retired = || self.retired.values().map(|cluster| (None, cluster));
-        let with_actions = || {
-            self.engines.with_actions.iter().map(|&slot| (Some(slot), &self.engines.clusters[slot])).chain(retired())
+        let removed_clusters = || self.removed_clusters.values().map(|cluster| (None, cluster));
+        let with_run_or_reservation = || {
+            self.engines
+                .with_run_or_reservation
+                .iter()
+                .map(|&slot| (Some(slot), &self.engines.clusters[slot]))
+                .chain(removed_clusters())
         };
         CrossClusterContext {
-            network_check_address_count: self.defib_connectivity_checks.len(),
+            network_check_address_count: self.latest_network_checks.len(),
             failed_network_check_count: recent_checks().filter(|check| !check.outcome.has_responded()).count(),
             has_response_outside_cluster: check_responded
                 || self.last_responses.last_except(index).is_some_and(is_fresh),
             timer_lag: self.timer_lag,
-            has_disruptive_run_elsewhere: with_actions()
+            has_disruptive_run_elsewhere: with_run_or_reservation()
                 .any(|(slot, cluster)| slot != Some(index) && cluster.has_unverified_disruptive_step(now)),
             disruption_limits: self.disruption_limits,
             disruption_limit_usage: RateLimitWindowUsage::from_run_ages(
-                with_actions().flat_map(|(_, cluster)| cluster.disruption_ages(now)),
+                with_run_or_reservation().flat_map(|(_, cluster)| cluster.disruption_ages(now)),
                 self.disruption_limits.per_fleet,
             ),
         }
@@ -280,7 +284,7 @@ impl FleetEngine {
     /// When to call again if nothing happens before.
     pub fn next_poll_at(&self) -> Option<MonotonicTime> {
         if self.replies.is_empty() {
-            self.engines.wake_queue.first().map(|(wake_at, _)| *wake_at)
+            self.engines.poll_queue.first().map(|(next_poll_at, _)| *next_poll_at)
         } else {
             Some(MonotonicTime(0))
         }
@@ -336,25 +340,25 @@ fn restore_cluster_state(
 struct IndexedClusterEngines {
     names: Vec<ClusterId>,
     clusters: Vec<ClusterEngine>,
-    /// When each cluster is evaluated next ([`ClusterEngine::next_poll_at`]). `wake_queue` has the same times, earliest
-    /// first.
-    wake_at: Vec<MonotonicTime>,
-    wake_queue: BTreeSet<(MonotonicTime, usize)>,
-    /// Clusters in which a step is under way or was reserved ([`ClusterEngine::has_run_or_reservation`]). Other
-    /// clusters may have to wait for them.
-    with_actions: BTreeSet<usize>,
+    /// When each cluster is evaluated next. `poll_queue` has the same times, earliest first.
+    next_poll_at: Vec<MonotonicTime>,
+    poll_queue: BTreeSet<(MonotonicTime, usize)>,
+    /// Clusters in which a step is in progress or reserved. Other clusters may have to wait for them.
+    with_run_or_reservation: BTreeSet<usize>,
 }
 
 impl IndexedClusterEngines {
     /// `clusters` must be sorted by name.
     fn new(clusters: impl Iterator<Item = ClusterEngine>) -> IndexedClusterEngines {
         let clusters: Vec<ClusterEngine> = clusters.collect();
-        let wake_at: Vec<MonotonicTime> = clusters.iter().map(ClusterEngine::next_poll_at).collect();
+        let next_poll_at: Vec<MonotonicTime> = clusters.iter().map(ClusterEngine::next_poll_at).collect();
         IndexedClusterEngines {
             names: clusters.iter().map(|cluster| cluster.id().clone()).collect(),
-            wake_queue: wake_at.iter().copied().zip(0..).collect(),
-            with_actions: (0..clusters.len()).filter(|&index| clusters[index].has_run_or_reservation()).collect(),
-            wake_at,
+            poll_queue: next_poll_at.iter().copied().zip(0..).collect(),
+            with_run_or_reservation: (0..clusters.len())
+                .filter(|&index| clusters[index].has_run_or_reservation())
+                .collect(),
+            next_poll_at,
             clusters,
         }
     }
@@ -369,7 +373,7 @@ impl IndexedClusterEngines {
 
     /// Returns the clusters to evaluate at this time, in order.
     fn due(&self, now: MonotonicTime) -> Vec<usize> {
-        let mut due: Vec<usize> = self.wake_queue.range(..=(now, usize::MAX)).map(|(_, index)| *index).collect();
+        let mut due: Vec<usize> = self.poll_queue.range(..=(now, usize::MAX)).map(|(_, index)| *index).collect();
         due.sort_unstable();
         due
     }
@@ -378,17 +382,17 @@ impl IndexedClusterEngines {
     fn update<T>(&mut self, index: usize, mutate: impl FnOnce(&mut ClusterEngine) -> T) -> T {
         let cluster = &mut self.clusters[index];
         let result = mutate(cluster);
-        let wake_at = cluster.next_poll_at();
-        let previous = self.wake_at[index];
-        if wake_at != previous {
-            self.wake_queue.remove(&(previous, index));
-            self.wake_queue.insert((wake_at, index));
-            self.wake_at[index] = wake_at;
+        let next_poll_at = cluster.next_poll_at();
+        let previous = self.next_poll_at[index];
+        if next_poll_at != previous {
+            self.poll_queue.remove(&(previous, index));
+            self.poll_queue.insert((next_poll_at, index));
+            self.next_poll_at[index] = next_poll_at;
         }
         if cluster.has_run_or_reservation() {
-            self.with_actions.insert(index);
+            self.with_run_or_reservation.insert(index);
         } else {
-            self.with_actions.remove(&index);
+            self.with_run_or_reservation.remove(&index);
         }
         result
     }
@@ -437,7 +441,7 @@ impl ReplyAggregator {
     }
 
     /// Expects replies from this many clusters. The reply of a single cluster is passed on directly.
-    fn expect(&mut self, id: u64, clusters: usize) {
+    fn expect_replies(&mut self, id: u64, clusters: usize) {
         match clusters {
             0 => self.refuse(id, "no cluster is configured".to_owned()),
             1 => {}
@@ -453,17 +457,16 @@ impl ReplyAggregator {
     fn aggregate(&mut self, replies: Vec<(u64, CommandReply)>) -> Vec<(u64, CommandReply)> {
         let mut complete = Vec::new();
         for (id, reply) in replies {
-            match self.pending.get_mut(&id) {
-                None => complete.push((id, reply)),
-                Some((remaining, collected)) => {
-                    collected.push(reply);
-                    *remaining -= 1;
-                    if *remaining == 0
-                        && let Some((_, collected)) = self.pending.remove(&id)
-                    {
-                        complete.push((id, merge_replies(collected)));
-                    }
-                }
+            let Some((remaining, collected)) = self.pending.get_mut(&id) else {
+                complete.push((id, reply));
+                continue;
+            };
+            collected.push(reply);
+            *remaining -= 1;
+            if *remaining == 0
+                && let Some((_, collected)) = self.pending.remove(&id)
+            {
+                complete.push((id, merge_replies(collected)));
             }
         }
         complete
@@ -474,12 +477,12 @@ impl ReplyAggregator {
 fn merge_replies(replies: Vec<CommandReply>) -> CommandReply {
     let mut refused = Vec::new();
     let mut done = Vec::new();
-    let mut nothing = Vec::new();
+    let mut nothing_to_do = Vec::new();
     for reply in replies {
         match reply {
             CommandReply::Refused(text) => refused.push(text),
             CommandReply::Done(text) => done.push(text),
-            CommandReply::NothingToDo(text) => nothing.push(text),
+            CommandReply::NothingToDo(text) => nothing_to_do.push(text),
             reply => return reply,
         }
     }
@@ -489,7 +492,7 @@ fn merge_replies(replies: Vec<CommandReply>) -> CommandReply {
     } else if !done.is_empty() {
         CommandReply::Done(done.join("; "))
     } else {
-        CommandReply::NothingToDo(nothing.join("; "))
+        CommandReply::NothingToDo(nothing_to_do.join("; "))
     }
 }
 

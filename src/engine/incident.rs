@@ -69,8 +69,7 @@ pub struct Incident {
     pub first_opened_at: MonotonicTime,
 }
 
-/// The incidents of one cluster: [`IncidentTracker::group_findings`] the findings, then
-/// [`IncidentTracker::take_records`] what changed.
+/// The incidents of one cluster. Call [`Self::group_findings`], then [`Self::take_records`] for the changes.
 #[derive(Clone, Debug, Default)]
 pub struct IncidentTracker {
     /// The open incidents and the remembered ones, the oldest first.
@@ -127,8 +126,8 @@ pub struct UnverifiedRiskyStep<'a> {
 
 impl IncidentTracker {
     /// Starts with the number after the last one that was ever used, and with the incidents that were open.
-    pub fn restore(last_number: u64, inherited: Vec<OpenIncident>) -> IncidentTracker {
-        IncidentTracker { inherited_incidents: inherited, last_number, ..IncidentTracker::default() }
+    pub fn restore(last_number: u64, inherited_incidents: Vec<OpenIncident>) -> IncidentTracker {
+        IncidentTracker { inherited_incidents, last_number, ..IncidentTracker::default() }
     }
 
     /// Continues the numbers of a renamed cluster. If it has no incidents of its own, it takes the open ones, too.
@@ -144,8 +143,12 @@ impl IncidentTracker {
         let mut inherited = std::mem::take(&mut self.inherited_incidents);
         for tracked in &self.tracked {
             if tracked.is_open() && tracked.last_journaled_state.is_some() {
-                let Incident { id, root_cause: root, open_findings: findings, .. } = &tracked.current;
-                inherited.push(OpenIncident { id: id.clone(), root_cause: root.clone(), findings: findings.clone() });
+                let Incident { id, root_cause, open_findings, .. } = &tracked.current;
+                inherited.push(OpenIncident {
+                    id: id.clone(),
+                    root_cause: root_cause.clone(),
+                    findings: open_findings.clone(),
+                });
             }
         }
         *self = IncidentTracker::restore(self.last_number, inherited);
@@ -200,22 +203,22 @@ impl IncidentTracker {
         }
         self.last_input = Some((graph.clone(), suspect.map(|(run, since)| (run.to_owned(), since))));
         self.resume_inherited(graph, now);
-        let previous = self.prune_expired(now);
+        let last_grouped_at = self.prune_expired(now);
         let findings = self.tracked.iter_mut().flat_map(|tracked| std::mem::take(&mut tracked.current.open_findings));
         let oom_kills: BTreeSet<FindingKey> = findings.filter(is_oom_kill).collect();
-        let after_step = self.findings_after_step(graph, step, previous);
+        let after_step = self.findings_after_step(graph, step, last_grouped_at);
         let starts_group = |key: &FindingKey| is_failure(key) || oom_kills.contains(key);
         for group in causal_groups_from(graph, starts_group, |key| !after_step.contains(key)) {
-            self.assign_group(group, graph, None, (previous, now));
+            self.assign_group(group, graph, None, last_grouped_at, now);
         }
         let run = step.map_or("", |step| step.run_id);
         for group in causal_groups(graph, |key| after_step.contains(key)) {
-            self.assign_group(group, graph, Some(run), (previous, now));
+            self.assign_group(group, graph, Some(run), last_grouped_at, now);
         }
         for tracked in self.tracked.iter_mut().filter(|tracked| !tracked.current.open_findings.is_empty()) {
             for key in &tracked.current.open_findings {
                 let history = tracked.history.entry(key.clone()).or_default();
-                history.join_count += u32::from(history.join_count == 0 || history.last_seen < previous);
+                history.join_count += u32::from(history.join_count == 0 || history.last_seen < last_grouped_at);
                 history.last_seen = now;
             }
             tracked.update_root(graph, now);
@@ -224,11 +227,14 @@ impl IncidentTracker {
 
     /// Drops incidents that had expired at the previous grouping, and returns the time of that grouping.
     fn prune_expired(&mut self, now: MonotonicTime) -> MonotonicTime {
-        let previous = std::mem::replace(&mut self.grouped_at, now);
+        let last_grouped_at = std::mem::replace(&mut self.grouped_at, now);
         self.tracked.retain(|tracked| {
-            tracked.history.values().any(|history| previous.duration_since(history.last_seen) <= RECURRENCE_WINDOW)
+            tracked
+                .history
+                .values()
+                .any(|history| last_grouped_at.duration_since(history.last_seen) <= RECURRENCE_WINDOW)
         });
-        previous
+        last_grouped_at
     }
 
     /// Updates the times when the same findings are open as before.
@@ -248,15 +254,16 @@ impl IncidentTracker {
         &self,
         graph: &FindingGraph,
         step: Option<UnverifiedRiskyStep<'_>>,
-        previous: MonotonicTime,
+        last_grouped_at: MonotonicTime,
     ) -> BTreeSet<FindingKey> {
-        let is_after_step =
-            |key: &&FindingKey| match self.tracked.iter().find(|tracked| tracked.had_finding_recently(key, previous)) {
-                Some(tracked) => tracked.preceding_playbook_run_id.is_some(),
-                None => {
-                    step.is_some_and(|step| graph.onset_at(key) >= Some(SignedMonotonicTime::from(step.suspect_since)))
-                }
-            };
+        let is_after_step = |key: &&FindingKey| match self
+            .tracked
+            .iter()
+            .find(|tracked| tracked.had_finding_recently(key, last_grouped_at))
+        {
+            Some(tracked) => tracked.preceding_playbook_run_id.is_some(),
+            None => step.is_some_and(|step| graph.onset_at(key) >= Some(SignedMonotonicTime::from(step.suspect_since))),
+        };
         graph.keys().filter(|key| is_failure(key)).filter(is_after_step).cloned().collect()
     }
 
@@ -265,8 +272,9 @@ impl IncidentTracker {
         &mut self,
         group: BTreeSet<FindingKey>,
         graph: &FindingGraph,
-        after: Option<&str>,
-        (previous, now): (MonotonicTime, MonotonicTime),
+        preceding_run_id: Option<&str>,
+        last_grouped_at: MonotonicTime,
+        now: MonotonicTime,
     ) {
         let Some(root) = find_root(&group, graph) else { return };
         let since = graph.get(&root).copied().unwrap_or(now);
@@ -274,19 +282,19 @@ impl IncidentTracker {
             let gap = since
                 .duration_since(tracked.current.last_opened_at)
                 .max(tracked.current.last_opened_at.duration_since(since));
-            let spreads = tracked.current.root_cause.rule_name == root.rule_name && gap <= RECURRENCE_WINDOW;
-            tracked.preceding_playbook_run_id.is_some() == after.is_some()
-                && (spreads || group.iter().any(|key| tracked.had_finding_recently(key, previous)))
+            let has_same_root_rule = tracked.current.root_cause.rule_name == root.rule_name && gap <= RECURRENCE_WINDOW;
+            tracked.preceding_playbook_run_id.is_some() == preceding_run_id.is_some()
+                && (has_same_root_rule || group.iter().any(|key| tracked.had_finding_recently(key, last_grouped_at)))
         };
         let (mut matching, others): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.tracked).into_iter().partition(matches_group);
         self.tracked = others;
-        // An open incident keeps its ID first, then the oldest.
+        // The merged incident takes the ID of an open incident if there is one, and otherwise of the oldest.
         matching.sort_by_key(|tracked| !tracked.is_open());
         let mut matching = matching.into_iter();
         let mut tracked = matching.next().unwrap_or_else(|| {
             self.last_number += 1;
-            TrackedIncident::new(format!("I-{}", self.last_number), root, after, now)
+            TrackedIncident::new(format!("I-{}", self.last_number), root, preceding_run_id, now)
         });
         for duplicate in matching {
             self.pending_merge_records.extend(duplicate.merged_into_record(&tracked.current.id, now));
@@ -350,8 +358,8 @@ impl IncidentTracker {
         let (reopened, unseen): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.inherited_incidents).into_iter().partition(is_open_again);
         self.inherited_incidents = unseen;
-        for OpenIncident { id, root_cause: root, findings } in reopened {
-            let mut tracked = TrackedIncident::new(id, root, None, now);
+        for OpenIncident { id, root_cause, findings } in reopened {
+            let mut tracked = TrackedIncident::new(id, root_cause, None, now);
             tracked.history =
                 findings.iter().map(|key| (key.clone(), FindingHistory { last_seen: now, join_count: 1 })).collect();
             // Forces the repair state to be written again.
@@ -372,31 +380,23 @@ impl IncidentTracker {
     ) {
         self.inherited_incidents.retain(|open| {
             let persists = open.findings.iter().any(&may_still_be_present);
-            let unverifiable = IncidentState::ResolutionUnknown;
             if !persists {
-                let state = IncidentState::Closed;
-                let findings = Vec::new();
-                let text = "resolved (not seen since defib restarted)".to_owned();
                 records.push(JournalRecord::IncidentChanged {
                     incident_id: open.id.clone(),
-                    state,
+                    state: IncidentState::Closed,
                     root_cause: None,
-                    open_findings: findings,
-                    text,
+                    open_findings: Vec::new(),
+                    text: "resolved (not seen since defib restarted)".to_owned(),
                 });
-            } else if state_of(&open.id, &open.findings) == unverifiable
+            } else if state_of(&open.id, &open.findings) == IncidentState::ResolutionUnknown
                 && self.journaled_unverifiable_ids.insert(open.id.clone())
             {
-                let incident = open.id.clone();
-                let findings = open.findings.iter().cloned().collect();
-                let root = Some(open.root_cause.clone());
-                let text = UNVERIFIABLE_MESSAGE.to_owned();
                 records.push(JournalRecord::IncidentChanged {
-                    incident_id: incident,
-                    state: unverifiable,
-                    root_cause: root,
-                    open_findings: findings,
-                    text,
+                    incident_id: open.id.clone(),
+                    state: IncidentState::ResolutionUnknown,
+                    root_cause: Some(open.root_cause.clone()),
+                    open_findings: open.findings.iter().cloned().collect(),
+                    text: UNVERIFIABLE_MESSAGE.to_owned(),
                 });
             }
             persists
@@ -405,24 +405,22 @@ impl IncidentTracker {
 }
 
 impl TrackedIncident {
-    fn new(id: String, root: FindingKey, after: Option<&str>, now: MonotonicTime) -> TrackedIncident {
-        let findings = BTreeSet::new();
-        let state = IncidentState::Open;
+    fn new(id: String, root_cause: FindingKey, preceding_run_id: Option<&str>, now: MonotonicTime) -> TrackedIncident {
         TrackedIncident {
             current: Incident {
                 id,
                 last_opened_at: now,
-                root_cause: root,
-                open_findings: findings,
-                state,
+                root_cause,
+                open_findings: BTreeSet::new(),
+                state: IncidentState::Open,
                 times_opened: 1,
                 first_opened_at: now,
             },
             last_journaled_state: None,
             dirty_since: None,
             // The findings are not grouped with others, so nothing waits.
-            is_write_urgent: after.is_some(),
-            preceding_playbook_run_id: after.map(str::to_owned),
+            is_write_urgent: preceding_run_id.is_some(),
+            preceding_playbook_run_id: preceding_run_id.map(str::to_owned),
             is_from_earlier_process: false,
             history: BTreeMap::new(),
         }
@@ -434,7 +432,7 @@ impl TrackedIncident {
 
     /// Closes the incident and appends its last records.
     fn close(&mut self, now: MonotonicTime, records: &mut Vec<JournalRecord>) {
-        // It was open, if only for a moment.
+        // An incident that closes within `WRITE_DELAY` still needs its opening record.
         if self.last_journaled_state.is_none() {
             records.push(incident_record(&self.current, self.opening_message()));
         }
@@ -463,9 +461,11 @@ impl TrackedIncident {
         self.current.open_findings.is_empty() || self.current.open_findings.contains(&self.current.root_cause)
     }
 
-    /// Whether the finding was part of the incident at `previous`, or shortly before.
-    fn had_finding_recently(&self, key: &FindingKey, previous: MonotonicTime) -> bool {
-        self.history.get(key).is_some_and(|history| previous.duration_since(history.last_seen) <= RECURRENCE_WINDOW)
+    /// Whether the finding was part of the incident at `last_grouped_at`, or shortly before.
+    fn had_finding_recently(&self, key: &FindingKey, last_grouped_at: MonotonicTime) -> bool {
+        self.history
+            .get(key)
+            .is_some_and(|history| last_grouped_at.duration_since(history.last_seen) <= RECURRENCE_WINDOW)
     }
 
     /// Merges another incident into this one.
@@ -606,7 +606,7 @@ mod tests {
     #[derive(Default)]
     struct IncidentHarness {
         incidents: IncidentTracker,
-        since: BTreeMap<FindingKey, MonotonicTime>,
+        open_since: BTreeMap<FindingKey, MonotonicTime>,
         now_s: u64,
         /// Since when a step of defib may be to blame.
         step_since_s: Option<u64>,
@@ -620,17 +620,17 @@ mod tests {
 
     impl IncidentHarness {
         /// The records that are written while these findings are open for this many seconds.
-        fn advance(&mut self, for_s: u64, names: &[&str]) -> Vec<String> {
+        fn advance(&mut self, seconds: u64, names: &[&str]) -> Vec<String> {
             let keys: Vec<_> = names.iter().map(|name| key(name)).collect();
             let mut written = Vec::new();
-            for _ in 0..for_s {
+            for _ in 0..seconds {
                 self.now_s += 1;
                 let now = MonotonicTime(self.now_s * 1_000);
-                self.since.retain(|key, _| keys.contains(key));
+                self.open_since.retain(|key, _| keys.contains(key));
                 for key in &keys {
-                    self.since.entry(key.clone()).or_insert(now);
+                    self.open_since.entry(key.clone()).or_insert(now);
                 }
-                let graph = FindingGraph::from_journal(&self.since, 3, &Default::default());
+                let graph = FindingGraph::from_journal(&self.open_since, 3, &Default::default());
                 let step = self.step_since_s.map(|since_s| UnverifiedRiskyStep {
                     run_id: "R-1",
                     suspect_since: MonotonicTime(since_s * 1_000),
@@ -639,8 +639,8 @@ mod tests {
                 written.extend(self.incidents.take_records(now, false, |_, _| IncidentState::Open, |_| false));
             }
             let format_record = |record| match record {
-                JournalRecord::IncidentChanged { incident_id: incident, state, text, .. } => {
-                    format!("{incident} {state}: {text}")
+                JournalRecord::IncidentChanged { incident_id, state, text, .. } => {
+                    format!("{incident_id} {state}: {text}")
                 }
                 unexpected => panic!("{unexpected:?}"),
             };
@@ -656,7 +656,7 @@ mod tests {
     fn incident_is_written_after_delay_or_immediately_when_acted_on() {
         let mut harness = IncidentHarness::default();
         assert_eq!(harness.advance(3, &["apiserver-down cp1"]), [""; 0]);
-        assert_eq!(harness.roots(), ["apiserver-down cp1"], "who looks sees it at once");
+        assert_eq!(harness.roots(), ["apiserver-down cp1"], "the status shows the incident immediately");
         let both = ["apiserver-down cp1", "kubelet-down cp1"];
         assert_eq!(
             harness.advance(10, &both),
@@ -695,7 +695,7 @@ mod tests {
         assert_eq!(
             harness.advance(5 + 1, &both[..1]),
             ["I-2 open: root cause is apiserver-down on cp1"],
-            "it is forgotten"
+            "the first incident has expired"
         );
     }
 
@@ -725,7 +725,7 @@ mod tests {
         );
         harness.step_since_s = None;
         assert_eq!(harness.advance(20, &new), [""; 0]);
-        assert_eq!(harness.roots(), [before, "apiserver-down cp2"], "and it stays so when the run is over");
+        assert_eq!(harness.roots(), [before, "apiserver-down cp2"], "the incidents stay separate after the run");
         assert_eq!(harness.advance(1, &[before, down]), ["I-2 closed: resolved after 29s"]);
     }
 }

@@ -62,7 +62,7 @@ pub enum ProbeTarget {
     Node(ClusterId, NodeName),
     /// A cluster's VIP.
     Vip(ClusterId),
-    /// defib's own credentials for a cluster.
+    /// A cluster as a whole, for data such as its workers, its snapshots and defib's credentials.
     WholeCluster(ClusterId),
     /// A network check address outside every cluster. It shows only whether defib's own network works.
     NetworkCheck(String),
@@ -79,7 +79,7 @@ impl ProbeTarget {
         }
     }
 
-    /// The node's name; `None`: the target is not a node.
+    /// Returns the node's name, or `None` if the target is not a node.
     pub fn node(&self) -> Option<&NodeName> {
         match self {
             ProbeTarget::Node(_, node) => Some(node),
@@ -124,7 +124,6 @@ pub enum ProbeAccessRoute {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Observation {
     pub target: ProbeTarget,
-    /// How it was reached.
     pub path: ProbeAccessRoute,
     pub kind: ProbeKind,
     /// When the request was sent.
@@ -137,7 +136,7 @@ pub struct Observation {
 /// The three possible results of a probe.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ProbeOutcome {
-    /// The target responded. The facts may still show a fault.
+    /// The target responded. The data may still show a fault.
     Healthy(ProbeData),
     /// The target failed in a known way.
     Unhealthy(ProbeFailure),
@@ -315,9 +314,9 @@ pub struct PodContainer {
 /// The static pod of the API server.
 pub const APISERVER_POD_NAME: &str = "kube-apiserver";
 
-/// The static pods of which only one copy at a time is active.
+/// The static pod of the controller manager.
 pub const CONTROLLER_MANAGER_POD_NAME: &str = "kube-controller-manager";
-/// See [`CONTROLLER_MANAGER_POD_NAME`].
+/// The static pod of the scheduler.
 pub const SCHEDULER_POD_NAME: &str = "kube-scheduler";
 
 /// Whether any container of the API server runs.
@@ -330,8 +329,8 @@ pub fn is_apiserver_running(containers: &[PodContainer]) -> bool {
 pub fn apiserver_runs_without_port_conflict(containers: &[PodContainer]) -> bool {
     let apiservers = || containers.iter().filter(|container| container.name == APISERVER_POD_NAME);
     apiservers()
-        .find(|entry| entry.is_running)
-        .is_some_and(|running| apiservers().all(|entry| entry.pod_uid == running.pod_uid))
+        .find(|container| container.is_running)
+        .is_some_and(|running| apiservers().all(|container| container.pod_uid == running.pod_uid))
 }
 
 /// What a machine's logs say about an API server that does not run: the kubelet's log, the runtime's, and the dead
@@ -379,23 +378,17 @@ pub struct EtcdStatus {
     pub cluster_id: u64,
     /// The member's own ID.
     pub member_id: u64,
-    /// The leader that it follows; 0: no leader.
+    /// The ID of the leader that this member follows; 0 if there is no leader.
     pub leader_id: u64,
-    /// Its raft term.
     pub raft_term: u64,
-    /// Its raft index.
     pub raft_index: u64,
-    /// Its applied raft index.
     pub raft_applied_index: u64,
-    /// Bytes of its database file.
     pub db_size_bytes: u64,
-    /// Bytes of the file that are in use.
     pub db_in_use_bytes: u64,
-    /// It is a learner, so it does not vote.
+    /// Learners do not vote.
     pub is_learner: bool,
-    /// Its errors: a missing leader, alarms.
+    /// Errors such as a missing leader or an alarm.
     pub errors: Vec<String>,
-    /// Its version.
     pub version: String,
 }
 
@@ -405,7 +398,7 @@ impl EtcdStatus {
         self.alarmed_members("CORRUPT")
     }
 
-    /// The members that this alarm names, as this member reports it. A `None` stands for a member that cannot be read.
+    /// Returns the IDs of the members that have this alarm, with `None` for an ID that cannot be parsed.
     pub fn alarmed_members(&self, alarm: &str) -> impl Iterator<Item = Option<u64>> {
         // The format of etcd is `memberID:NUMBER alarm:CORRUPT `.
         self.errors.iter().filter(move |error| error.contains(alarm)).map(|error| {
@@ -428,7 +421,7 @@ pub struct ApiserverStatus {
     pub readyz_latency: Duration,
     /// The SHA-256 of the serving certificate, in hex; each node has its own.
     pub certificate_sha256: String,
-    /// Until when the serving certificate is valid; `None`: it cannot be read.
+    /// When the serving certificate expires; `None` if it cannot be parsed.
     pub certificate_not_after: Option<UnixMs>,
 }
 
@@ -439,7 +432,7 @@ pub struct VipStatus {
     pub is_ready: bool,
     /// The SHA-256 of the serving certificate, in hex. It shows which node holds the VIP.
     pub certificate_sha256: String,
-    /// Until when the serving certificate is valid; `None`: it cannot be read.
+    /// When the serving certificate expires; `None` if it cannot be parsed.
     pub certificate_not_after: Option<UnixMs>,
     /// How long the TCP connection took.
     pub connect_duration: Duration,

@@ -18,7 +18,7 @@ use crate::safety_check::SafetyCheck;
 /// One recovery: when it applies, what it requires, what it does, and how defib verifies it.
 #[derive(Clone, Debug)]
 pub struct Playbook {
-    /// Its name, unique among the loaded ones.
+    /// Unique among the loaded playbooks.
     pub name: String,
     /// The finding that triggers the playbook, and how long it must be open.
     pub trigger: PlaybookTrigger,
@@ -53,8 +53,8 @@ impl Playbook {
         self.steps.iter().find(|step| step.risk_level() > ActionRiskLevel::ReadOnly)
     }
 
-    /// Whether no step changes anything. Then it has no limits, there is nothing to verify, and it runs once on a node
-    /// while its finding is open.
+    /// Whether no step changes anything. Such a playbook has no limits or verification, and runs once per node while
+    /// its finding is open.
     pub fn is_read_only(&self) -> bool {
         self.action_class() == ActionRiskLevel::ReadOnly
     }
@@ -74,8 +74,8 @@ impl Playbook {
         matches!(self.mutating_step(), Some(Action::StartService { .. }))
     }
 
-    /// Whether it erases a machine's data. Then only an operator can start it, and must name the playbook and the node.
-    /// It can never be allowed to run by itself, and belongs to no escalation.
+    /// Whether the playbook erases a machine's data. Only an operator can start such a playbook, by naming it and the
+    /// node. It is never part of an escalation.
     pub fn is_manual_only(&self) -> bool {
         self.action_class() >= ActionRiskLevel::ErasesMachine
     }
@@ -93,9 +93,8 @@ pub struct PlaybookTrigger {
 /// A check that a playbook requires, with its duration if it takes one.
 #[derive(Clone, Debug)]
 pub struct RequiredCheck {
-    /// The check.
     pub check: &'static SafetyCheck,
-    /// The duration after its name; `None`: the check takes none.
+    /// The check's duration argument; `None` if it takes none.
     pub duration: Option<Duration>,
 }
 

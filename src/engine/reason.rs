@@ -31,17 +31,9 @@ pub enum UnknownVerdictReason {
         age: Duration,
     },
     /// defib's own side failed: its credential was refused, or it could not send the request.
-    DefibSideFailure {
-        probe: ProbeKind,
-        /// What failed.
-        cause: UnknownStateCause,
-    },
+    DefibSideFailure { probe: ProbeKind, cause: UnknownStateCause },
     /// The target failed, so it reported nothing.
-    TargetFailed {
-        probe: ProbeKind,
-        /// How it failed.
-        failure: ProbeFailure,
-    },
+    TargetFailed { probe: ProbeKind, failure: ProbeFailure },
     /// A rate needs two samples of this probe, and there is only one.
     SingleSample(ProbeKind),
     /// The condition was seen, but has not lasted long enough to count; with its evidence.
@@ -265,6 +257,8 @@ impl ToMessageValue for Vec<ReasonMessage> {
 
 /// Creates a [`ReasonMessage`] from a template and its named values: `reason!("{node} booted {age} ago", node, age =
 /// up)`. Compiles only if the template and the values have the same names.
+///
+/// The names are keys in the JSON output, so they must not change.
 macro_rules! reason {
     ($template:literal $(, $name:ident $(= $value:expr)?)* $(,)?) => {{
         // `format_args!` rejects a value that the template does not name. `uses_only_names` rejects a name without a

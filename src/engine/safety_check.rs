@@ -84,10 +84,10 @@ impl EnabledSafetyGuards {
         Some(EnabledSafetyGuards { disabled: Some(disabled) })
     }
 
-    /// Returns the guards for replaying a recording with these sources. Talos probes without the identity probe occur
+    /// Returns the guards for replaying a recording with these probes. Talos probes without the identity probe occur
     /// only in recordings from a version that had neither that probe nor its guard.
-    pub fn for_recording(sources: &BTreeSet<ProbeKind>) -> EnabledSafetyGuards {
-        let is_legacy = sources.contains(&ProbeKind::NodeServices) && !sources.contains(&ProbeKind::MachineIdentity);
+    pub fn for_recording(probes: &BTreeSet<ProbeKind>) -> EnabledSafetyGuards {
+        let is_legacy = probes.contains(&ProbeKind::NodeServices) && !probes.contains(&ProbeKind::MachineIdentity);
         if is_legacy {
             EnabledSafetyGuards { disabled: Some(machine_identity_matches::CHECK.name) }
         } else {
@@ -268,18 +268,12 @@ impl SafetyCheckContext<'_> {
         for (check, duration) in self.checks() {
             match (check.evaluate)(&SafetyCheckContext { check_duration_argument: duration, ..*self }) {
                 Ok(reason) => results.passed_checks.push((check.name, reason)),
-                Err(Blocker {
-                    unblock_condition: UnblockCondition::ProbeReturnsResult(kind),
-                    check_name: check,
-                    reason,
-                }) => {
-                    results.blockers.push(Blocker {
-                        check_name: check,
-                        reason,
-                        unblock_condition: self.unblock_condition_for_probe(kind),
-                    });
+                Err(mut blocker) => {
+                    if let UnblockCondition::ProbeReturnsResult(kind) = blocker.unblock_condition {
+                        blocker.unblock_condition = self.unblock_condition_for_probe(kind);
+                    }
+                    results.blockers.push(blocker);
                 }
-                Err(blocker) => results.blockers.push(blocker),
             }
         }
         results

@@ -17,7 +17,6 @@ use crate::time::{HumanDuration, UnixMs};
 /// One server of a node, and how defib probes it.
 #[derive(Debug)]
 pub(crate) struct TlsEndpoint {
-    /// The display name.
     pub(crate) display_name: &'static str,
     /// The name of defib's credential for this server.
     pub(crate) credential: &'static str,
@@ -224,11 +223,11 @@ pub(crate) fn wrong_local_clock_evidence(view: &ClusterView<'_>) -> Option<Strin
             }
         }
     }
-    let issued_separately = match (expiries.iter().min(), expiries.iter().max()) {
+    let were_issued_separately = match (expiries.iter().min(), expiries.iter().max()) {
         (Some(first), Some(last)) => last.duration_since(*first) > SAME_ISSUE_WINDOW,
         _ => false,
     };
-    let is_clock_wrong = servers.len() > 1 && (not_yet_valid || issued_separately);
+    let is_clock_wrong = servers.len() > 1 && (not_yet_valid || were_issued_separately);
     if is_clock_wrong { Some(Vec::from_iter(servers).join(", ")) } else { None }
 }
 

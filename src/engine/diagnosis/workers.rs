@@ -29,10 +29,10 @@ fn assess_workers(view: &ClusterView<'_>, evaluate: impl FnOnce(&WorkerPool) -> 
     }
 }
 
-/// Formats the first few workers with `describe`. `count` is the total number.
-fn format_worker_list(affected: &[&WorkerNode], count: u64, describe: impl Fn(&WorkerNode) -> String) -> String {
+/// Formats the first few workers with `describe`. `total_count` is the total number.
+fn format_worker_list(affected: &[&WorkerNode], total_count: u64, describe: impl Fn(&WorkerNode) -> String) -> String {
     let names: Vec<String> = affected.iter().take(MAX_LISTED_WORKERS).map(|worker| describe(worker)).collect();
-    match count.saturating_sub(names.len() as u64) {
+    match total_count.saturating_sub(names.len() as u64) {
         0 => names.join(", "),
         more => format!("{} and {more} more", names.join(", ")),
     }
@@ -99,12 +99,12 @@ fn stop_age(worker: &WorkerNode) -> Option<Duration> {
 }
 
 /// Returns the placeholder values for the steps of a worker finding, or `None` for any other finding.
-pub fn worker_placeholder_values(workers: &WorkerPool, finding: &str) -> Option<PlaceholderValues> {
-    let worker = worst_worker(workers, finding)?;
+pub fn worker_placeholder_values(workers: &WorkerPool, finding_name: &str) -> Option<PlaceholderValues> {
+    let worker = worst_worker(workers, finding_name)?;
     let advice = worker
         .talos_report
         .as_ref()
-        .map(|machine| MemoryAdvice::new(memory_short::last_oom_kill(machine), machine.memory_total_bytes));
+        .map(|report| MemoryAdvice::new(memory_short::last_oom_kill(report), report.memory_total_bytes));
     let entries = [
         (placeholders::WORKER_NAME, Some(worker.name.clone())),
         (placeholders::WORKER_ADDRESS, worker.address.clone()),
@@ -119,20 +119,20 @@ pub fn worker_placeholder_values(workers: &WorkerPool, finding: &str) -> Option<
 }
 
 /// Returns the worker that this finding affects most.
-fn worst_worker<'a>(workers: &'a WorkerPool, finding: &str) -> Option<&'a WorkerNode> {
+fn worst_worker<'a>(workers: &'a WorkerPool, finding_name: &str) -> Option<&'a WorkerNode> {
     let max_by = |metric: fn(&WorkerNode) -> Option<f64>| {
         let scored = workers.lost_or_recently_changed_workers().filter_map(|worker| Some((metric(worker)?, worker)));
         scored.reduce(|best, next| if next.0 > best.0 { next } else { best }).map(|(_, worker)| worker)
     };
-    if finding == many_not_reporting::RULE.name {
+    if finding_name == many_not_reporting::RULE.name {
         workers.lost_workers().next()
-    } else if finding == flapping::RULE.name {
+    } else if finding_name == flapping::RULE.name {
         max_by(|worker| u32::try_from(worker.readiness_change_count).ok().map(f64::from))
-    } else if finding == memory_short::RULE.name {
+    } else if finding_name == memory_short::RULE.name {
         workers.lost_or_recently_changed_workers().find(|worker| memory_short::is_low_on_memory(worker))
-    } else if finding == cpu_starved::RULE.name {
+    } else if finding_name == cpu_starved::RULE.name {
         max_by(cpu_starved::cpu_pressure_percent)
-    } else if finding == vm_exited_unexpectedly::RULE.name {
+    } else if finding_name == vm_exited_unexpectedly::RULE.name {
         workers.lost_workers().find(|worker| vm_exited_unexpectedly::vm_has_exited(worker))
     } else {
         None

@@ -15,14 +15,14 @@ use crate::time::debounce::DebounceTiming;
 pub(crate) fn describe_limit(
     is_threshold_reached: bool,
     threshold: impl fmt::Display,
-    clear: impl fmt::Display,
+    clear_threshold: impl fmt::Display,
 ) -> String {
-    if is_threshold_reached { format!("threshold {threshold}") } else { format!("clears below {clear}") }
+    if is_threshold_reached { format!("threshold {threshold}") } else { format!("clears below {clear_threshold}") }
 }
 
 /// Like [`describe_limit`], for percentages.
-pub(crate) fn describe_percent_limit(percent: f64, threshold: f64, clear: f64) -> String {
-    describe_limit(percent.round() >= threshold.round(), format!("{threshold:.0}%"), format!("{clear:.0}%"))
+pub(crate) fn describe_percent_limit(percent: f64, threshold: f64, clear_threshold: f64) -> String {
+    describe_limit(percent.round() >= threshold.round(), format!("{threshold:.0}%"), format!("{clear_threshold:.0}%"))
 }
 
 /// One threshold of one finding.
@@ -221,14 +221,14 @@ mod tests {
     #[test]
     fn applies_overrides_and_reports_order_violations() {
         let rule = crate::diagnosis::find_rule("host-busy").unwrap();
-        let [above, below, ..] = rule.thresholds else { panic!("{rule:?}") };
-        let mut thresholds = ThresholdOverrides::default();
-        thresholds.set(above, 60.0);
-        assert_eq!((thresholds.value(above), thresholds.value(below)), (60.0, 75.0));
+        let [open_threshold, clear_threshold, ..] = rule.thresholds else { panic!("{rule:?}") };
+        let mut overrides = ThresholdOverrides::default();
+        overrides.set(open_threshold, 60.0);
+        assert_eq!((overrides.value(open_threshold), overrides.value(clear_threshold)), (60.0, 75.0));
         let violations: Vec<String> =
-            thresholds.threshold_order_violations(rule.thresholds).iter().map(ToString::to_string).collect();
+            overrides.threshold_order_violations(rule.thresholds).iter().map(ToString::to_string).collect();
         assert_eq!(violations, ["clear-below-percent must be at most raised-above-percent"]);
-        thresholds.set(below, 55.0);
+        overrides.set(clear_threshold, 55.0);
         assert!(thresholds.threshold_order_violations(rule.thresholds).is_empty());
     }
 

@@ -24,6 +24,6 @@ pub struct FleetSettings {
     /// Evaluates a single round of probes immediately, without debouncing, and starts no run. Used by one-shot
     /// commands.
     pub is_single_check: bool,
-    /// The active guards: all of them.
+    /// The built-in safety checks that apply. Only tests and replays of old recordings disable one.
     pub enabled_safety_guards: EnabledSafetyGuards,
 }

@@ -67,15 +67,15 @@ pub(crate) fn build_restore_plan(view: &ClusterView<'_>) -> Option<EtcdRestorePl
     let last_report = |node: &NodeName| view.observations.etcd_membership.last_report(node);
     let is_voter = |node: &&NodeName| !last_report(node).is_some_and(|report| report.is_learner);
     let voters: Vec<&NodeName> = view.etcd_nodes().filter(is_voter).collect();
-    let unresponsive: Vec<NodeName> = voters
+    let unresponsive_nodes: Vec<NodeName> = voters
         .iter()
         .filter(|node| {
             view.node_probe_data::<EtcdStatus>(node).is_err() && !voter_state::is_member_starting(view, node)
         })
         .map(|&node| node.clone())
         .collect();
-    let missing_voters = view.quorum_size().saturating_sub(voters.len() - unresponsive.len());
-    if missing_voters == 0 {
+    let voters_short_of_quorum = view.quorum_size().saturating_sub(voters.len() - unresponsive_nodes.len());
+    if voters_short_of_quorum == 0 {
         return None;
     }
     let copy_on = |&node: &&NodeName| EtcdDataCopy {
@@ -85,18 +85,15 @@ pub(crate) fn build_restore_plan(view: &ClusterView<'_>) -> Option<EtcdRestorePl
         }),
         readable_from: copy_source(view, node),
     };
-    let mut copies: Vec<EtcdDataCopy> = voters.iter().map(copy_on).collect();
-    copies.sort_by_key(|copy| (Reverse(copy.last_raft_index.map(|(index, _)| index)), copy.readable_from));
-    let restore_from = match incomparable_reason(view, &voters, last_report) {
+    let mut data_copies: Vec<EtcdDataCopy> = voters.iter().map(copy_on).collect();
+    data_copies.sort_by_key(|copy| (Reverse(copy.last_raft_index.map(|(index, _)| index)), copy.readable_from));
+    let source_node = match incomparable_reason(view, &voters, last_report) {
         Some(reason) => Err(reason),
-        None => newest_readable_copy(view, &copies).and_then(|best| check_partitioned_members(view, &voters, best)),
+        None => {
+            newest_readable_copy(view, &data_copies).and_then(|best| check_partitioned_members(view, &voters, best))
+        }
     };
-    Some(EtcdRestorePlan {
-        voters_short_of_quorum: missing_voters,
-        unresponsive_nodes: unresponsive,
-        data_copies: copies,
-        source_node: restore_from,
-    })
+    Some(EtcdRestorePlan { voters_short_of_quorum, unresponsive_nodes, data_copies, source_node })
 }
 
 fn copy_source(view: &ClusterView<'_>, node: &NodeName) -> EtcdCopySource {

@@ -115,12 +115,12 @@ impl FindingGraph {
     ) -> FindingGraph {
         let to_node = |(key, since): (&'a FindingKey, &MonotonicTime)| {
             let rule = diagnosis::find_rule(key.rule_name)?;
-            let onset =
+            let onset_at =
                 if rule.severity.is_failure() { SignedMonotonicTime::from(*since) } else { SignedMonotonicTime::MIN };
             Some(CausalGraphNode {
                 key,
                 rule,
-                onset_at: onset,
+                onset_at,
                 onset_or_last_severe_at: SignedMonotonicTime::MAX,
                 causal_flags: CausalLinkModifiers {
                     is_etcd_leader_fault: rule.failure_mode == FailureMode::Slow && rule.layer() == StackLayer::Etcd,
@@ -138,13 +138,13 @@ impl FindingGraph {
     /// Creates a graph without edges; [`FindingGraph::with_causal_links`] adds them.
     pub(crate) fn new(
         open_since: BTreeMap<FindingKey, MonotonicTime>,
-        contradicted: BTreeMap<FindingKey, Option<FindingKey>>,
-        intermittent: BTreeSet<FindingKey>,
+        contradicted_findings: BTreeMap<FindingKey, Option<FindingKey>>,
+        absent_intermittent_findings: BTreeSet<FindingKey>,
     ) -> FindingGraph {
         FindingGraph {
             open_since,
-            contradicted_findings: contradicted,
-            absent_intermittent_findings: intermittent,
+            contradicted_findings,
+            absent_intermittent_findings,
             onset_and_causes: BTreeMap::new(),
         }
     }
@@ -255,21 +255,21 @@ fn retain_cluster_wide_causes(
     let runs_apiserver = |node: &NodeName| topology.configured.runs_apiserver(node);
     let cause_nodes = causes.iter().filter_map(|cause| cause.key.subject.node());
     let unhealthy_count = cause_nodes.filter(|node| runs_apiserver(node)).collect::<BTreeSet<_>>().len();
-    let mut lost = BTreeSet::new();
-    let mut non_members = BTreeSet::new();
+    let mut failed_nodes = BTreeSet::new();
+    let mut nodes_outside_etcd = BTreeSet::new();
     for finding in findings {
         let Some(node) = finding.key.subject.node() else { continue };
         if finding.rule.component <= Component::Machine && finding.rule.severity.is_failure() && runs_apiserver(node) {
-            lost.insert(node);
+            failed_nodes.insert(node);
         }
         if finding.rule.has_tag(RuleTag::NotEtcdMember) {
-            non_members.insert(node);
+            nodes_outside_etcd.insert(node);
         }
     }
     causes.retain(|cause| {
         let Some(node) = cause.key.subject.node() else { return true };
         // A node that is not a member does not affect the quorum.
-        if effect.rule.component == Component::EtcdQuorum && non_members.contains(node) {
+        if effect.rule.component == Component::EtcdQuorum && nodes_outside_etcd.contains(node) {
             return false;
         }
         if effect.rule.layer() == StackLayer::Etcd && !topology.configured.runs_etcd(node) {
@@ -285,7 +285,9 @@ fn retain_cluster_wide_causes(
             (FaultScope::Majority, _) => unhealthy_count * 2 > topology.apiserver_count(),
             (FaultScope::VipHolder, Some(holder)) => node == holder,
             // The VIP can return on any node, so its cause is whatever keeps the running machines from taking it.
-            (FaultScope::VipHolder, None) => !lost.contains(node) || lost.len() == topology.apiserver_count(),
+            (FaultScope::VipHolder, None) => {
+                !failed_nodes.contains(node) || failed_nodes.len() == topology.apiserver_count()
+            }
         }
     });
 }

@@ -29,7 +29,7 @@ impl TrackedIncident {
     /// Returns the first message after the incident opened.
     pub(super) fn opening_message(&self) -> String {
         let prefix = match (self.current.describe_recurrence(), &self.preceding_playbook_run_id) {
-            (Some(again), _) => format!("{again}; "),
+            (Some(recurrence), _) => format!("{recurrence}; "),
             (None, Some(run)) => format!("started after repair {run}; "),
             (None, None) => String::new(),
         };
@@ -94,10 +94,10 @@ pub(super) fn describe_changes(previous: &Incident, current: &Incident) -> Strin
         );
     }
     // The root was named above.
-    let new =
+    let detected =
         join_keys(current.open_findings.difference(&previous.open_findings).filter(|key| **key != current.root_cause));
-    let gone = join_keys(previous.open_findings.difference(&current.open_findings));
-    for (label, keys) in [("detected", new), ("resolved", gone)] {
+    let resolved = join_keys(previous.open_findings.difference(&current.open_findings));
+    for (label, keys) in [("detected", detected), ("resolved", resolved)] {
         if !keys.is_empty() {
             parts.push(format!("{label} {keys}"));
         }

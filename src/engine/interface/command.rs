@@ -2,8 +2,9 @@
 //!
 //! A command enters as an event, in order with all other events, and is written to the journal. Its [`CommandReply`] is
 //! sent only after that record is durable. A recovery that an operator starts needs neither the mode `act` nor an
-//! allowed playbook, and it runs despite a pause that began before the command. On request it also skips a playbook's
-//! `for` and the limits. It cannot skip any other guard. Authorization is not done here.
+//! allowed playbook, and it runs despite a pause that began before the command. On request it also skips the rate
+//! limits and the trigger wait (the playbook's `for`: how long the finding must be open). It cannot skip any other
+//! safety check. Authorization is not done here.
 
 use std::time::Duration;
 
@@ -43,7 +44,7 @@ pub enum OperatorCommandPayload {
         /// The cluster; `None`: all clusters.
         cluster: Option<ClusterId>,
     },
-    /// Acknowledges an exhausted playbook on a node so that it may run again.
+    /// Acknowledges the failures that disabled a playbook on a node, so that it may run again.
     AckPlaybookFailures { cluster: ClusterId, playbook: String, node: NodeName },
     /// Shows what a recovery would do, or why it is blocked. Changes nothing and is not written to the journal.
     Preview(RecoveryRequest),
@@ -62,8 +63,8 @@ impl OperatorCommandPayload {
             }
             OperatorCommandPayload::AckPlaybookFailures { cluster, .. }
             | OperatorCommandPayload::Approve { cluster, .. } => Some(cluster),
-            OperatorCommandPayload::Preview(recover) | OperatorCommandPayload::Recover(recover) => {
-                Some(&recover.cluster)
+            OperatorCommandPayload::Preview(request) | OperatorCommandPayload::Recover(request) => {
+                Some(&request.cluster)
             }
         }
     }
@@ -100,7 +101,7 @@ pub struct ManualRunOptions {
     pub specifies_playbook_and_node: bool,
 }
 
-/// The reply to a [`OperatorCommand`].
+/// The reply to an [`OperatorCommand`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum CommandReply {
     /// Done and saved, with a message.

@@ -84,7 +84,7 @@ pub struct StepExecutionPermit {
     cluster: ClusterId,
     node: NodeName,
     action: Action,
-    start_before: MonotonicTime,
+    start_deadline: MonotonicTime,
 }
 
 /// How long a permit is valid. A driver that was delayed for longer does not start the step.
@@ -98,7 +98,7 @@ impl StepExecutionPermit {
         action: Action,
         now: MonotonicTime,
     ) -> StepExecutionPermit {
-        StepExecutionPermit { id, cluster, node, action, start_before: now + PERMIT_VALIDITY }
+        StepExecutionPermit { id, cluster, node, action, start_deadline: now + PERMIT_VALIDITY }
     }
 
     pub fn id(&self) -> &PlaybookStepId {
@@ -119,6 +119,6 @@ impl StepExecutionPermit {
 
     /// The step must not start at or after this time.
     pub fn start_deadline(&self) -> MonotonicTime {
-        self.start_before
+        self.start_deadline
     }
 }

@@ -43,7 +43,7 @@ pub enum JournalRecord {
         /// A description of the change.
         text: String,
     },
-    /// A blocker was raised or cleared.
+    /// A safety check started or stopped blocking a playbook.
     BlockerChanged {
         /// The blocked playbook.
         playbook: String,
@@ -63,7 +63,6 @@ pub enum JournalRecord {
     },
     /// A run was selected. It starts after a delay unless an operator pauses it.
     RunAnnounced {
-        /// The run's ID.
         run_id: String,
         playbook: String,
         node: NodeName,
@@ -95,9 +94,7 @@ pub enum JournalRecord {
     },
     /// A step ended.
     StepEnded {
-        /// The run's ID.
         run_id: String,
-        /// The step's ID.
         step_id: PlaybookStepId,
         /// The action and the node.
         action_description: String,
@@ -146,11 +143,10 @@ pub enum RecordedCommand {
     Ack { playbook: String, node: NodeName },
     /// An operator started a run.
     Recover {
-        /// The run ID.
         run_id: String,
         playbook: String,
         node: NodeName,
-        /// The run skips the playbook's `for`.
+        /// The run does not wait until the finding has been open for the playbook's `for` duration.
         skip_trigger_wait: bool,
         /// The run ignores the limits.
         ignore_limits: bool,
@@ -299,13 +295,11 @@ impl StepOutcome {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StepIntent {
     pub step_id: PlaybookStepId,
-    /// The run's ID.
     pub run_id: String,
     pub incident_id: Option<String>,
     pub cluster: ClusterId,
     pub playbook: String,
     pub action: Action,
-    /// The action's risk class.
     pub action_class: ActionRiskLevel,
     pub node: NodeName,
     pub rate_limit_reserved_at: UnixMs,

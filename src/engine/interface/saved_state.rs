@@ -1,6 +1,6 @@
 //! The state that a new process restores from the journal.
 //!
-//! The binary's `journal` module reads it.
+//! The journal crate loads it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,7 +42,6 @@ pub struct SavedState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenIncident {
     pub id: String,
-    /// The root cause.
     pub root_cause: FindingKey,
     /// Never empty.
     pub findings: BTreeSet<FindingKey>,

@@ -162,7 +162,7 @@ pub struct Finding {
 }
 
 impl Finding {
-    /// Returns the latest evidence, prefixed with `last seen 4m20s ago: …` if nothing newer is known.
+    /// Returns the latest evidence, prefixed with `as of 4m20s ago, ` if the finding is stale.
     pub fn evidence_with_age(&self, now: ClockReading) -> Cow<'_, str> {
         match self.last_observed_at_if_stale {
             Some(last_seen) => {
@@ -237,7 +237,6 @@ pub struct RunStatus {
 /// A run that begins when an operator approves it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProposedRun {
-    /// The run's ID.
     pub run_id: String,
     pub playbook: String,
     pub node: NodeName,
@@ -278,11 +277,7 @@ impl ClusterStatus {
             return None;
         }
         let outages = self.present_findings().filter(|finding| finding.severity == Severity::Outage);
-        let mut starts: Vec<UnixMs> = outages.map(|finding| finding.started_at).collect();
-        if let Some(since) = self.all_apiservers_lost_since() {
-            starts.push(since);
-        }
-        starts.into_iter().min()
+        outages.map(|finding| finding.started_at).chain(self.all_apiservers_lost_since()).min()
     }
 
     /// The nodes that run an API server.

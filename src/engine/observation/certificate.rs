@@ -8,7 +8,7 @@ use crate::time::UnixMs;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerCertificate {
     pub server: TlsServer,
-    /// The names in its certificate; empty if there are none.
+    /// Empty if the certificate has no name.
     pub common_name: String,
     /// When the first certificate of its chain expires.
     pub not_after: UnixMs,

@@ -24,12 +24,12 @@ pub enum MachineReplacement {
     MarkedForDeletion,
     /// It is updated in place (condition `UpdatingInPlace`).
     UpdatingInPlace,
-    /// It differs from what its owner wants, so a roll-out replaces it (condition `UpToDate`).
+    /// The Machine differs from its owner's spec, so a rollout will replace it (condition `UpToDate`).
     Outdated,
 }
 
 impl ClusterApiState {
-    /// A controller takes the node out of the cluster, or has done so.
+    /// Whether a controller is removing the node from the cluster, or has removed it.
     pub fn is_node_being_removed(&self) -> bool {
         matches!(self.replacement_reason, Some(MachineReplacement::Deleting | MachineReplacement::Deleted))
     }

@@ -11,25 +11,24 @@ use crate::time::UnixMs;
 /// A change that an operator, a controller or defib made to a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterChange {
-    /// What kind of thing changed.
     pub kind: ClusterChangeKind,
-    /// The node that it concerns; `None`: it may concern all.
+    /// The affected node; `None` if the change may affect all nodes.
     pub node: Option<NodeName>,
     /// The earliest possible time of the change, because defib only polls periodically.
     pub earliest_at: UnixMs,
-    /// It had happened by this time.
+    /// The latest possible time of the change.
     pub latest_at: UnixMs,
     /// A human-readable description.
     pub description: String,
 }
 
 impl ClusterChange {
-    /// A change this long before a fault is shown with it.
+    /// How long before a fault a change may have happened and still be shown with the fault.
     pub const LOOKBACK: Duration = Duration::from_secs(3_600);
 
-    /// Whether it may have happened in the hour before this time.
-    pub fn may_be_in_hour_before(&self, fault: UnixMs) -> bool {
-        self.earliest_at <= fault && self.latest_at >= fault.earlier_by(Self::LOOKBACK)
+    /// Whether the change may have happened in the hour before `fault_at`.
+    pub fn may_be_in_hour_before(&self, fault_at: UnixMs) -> bool {
+        self.earliest_at <= fault_at && self.latest_at >= fault_at.earlier_by(Self::LOOKBACK)
     }
 }
 
@@ -40,9 +39,9 @@ pub enum ClusterChangeKind {
     NewWorkloads,
     /// A member joined etcd, or left.
     EtcdMembership,
-    /// A machine got a configuration.
+    /// A Talos machine configuration was applied.
     MachineConfig,
-    /// Talos, Kubernetes or etcd has another version.
+    /// The version of Talos, Kubernetes or etcd changed.
     SoftwareVersion,
     /// The hypervisor began a task.
     HypervisorTask,
@@ -89,15 +88,15 @@ pub struct NewWorkloads {
     pub created_within: Duration,
 }
 
-/// A task that a hypervisor's host began, whether it still runs or not.
+/// A running or finished task on a hypervisor host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StartedHostTask {
     /// The hypervisor's name for it, such as `qmstart` or `vzdump`.
     pub kind: String,
-    /// Its guest; `None`: the whole host.
+    /// The task's VM or container; `None` if the task applies to the whole host.
     pub guest_id: Option<u64>,
-    /// Who began it.
+    /// The user who started the task.
     pub user: String,
-    /// When, by the host's clock.
+    /// By the host's clock.
     pub started_at: UnixMs,
 }

@@ -29,7 +29,7 @@ pub enum ExitCause {
     PortInUse,
     /// Another error, which its log quotes.
     Other,
-    /// Its log names no error: it was killed or stopped.
+    /// The log has no fatal error, or only a timeout or cancellation that does not show the cause.
     NoErrorLogged,
     /// Its exit code shows that it was killed, whatever its last lines say.
     Killed,

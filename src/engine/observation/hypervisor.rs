@@ -14,11 +14,9 @@ pub struct HypervisorHost {
     pub name: String,
     /// CPU use in percent of the whole host. An exact 0 counts as unknown, because no running host uses nothing.
     pub cpu_percent: Option<f64>,
-    /// Its hardware threads.
     pub cpu_thread_count: Option<u64>,
     /// The sum of the vCPUs of all running guests, including containers; `None` unless defib sees every guest.
     pub allocated_vcpus: Option<u64>,
-    /// Its total memory.
     pub memory_total_bytes: Option<u64>,
     /// Memory in use, including the ZFS cache.
     pub memory_used_bytes: Option<u64>,
@@ -38,7 +36,7 @@ pub struct HypervisorHost {
     pub defib_location_on_host: Option<DefibLocation>,
     /// Whether defib may change the node's VM.
     pub vm_permissions: VmPermissions,
-    /// The hosts' own cluster reports that it has no quorum. Then it starts no guest, and changes none.
+    /// The Proxmox cluster has lost quorum, so it cannot start or change any guest.
     pub host_cluster_lacks_quorum: bool,
     /// The ZFS pool that is being scrubbed or resilvered, if defib sees one.
     pub scrubbing_pool: Option<String>,
@@ -165,8 +163,7 @@ pub struct VirtualMachine {
     pub cpu_units: Option<u64>,
     /// The share of a guest without a configured share: 100 under cgroup v2, 1024 under v1.
     pub cpu_units_default: Option<u64>,
-    /// The largest share among the other running guests on its host that are not nodes of this cluster; 0: there are
-    /// none.
+    /// The largest CPU share among the host's running guests that are not nodes of this cluster; 0 if there are none.
     pub max_neighbour_cpu_units: Option<u64>,
     /// The most CPUs that it may use (`cpulimit`), whatever its share; `None` if unlimited or not reported.
     pub cpu_limit: Option<f64>,
@@ -176,7 +173,6 @@ pub struct VirtualMachine {
     /// The share of time, in percent, in which it waited for a CPU (PSI, over ten seconds). An exact 0 counts as
     /// unknown, because kernels that do not measure it report 0, too.
     pub pressure_cpu_percent: Option<f64>,
-    /// Its memory.
     pub memory_bytes: Option<u64>,
     /// Memory that its host has taken back at the moment (balloon).
     pub balloon_reclaimed_bytes: Option<u64>,
@@ -193,10 +189,10 @@ pub struct VirtualMachine {
 impl VirtualMachine {
     /// Below this CPU usage the guest is hung: even an idle control plane writes, renews leases and serves requests.
     pub const HUNG_BELOW_CPU_PERCENT: f64 = 1.0;
-    /// From this CPU use on, the guest is in an endless loop, or needs more than it gets.
+    /// At or above this CPU usage, the guest is spinning or needs more CPUs.
     pub const PEGGED_FROM_PERCENT: f64 = 98.0;
 
-    /// Its CPU use; `None`: unknown.
+    /// Returns the VM's CPU usage, if known.
     pub fn nonzero_cpu_percent(&self) -> Option<f64> {
         self.cpu_percent.filter(|percent| *percent > 0.0)
     }
@@ -206,12 +202,12 @@ impl VirtualMachine {
         self.pressure_cpu_percent.filter(|percent| *percent > 0.0)
     }
 
-    /// A task deletes it with its disks.
+    /// Whether a task is deleting the VM and its disks.
     pub fn is_being_destroyed(&self) -> bool {
         self.running_task.as_deref() == Some("qmdestroy")
     }
 
-    /// A task reboots or resets it.
+    /// Whether a task is rebooting or resetting the VM.
     pub fn is_being_restarted(&self) -> bool {
         matches!(self.running_task.as_deref(), Some("qmreboot" | "qmreset"))
     }
@@ -289,7 +285,7 @@ impl fmt::Display for VmActivity<'_> {
 /// The state of a virtual machine, as its hypervisor reports it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum VmState {
-    /// It runs. This does not mean that its guest works.
+    /// The VM is running, although its guest OS may be hung.
     #[default]
     Running,
     /// It has no process.

@@ -1,14 +1,14 @@
 //! How long ago the active scheduler and the active controller manager renewed their leases.
 //!
-//! Only one copy of each is active at a time. It renews its lease every 2 s by a write to an API server. Another copy
-//! takes over when the lease has expired, after 15 s (`--leader-elect-lease-duration`). So a lease shows whether some
-//! copy is active, also when defib cannot see which containers run.
+//! Only one replica of each is active at a time, and renews its lease every 2 s. Another replica takes over when the
+//! lease expires after 15 s (`--leader-elect-lease-duration`). A lease therefore shows whether any replica is active,
+//! even if defib cannot see the containers.
 
 use std::time::Duration;
 
 use super::{CONTROLLER_MANAGER_POD_NAME, SCHEDULER_POD_NAME};
 
-/// The leases of both, as one etcd member or API server has them; `None`: there is no such lease.
+/// The two leases, as read from one etcd member or API server. A field is `None` if the lease does not exist.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaderElectionLeases {
     /// How long ago the scheduler's lease was renewed.

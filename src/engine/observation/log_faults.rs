@@ -3,10 +3,9 @@
 
 use std::time::Duration;
 
-/// Why a kubelet does not run the API server's pod, by its own log or that of its container runtime.
+/// Why a kubelet does not run the API server's pod, according to the kubelet or container runtime log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PodStartFailure {
-    /// What fails, or what is still under way.
     pub kind: PodStartFailureKind,
     /// The log message, bounded by the probe.
     pub message: String,
@@ -58,7 +57,7 @@ impl PodStartFailureKind {
     }
 }
 
-/// A disk or filesystem that fails, by the kernel's log.
+/// A disk or filesystem error in the kernel log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DiskError {
     /// Its name in the kernel's log, such as `sda`, `nvme0` or `sda6`.
@@ -67,14 +66,13 @@ pub struct DiskError {
     pub log_line: String,
     /// How long before the observation's `sent_at` it was written, by the machine's clock.
     pub age: Duration,
-    /// The error stays until somebody repairs it: the filesystem was shut down, or the kernel gave up the disk.
+    /// The error lasts until it is repaired, because the kernel shut down the filesystem or took the disk offline.
     pub is_persistent: bool,
 }
 
-/// A hang that the kernel's own watchdogs reported.
+/// A hang or similar fault in the kernel log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KernelLogFault {
-    /// What hung.
     pub kind: KernelLogFaultKind,
     /// The newest line about it, as the kernel wrote it; bounded by the probe.
     pub log_line: String,
@@ -89,13 +87,13 @@ impl KernelLogFault {
         let split = ["stuck for ", "blocked for more than "].iter().find_map(|marker| self.log_line.split_once(marker));
         let seconds =
             split.and_then(|(_, rest)| rest.split(|character: char| !character.is_ascii_digit()).next()?.parse().ok());
-        // A driver notices a card that hangs after seconds, and writes its line when it has reset the card.
+        // A driver takes several seconds to notice a hung card, and logs only after resetting it.
         let default_secs = if self.kind == KernelLogFaultKind::NetworkCard { 20 } else { 0 };
         Duration::from_secs(seconds.map_or(default_secs, |seconds: u32| seconds.into()))
     }
 }
 
-/// What can hang on a machine.
+/// The kinds of fault that defib recognizes in the kernel log, other than OOM kills and disk errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum KernelLogFaultKind {
     /// A process that waits for a disk or a lock.
@@ -108,6 +106,6 @@ pub enum KernelLogFaultKind {
     NetworkCard,
     /// The kernel's conntrack table, which is full.
     ConntrackTableFull,
-    /// A controller of Talos that writes the static pods.
+    /// The Talos controller that writes the static pods is failing.
     StaticPodController,
 }

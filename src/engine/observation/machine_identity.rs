@@ -5,11 +5,10 @@
 /// How the machine at an address identifies itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MachineIdentity {
-    /// Its host name.
     pub host_name: String,
     /// The name in its certificate; empty if there is none.
     pub certificate_common_name: String,
-    /// The ID of its etcd member; `None` while its Talos does not find etcd healthy.
+    /// The ID of the machine's etcd member; `None` while Talos reports etcd as unhealthy.
     pub etcd_member_id: Option<u64>,
     /// Whether the machine has the cluster's VIP; `None`: unknown, or the cluster has none.
     pub holds_vip: Option<bool>,

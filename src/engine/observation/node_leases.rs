@@ -13,7 +13,7 @@ const MAX_NAMES: usize = 5;
 /// because the lease of a machine that was switched off long ago still exists.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeLeases {
-    /// How many leases were renewed until the others stopped. It includes those that stopped.
+    /// How many leases were still being renewed when the largest group stopped, including that group.
     pub renewing_or_stopped_count: u64,
     /// How many leases stopped together, at least 45 s ago.
     pub stale_lease_count: u64,
@@ -34,16 +34,17 @@ impl NodeLeases {
             leases.into_iter().partition(|(age, _)| *age >= Self::STALE_AFTER);
         stale.sort_unstable();
         // The largest group that stopped together. Leases that stopped before it were already gone.
-        let group = |from: usize| {
-            let rest = stale.get(from..).unwrap_or_default();
-            let last = rest.first().map_or(Duration::ZERO, |(age, _)| *age + SIMULTANEOUS_WINDOW);
-            (from, rest.partition_point(|(age, _)| *age <= last))
+        let group_starting_at = |start: usize| {
+            let rest = stale.get(start..).unwrap_or_default();
+            let max_age = rest.first().map_or(Duration::ZERO, |(age, _)| *age + SIMULTANEOUS_WINDOW);
+            (start, rest.partition_point(|(age, _)| *age <= max_age))
         };
-        let (from, stopped) = (0..stale.len()).map(group).max_by_key(|(_, count)| *count).unwrap_or_default();
-        let largest_group = stale.get(from..from + stopped).unwrap_or_default();
+        let (start, stopped_count) =
+            (0..stale.len()).map(group_starting_at).max_by_key(|(_, count)| *count).unwrap_or_default();
+        let largest_group = stale.get(start..start + stopped_count).unwrap_or_default();
         NodeLeases {
-            renewing_or_stopped_count: (renewing.len() + from + stopped) as u64,
-            stale_lease_count: stopped as u64,
+            renewing_or_stopped_count: (renewing.len() + start + stopped_count) as u64,
+            stale_lease_count: stopped_count as u64,
             time_since_renewals_stopped: largest_group.first().map_or(Duration::ZERO, |(age, _)| *age),
             nodes_with_stale_lease: largest_group.iter().take(MAX_NAMES).map(|(_, name)| (*name).to_owned()).collect(),
         }
@@ -70,10 +71,10 @@ mod tests {
         assert_eq!(summarize(&[]), (0, 0, false));
         assert_eq!(summarize(&[0, 10, 44]), (3, 0, false));
         assert_eq!(summarize(&[50, 55, 70, 3]), (4, 3, true));
-        assert_eq!(summarize(&[50, 55, 3, 3]), (4, 2, false), "half of them");
-        assert_eq!(summarize(&[600]), (1, 1, false), "one alone");
-        assert!(!summarize(&[50, 4_000, 8_000, 12_000, 3]).2, "each at another time");
-        assert_eq!(summarize(&[60, 900, 905, 910, 920]), (5, 4, true), "another that stopped later does not hide them");
-        assert_eq!(summarize(&[60, 61, 9_000]), (2, 2, true), "one that was off already does not count");
+        assert_eq!(summarize(&[50, 55, 3, 3]), (4, 2, false), "only half of the leases stopped");
+        assert_eq!(summarize(&[600]), (1, 1, false), "a single lease stopped");
+        assert!(!summarize(&[50, 4_000, 8_000, 12_000, 3]).2, "the leases stopped at different times");
+        assert_eq!(summarize(&[60, 900, 905, 910, 920]), (5, 4, true), "a later stop must not hide the group");
+        assert_eq!(summarize(&[60, 61, 9_000]), (2, 2, true), "a lease that stopped earlier does not count");
     }
 }

@@ -11,8 +11,8 @@ pub struct OomKill {
     pub rss_bytes: u64,
     /// How long before the observation's `sent_at` it was killed, by the machine's clock.
     pub age: Duration,
-    /// What the kernel logged before the kill; `None`: Talos killed it, the kernel left its report out because it
-    /// wrote too many, or a newer kill of this process has one.
+    /// The report that the kernel logged before the kill. `None` if Talos killed the process, the kernel rate-limited
+    /// the report, or a newer kill of the same process has a report.
     pub kernel_report: Option<OomReport>,
 }
 
@@ -35,10 +35,10 @@ pub struct OomReport {
 /// Whose memory ran out.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OomScope {
-    /// That of the whole machine.
+    /// The whole machine ran out of memory.
     #[default]
     Machine,
-    /// That of a memory cgroup which is not one pod, such as the cgroup of all pods.
+    /// A cgroup other than a single pod, such as the cgroup of all pods, reached its limit.
     Cgroup,
     /// A pod or a container reached its own limit. A larger machine does not help.
     Pod,

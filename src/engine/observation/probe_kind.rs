@@ -1,7 +1,6 @@
-//! The table of probes: one row for each kind, with all values that are the same for every target; and the facts that
-//! each kind returns.
+//! The table of probe kinds, and the data that each kind returns.
 //!
-//! The settings, the observer, the model and the reference all read this table. To add a kind, add a row here.
+//! The settings, the probe scheduler, the simulation and the reference all read this table. To add a kind, add a row.
 //! `probing::protocol_probes` implements the probes.
 
 use std::time::Duration;
@@ -35,7 +34,7 @@ pub struct ProbeSpec {
     pub interval: Duration,
     /// The deadline for the whole exchange.
     pub timeout: Duration,
-    /// Empty facts of this kind. The model and the tests use them when the content does not matter.
+    /// Builds empty data of this kind, for simulations and tests in which the content does not matter.
     pub empty_probe_data: fn() -> ProbeData,
 }
 
@@ -59,7 +58,7 @@ pub enum ProbeScope {
 pub enum ProbeConfigPrerequisite {
     /// Only an address.
     AddressOnly,
-    /// Any of the three credentials.
+    /// A credential for Kubernetes, etcd or Talos.
     AnyCredential,
     /// The credential for the API servers.
     KubernetesCredential,
@@ -333,45 +332,37 @@ pub enum ProbeData {
     HypervisorVm(Box<VirtualMachine>),
     /// The result of [`ProbeKind::BootStage`]: the boot stage, such as `running` or `upgrading`.
     BootStage(BootStage),
-    /// Of [`ProbeKind::ClusterApi`].
     ClusterApi(ClusterApiState),
-    /// Of [`ProbeKind::MachineIdentity`].
     MachineIdentity(MachineIdentity),
-    /// Of [`ProbeKind::ApiserverVersion`]: Kubernetes' version tag, such as `v1.34.4`.
+    /// The Kubernetes version, such as `v1.34.4`.
     ApiserverVersion(String),
-    /// Of [`ProbeKind::EtcdNodeLeases`].
     EtcdNodeLeases(NodeLeases),
-    /// Of [`ProbeKind::Certificates`]: one entry for each server that showed a certificate.
+    /// One entry for each server that presented a certificate.
     Certificates(Vec<ServerCertificate>),
-    /// Of [`ProbeKind::EtcdLeaders`].
     EtcdLeaders(LeaderElectionLeases),
-    /// Of [`ProbeKind::SafetyNets`].
     SafetyNets(DefibSubsystemHealth),
-    /// Of [`ProbeKind::Workers`].
     Workers(WorkerPool),
-    /// Of [`ProbeKind::EtcdWorkloads`].
     EtcdWorkloads(NewWorkloads),
-    /// Of [`ProbeKind::ControlPlaneObjects`].
     ControlPlaneObjects(ControlPlaneObjects),
 }
 
-/// The facts of one kind of probe, looked up by type, so that no rule can mix up the facts of two kinds.
+/// Selects probe data by type, so that a rule cannot mix up the data of two probe kinds.
 pub trait FromProbeData {
-    /// The kind that returns them.
+    /// The probe kind that returns this type.
     const KIND: ProbeKind;
 
-    /// Extracts these facts; `None` if they belong to another kind.
-    fn from_data(facts: &ProbeData) -> Option<&Self>;
+    /// Returns `None` if `data` belongs to another probe kind.
+    fn from_data(data: &ProbeData) -> Option<&Self>;
 }
 
-macro_rules! probe_facts {
-    ($($kind:ident: $facts:ty),+ $(,)?) => {$(
-        impl FromProbeData for $facts {
+macro_rules! impl_from_probe_data {
+    ($($kind:ident: $data:ty),+ $(,)?) => {$(
+        impl FromProbeData for $data {
             const KIND: ProbeKind = ProbeKind::$kind;
 
-            fn from_data(facts: &ProbeData) -> Option<&Self> {
-                match facts {
-                    ProbeData::$kind(facts) => Some(facts),
+            fn from_data(data: &ProbeData) -> Option<&Self> {
+                match data {
+                    ProbeData::$kind(data) => Some(data),
                     _ => None,
                 }
             }
@@ -379,7 +370,7 @@ macro_rules! probe_facts {
     )+};
 }
 
-// The kinds whose facts have a type of their own. The names are those in `ProbeData`.
+// Each entry is a `ProbeData` variant and the type that it holds.
 probe_facts! {
     NodeServices: NodeServices,
     NodeContainers: Vec<PodContainer>,
@@ -398,7 +389,7 @@ probe_facts! {
 }
 
 impl ProbeKind {
-    /// Its row in the table.
+    /// Returns this kind's row in [`PROBES`].
     pub fn spec(self) -> &'static ProbeSpec {
         // The macro makes `PROBES` and `ProbeKind` in the same order.
         &PROBES[self as usize]
@@ -493,7 +484,7 @@ impl ProbeKind {
         self.interval() * 2 + self.timeout()
     }
 
-    /// Its facts without content; see [`ProbeSpec::empty_probe_data`].
+    /// See [`ProbeSpec::empty_probe_data`].
     pub fn empty_probe_data(self) -> ProbeData {
         (self.spec().empty_probe_data)()
     }

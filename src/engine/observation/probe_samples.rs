@@ -26,7 +26,7 @@ pub struct EtcdMember {
     pub id: u64,
     /// Its name; empty for a member that was added and never started.
     pub name: String,
-    /// It is a learner, so it does not vote.
+    /// Learners do not vote.
     pub is_learner: bool,
     /// The URLs for other members.
     pub peer_urls: Vec<String>,
@@ -87,7 +87,6 @@ pub struct HistogramSample {
 /// One sample of a machine's own metrics.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct MachineMetrics {
-    /// Its total memory.
     pub memory_total_bytes: u64,
     /// The memory that is available without swapping (`MemAvailable`).
     pub memory_available_bytes: u64,
@@ -95,11 +94,8 @@ pub struct MachineMetrics {
     pub boot_time_s: u64,
     /// How its CPUs spent their time since then.
     pub cpu_times: CpuTimes,
-    /// The load over one minute.
     pub load_average_1m: f64,
-    /// The load over five minutes.
     pub load_average_5m: f64,
-    /// The load over fifteen minutes.
     pub load_average_15m: f64,
     /// Processes that run or are ready to run.
     pub processes_running: u64,
@@ -139,7 +135,6 @@ pub struct CpuTimes {
 }
 
 impl CpuTimes {
-    /// The sum of all of them.
     pub fn total_s(&self) -> f64 {
         self.user_s
             + self.nice_s
@@ -157,13 +152,11 @@ impl CpuTimes {
 pub struct DiskStats {
     /// Its name, such as `sda`.
     pub name: String,
-    /// Completed writes.
     pub writes_completed: u64,
     /// The sum of the durations of these writes.
     pub write_time_ms: u64,
-    /// Requests under way at this moment.
     pub io_in_progress: u64,
-    /// Time with at least one request under way.
+    /// Time with at least one request in progress.
     pub io_time_ms: u64,
 }
 
@@ -172,9 +165,7 @@ pub struct DiskStats {
 pub struct FilesystemUsage {
     /// Where it is mounted, such as `/var`.
     pub mount_point: String,
-    /// Its size.
     pub size_bytes: u64,
-    /// The free space.
     pub available_bytes: u64,
 }
 
@@ -183,9 +174,9 @@ pub struct FilesystemUsage {
 pub struct CredentialInfo {
     /// What it is for: `kubernetes`, `etcd` or `talos`.
     pub target_service: String,
-    /// Until when it is valid; `None`: it cannot be read.
+    /// When the certificate expires; `None` if it cannot be read.
     pub not_after: Option<UnixMs>,
-    /// Why it cannot be used; `None`: it can.
+    /// `None` if the credential is usable.
     pub unusable_reason: Option<String>,
     /// The organizations in its certificate: for Talos the roles, for Kubernetes the groups.
     pub groups: Vec<String>,
@@ -212,7 +203,7 @@ pub struct SnapshotStatus {
     pub interval: Duration,
     /// The newest complete snapshot; `None`: there is none.
     pub newest_snapshot: Option<SnapshotInfo>,
-    /// Why the last attempt failed; `None`: it did not fail.
+    /// `None` if the last attempt succeeded.
     pub last_error: Option<String>,
 }
 

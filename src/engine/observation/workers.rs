@@ -10,9 +10,9 @@ use super::{NodeName, OomKill, VmState, VmStopInitiator};
 /// What defib knows of the workers.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct WorkerPool {
-    /// How many there are; `None`: defib may read neither their leases nor the nodes.
+    /// `None` if defib is not permitted to read the node leases or the Nodes.
     pub total_count: Option<u64>,
-    /// How many of them do not report. A cordoned worker does not count: somebody works on it.
+    /// How many workers are NotReady or not renewing their lease. Cordoned workers do not count.
     pub lost_count: u64,
     /// The workers that are lost, or were within [`Self::READINESS_HISTORY_WINDOW`]: worst first, at most
     /// [`Self::MAX_UNHEALTHY_WORKERS`].
@@ -50,9 +50,8 @@ pub struct WorkerNode {
     /// Its name in Kubernetes.
     pub name: String,
     pub address: Option<String>,
-    /// The version of its kubelet.
     pub kubelet_version: Option<String>,
-    /// Its lease is not renewed, or Kubernetes calls it NotReady.
+    /// The worker is NotReady or has stopped renewing its lease.
     pub is_lost: bool,
     /// How often it was lost or came back within [`WorkerPool::READINESS_HISTORY_WINDOW`].
     pub readiness_change_count: u64,
@@ -67,15 +66,12 @@ pub struct WorkerNode {
 /// What a worker's Talos reported.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct WorkerTalosReport {
-    /// Its memory.
     pub memory_total_bytes: u64,
-    /// How much of it was available.
     pub memory_available_bytes: u64,
-    /// How long ago it booted.
     pub uptime: Duration,
-    /// The processes that were killed for lack of memory, the oldest first.
+    /// Oldest first.
     pub oom_kills: Vec<OomKill>,
-    /// The version of Talos's own record of the node, when defib first asked and now. Each change raises it.
+    /// The first and the latest observed version of the Talos NodeStatus resource. Each change increments it.
     pub node_status_resource_version_range: Option<(u64, u64)>,
 }
 

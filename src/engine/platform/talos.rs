@@ -39,9 +39,9 @@ pub fn with_node_access_from_roles(credential: CredentialInfo) -> CredentialInfo
             .find(|access| role_name(*access) == role);
         access.unwrap_or(NodeAccessLevel::Read)
     };
-    let node_access =
+    let node_api_access_level =
         if credential.target_service == "talos" { credential.groups.iter().map(access_of).max() } else { None };
-    CredentialInfo { node_api_access_level: node_access, ..credential }
+    CredentialInfo { node_api_access_level, ..credential }
 }
 
 /// Returns the Talos role that grants this access.
@@ -71,9 +71,9 @@ mod tests {
 
     #[test]
     fn the_strongest_role_decides_the_access() {
-        let access = |purpose: &str, roles: &[&str]| {
+        let access = |service: &str, roles: &[&str]| {
             let groups = roles.iter().map(|role| (*role).to_owned()).collect();
-            let credential = CredentialInfo { target_service: purpose.to_owned(), groups, ..CredentialInfo::default() };
+            let credential = CredentialInfo { target_service: service.to_owned(), groups, ..CredentialInfo::default() };
             with_node_access_from_roles(credential).node_api_access_level
         };
         assert_eq!(access("talos", &["os:reader", "os:admin"]), Some(NodeAccessLevel::Admin));

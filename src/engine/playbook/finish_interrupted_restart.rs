@@ -26,7 +26,7 @@ use crate::safety_check::{SafetyCheck, SafetyCheckContext};
 /// After this time defib no longer starts the service, because somebody may rely on it being stopped.
 const MAX_RESTART_AGE: Duration = Duration::from_secs(15 * 60);
 /// Talos responds to a start request immediately.
-const START_DEADLINE: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Builds the playbook that starts the service which `restart` left stopped.
 pub(crate) fn build_service_start_playbook(restart: &InterruptedRestart<'_>) -> Playbook {
@@ -39,7 +39,7 @@ pub(crate) fn build_service_start_playbook(restart: &InterruptedRestart<'_>) -> 
         // The restarts that this playbook completes have their own limits.
         limits: PlaybookLimits { per_node: once, per_cluster: once, cooldown: Duration::ZERO },
         announcement_lead_time: Duration::ZERO,
-        steps: vec![Action::StartService { service: restart.service, timeout: START_DEADLINE }],
+        steps: vec![Action::StartService { service: restart.service, timeout: START_TIMEOUT }],
         verification: Verification {
             rules_to_clear: vec![rule],
             clear_timeout: Duration::from_secs(60),
@@ -203,23 +203,23 @@ mod tests {
     }
 
     /// Returns a store with the kubelet and the uptime of cp1.
-    fn observe_kubelet(state: &str, ran_ago_s: u64, uptime_s: u64) -> ObservationStore {
+    fn observe_kubelet(state: &str, exited_ago_s: u64, uptime_s: u64) -> ObservationStore {
         let mut store = ObservationStore::default();
-        let ran_at = Some(ago(ran_ago_s));
+        let started_or_exited_at = Some(ago(exited_ago_s));
         let kubelet = talos::with_derived_role_and_state(NodeService {
             was_healthy_since_start: true,
             id: "kubelet".to_owned(),
             state_name: state.to_owned(),
             is_healthy: None,
-            started_or_exited_at: ran_at,
+            started_or_exited_at,
             last_event_message: String::new(),
             ..NodeService::default()
         });
         let services = NodeServices { services: vec![kubelet], ..NodeServices::default() };
         let boot_time_s = ago(uptime_s).0.unsigned_abs() / 1_000;
         let machine = MachineMetrics { boot_time_s, ..MachineMetrics::default() };
-        let facts = [ProbeData::NodeServices(services), ProbeData::MachineMetrics(Box::new(machine))];
-        for (kind, facts) in PROBE_KINDS.into_iter().zip(facts) {
+        let data = [ProbeData::NodeServices(services), ProbeData::MachineMetrics(Box::new(machine))];
+        for (kind, data) in PROBE_KINDS.into_iter().zip(data) {
             let target = ProbeTarget::Node("prod".to_owned(), "cp1".to_owned());
             let at = NOW.monotonic;
             store.observe(Observation {
@@ -228,7 +228,7 @@ mod tests {
                 kind,
                 sent_at: at,
                 finished_at: at,
-                outcome: ProbeOutcome::Healthy(facts),
+                outcome: ProbeOutcome::Healthy(data),
             });
         }
         store
@@ -238,7 +238,7 @@ mod tests {
     fn evaluate_repair(
         reservations: Vec<StepReservation>,
         state: &str,
-        ran_ago_s: u64,
+        exited_ago_s: u64,
         uptime_s: u64,
     ) -> (bool, Result<(), String>) {
         let cluster = "prod".to_owned();
@@ -248,7 +248,7 @@ mod tests {
             enabled_probes: PROBE_KINDS.into(),
             ..ClusterSettings::default()
         };
-        let store = observe_kubelet(state, ran_ago_s, uptime_s);
+        let store = observe_kubelet(state, exited_ago_s, uptime_s);
         let ledger = ActionLedger::from_saved_reservations(reservations, &[], NOW);
         let view = ClusterView {
             cluster: &cluster,
@@ -299,8 +299,8 @@ mod tests {
             was_cluster_paused_since: false,
         };
         let restart_aged = |age_s| reservation("R-7", "restart-kubelet", age_s, Some(unconfirmed));
-        let is_repairable = |reservations, state, ran_ago_s, uptime_s| {
-            let (left_stopped, result) = evaluate_repair(reservations, state, ran_ago_s, uptime_s);
+        let is_repairable = |reservations, state, exited_ago_s, uptime_s| {
+            let (left_stopped, result) = evaluate_repair(reservations, state, exited_ago_s, uptime_s);
             left_stopped && result.is_ok()
         };
         assert!(
@@ -312,7 +312,7 @@ mod tests {
             !is_repairable(vec![restart_aged(60)], "Running", 59, DAY)
                 && !is_repairable(vec![restart_aged(60)], "Stopping", 59, DAY)
         );
-        assert!(!is_repairable(vec![restart_aged(60)], "Finished", DAY, DAY), "it was stopped already");
+        assert!(!is_repairable(vec![restart_aged(60)], "Finished", DAY, DAY), "the kubelet was already stopped");
         assert!(!is_repairable(vec![restart_aged(60)], "Finished", 50, DAY), "somebody else stopped it");
         // The restart's outcome is known or still awaited, or another action ran on the node since. A repair of the
         // restart does not count as another action.

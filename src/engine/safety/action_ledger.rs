@@ -30,7 +30,6 @@ pub struct StepReservation {
     pub playbook: String,
     /// The run. Several steps of one run count once.
     pub run_id: String,
-    /// The step's risk class.
     pub action_class: ActionRiskLevel,
     /// The wall clock time of the reservation.
     pub reserved_at: UnixMs,
@@ -42,8 +41,14 @@ pub struct StepReservation {
     pub action_text: String,
     /// Set if the step restarts a service and its outcome is unknown.
     pub restart_with_unknown_outcome: Option<UnconfirmedRestart>,
-    /// It certainly changed nothing: it was refused, failed, or never started.
+    /// The step was refused, failed, or never started.
     pub changed_nothing: bool,
+}
+
+impl StepReservation {
+    fn is_for(&self, cluster: &str, node: &str, playbook: &str) -> bool {
+        self.cluster == cluster && self.node == node && self.playbook == playbook
+    }
 }
 
 /// A run's effect on the finding that triggered it.
@@ -62,8 +67,8 @@ pub enum RunEffectOnFinding {
 
 impl RunEffectOnFinding {
     /// The effect of a run, from its end and from whether it left a finding open.
-    pub fn from_run_end(end: RunOutcome, left_open: bool) -> RunEffectOnFinding {
-        match end {
+    pub fn from_run_end(outcome: RunOutcome, left_open: bool) -> RunEffectOnFinding {
+        match outcome {
             RunOutcome::FindingRecurred => RunEffectOnFinding::Recurred,
             RunOutcome::Failed if left_open => RunEffectOnFinding::Ineffective,
             RunOutcome::Interrupted => RunEffectOnFinding::Ineffective,
@@ -112,7 +117,6 @@ pub(crate) struct InterruptedRestart<'a> {
 struct LedgerEntry {
     reservation: StepReservation,
     age: MonotonicAge,
-    /// An earlier process made it.
     is_from_earlier_process: bool,
     /// The result of its step is known, or will never be known.
     has_step_ended: bool,
@@ -147,7 +151,7 @@ pub struct TimestampedRow<T> {
     pub age: Option<Duration>,
 }
 
-/// An operator's acknowledgement of an exhausted playbook on a node.
+/// An operator's acknowledgement that lets a playbook run on a node again after too many ineffective runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExhaustedPlaybookAck {
     pub cluster: ClusterId,
@@ -216,7 +220,6 @@ pub struct RateLimitUsage {
     pub subject: FindingSubject,
     /// Runs within the window. This exceeds `max_runs` only if an operator ignored the limit.
     pub run_count: u32,
-    /// How many runs it allows.
     pub max_runs: u32,
     /// The length of the window.
     pub window: Duration,
@@ -234,7 +237,8 @@ impl RateLimitUsage {
     }
 }
 
-/// The name of a repair is this prefix and the ID of the repaired run. No playbook file has a space in its name.
+/// A playbook that completes an interrupted restart is named with this prefix and the ID of the interrupted run. The
+/// name cannot clash with a playbook file's, which has no spaces.
 pub(crate) const FINISH_RESTART_PLAYBOOK_PREFIX: &str = "repair of ";
 
 /// Older reservations are forgotten, so no limit may have a longer window.
@@ -267,15 +271,13 @@ impl ActionLedger {
         playbook: &str,
         now: ClockReading,
     ) -> Option<Duration> {
-        let matches = |row: &&LedgerEntry| {
-            row.reservation.cluster == *cluster && row.reservation.node == *node && row.reservation.playbook == playbook
-        };
-        self.entries.iter().filter(matches).map(|row| row.age.as_of(now)).min()
+        let matches = |entry: &&LedgerEntry| entry.reservation.is_for(cluster, node, playbook);
+        self.entries.iter().filter(matches).map(|entry| entry.age.as_of(now)).min()
     }
 
     /// Opens the ledger with the reservations of earlier processes and the operators' acknowledgements.
     pub fn from_saved_reservations(
-        rows: Vec<StepReservation>,
+        reservations: Vec<StepReservation>,
         acks: &[TimestampedRow<ExhaustedPlaybookAck>],
         now: ClockReading,
     ) -> ActionLedger {
@@ -292,40 +294,40 @@ impl ActionLedger {
             )
         };
         ActionLedger {
-            entries: rows.into_iter().map(to_entry).collect(),
+            entries: reservations.into_iter().map(to_entry).collect(),
             acks: acks.iter().map(ack).collect(),
             opened_at: now,
         }
     }
 
-    /// Whether it remembers no reservation.
     pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
     /// Adds a new reservation. It counts at once, even before it is durable.
     pub fn reserve(&mut self, reservation: StepReservation, now: ClockReading) {
-        self.entries.retain(|row| row.age.as_of(now) <= MAX_RATE_LIMIT_WINDOW || row.reservation.raises_cpu_share());
+        self.entries
+            .retain(|entry| entry.age.as_of(now) <= MAX_RATE_LIMIT_WINDOW || entry.reservation.raises_cpu_share());
         let age = MonotonicAge { initial: Duration::ZERO, measured_at: now.monotonic };
         self.entries.push(LedgerEntry { reservation, age, is_from_earlier_process: false, has_step_ended: false });
     }
 
     /// Records the outcome of a run's mutating step.
     pub(crate) fn record_step_outcome(&mut self, run: &str, outcome: &StepOutcome) {
-        let Some(row) = self.entries.iter_mut().rev().find(|row| row.reservation.run_id == run) else { return };
-        row.has_step_ended = true;
-        row.reservation.changed_nothing = outcome.changed_nothing();
+        let Some(entry) = self.entries.iter_mut().rev().find(|entry| entry.reservation.run_id == run) else { return };
+        entry.has_step_ended = true;
+        entry.reservation.changed_nothing = outcome.changed_nothing();
         if !matches!(outcome, StepOutcome::Unknown(_)) {
-            row.reservation.restart_with_unknown_outcome = None;
-        } else if let Some(restart) = &mut row.reservation.restart_with_unknown_outcome {
+            entry.reservation.restart_with_unknown_outcome = None;
+        } else if let Some(restart) = &mut entry.reservation.restart_with_unknown_outcome {
             restart.is_outcome_awaited = false;
         }
     }
 
     /// Records that the cluster was paused, so an operator may be working on it.
     pub(crate) fn record_pause(&mut self) {
-        for row in &mut self.entries {
-            if let Some(restart) = &mut row.reservation.restart_with_unknown_outcome {
+        for entry in &mut self.entries {
+            if let Some(restart) = &mut entry.reservation.restart_with_unknown_outcome {
                 restart.was_cluster_paused_since = true;
             }
         }
@@ -339,24 +341,24 @@ impl ActionLedger {
         node: &NodeName,
         now: ClockReading,
     ) -> Option<InterruptedRestart<'_>> {
-        let on_node = |row: &&LedgerEntry| row.reservation.node == *node && row.reservation.cluster == *cluster;
-        let rows = self
+        let on_node = |entry: &&LedgerEntry| entry.reservation.node == *node && entry.reservation.cluster == *cluster;
+        let entries = self
             .entries
             .iter()
             .rev()
             .filter(on_node)
-            .filter(|row| !row.reservation.playbook.starts_with(FINISH_RESTART_PLAYBOOK_PREFIX));
-        let newest = rows.min_by_key(|row| row.age.as_of(now))?;
-        let UnconfirmedRestart { service, was_cluster_paused_since: paused, is_outcome_awaited: awaited } =
+            .filter(|entry| !entry.reservation.playbook.starts_with(FINISH_RESTART_PLAYBOOK_PREFIX));
+        let newest = entries.min_by_key(|entry| entry.age.as_of(now))?;
+        let UnconfirmedRestart { service, was_cluster_paused_since, is_outcome_awaited } =
             newest.reservation.restart_with_unknown_outcome?;
-        if awaited {
+        if is_outcome_awaited {
             return None;
         }
         Some(InterruptedRestart {
             run_id: &newest.reservation.run_id,
             service,
             age: newest.age.as_of(now),
-            was_cluster_paused_since: paused,
+            was_cluster_paused_since,
         })
     }
 
@@ -365,11 +367,10 @@ impl ActionLedger {
         self.acks.insert((playbook, node), MonotonicAge { initial: Duration::ZERO, measured_at: now.monotonic });
     }
 
-    /// Stores the effect of a run.
     pub fn record_run_effect(&mut self, run: &str, effect: RunEffectOnFinding) {
-        for row in &mut self.entries {
-            if row.reservation.run_id == run {
-                row.reservation.run_effect = effect;
+        for entry in &mut self.entries {
+            if entry.reservation.run_id == run {
+                entry.reservation.run_effect = effect;
             }
         }
     }
@@ -385,15 +386,13 @@ impl ActionLedger {
     ) -> Option<Duration> {
         let ack_age =
             self.acks.iter().filter(|((_, acked_node), _)| acked_node == node).map(|(_, ack)| ack.as_of(now)).min();
-        let matches = |row: &&LedgerEntry| {
-            row.reservation.cluster == *cluster && row.reservation.node == *node && row.reservation.playbook == playbook
-        };
+        let matches = |entry: &&LedgerEntry| entry.reservation.is_for(cluster, node, playbook);
         let failed = self
             .entries
             .iter()
             .filter(matches)
-            .filter(|row| row.reservation.run_effect == RunEffectOnFinding::Ineffective);
-        let ages = failed.map(|row| row.age.as_of(now)).filter(|age| ack_age.is_none_or(|ack_age| *age < ack_age));
+            .filter(|entry| entry.reservation.run_effect == RunEffectOnFinding::Ineffective);
+        let ages = failed.map(|entry| entry.age.as_of(now)).filter(|age| ack_age.is_none_or(|ack_age| *age < ack_age));
         ages.filter(|age| *age < INEFFECTIVE_RUN_BACKOFF).min()
     }
 
@@ -407,30 +406,31 @@ impl ActionLedger {
         action: Option<&str>,
         now: ClockReading,
     ) -> Option<(&StepReservation, Duration)> {
-        let applies = |row: &&LedgerEntry| match row.reservation.run_effect {
+        let applies = |entry: &&LedgerEntry| match entry.reservation.run_effect {
             // Each machine has its own CPU share, so a failure on one says nothing about the others.
-            RunEffectOnFinding::Ineffective => row.reservation.node != *node && !row.reservation.raises_cpu_share(),
+            RunEffectOnFinding::Ineffective => entry.reservation.node != *node && !entry.reservation.raises_cpu_share(),
             RunEffectOnFinding::Recurred => true,
             RunEffectOnFinding::Unverified | RunEffectOnFinding::EndedWithoutEscalation => false,
         };
-        let same_repair = |row: &LedgerEntry| {
-            row.reservation.playbook == playbook || action.is_some_and(|action| row.reservation.action_text == action)
+        let same_repair = |entry: &LedgerEntry| {
+            entry.reservation.playbook == playbook
+                || action.is_some_and(|action| entry.reservation.action_text == action)
         };
-        let matches = |row: &&LedgerEntry| row.reservation.cluster == *cluster && same_repair(row);
-        let remaining = |row: &'_ LedgerEntry| {
-            let age = row.age.as_of(now);
-            let acked = self
+        let matches = |entry: &&LedgerEntry| entry.reservation.cluster == *cluster && same_repair(entry);
+        let remaining = |entry: &'_ LedgerEntry| {
+            let age = entry.age.as_of(now);
+            let ack_age = self
                 .acks
-                .get(&(row.reservation.playbook.clone(), row.reservation.node.clone()))
+                .get(&(entry.reservation.playbook.clone(), entry.reservation.node.clone()))
                 .map(|ack| ack.as_of(now));
-            if acked.is_some_and(|acked| acked <= age) { None } else { INEFFECTIVE_RUN_BACKOFF.checked_sub(age) }
+            if ack_age.is_some_and(|ack_age| ack_age <= age) { None } else { INEFFECTIVE_RUN_BACKOFF.checked_sub(age) }
         };
         let waits = self
             .entries
             .iter()
             .filter(matches)
             .filter(applies)
-            .filter_map(|row| Some((&row.reservation, remaining(row)?)));
+            .filter_map(|entry| Some((&entry.reservation, remaining(entry)?)));
         waits.filter(|(_, remaining)| !remaining.is_zero()).max_by_key(|(_, remaining)| *remaining)
     }
 
@@ -440,26 +440,26 @@ impl ActionLedger {
         now.wall.max(self.opened_at.wall.later_by(now.monotonic.duration_since(self.opened_at.monotonic)))
     }
 
-    /// How long ago an earlier process last reserved a step of this class or a worse one in this cluster, for a run
-    /// that has no end in the journal. A playbook that `repairs` such a run does not wait for it.
+    /// How long ago an earlier process last reserved a step of at least `min_risk_level` in this cluster, for a run
+    /// that has no end in the journal. Ignores `resumed_run_id`, the run that the caller is about to complete.
     pub fn unverified_step_age(
         &self,
         cluster: &ClusterId,
-        class: ActionRiskLevel,
+        min_risk_level: ActionRiskLevel,
         resumed_run_id: Option<&str>,
         now: ClockReading,
     ) -> Option<Duration> {
-        let is_unfinished = |row: &&LedgerEntry| {
-            row.is_from_earlier_process
-                && row.reservation.run_effect == RunEffectOnFinding::Unverified
-                && row.reservation.cluster == *cluster
-                && resumed_run_id != Some(&*row.reservation.run_id)
+        let is_unfinished = |entry: &&LedgerEntry| {
+            entry.is_from_earlier_process
+                && entry.reservation.run_effect == RunEffectOnFinding::Unverified
+                && entry.reservation.cluster == *cluster
+                && resumed_run_id != Some(&*entry.reservation.run_id)
         };
         self.entries
             .iter()
             .filter(is_unfinished)
-            .filter(|row| row.reservation.action_class >= class)
-            .map(|row| row.age.as_of(now))
+            .filter(|entry| entry.reservation.action_class >= min_risk_level)
+            .map(|entry| entry.age.as_of(now))
             .min()
     }
 
@@ -472,19 +472,16 @@ impl ActionLedger {
         playbook: &str,
         now: ClockReading,
     ) -> bool {
-        let counts = |row: &&LedgerEntry| {
-            let entry = &row.reservation;
-            entry.cluster == *cluster && entry.node == *node && entry.playbook == playbook
-        };
-        if self.entries.iter().filter(counts).count() < RUNS_UNTIL_ACK_REQUIRED {
+        let matches = |entry: &&LedgerEntry| entry.reservation.is_for(cluster, node, playbook);
+        if self.entries.iter().filter(matches).count() < RUNS_UNTIL_ACK_REQUIRED {
             return false;
         }
-        let acked = self.acks.get(&(playbook.to_owned(), node.clone())).map(|age| age.as_of(now));
+        let ack_age = self.acks.get(&(playbook.to_owned(), node.clone())).map(|age| age.as_of(now));
         let mut runs: BTreeMap<&str, Duration> = BTreeMap::new();
-        for row in self.entries.iter().filter(counts) {
-            let age = row.age.as_of(now);
-            if acked.is_none_or(|acked| age < acked) {
-                runs.entry(&row.reservation.run_id).and_modify(|min_age| *min_age = age.min(*min_age)).or_insert(age);
+        for entry in self.entries.iter().filter(matches) {
+            let age = entry.age.as_of(now);
+            if ack_age.is_none_or(|ack_age| age < ack_age) {
+                runs.entry(&entry.reservation.run_id).and_modify(|min_age| *min_age = age.min(*min_age)).or_insert(age);
             }
         }
         let mut ages: Vec<Duration> = runs.into_values().collect();
@@ -498,7 +495,7 @@ impl ActionLedger {
     /// The ages of the runs that interrupted a machine, or may have.
     pub(crate) fn disruptive_run_ages(&self, now: ClockReading) -> impl Iterator<Item = Duration> {
         let disruptive =
-            self.entries.iter().filter(|row| row.reservation.action_class >= ActionRiskLevel::InterruptsMachine);
+            self.entries.iter().filter(|entry| entry.reservation.action_class >= ActionRiskLevel::InterruptsMachine);
         run_ages_within(disruptive, MAX_RATE_LIMIT_WINDOW, now).into_iter()
     }
 
@@ -511,12 +508,12 @@ impl ActionLedger {
         limits: &PlaybookLimits,
         now: ClockReading,
     ) -> Vec<RateLimitUsage> {
-        let rows = || {
+        let entries = || {
             self.entries
                 .iter()
-                .filter(|row| row.reservation.cluster == *cluster && row.reservation.playbook == playbook)
+                .filter(|entry| entry.reservation.cluster == *cluster && entry.reservation.playbook == playbook)
         };
-        let to_usage = |subject: FindingSubject, window: SlidingWindow, exhausted| RateLimitUsage {
+        let to_usage = |subject: FindingSubject, window: SlidingWindow, needs_ack_after_repeated_runs| RateLimitUsage {
             playbook: playbook.to_owned(),
             subject,
             run_count: u32::try_from(window.run_count).unwrap_or(u32::MAX),
@@ -527,12 +524,13 @@ impl ActionLedger {
             } else {
                 window.time_until_available.map(|wait| now.monotonic + wait)
             },
-            needs_ack_after_repeated_runs: exhausted,
+            needs_ack_after_repeated_runs,
         };
         let cluster_usage =
-            to_usage(FindingSubject::Cluster, self.sliding_window(rows(), limits.per_cluster, now), false);
+            to_usage(FindingSubject::Cluster, self.sliding_window(entries(), limits.per_cluster, now), false);
         let node_usage = |node: &NodeName| {
-            let window = self.sliding_window(rows().filter(|row| row.reservation.node == *node), limits.per_node, now);
+            let window =
+                self.sliding_window(entries().filter(|entry| entry.reservation.node == *node), limits.per_node, now);
             to_usage(
                 FindingSubject::Node(node.clone()),
                 window,
@@ -544,26 +542,26 @@ impl ActionLedger {
 
     fn sliding_window<'a>(
         &self,
-        rows: impl Iterator<Item = &'a LedgerEntry>,
+        entries: impl Iterator<Item = &'a LedgerEntry>,
         limit: RateLimit,
         now: ClockReading,
     ) -> SlidingWindow {
-        SlidingWindow::from_ages(run_ages_within(rows, limit.window, now), limit)
+        SlidingWindow::from_ages(run_ages_within(entries, limit.window, now), limit)
     }
 }
 
 /// The ages of the runs within the window. The youngest reservation of a run counts.
 fn run_ages_within<'a>(
-    rows: impl Iterator<Item = &'a LedgerEntry>,
+    entries: impl Iterator<Item = &'a LedgerEntry>,
     window: Duration,
     now: ClockReading,
 ) -> Vec<Duration> {
     let mut runs: Vec<(&str, Duration)> = Vec::new();
-    for row in rows {
-        let age = row.age.as_of(now);
-        match runs.iter_mut().find(|(run, _)| *run == row.reservation.run_id) {
+    for entry in entries {
+        let age = entry.age.as_of(now);
+        match runs.iter_mut().find(|(run, _)| *run == entry.reservation.run_id) {
             Some((_, youngest)) => *youngest = (*youngest).min(age),
-            None if age < window => runs.push((&row.reservation.run_id, age)),
+            None if age < window => runs.push((&entry.reservation.run_id, age)),
             None => {}
         }
     }
@@ -580,11 +578,15 @@ impl SlidingWindow {
     /// Builds the window from the ages of the runs within it.
     fn from_ages(mut ages: Vec<Duration>, limit: RateLimit) -> SlidingWindow {
         ages.sort_unstable();
-        // A run is allowed again when the oldest of the newest `count` runs leaves the window.
-        let blocking = usize::try_from(limit.max_runs).ok().and_then(|count| ages.get(count.checked_sub(1)?).copied());
-        let full_for =
-            if limit.max_runs == 0 { Some(MAX_RATE_LIMIT_WINDOW) } else { blocking.map(|age| limit.window - age) };
-        SlidingWindow { run_count: ages.len(), limit, time_until_available: full_for }
+        // A run is allowed again when the oldest of the newest `max_runs` runs leaves the window.
+        let blocking_run_age =
+            usize::try_from(limit.max_runs).ok().and_then(|count| ages.get(count.checked_sub(1)?).copied());
+        let time_until_available = if limit.max_runs == 0 {
+            Some(MAX_RATE_LIMIT_WINDOW)
+        } else {
+            blocking_run_age.map(|age| limit.window - age)
+        };
+        SlidingWindow { run_count: ages.len(), limit, time_until_available }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Blockers: which check did not pass, why, and when the blocker clears.
 //!
-//! The checks themselves are in `check`; `cluster::blocker_log` tracks which blockers were written to the journal.
+//! The checks themselves are in `safety_check`.
 
 use std::fmt;
 
@@ -70,13 +70,13 @@ pub enum UnblockCondition {
     RunEnds,
     /// When the journal can be written again.
     JournalWritable,
-    /// When an operator changes it.
+    /// When an operator fixes the cause.
     OperatorIntervention,
     /// When an operator leaves the mode `observe`.
     ObserveModeDisabled,
     /// When an operator approves the proposed run.
     OperatorApproval,
-    /// When an operator acknowledges it.
+    /// When an operator runs `defib ack`.
     OperatorAck,
     /// When the state of the target node changes; defib cannot be more specific.
     TargetNodeStateChange,

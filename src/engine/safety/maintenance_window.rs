@@ -30,7 +30,7 @@ pub struct MaintenanceWindow {
     pub utc_offset_minutes: i32,
     /// When the offset changes, as for daylight saving, and the new offset in minutes. The earliest comes first.
     pub utc_offset_transitions: Vec<(UnixMs, i32)>,
-    /// Steps of this class or a riskier one do not start.
+    /// Steps at or above this risk level do not start.
     pub min_blocked_action_class: ActionRiskLevel,
     /// The window as in the configuration, such as `sat, sun 02:00 to 04:00 +01:00`.
     pub description: String,
@@ -82,7 +82,14 @@ impl MaintenanceWindow {
 
 /// The active windows, by their index in the configuration.
 #[derive(Debug, Default)]
-pub(crate) struct ActiveMaintenanceWindows(BTreeMap<usize, (ClusterPause, MonotonicTime, MonotonicTime)>);
+pub(crate) struct ActiveMaintenanceWindows(BTreeMap<usize, ActiveWindow>);
+
+#[derive(Debug)]
+struct ActiveWindow {
+    pause: ClusterPause,
+    began_at: MonotonicTime,
+    ends_at: MonotonicTime,
+}
 
 impl ActiveMaintenanceWindows {
     /// Recomputes which windows are active at `now`.
@@ -93,8 +100,8 @@ impl ActiveMaintenanceWindows {
                 self.0.remove(&index);
                 continue;
             };
-            let previous = self.0.get(&index).map(|(pause, began, _)| (pause.started_at, *began));
-            let (since, began) = previous.unwrap_or((now.wall, now.monotonic));
+            let previous = self.0.get(&index).map(|active| (active.pause.started_at, active.began_at));
+            let (started_at, began_at) = previous.unwrap_or((now.wall, now.monotonic));
             let effect = if window.min_blocked_action_class > ActionRiskLevel::AffectsOneService {
                 "no automatic disruptive repairs"
             } else {
@@ -104,17 +111,17 @@ impl ActiveMaintenanceWindows {
                 kind: PauseKind::MaintenanceWindow,
                 paused_by: format!("the maintenance window {}", window.description),
                 reason: effect.to_owned(),
-                started_at: since,
+                started_at,
                 expires_at: Some(now.wall.later_by(remaining)),
                 min_blocked_action_class: window.min_blocked_action_class,
             };
-            self.0.insert(index, (pause, began, now.monotonic + remaining));
+            self.0.insert(index, ActiveWindow { pause, began_at, ends_at: now.monotonic + remaining });
         }
     }
 
     /// The active windows as pauses, with when each began and when it ends.
     pub(crate) fn iter_as_pauses(&self) -> impl Iterator<Item = (&ClusterPause, MonotonicTime, UnblockCondition)> {
-        self.0.values().map(|(pause, began, ends)| (pause, *began, UnblockCondition::AtTime(*ends)))
+        self.0.values().map(|active| (&active.pause, active.began_at, UnblockCondition::AtTime(active.ends_at)))
     }
 }
 
@@ -126,14 +133,14 @@ mod tests {
     /// Monday, 5 January 2026, 00:00 UTC.
     const MONDAY_MS: i64 = 1_767_571_200_000;
 
-    fn window(days: &[usize], from_h: u64, length_h: u64, offset_minutes: i32) -> MaintenanceWindow {
-        let mut weekdays = [false; 7];
-        days.iter().for_each(|day| weekdays[*day] = true);
+    fn window(days: &[usize], start_hour: u64, duration_hours: u64, utc_offset_minutes: i32) -> MaintenanceWindow {
+        let mut start_weekdays = [false; 7];
+        days.iter().for_each(|day| start_weekdays[*day] = true);
         MaintenanceWindow {
-            start_weekdays: weekdays,
-            start_time_of_day: Duration::from_secs(from_h * 3_600),
-            duration: Duration::from_secs(length_h * 3_600),
-            utc_offset_minutes: offset_minutes,
+            start_weekdays,
+            start_time_of_day: Duration::from_secs(start_hour * 3_600),
+            duration: Duration::from_secs(duration_hours * 3_600),
+            utc_offset_minutes,
             utc_offset_transitions: Vec::new(),
             min_blocked_action_class: ActionRiskLevel::InterruptsMachine,
             description: String::new(),
@@ -141,33 +148,33 @@ mod tests {
     }
 
     /// How many hours of the window are left, this many hours after Monday's midnight.
-    fn left_h(window: &MaintenanceWindow, hours: i64) -> Option<u64> {
+    fn hours_left(window: &MaintenanceWindow, hours: i64) -> Option<u64> {
         window.remaining_duration(UnixMs(MONDAY_MS + hours * HOUR_MS)).map(|remaining| remaining.as_secs() / 3_600)
     }
 
     #[test]
     fn a_window_begins_on_its_days_and_ends() {
         let monday = window(&[0], 2, 2, 0);
-        assert_eq!([0, 2, 3, 4].map(|hour| left_h(&monday, hour)), [None, Some(2), Some(1), None]);
-        assert_eq!(left_h(&monday, 24 + 2), None, "not on Tuesday");
-        assert_eq!(left_h(&monday, 7 * 24 + 3), Some(1), "every week");
+        assert_eq!([0, 2, 3, 4].map(|hour| hours_left(&monday, hour)), [None, Some(2), Some(1), None]);
+        assert_eq!(hours_left(&monday, 24 + 2), None, "not on Tuesday");
+        assert_eq!(hours_left(&monday, 7 * 24 + 3), Some(1), "every week");
     }
 
     #[test]
     fn window_continues_past_midnight() {
         let sunday = window(&[6], 23, 3, 0);
-        assert_eq!([-1, 0, 1, 2].map(|hour| left_h(&sunday, hour)), [Some(3), Some(2), Some(1), None]);
-        assert_eq!(left_h(&window(&[0], 0, 24, 0), 23), Some(1), "a whole day");
-        assert_eq!(left_h(&window(&[0], 0, 24, 0), 24), None);
+        assert_eq!([-1, 0, 1, 2].map(|hour| hours_left(&sunday, hour)), [Some(3), Some(2), Some(1), None]);
+        assert_eq!(hours_left(&window(&[0], 0, 24, 0), 23), Some(1), "a whole day");
+        assert_eq!(hours_left(&window(&[0], 0, 24, 0), 24), None);
     }
 
     #[test]
     fn utc_offset_shifts_the_window() {
         // Monday 01:00 at +02:00 is Sunday 23:00 UTC.
         let east = window(&[0], 1, 1, 120);
-        assert_eq!((left_h(&east, -1), left_h(&east, 1)), (Some(1), None));
+        assert_eq!((hours_left(&east, -1), hours_left(&east, 1)), (Some(1), None));
         let west = window(&[6], 20, 1, -300);
-        assert_eq!(left_h(&west, 1), Some(1), "Sunday 20:00 at -05:00 is Monday 01:00 UTC");
+        assert_eq!(hours_left(&west, 1), Some(1), "Sunday 20:00 at -05:00 is Monday 01:00 UTC");
     }
 
     #[test]

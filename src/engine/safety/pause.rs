@@ -18,11 +18,10 @@ pub struct ClusterPause {
     /// Who or what paused: an operator, the name of the file, or the maintenance window.
     pub paused_by: String,
     pub reason: String,
-    /// When it began.
     pub started_at: UnixMs,
-    /// When it ends; `None`: when the file is deleted.
+    /// `None` if the pause lasts until the pause file is deleted.
     pub expires_at: Option<UnixMs>,
-    /// Playbooks of this class or a riskier one are not started.
+    /// Playbooks at or above this risk level are not started.
     pub min_blocked_action_class: ActionRiskLevel,
 }
 

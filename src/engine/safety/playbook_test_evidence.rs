@@ -1,8 +1,7 @@
 //! The evidence that a playbook works, so that an operator can decide whether to allow it.
 //!
-//! Scenarios and the modelled cluster test whether defib *decides* correctly. What a step does to a machine is only an
-//! assumption of the model there. Only a test on real components shows that the playbook repairs the fault. A table in
-//! the binary assigns each playbook its proof.
+//! Simulations test whether defib *decides* correctly, but they only assume what a step does to a machine. Only a test
+//! on real components shows that the playbook repairs the fault.
 
 use std::fmt;
 
@@ -18,19 +17,17 @@ pub enum PlaybookTestEvidence {
     },
     /// No evidence is needed, because no step changes anything.
     NotNeededForReadOnly,
-    /// Only scenarios and the modelled cluster.
+    /// The playbook was tested only in simulation.
     #[default]
     SimulatedOnly,
 }
 
 impl PlaybookTestEvidence {
-    /// Whether this is enough to allow the playbook under `arm`.
+    /// Whether the playbook may be allowed under the `arm` key. Other playbooks need `arm-unproven`.
     pub fn is_tested_or_harmless(self) -> bool {
         matches!(self, PlaybookTestEvidence::LabTested { .. } | PlaybookTestEvidence::NotNeededForReadOnly)
     }
-}
 
-impl PlaybookTestEvidence {
     /// The warning in the announcement of a run; empty if the evidence is enough.
     pub fn untested_playbook_warning(self) -> String {
         if self.is_tested_or_harmless() {
@@ -44,8 +41,8 @@ impl PlaybookTestEvidence {
 impl fmt::Display for PlaybookTestEvidence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            PlaybookTestEvidence::LabTested { test_name: test, success_rate } => {
-                write!(f, "fixed the outage on a real etcd, kubelet or API server; tested {success_rate} ({test})")
+            PlaybookTestEvidence::LabTested { test_name, success_rate } => {
+                write!(f, "fixed the outage on a real etcd, kubelet or API server; tested {success_rate} ({test_name})")
             }
             PlaybookTestEvidence::NotNeededForReadOnly => f.write_str("not needed because the playbook is read-only"),
             PlaybookTestEvidence::SimulatedOnly => {

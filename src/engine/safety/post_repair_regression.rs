@@ -35,8 +35,8 @@ pub enum RegressionKind {
 impl fmt::Display for RegressionKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            RegressionKind::EtcdVotersLost { serving_before: before, serving_now: left } => {
-                write!(f, "the number of healthy etcd members dropped from {before} to {left}")
+            RegressionKind::EtcdVotersLost { serving_before, serving_now } => {
+                write!(f, "the number of healthy etcd members dropped from {serving_before} to {serving_now}")
             }
             RegressionKind::ApiAvailabilityLost => f.write_str("the Kubernetes API went down"),
         }
@@ -46,7 +46,7 @@ impl fmt::Display for RegressionKind {
 impl PostRepairRegression {
     /// Returns the command with which an operator allows defib to act in the cluster again.
     pub fn ack_command(&self, cluster: &str) -> String {
-        // The name of a repair contains spaces.
+        // The name of a playbook that completes an interrupted restart contains spaces.
         let quote = if self.playbook.contains(' ') { "'" } else { "" };
         format!("defib ack --cluster {cluster} --playbook {quote}{}{quote} --node {}", self.playbook, self.node)
     }

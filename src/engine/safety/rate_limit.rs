@@ -23,7 +23,7 @@ impl PlaybookLimits {
     };
 }
 
-/// `count` runs within `window`.
+/// At most `max_runs` runs within `window`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RateLimit {
     pub max_runs: u32,
@@ -43,8 +43,10 @@ pub struct DisruptionLimits {
 
 impl Default for DisruptionLimits {
     fn default() -> DisruptionLimits {
-        let per_hours =
-            |count, per_hours: u64| RateLimit { max_runs: count, window: Duration::from_secs(per_hours * 3_600) };
-        DisruptionLimits { per_node: per_hours(3, 24), per_fleet: per_hours(6, 1) }
+        const HOUR: Duration = Duration::from_secs(3_600);
+        DisruptionLimits {
+            per_node: RateLimit { max_runs: 3, window: HOUR * 24 },
+            per_fleet: RateLimit { max_runs: 6, window: HOUR },
+        }
     }
 }

@@ -1,5 +1,7 @@
 //! Requirement: another voter is fit to lead. If the new leader is slow too, leadership moves back, and each move
 //! briefly stalls all writes.
+//!
+//! The value names in `reason!` are stable JSON keys: `patient` is the target node, `heir` is the next leader.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::diagnosis;
@@ -114,8 +116,12 @@ fn check_candidate<'a>(
             behind = leader.raft_applied_index - status.raft_applied_index
         ));
     }
+    // Assessing a finding as already open applies its stricter, closing threshold.
+    let finding_was_open = true;
     for rule in DISQUALIFYING_FINDINGS.iter().filter_map(|name| diagnosis::find_rule(name)) {
-        if let RuleVerdict::Raised(evidence) = (rule.assess)(view, &FindingSubject::Node(node.clone()), true) {
+        if let RuleVerdict::Raised(evidence) =
+            (rule.assess)(view, &FindingSubject::Node(node.clone()), finding_was_open)
+        {
             return Err(reason!("{finding}, {evidence}", finding = rule.name, evidence = evidence.text));
         }
     }

@@ -1,5 +1,7 @@
 //! Guard: defib's own network works. Any response proves that, unless etcd has quorum although more nodes are
 //! unreachable than it can spare. If nothing responds, defib does not act.
+//!
+//! The value names in `reason!` are stable JSON keys: `mute` is what does not respond.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition, no_required_probes};
 use crate::diagnosis::defib_self::network_isolated::count_recent_probe_responses;

@@ -1,5 +1,7 @@
 //! Requirement: every etcd member answers, and none reports corrupt data. If the members' data differs, a change to it
 //! may leave the wrong copy.
+//!
+//! The value names in `reason!` are stable JSON keys: `mute` is what does not respond.
 
 use super::no_corruption_or_full_storage::check_no_etcd_alarm;
 use super::{Blocker, SafetyCheck, SafetyCheckContext};

@@ -1,4 +1,6 @@
 //! Requirement: the hypervisor reports on the node's VM and is not known to reject defib's requests.
+//!
+//! The value names in `reason!` are stable JSON keys: `said` is a quoted message.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::observation::{HypervisorHost, ProbeKind, ProbeTarget, VirtualMachine, VmPermissions};

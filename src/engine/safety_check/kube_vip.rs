@@ -35,11 +35,11 @@ fn is_kube_vip(container: &&PodContainer) -> bool {
     container.name == RestartableContainer::KubeVip.name()
 }
 
-fn node_containers<'a>(ctx: &SafetyCheckContext<'a>, check: &'static str) -> Result<&'a [PodContainer], Blocker> {
+fn node_containers<'a>(ctx: &SafetyCheckContext<'a>, check_name: &'static str) -> Result<&'a [PodContainer], Blocker> {
     let listed = ctx.view.node_probe_data::<Vec<PodContainer>>(ctx.target_node).map(Vec::as_slice);
     listed.map_err(|cause| {
         let reason = reason!("defib cannot list the containers on {node} ({why})", node = ctx.target_node, why = cause);
-        Blocker { check_name: check, reason, unblock_condition: ctx.unblock_condition_for_probe(PROBE) }
+        Blocker { check_name, reason, unblock_condition: ctx.unblock_condition_for_probe(PROBE) }
     })
 }
 

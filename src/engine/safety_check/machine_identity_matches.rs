@@ -13,6 +13,8 @@
 //! machine by VM ID. A missing response therefore does not block, unless that ID comes only from the configuration.
 //! This guard does not check that the action itself reaches the same machine: `client::talos_client` checks that on the
 //! connection that carries the request.
+//!
+//! The value names in `reason!` are stable JSON keys: `patient` is the target node, `way_out` is the advice.
 
 use std::time::Duration;
 
@@ -98,12 +100,12 @@ fn check_addresses_not_swapped(ctx: &SafetyCheckContext<'_>) -> Result<(), Block
     let view = &ctx.view;
     let target_node = ctx.target_node;
     // A change to etcd's data involves every member.
-    let all_nodes =
+    let affects_all_nodes =
         matches!(ctx.playbook.action_class(), ActionRiskLevel::ModifiesEtcdData | ActionRiskLevel::ErasesMachine);
     for node in view.nodes() {
         let Ok(identity) = view.node_probe_data::<MachineIdentity>(node) else { continue };
         if !identity.has_hostname_of_node(node)
-            && (node == target_node || identity.has_hostname_of_node(target_node) || all_nodes)
+            && (node == target_node || identity.has_hostname_of_node(target_node) || affects_all_nodes)
         {
             let hint = if view.nodes().iter().any(|node| identity.has_hostname_of_node(node)) {
                 "correct the node addresses in defib.yaml (two may be swapped)"

@@ -16,7 +16,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 };
 
 const PROBE: ProbeKind = ProbeKind::EtcdStatus;
-const ALARMS: [(&str, &str); 2] = [("CORRUPT", "etcd-corrupt"), ("NOSPACE", "etcd-no-space")];
+const ALARMS_AND_FINDINGS: [(&str, &str); 2] = [("CORRUPT", "etcd-corrupt"), ("NOSPACE", "etcd-no-space")];
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
     let machine = (ctx.view.node_probe_target(ctx.target_node), ProbeKind::MachineMetrics);
@@ -24,7 +24,7 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
-    for (alarm, finding) in ALARMS {
+    for (alarm, finding) in ALARMS_AND_FINDINGS {
         check_no_etcd_alarm(ctx, &CHECK, alarm, finding)?;
     }
     let filesystems = ctx.view.filesystems(ctx.target_node).unwrap_or_default();

@@ -10,6 +10,8 @@
 //! reports that the VM is halted or spinning, Talos cannot respond any more and only a reset helps. If the hypervisor
 //! reports that the VM runs normally, defib does not change it without a stage, however unhealthy it is: Talos would
 //! have to reboot it, and Talos does not respond.
+//!
+//! The value names in `reason!` are stable JSON keys: `patient` is the target node.
 
 use std::time::Duration;
 
@@ -41,26 +43,25 @@ const BOOT_GRACE_PERIOD: Duration = Duration::from_secs(5 * 60);
 const MEMBERSHIP_GRACE_PERIOD: Duration = Duration::from_secs(10 * 60);
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    match ctx.playbook.action_class() {
-        ActionRiskLevel::ReadOnly => Vec::new(),
-        _ if ctx.playbook.only_raises_cpu_weight() => vec![(ctx.target_node_probe_target(), ProbeKind::HypervisorVm)],
-        ActionRiskLevel::AffectsOneService if !ctx.playbook_disruption().stops_etcd => {
-            node_probes(ctx, ctx.target_node, &[ProbeKind::NodeServices, ProbeKind::HypervisorVm, ProbeKind::BootStage])
-        }
-        ActionRiskLevel::AffectsOneService
-        | ActionRiskLevel::ModifiesEtcdData
-        | ActionRiskLevel::InterruptsMachine
-        | ActionRiskLevel::ErasesMachine => {
-            let kinds = [
-                ProbeKind::NodeServices,
-                ProbeKind::MachineMetrics,
-                ProbeKind::EtcdMembers,
-                ProbeKind::HypervisorVm,
-                ProbeKind::BootStage,
-            ];
-            ctx.view.nodes().iter().flat_map(|node| node_probes(ctx, node, &kinds)).collect()
-        }
+    let risk_level = ctx.playbook.action_class();
+    if risk_level == ActionRiskLevel::ReadOnly {
+        return Vec::new();
     }
+    if ctx.playbook.only_raises_cpu_weight() {
+        return vec![(ctx.target_node_probe_target(), ProbeKind::HypervisorVm)];
+    }
+    if risk_level == ActionRiskLevel::AffectsOneService && !ctx.playbook_disruption().stops_etcd {
+        let kinds = [ProbeKind::NodeServices, ProbeKind::HypervisorVm, ProbeKind::BootStage];
+        return node_probes(ctx, ctx.target_node, &kinds);
+    }
+    let kinds = [
+        ProbeKind::NodeServices,
+        ProbeKind::MachineMetrics,
+        ProbeKind::EtcdMembers,
+        ProbeKind::HypervisorVm,
+        ProbeKind::BootStage,
+    ];
+    ctx.view.nodes().iter().flat_map(|node| node_probes(ctx, node, &kinds)).collect()
 }
 
 /// Returns the given probes of one node, and its Cluster API probe.
@@ -76,8 +77,8 @@ fn node_probes(ctx: &SafetyCheckContext<'_>, node: &NodeName, kinds: &[ProbeKind
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let view = &ctx.view;
     let target_node = ctx.target_node;
-    let class = ctx.playbook.action_class();
-    if class == ActionRiskLevel::ReadOnly {
+    let risk_level = ctx.playbook.action_class();
+    if risk_level == ActionRiskLevel::ReadOnly {
         return Ok(reason!("the playbook is read-only"));
     }
     if ctx.playbook.only_raises_cpu_weight() {
@@ -86,9 +87,9 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     check_cluster_api(ctx, target_node)?;
     let lookup = view.lookup_node_probe(target_node, ProbeKind::NodeServices);
-    let disruptive = class >= ActionRiskLevel::InterruptsMachine;
+    let is_disruptive = risk_level >= ActionRiskLevel::InterruptsMachine;
     // A VM that the hypervisor reports as halted or spinning cannot respond.
-    let is_frozen = disruptive && view.vm_health_problem(target_node).is_some();
+    let is_frozen = is_disruptive && view.vm_health_problem(target_node).is_some();
     if !matches!(lookup, ProbeLookup::NotConfigured) && lookup.probe_data().is_none() && !is_frozen {
         let cause = view.missing_data_reason(target_node, ProbeKind::NodeServices);
         return CHECK.fail_with_blocker(
@@ -100,27 +101,28 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             UnblockCondition::ProbeReturnsResult(ProbeKind::NodeServices),
         );
     }
-    let all_nodes = class >= ActionRiskLevel::ModifiesEtcdData || ctx.playbook_disruption().stops_etcd;
-    let machines: Vec<&NodeName> = view.nodes().iter().filter(|node| all_nodes || *node == target_node).collect();
-    for node in &machines {
+    let affects_all_nodes = risk_level >= ActionRiskLevel::ModifiesEtcdData || ctx.playbook_disruption().stops_etcd;
+    let affected_nodes: Vec<&NodeName> =
+        view.nodes().iter().filter(|node| affects_all_nodes || *node == target_node).collect();
+    for node in &affected_nodes {
         check_no_service_transition(ctx, node)?;
     }
-    for node in &machines {
+    for node in &affected_nodes {
         check_no_maintenance(ctx, node, is_frozen)?;
     }
     if view.settings.enabled_probes.contains(&ProbeKind::HypervisorVm) {
-        for node in &machines {
+        for node in &affected_nodes {
             no_vm_maintenance::check_no_vm_maintenance(ctx, node)?;
         }
     }
-    let mut kinds = vec![ProbeKind::NodeServices, ProbeKind::BootStage];
-    if all_nodes {
+    let mut unmonitored = vec![ProbeKind::NodeServices, ProbeKind::BootStage];
+    if affects_all_nodes {
         check_cluster_settled(ctx)?;
-        kinds.extend([ProbeKind::MachineMetrics, ProbeKind::EtcdMembers]);
+        unmonitored.extend([ProbeKind::MachineMetrics, ProbeKind::EtcdMembers]);
     }
-    kinds.retain(|kind| !view.settings.enabled_probes.contains(kind));
-    let probes = kinds.into_iter().map(|kind| kind.probed_subject_text()).collect::<Vec<&str>>().join(", ");
-    let scope = if all_nodes { "in the cluster".to_owned() } else { format!("on {target_node}") };
+    unmonitored.retain(|kind| !view.settings.enabled_probes.contains(kind));
+    let probes = unmonitored.into_iter().map(|kind| kind.probed_subject_text()).collect::<Vec<&str>>().join(", ");
+    let scope = if affects_all_nodes { "in the cluster".to_owned() } else { format!("on {target_node}") };
     if probes.is_empty() {
         return Ok(reason!("no maintenance is in progress {place}", place = scope));
     }

@@ -1,4 +1,4 @@
-//! Guard: nothing got worse after defib's last step in this cluster. See [`crate::unacknowledged_harmful_repair`].
+//! Guard: no etcd member or API availability was lost after defib's last step in this cluster.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition, no_required_probes};
 use crate::reason::{ReasonMessage, reason};
@@ -14,16 +14,16 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 };
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
-    match ctx.unacknowledged_harmful_repair {
-        _ if ctx.playbook.is_read_only() => Ok(reason!("the playbook is read-only")),
-        None => Ok(reason!("no earlier repair made the cluster worse")),
-        Some(regression) => CHECK.fail_with_blocker(
-            reason!(
-                "{harm}. Check the cluster, then run `{command}`",
-                harm = regression.to_string(),
-                command = regression.ack_command(ctx.view.cluster)
-            ),
-            UnblockCondition::OperatorAck,
-        ),
+    if ctx.playbook.is_read_only() {
+        return Ok(reason!("the playbook is read-only"));
     }
+    let Some(regression) = ctx.unacknowledged_harmful_repair else {
+        return Ok(reason!("no earlier repair made the cluster worse"));
+    };
+    let reason = reason!(
+        "{harm}. Check the cluster, then run `{command}`",
+        harm = regression.to_string(),
+        command = regression.ack_command(ctx.view.cluster)
+    );
+    CHECK.fail_with_blocker(reason, UnblockCondition::OperatorAck)
 }

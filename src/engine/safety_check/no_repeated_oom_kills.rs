@@ -24,7 +24,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 const PROBE: ProbeKind = ProbeKind::KernelLog;
 /// Kills count for this long after a run. After that the playbook's limits allow the next one.
 const AFTER_RUN_WINDOW: Duration = Duration::from_secs(3_600);
-/// One kill may still be of the process from before the run. A second shows that the problem continues.
+/// The first kill may have hit the process from before the run. A second kill shows that the problem persists.
 const KILL_THRESHOLD: usize = 2;
 /// Without a run, kills count for this long: twice the longest back-off of a kubelet.
 const RECENT_WINDOW: Duration = Duration::from_secs(600);
@@ -38,10 +38,8 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let view = &ctx.view;
     let node = ctx.target_node;
     let playbook = &ctx.playbook.name;
-    let last_run_ago = match ctx.run_history.last_run_age(view.cluster, node, playbook, ctx.now) {
-        Some(ago) if ago < AFTER_RUN_WINDOW => Some(ago),
-        _ => None,
-    };
+    let last_run_ago =
+        ctx.run_history.last_run_age(view.cluster, node, playbook, ctx.now).filter(|ago| *ago < AFTER_RUN_WINDOW);
     let kills = memory::oom_kills_since_memory_increase(view, node);
     let apiserver_or_etcd_kills = |within: Duration| -> Vec<(&OomKill, Duration)> {
         let Some(kills) = &kills else { return Vec::new() };

@@ -21,6 +21,9 @@
 //!
 //! An unreadable log proves nothing, so no machine is rebooted while Talos does not return its logs. A service restart
 //! proceeds without them because it cannot lose the machine.
+//!
+//! The value names in `reason!` are stable JSON keys: `patient` is the target node, `said` is a quoted message,
+//! `way_out` is the advice.
 
 pub(crate) mod correlated_faults;
 
@@ -207,20 +210,21 @@ fn check_crash_not_persistent(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocke
     if !targets_apiserver_pod(ctx) || view.is_apiserver_running(node) != Some(false) {
         return Ok(());
     }
-    let cause = match view.last_apiserver_exit(node) {
-        Some((ContainerExit { cause, log_line: message, .. }, ago)) if cause.recurs_after_restart() => {
-            let reason = reason!(
-                "the API server on {node} {what} ({said}). The last crash was {ago} ago, and a restart would not help",
-                node,
-                what = cause.description(),
-                ago,
-                said = message
-            );
-            return CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange);
-        }
-        exit => exit.map_or(ExitCause::NoErrorLogged, |(exit, _)| exit.cause),
-    };
-    if !only_speeds_up_apiserver_start(ctx) || cause == ExitCause::EtcdUnreachable || ctx.operator_request.is_some() {
+    let last_exit = view.last_apiserver_exit(node);
+    if let Some((ContainerExit { cause, log_line: message, .. }, ago)) = last_exit
+        && cause.recurs_after_restart()
+    {
+        let reason = reason!(
+            "the API server on {node} {what} ({said}). The last crash was {ago} ago, and a restart would not help",
+            node,
+            what = cause.description(),
+            ago,
+            said = message
+        );
+        return CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange);
+    }
+    let exited_without_etcd = last_exit.is_some_and(|(exit, _)| exit.cause == ExitCause::EtcdUnreachable);
+    if !only_speeds_up_apiserver_start(ctx) || exited_without_etcd || ctx.operator_request.is_some() {
         return Ok(());
     }
     // A restart that did not help before will not help now.
@@ -348,12 +352,13 @@ fn check_logs_readable(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
 
 fn check_disks(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     // Every member writes a change to etcd's data to its disk.
-    let all_nodes = ctx.playbook.steps.iter().any(|step| step.risk_level() == ActionRiskLevel::ModifiesEtcdData);
-    if !all_nodes && !ctx.playbook.steps.iter().any(causes_disk_io) {
+    let affects_all_nodes =
+        ctx.playbook.steps.iter().any(|step| step.risk_level() == ActionRiskLevel::ModifiesEtcdData);
+    if !affects_all_nodes && !ctx.playbook.steps.iter().any(causes_disk_io) {
         return Ok(());
     }
     for node in ctx.view.nodes() {
-        if all_nodes || node == ctx.target_node {
+        if affects_all_nodes || node == ctx.target_node {
             check_node_disks(ctx, node)?;
         }
     }

@@ -1,4 +1,5 @@
-//! Component of the `undisturbed` guard: the node's VM is not under maintenance and was not stopped on purpose.
+//! Part of the `no_maintenance_in_progress` guard: the node's VM is not under maintenance and was not stopped on
+//! purpose.
 //!
 //! The check goes by what stopped the VM, never by user name: a host that shuts down also stops its guests as
 //! `root@pam`. Intentional stops are an operator's task, an HA manager request, and a guest shutdown that the node
@@ -6,7 +7,7 @@
 //! configured not to start on boot. If the host does not report who stopped it, the check blocks, because an operator
 //! may have.
 //!
-//! Does not check what runs inside the VM; `undisturbed` does.
+//! The rest of that guard checks what runs inside the VM.
 
 use super::no_maintenance_in_progress::CHECK;
 use super::{Blocker, SafetyCheckContext, UnblockCondition};
@@ -20,10 +21,10 @@ const PROBE: ProbeKind = ProbeKind::HypervisorVm;
 /// Checks that the hypervisor reports no maintenance on a node's VM. Without a report, only a step that takes this VM
 /// down is blocked. A service step is not, because the hypervisor often hangs in the same outages.
 pub(super) fn check_no_vm_maintenance(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> Result<(), Blocker> {
-    let disrupts = ctx.playbook.action_class() >= ActionRiskLevel::InterruptsMachine;
+    let is_disruptive = ctx.playbook.action_class() >= ActionRiskLevel::InterruptsMachine;
     let vm = match ctx.view.node_probe_data::<VirtualMachine>(node) {
         Ok(vm) => vm,
-        Err(cause) if node == ctx.target_node && disrupts => {
+        Err(cause) if node == ctx.target_node && is_disruptive => {
             let reason = reason!(
                 "defib cannot tell whether a hypervisor task is running on {node}'s VM ({why})",
                 node,
@@ -37,8 +38,9 @@ pub(super) fn check_no_vm_maintenance(ctx: &SafetyCheckContext<'_>, node: &NodeN
     let resumes =
         matches!(ctx.playbook.mutating_step(), Some(Action::OperateVm { operation: VmOperation::Resume, .. }))
             && vm.state != VmState::Prelaunch;
-    if let Some(work) = vm.active_operations().find(|work| !(resumes && work.is_backup())) {
-        let reason = reason!("{node}'s VM on {host} is busy ({what})", node, host = vm.host, what = work.to_string());
+    if let Some(activity) = vm.active_operations().find(|activity| !(resumes && activity.is_backup())) {
+        let reason =
+            reason!("{node}'s VM on {host} is busy ({what})", node, host = vm.host, what = activity.to_string());
         return CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves(vm_under_maintenance::RULE.name));
     }
     if node != ctx.target_node {
@@ -50,7 +52,7 @@ pub(super) fn check_no_vm_maintenance(ctx: &SafetyCheckContext<'_>, node: &NodeN
                 reason!("{host} paused {node}'s VM after an I/O error. Repair the storage first", host = vm.host, node);
             CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention)
         }
-        VmState::NoLongerListed | VmState::Unknown(_) if disrupts => {
+        VmState::NoLongerListed | VmState::Unknown(_) if is_disruptive => {
             let state = vm.state.to_string();
             let reason = reason!("{host} reports {node}'s VM as {word}", host = vm.host, node, word = state);
             CHECK.fail_with_blocker(reason, UnblockCondition::ProbeReturnsResult(PROBE))

@@ -24,11 +24,11 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         + ctx.playbook.verification.max_duration();
     let interrupted_run_id = ctx.playbook.interrupted_run_id.as_deref();
     // Wait longer after a step that takes a machine down.
-    for (class, wait) in [
+    for (risk_level, wait) in [
         (ActionRiskLevel::AffectsOneService, wait),
         (ActionRiskLevel::ModifiesEtcdData, wait.max(UNVERIFIED_DISRUPTION_TIMEOUT)),
     ] {
-        let unverified = ctx.run_history.unverified_step_age(ctx.view.cluster, class, interrupted_run_id, ctx.now);
+        let unverified = ctx.run_history.unverified_step_age(ctx.view.cluster, risk_level, interrupted_run_id, ctx.now);
         if let Some(age) = unverified
             && age < wait
         {

@@ -76,8 +76,8 @@ fn check_operator_permission(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessa
         );
         return block(reason);
     }
-    let proof = ctx.playbook.test_evidence;
-    let unproven = proof.untested_playbook_warning();
+    let test_evidence = ctx.playbook.test_evidence;
+    let unproven = test_evidence.untested_playbook_warning();
     if let Some(operator) = ctx.operator_request {
         return Ok(reason!("started by {by}{unproven}", by = operator.requested_by, unproven));
     }
@@ -100,7 +100,7 @@ fn check_operator_permission(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessa
     if !ctx.view.settings.allowed_playbooks.contains(&ctx.playbook.name) {
         let name = &ctx.playbook.name;
         let cluster = ctx.view.cluster;
-        let reason = match proof {
+        let reason = match test_evidence {
             PlaybookTestEvidence::LabTested { .. } | PlaybookTestEvidence::NotNeededForReadOnly => reason!(
                 "{name} is not allowed on {cluster}. To allow it, add it to the `arm` list for {cluster} in defib.yaml",
                 name,

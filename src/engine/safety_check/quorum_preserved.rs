@@ -1,17 +1,18 @@
 //! Guard: no step makes quorum worse.
 //!
-//! A member is *serving* if a linearizable read through it succeeded. A member is *incapable* if its process is proven
-//! absent, in one of two ways:
+//! A member is *serving* if a linearizable read through it succeeded. A member is *proven stopped* in one of two ways:
 //!
 //! - Its port refuses connections and the node reports that etcd is not running. The port alone proves nothing: etcd
 //!   may still be replaying its log before it listens, or something on the path may refuse.
 //! - The member does not respond and its hypervisor reports the VM as stopped. Paused is enough for a step that takes
 //!   nothing down.
 //!
-//! All other members are *capable*. Without quorum, defib may touch only the nodes of incapable members. A step that
-//! takes a serving or capable member down needs a serving majority without it: a majority of all voters in the member
-//! lists, including dead and unconfigured ones. This guard blocks if members disagree about their cluster ID. Before a
-//! member is taken down, it also blocks if the member list is unknown, disputed or contains a learner.
+//! Without quorum, defib may touch only the nodes of members that are proven stopped. A step that takes any other
+//! member down needs a serving majority without it: a majority of all voters in the member lists, including dead and
+//! unconfigured ones. This guard blocks if members disagree about their cluster ID. Before a member is taken down, it
+//! also blocks if the member list is unknown, disputed or contains a learner.
+//!
+//! The value names in `reason!` are stable JSON keys: `way_out` is the advice.
 
 use std::collections::BTreeSet;
 
@@ -139,9 +140,9 @@ fn prove_member_stopped(ctx: &SafetyCheckContext<'_>, serving: usize) -> Result<
     }
     // A member that responds is not on a stopped VM, whatever the VM's name. Without quorum, a paused VM may only be
     // resumed, not reset. A data change affects every member.
-    let takes_down = ctx.playbook_disruption().stops_etcd;
+    let stops_etcd = ctx.playbook_disruption().stops_etcd;
     if let Ok(vm) = view.node_probe_data::<VirtualMachine>(ctx.target_node)
-        && (vm.state.is_off() || (vm.state.is_resumable() && !takes_down))
+        && (vm.state.is_off() || (vm.state.is_resumable() && !stops_etcd))
         && ctx.playbook.action_class() != ActionRiskLevel::ModifiesEtcdData
         && !status.has_target_process_responded()
         && !view.etcd_serves_linearizable_reads(ctx.target_node)

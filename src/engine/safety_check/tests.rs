@@ -57,20 +57,20 @@ fn talos_service(id: &str, state: &str, healthy: Option<bool>) -> NodeService {
 
 /// Calls `f` with a context for `cp2` of three nodes, one day after the Unix epoch.
 fn with_cp2_context<T>(store: &ObservationStore, f: impl FnOnce(&SafetyCheckContext<'_>) -> T) -> T {
-    let sources: Vec<_> = ProbeKind::kinds_enabled_by_default().collect();
-    with_context(store, CrossClusterContext::default(), &sources, f)
+    let enabled_probes: Vec<_> = ProbeKind::kinds_enabled_by_default().collect();
+    with_context(store, CrossClusterContext::default(), &enabled_probes, f)
 }
 
 /// Like `with_cp2_context`, with the given `fleet` and only these probe kinds.
 fn with_context<T>(
     store: &ObservationStore,
     fleet: CrossClusterContext,
-    sources: &[ProbeKind],
+    enabled_probes: &[ProbeKind],
     f: impl FnOnce(&SafetyCheckContext<'_>) -> T,
 ) -> T {
     let settings = ClusterSettings {
         nodes: ["cp1", "cp2", "cp3"].map(str::to_owned).to_vec(),
-        enabled_probes: sources.iter().copied().collect(),
+        enabled_probes: enabled_probes.iter().copied().collect(),
         ..ClusterSettings::default()
     };
     let now =
@@ -148,7 +148,7 @@ fn preflight_repeats_every_probe_a_requirement_reads() {
     assert_eq!(probes_of("pod-settled"), ["cp2 talos.containers"]);
     assert_eq!(probes_of("talos-reachable"), ["cp2 talos.services"]);
     let without_probes = OPT_IN_SAFETY_CHECKS.iter().filter(|check| probes_of(check.name).is_empty());
-    assert_eq!(without_probes.count(), 0, "a requirement that reads nothing rests on nothing");
+    assert_eq!(without_probes.count(), 0, "every requirement must read at least one probe");
 }
 
 /// Returns a store in which every machine responds and `cp3` booted `ago_s` seconds ago.
@@ -159,12 +159,12 @@ fn store_with_recent_boot(ago_s: u64) -> ObservationStore {
         let machine = MachineMetrics { boot_time_s, ..MachineMetrics::default() };
         let service = talos_service("etcd", "Running", Some(true));
         let services = NodeServices { services: vec![service], ..NodeServices::default() };
-        for (kind, facts) in [
+        for (kind, data) in [
             (ProbeKind::MachineMetrics, ProbeData::MachineMetrics(Box::new(machine))),
             (ProbeKind::NodeServices, ProbeData::NodeServices(services)),
             (ProbeKind::BootStage, ProbeData::BootStage(BootStage::Running)),
         ] {
-            store.observe(observation(node, kind, ProbeOutcome::Healthy(facts)));
+            store.observe(observation(node, kind, ProbeOutcome::Healthy(data)));
         }
     }
     store
@@ -187,22 +187,17 @@ fn no_machine_is_taken_down_within_five_minutes_of_any_boot() {
 
 #[test]
 fn unfixable_fault_guard_requires_logs() {
-    let probes_of = |finding, steps: &[Action], runs| {
-        let container =
-            PodContainer { name: APISERVER_POD_NAME.to_owned(), is_running: runs, ..PodContainer::default() };
+    let probes_of = |finding, steps: &[Action], is_running| {
+        let container = PodContainer { name: APISERVER_POD_NAME.to_owned(), is_running, ..PodContainer::default() };
         let mut store = ObservationStore::default();
-        store.observe(observed(
-            ProbeKind::NodeContainers,
-            0,
-            ProbeOutcome::Healthy(ProbeData::NodeContainers(vec![container])),
-        ));
+        store.observe(cp2_response(ProbeKind::NodeContainers, ProbeData::NodeContainers(vec![container])));
         let playbook = Playbook {
             trigger: PlaybookTrigger { rule: finding, min_finding_open_duration: Duration::ZERO },
             steps: steps.to_vec(),
             ..reboot_playbook()
         };
-        let required = |required: &SafetyCheckContext<'_>| {
-            (no_unfixable_fault::CHECK.required_probes)(&SafetyCheckContext { playbook: &playbook, ..*required })
+        let required = |ctx: &SafetyCheckContext<'_>| {
+            (no_unfixable_fault::CHECK.required_probes)(&SafetyCheckContext { playbook: &playbook, ..*ctx })
         };
         with_cp2_context(&store, required).into_iter().map(|(_, kind)| kind.name()).collect::<Vec<_>>()
     };
@@ -230,10 +225,10 @@ fn unresponsive_leader_is_reprobed_and_unresponsive_follower_is_skipped() {
         with_cp2_context(&store, |ctx| run_check(&another_voter_can_lead::CHECK, ctx)).unwrap_err().unblock_condition
     };
     let reprobe = UnblockCondition::ProbeReturnsResult(ProbeKind::EtcdStatus);
-    assert_eq!(unblock_condition(&[], 0), reprobe, "it may be the leader");
-    assert_eq!(unblock_condition(&["cp1", "cp3"], 2), reprobe, "the others follow it");
-    assert_eq!(unblock_condition(&["cp1", "cp3"], 3), UnblockCondition::NeverOnThisNode, "cp3 leads");
-    assert_eq!(unblock_condition(&["cp1", "cp3"], 0), UnblockCondition::NeverOnThisNode, "nobody leads");
+    assert_eq!(unblock_condition(&[], 0), reprobe, "cp2 may be the leader");
+    assert_eq!(unblock_condition(&["cp1", "cp3"], 2), reprobe, "the other members follow cp2");
+    assert_eq!(unblock_condition(&["cp1", "cp3"], 3), UnblockCondition::NeverOnThisNode, "cp3 is the leader");
+    assert_eq!(unblock_condition(&["cp1", "cp3"], 0), UnblockCondition::NeverOnThisNode, "there is no leader");
 }
 
 #[test]
@@ -264,10 +259,12 @@ fn a_disk_of_another_node_matters_only_where_every_member_writes() {
 
 #[test]
 fn missing_source_is_reported_as_unblock_condition() {
-    let unblock_condition = |check, sources: &[ProbeKind]| {
-        with_context(&ObservationStore::default(), CrossClusterContext::default(), sources, |ctx| run_check(check, ctx))
-            .unwrap_err()
-            .unblock_condition
+    let unblock_condition = |check, enabled_probes: &[ProbeKind]| {
+        with_context(&ObservationStore::default(), CrossClusterContext::default(), enabled_probes, |ctx| {
+            run_check(check, ctx)
+        })
+        .unwrap_err()
+        .unblock_condition
     };
     let status = ProbeKind::EtcdStatus;
     let members = ProbeKind::EtcdMembers;
@@ -284,7 +281,7 @@ fn missing_source_is_reported_as_unblock_condition() {
 }
 
 #[test]
-fn two_views_and_service_require_probes_only_for_disruptive_steps() {
+fn confirmation_and_availability_guards_probe_only_for_disruptive_steps() {
     let probes_of = |check: &SafetyCheck, steps: Vec<Action>| {
         let playbook = Playbook { steps, ..reboot_playbook() };
         let required_probes =
@@ -293,16 +290,19 @@ fn two_views_and_service_require_probes_only_for_disruptive_steps() {
         required_probes.map(|(target, kind)| (target.node().cloned(), kind)).collect::<BTreeSet<_>>()
     };
     let probe = |node: &str, kind| (Some(node.to_owned()), kind);
-    let views = probes_of(&two_sources_confirm_fault::CHECK, reboot_playbook().steps);
+    let confirmation_probes = probes_of(&two_sources_confirm_fault::CHECK, reboot_playbook().steps);
     for expected in [
         probe("cp2", ProbeKind::NodeServices),
         probe("cp1", ProbeKind::EtcdStatus),
         probe("cp3", ProbeKind::EtcdMetrics),
     ] {
-        assert!(views.contains(&expected), "{expected:?}: {views:?}");
+        assert!(confirmation_probes.contains(&expected), "{expected:?}: {confirmation_probes:?}");
     }
-    let service = probes_of(&api_availability_preserved::CHECK, reboot_playbook().steps);
-    assert!(service.contains(&(None, ProbeKind::Vip)) && service.contains(&probe("cp1", ProbeKind::Apiserver)));
+    let availability_probes = probes_of(&api_availability_preserved::CHECK, reboot_playbook().steps);
+    assert!(
+        availability_probes.contains(&(None, ProbeKind::Vip))
+            && availability_probes.contains(&probe("cp1", ProbeKind::Apiserver))
+    );
     let non_disruptive = || vec![Action::ReclaimEtcdSpace { timeout: Duration::from_secs(60) }];
     assert_eq!(
         (
@@ -314,9 +314,14 @@ fn two_views_and_service_require_probes_only_for_disruptive_steps() {
 }
 
 /// Builds an observation of `cp2` from `ago_s` seconds ago.
-fn observed(kind: ProbeKind, ago_s: u64, observed: ProbeOutcome) -> Observation {
+fn cp2_observation(kind: ProbeKind, ago_s: u64, outcome: ProbeOutcome) -> Observation {
     let at = MonotonicTime(600_000 - ago_s * 1_000);
-    Observation { sent_at: at, finished_at: at, ..observation("cp2", kind, observed) }
+    Observation { sent_at: at, finished_at: at, ..observation("cp2", kind, outcome) }
+}
+
+/// Builds a current, successful observation of `cp2`.
+fn cp2_response(kind: ProbeKind, data: ProbeData) -> Observation {
+    observation("cp2", kind, ProbeOutcome::Healthy(data))
 }
 
 /// Builds a current observation of a node.
@@ -342,20 +347,27 @@ fn only_a_fresh_response_proves_connectivity() {
         evaluate(&[]).unwrap_err().text,
         "no probe gets a response, so defib has probably lost network connectivity"
     );
-    assert_eq!(evaluate(&[observed(containers, 0, healthy())]), Ok("1 of defib's probes got a response".to_owned()));
-    let refused = observed(services, 0, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused));
     assert_eq!(
-        evaluate(&[observed(containers, age_s, healthy()), refused]),
+        evaluate(&[cp2_observation(containers, 0, healthy())]),
+        Ok("1 of defib's probes got a response".to_owned())
+    );
+    let refused = cp2_observation(services, 0, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused));
+    assert_eq!(
+        evaluate(&[cp2_observation(containers, age_s, healthy()), refused]),
         Ok("2 of defib's probes got a response".to_owned())
     );
-    assert!(evaluate(&[observed(containers, age_s + 1, healthy()), observed(services, 0, timeout())]).is_err());
+    assert!(
+        evaluate(&[cp2_observation(containers, age_s + 1, healthy()), cp2_observation(services, 0, timeout())])
+            .is_err()
+    );
     // Neither shows that the network works now: defib reads its own files locally, and the kernel log is 30 s old.
     let credentials = Observation {
         target: ProbeTarget::WholeCluster("prod".to_owned()),
-        ..observed(ProbeKind::Credentials, 0, ProbeOutcome::Healthy(ProbeData::Credentials(Vec::new())))
+        ..cp2_observation(ProbeKind::Credentials, 0, ProbeOutcome::Healthy(ProbeData::Credentials(Vec::new())))
     };
-    let log = observed(ProbeKind::KernelLog, 30, ProbeOutcome::Healthy(ProbeData::KernelLog(KernelLog::default())));
-    assert!(evaluate(&[credentials, log, observed(services, 0, timeout())]).is_err());
+    let log =
+        cp2_observation(ProbeKind::KernelLog, 30, ProbeOutcome::Healthy(ProbeData::KernelLog(KernelLog::default())));
+    assert!(evaluate(&[credentials, log, cp2_observation(services, 0, timeout())]).is_err());
 }
 
 #[test]
@@ -371,11 +383,11 @@ fn isolated_if_more_nodes_are_unreachable_than_a_serving_quorum_can_spare() {
     };
     let connected = Ok("a network check address or another cluster is reachable".to_owned());
     assert_eq!(evaluate(&[], true), connected);
-    assert_eq!(evaluate(&["cp1"], true), connected, "three voters spare one");
+    assert_eq!(evaluate(&["cp1"], true), connected, "three voting members tolerate one failure");
     let blocker = evaluate(&["cp1", "cp2"], true).unwrap_err();
     assert!(blocker.text.starts_with("etcd has quorum although 2 of the nodes cannot be reached"), "{}", blocker.text);
     assert_eq!(blocker.unblock_condition, UnblockCondition::WhenFindingResolves("machine-unreachable"));
-    assert_eq!(evaluate(&["cp1", "cp2"], false), connected, "nobody serves: they may well be dead");
+    assert_eq!(evaluate(&["cp1", "cp2"], false), connected, "without quorum, the nodes may really be down");
 }
 
 #[test]
@@ -392,19 +404,19 @@ fn a_machine_waits_for_a_disruptive_run_in_another_cluster_and_a_service_does_no
         (blocker.text.as_str(), blocker.unblock_condition),
         ("a disruptive repair is in progress in another cluster", UnblockCondition::RunEnds)
     );
-    let deadline = Duration::from_secs(60);
-    let restart = Action::RestartService { service: RestartableService::Kubelet, timeout: deadline };
+    let timeout = Duration::from_secs(60);
+    let restart = Action::RestartService { service: RestartableService::Kubelet, timeout };
     assert_eq!(evaluate(Some(vec![restart])), Ok("no other repair is in progress".to_owned()));
 }
 
 #[test]
-fn unhealthy_talos_service_counts_as_an_independent_view() {
+fn unhealthy_talos_service_counts_as_an_independent_source() {
     let evaluate = |healthy: Option<bool>| {
         let mut store = ObservationStore::default();
         let service = talos_service("etcd", "Running", healthy);
         let services = NodeServices { services: vec![service], ..NodeServices::default() };
-        store.observe(observed(ProbeKind::NodeServices, 0, ProbeOutcome::Healthy(ProbeData::NodeServices(services))));
-        store.observe(observed(
+        store.observe(cp2_response(ProbeKind::NodeServices, ProbeData::NodeServices(services)));
+        store.observe(cp2_observation(
             ProbeKind::EtcdStatus,
             0,
             ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)),
@@ -416,20 +428,20 @@ fn unhealthy_talos_service_counts_as_an_independent_view() {
     assert_eq!(evaluate(Some(false)), Ok(both.to_owned()));
     for healthy in [Some(true), None] {
         let text = evaluate(healthy).unwrap_err().text;
-        let single_view = "only one does (the etcd.status probe failed with \"response timed out\"). Other results: \
+        let single_source = "only one does (the etcd.status probe failed with \"response timed out\"). Other results: \
             Talos reports no fault;";
-        assert!(text.contains(single_view), "{text}");
+        assert!(text.contains(single_source), "{text}");
     }
 }
 
 #[test]
-fn cluster_wide_and_client_side_failures_do_not_count_as_a_view() {
+fn cluster_wide_and_client_side_failures_do_not_confirm_a_fault() {
     let evaluate = |kind: ProbeKind, failure: ProbeFailure, another_serves: bool| {
         let mut store = ObservationStore::default();
         let service = talos_service("etcd", "Running", Some(false));
         let services = NodeServices { services: vec![service], ..NodeServices::default() };
-        store.observe(observed(ProbeKind::NodeServices, 0, ProbeOutcome::Healthy(ProbeData::NodeServices(services))));
-        store.observe(observed(kind, 0, ProbeOutcome::Unhealthy(failure)));
+        store.observe(cp2_response(ProbeKind::NodeServices, ProbeData::NodeServices(services)));
+        store.observe(cp2_observation(kind, 0, ProbeOutcome::Unhealthy(failure)));
         let read = ProbeOutcome::Healthy(ProbeData::EtcdRead { latency: Duration::from_millis(2) });
         let timeout = ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response));
         store.observe(observation("cp3", ProbeKind::EtcdReadLinearizable, if another_serves { read } else { timeout }));
@@ -445,20 +457,20 @@ fn cluster_wide_and_client_side_failures_do_not_count_as_a_view() {
             ProbeFailure::Tls { fault: TlsFault::Expired(None), detail: "expired".to_owned() },
             true
         ),
-        "the certificate may be ours"
+        "a certificate error may be defib's fault"
     );
     assert!(!evaluate(ProbeKind::EtcdStatus, ProbeFailure::MalformedResponse("HTTP/1.1".to_owned()), true));
 }
 
 #[test]
 fn not_starved_passes_with_a_note_if_no_source_is_configured() {
-    let evaluate = |sources: &[ProbeKind]| {
-        with_context(&ObservationStore::default(), CrossClusterContext::default(), sources, |ctx| {
+    let evaluate = |enabled_probes: &[ProbeKind]| {
+        with_context(&ObservationStore::default(), CrossClusterContext::default(), enabled_probes, |ctx| {
             run_check(&not_cpu_starved::CHECK, ctx)
         })
     };
     assert_eq!(evaluate(&[ProbeKind::NodeServices]), Ok("defib.yaml is missing `talos`".to_owned()));
-    assert!(evaluate(&[ProbeKind::MachineMetrics]).is_err(), "a source that has not answered yet is no clearance");
+    assert!(evaluate(&[ProbeKind::MachineMetrics]).is_err(), "a configured probe without a result must block");
 }
 
 #[test]
@@ -484,8 +496,8 @@ fn member_observations(node: &str, applied_index: u64) -> [Observation; 2] {
         ..EtcdStatus::default()
     };
     let read = ProbeData::EtcdRead { latency: Duration::from_millis(2) };
-    let facts = [(ProbeKind::EtcdStatus, ProbeData::EtcdStatus(status)), (ProbeKind::EtcdReadLinearizable, read)];
-    facts.map(|(kind, facts)| observation(node, kind, ProbeOutcome::Healthy(facts)))
+    let data = [(ProbeKind::EtcdStatus, ProbeData::EtcdStatus(status)), (ProbeKind::EtcdReadLinearizable, read)];
+    data.map(|(kind, data)| observation(node, kind, ProbeOutcome::Healthy(data)))
 }
 
 #[test]
@@ -508,7 +520,7 @@ fn next_leader_is_first_voter_with_highest_applied_index() {
     assert_eq!(chosen(4_998, 4_999), Ok("cp3".to_owned()));
     assert_eq!(chosen(4_999, 4_998), Ok("cp1".to_owned()));
     assert_eq!(chosen(4_999, 4_999), Ok("cp1".to_owned()));
-    assert_eq!(chosen(4_000, 3_999), Ok("cp1".to_owned()), "a thousand entries behind is near enough");
+    assert_eq!(chosen(4_000, 3_999), Ok("cp1".to_owned()), "a lag of 1000 entries is allowed");
     let alone = with_cp2_context(&store_with(4_999, 4_999), |ctx| {
         let settings = ClusterSettings { nodes: vec!["cp2".to_owned()], ..ctx.view.settings.clone() };
         another_voter_can_lead::choose_next_etcd_leader(
@@ -541,7 +553,7 @@ fn member_with_an_id_its_peers_do_not_list_is_not_lost() {
         }
         if let Some(member_id) = reported_id {
             let status = ProbeData::EtcdStatus(EtcdStatus { member_id, ..EtcdStatus::default() });
-            store.observe(observed(ProbeKind::EtcdStatus, 0, ProbeOutcome::Healthy(status)));
+            store.observe(cp2_response(ProbeKind::EtcdStatus, status));
         }
         with_cp2_context(&store, |ctx| {
             etcd_member_lost::confirm_etcd_member_lost(&ctx.view, ctx.target_node)
@@ -557,17 +569,13 @@ fn member_with_an_id_its_peers_do_not_list_is_not_lost() {
 
 #[test]
 fn without_quorum_only_stopped_vms_are_started_and_paused_vms_resumed() {
-    let deadline = Duration::from_secs(60);
-    let restart = || Action::RestartService { service: RestartableService::Kubelet, timeout: deadline };
+    let timeout = Duration::from_secs(60);
+    let restart = || Action::RestartService { service: RestartableService::Kubelet, timeout };
     let evaluate = |state: VmState, step: Action| {
         let mut store = ObservationStore::default();
         let vm = VirtualMachine { host: "pve1".to_owned(), state, ..VirtualMachine::default() };
-        store.observe(observed(
-            ProbeKind::HypervisorVm,
-            0,
-            ProbeOutcome::Healthy(ProbeData::HypervisorVm(Box::new(vm))),
-        ));
-        store.observe(observed(
+        store.observe(cp2_response(ProbeKind::HypervisorVm, ProbeData::HypervisorVm(Box::new(vm))));
+        store.observe(cp2_observation(
             ProbeKind::EtcdStatus,
             0,
             ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Connect)),
@@ -577,7 +585,7 @@ fn without_quorum_only_stopped_vms_are_started_and_paused_vms_resumed() {
             run_check(&quorum_preserved::CHECK, &SafetyCheckContext { playbook: &playbook, ..*ctx })
         })
     };
-    let vm = |operation| Action::OperateVm { operation, location: None, timeout: deadline };
+    let vm = |operation| Action::OperateVm { operation, location: None, timeout };
     let unknown_quorum =
         "defib cannot tell whether etcd has quorum (on cp1, defib has not checked the etcd status yet)";
     assert_eq!(evaluate(VmState::Running, restart()).unwrap_err().text, unknown_quorum);
@@ -603,7 +611,7 @@ fn requires_running_stage_and_a_known_stage_on_the_target_node() {
     for name in other_stages.into_iter().chain(["number 9"]) {
         let text = format!("Talos on cp2 is in the \"{name}\" stage, not \"running\"");
         assert_eq!(evaluate("cp2", stage(name)).unwrap_err().text, text);
-        assert!(evaluate("cp1", stage(name)).is_err(), "before a machine is taken down every stage counts");
+        assert!(evaluate("cp1", stage(name)).is_err(), "a disruptive repair checks the stage of every node");
     }
     assert_eq!(
         evaluate("cp2", timeout()).unwrap_err().unblock_condition,
@@ -635,8 +643,8 @@ fn swapped_addresses_block_both_nodes_but_not_the_third() {
                 .map_err(|blocker| blocker.text)
         })
     };
-    let deadline = Duration::from_secs(60);
-    let restart = || vec![Action::RestartService { service: RestartableService::Kubelet, timeout: deadline }];
+    let timeout = Duration::from_secs(60);
+    let restart = || vec![Action::RestartService { service: RestartableService::Kubelet, timeout }];
     let matches = Ok("the host at cp2's address reports the hostname cp2.example.com".to_owned());
     assert_eq!(evaluate(&[("cp1", "cp1"), ("cp2", "cp2.example.com")], restart()), matches);
     let hint = "correct the node addresses in defib.yaml (two may be swapped)";
@@ -647,12 +655,12 @@ fn swapped_addresses_block_both_nodes_but_not_the_third() {
     let peers_swapped = [("cp1", "cp3"), ("cp2", "cp2"), ("cp3", "cp1")];
     assert!(evaluate(&peers_swapped, restart()).is_ok());
     assert!(
-        evaluate(&peers_swapped, vec![Action::ReclaimEtcdSpace { timeout: deadline }]).is_err(),
-        "it goes through every member"
+        evaluate(&peers_swapped, vec![Action::ReclaimEtcdSpace { timeout }]).is_err(),
+        "reclaiming space involves every member"
     );
     let unknown = evaluate(&[("cp2", "talos-7f3")], restart()).unwrap_err();
     assert!(unknown.ends_with("correct the node's name or address in defib.yaml"), "{unknown}");
-    assert!(evaluate(&[("cp1", "cp1")], restart()).is_err(), "who answers must be known");
+    assert!(evaluate(&[("cp1", "cp1")], restart()).is_err(), "an unknown identity must block");
     assert_eq!(evaluate(&[], vec![Action::CollectDiagnostics]), Ok("the playbook is read-only".to_owned()));
 }
 
@@ -663,7 +671,7 @@ fn recent_identity_mismatch_blocks_for_five_minutes() {
         let machine = MachineIdentity { host_name: "cp3".to_owned(), ..MachineIdentity::default() };
         // Out-of-order observations are dropped, so record this one in a separate store.
         let mut earlier = ObservationStore::default();
-        earlier.observe(observed(
+        earlier.observe(cp2_observation(
             ProbeKind::MachineIdentity,
             ago_s,
             ProbeOutcome::Healthy(ProbeData::MachineIdentity(machine)),
@@ -682,40 +690,31 @@ fn frozen_vm_skips_identity_only_for_hypervisor_actions() {
     let evaluate = |cpu_percent: f64, step: Action| {
         let mut store = ObservationStore::default();
         let vm = VirtualMachine { cpu_percent: Some(cpu_percent), ..VirtualMachine::default() };
-        store.observe(observed(
-            ProbeKind::HypervisorVm,
-            0,
-            ProbeOutcome::Healthy(ProbeData::HypervisorVm(Box::new(vm))),
-        ));
+        store.observe(cp2_response(ProbeKind::HypervisorVm, ProbeData::HypervisorVm(Box::new(vm))));
         with_context(&store, CrossClusterContext::default(), &ProbeKind::ALL, |ctx| {
             let playbook = Playbook { steps: vec![Action::CollectDiagnostics, step], ..ctx.playbook.clone() };
             run_check(&machine_identity_matches::CHECK, &SafetyCheckContext { playbook: &playbook, ..*ctx }).is_ok()
         })
     };
-    let deadline = Duration::from_secs(60);
-    let reset = || Action::OperateVm { operation: VmOperation::Reset, location: None, timeout: deadline };
+    let timeout = Duration::from_secs(60);
+    let reset = || Action::OperateVm { operation: VmOperation::Reset, location: None, timeout };
     assert!(evaluate(0.4, reset()));
-    assert!(!evaluate(40.0, reset()), "it works, and can say who it is");
-    assert!(!evaluate(0.4, Action::RebootNode { mode: RebootMode::Default, timeout: deadline }));
+    assert!(!evaluate(40.0, reset()), "a working VM must identify itself");
+    assert!(!evaluate(0.4, Action::RebootNode { mode: RebootMode::Default, timeout }));
 }
 
 #[test]
-fn etcd_status_relayed_by_talos_is_not_a_second_view() {
+fn etcd_status_relayed_by_talos_is_not_a_second_source() {
     let evaluate = |path: ProbeAccessRoute| {
         let mut store = ObservationStore::default();
-        let service = talos::with_derived_role_and_state(NodeService {
-            was_healthy_since_start: true,
-            id: "etcd".to_owned(),
-            state_name: "Running".to_owned(),
-            is_healthy: Some(false),
-            started_or_exited_at: None,
-            last_event_message: String::new(),
-            ..NodeService::default()
-        });
+        let service = talos_service("etcd", "Running", Some(false));
         let services = NodeServices { services: vec![service], ..NodeServices::default() };
-        store.observe(observed(ProbeKind::NodeServices, 0, ProbeOutcome::Healthy(ProbeData::NodeServices(services))));
-        let timed_out =
-            observed(ProbeKind::EtcdStatus, 0, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
+        store.observe(cp2_response(ProbeKind::NodeServices, ProbeData::NodeServices(services)));
+        let timed_out = cp2_observation(
+            ProbeKind::EtcdStatus,
+            0,
+            ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)),
+        );
         store.observe(Observation { path, ..timed_out });
         with_cp2_context(&store, |ctx| run_check(&two_sources_confirm_fault::CHECK, ctx)).is_ok()
     };
@@ -733,7 +732,7 @@ fn two_oom_kills_strictly_after_a_run_block_for_an_hour() {
             kernel_report: None,
         };
         let log = KernelLog { oom_kills: kills_s.iter().map(kill).collect(), ..KernelLog::default() };
-        store.observe(observed(ProbeKind::KernelLog, 0, ProbeOutcome::Healthy(ProbeData::KernelLog(log))));
+        store.observe(cp2_response(ProbeKind::KernelLog, ProbeData::KernelLog(log)));
         with_context(&store, CrossClusterContext::default(), &ProbeKind::ALL, |ctx| {
             let run = StepReservation {
                 cluster: "prod".to_owned(),
@@ -763,7 +762,7 @@ fn two_oom_kills_strictly_after_a_run_block_for_an_hour() {
 
 #[test]
 fn vm_counts_as_frozen_only_if_serving_peers_cannot_reach_it() {
-    let evaluate = |send_failures: Option<[Option<f64>; 2]>, sources: &[ProbeKind]| {
+    let evaluate = |send_failures: Option<[Option<f64>; 2]>, enabled_probes: &[ProbeKind]| {
         let mut store = ObservationStore::default();
         let vm = VirtualMachine {
             host: "pve1".to_owned(),
@@ -771,17 +770,9 @@ fn vm_counts_as_frozen_only_if_serving_peers_cannot_reach_it() {
             cpu_percent: Some(0.4),
             ..VirtualMachine::default()
         };
-        store.observe(observed(
-            ProbeKind::HypervisorVm,
-            0,
-            ProbeOutcome::Healthy(ProbeData::HypervisorVm(Box::new(vm))),
-        ));
+        store.observe(cp2_response(ProbeKind::HypervisorVm, ProbeData::HypervisorVm(Box::new(vm))));
         let host = HypervisorHost { cpu_percent: Some(30.0), ..HypervisorHost::default() };
-        store.observe(observed(
-            ProbeKind::HypervisorHost,
-            0,
-            ProbeOutcome::Healthy(ProbeData::HypervisorHost(Box::new(host))),
-        ));
+        store.observe(cp2_response(ProbeKind::HypervisorHost, ProbeData::HypervisorHost(Box::new(host))));
         let read = ProbeOutcome::Healthy(ProbeData::EtcdRead { latency: Duration::from_millis(2) });
         store.observe(observation("cp1", ProbeKind::EtcdReadLinearizable, read));
         for (ago_s, peer_sent_failures) in [10, 0].into_iter().zip(send_failures.unwrap_or_default()) {
@@ -796,7 +787,7 @@ fn vm_counts_as_frozen_only_if_serving_peers_cannot_reach_it() {
                 store.observe(Observation { sent_at: at, finished_at: at, ..scrape });
             }
         }
-        with_context(&store, CrossClusterContext::default(), sources, |ctx| run_check(&vm_hangs::CHECK, ctx))
+        with_context(&store, CrossClusterContext::default(), enabled_probes, |ctx| run_check(&vm_hangs::CHECK, ctx))
     };
     let all_kinds = &ProbeKind::ALL;
     let hangs = || Ok("cp2 is running at 0.4% CPU, and its etcd member is not responding".to_owned());
@@ -817,27 +808,23 @@ fn vm_counts_as_frozen_only_if_serving_peers_cannot_reach_it() {
 /// Builds a store in which `cp2` is unresponsive and its hypervisor reports `vm`.
 fn store_with_unresponsive_vm(vm: VirtualMachine) -> ObservationStore {
     let mut store = ObservationStore::default();
-    store.observe(observed(ProbeKind::HypervisorVm, 0, ProbeOutcome::Healthy(ProbeData::HypervisorVm(Box::new(vm)))));
+    store.observe(cp2_response(ProbeKind::HypervisorVm, ProbeData::HypervisorVm(Box::new(vm))));
     let host = HypervisorHost { name: "pve1".to_owned(), cpu_percent: Some(99.0), ..HypervisorHost::default() };
-    store.observe(observed(
-        ProbeKind::HypervisorHost,
-        0,
-        ProbeOutcome::Healthy(ProbeData::HypervisorHost(Box::new(host))),
-    ));
+    store.observe(cp2_response(ProbeKind::HypervisorHost, ProbeData::HypervisorHost(Box::new(host))));
     for kind in [ProbeKind::NodeServices, ProbeKind::MachineIdentity, ProbeKind::BootStage, ProbeKind::EtcdStatus] {
-        store.observe(observed(kind, 0, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response))));
+        store.observe(cp2_observation(kind, 0, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response))));
     }
     store
 }
 
 #[test]
 fn unresponsive_starved_vm_may_be_prioritised_but_not_reset() {
-    let deadline = Duration::from_secs(30);
+    let timeout = Duration::from_secs(30);
     let vm = VirtualMachine { host: "pve1".to_owned(), pressure_cpu_percent: Some(80.0), ..VirtualMachine::default() };
     let blocking_guards = |operation: VmOperation, vm: &VirtualMachine| -> Vec<&str> {
         with_context(&store_with_unresponsive_vm(vm.clone()), CrossClusterContext::default(), &ProbeKind::ALL, |ctx| {
             let playbook = Playbook {
-                steps: vec![Action::OperateVm { operation, location: None, timeout: deadline }],
+                steps: vec![Action::OperateVm { operation, location: None, timeout }],
                 ..ctx.playbook.clone()
             };
             let ctx = SafetyCheckContext { playbook: &playbook, ..*ctx };

@@ -1,7 +1,7 @@
-//! Guard: before defib takes a machine down, two independent views must agree that it is unhealthy, and none may
+//! Guard: before defib takes a machine down, two independent sources must agree that it is unhealthy, and none may
 //! contradict them.
 //!
-//! Views are counted by failure domain, because two probes over one network path are one view:
+//! Sources are counted by failure domain, so two probes over one network path are one source:
 //!
 //! - defib's probes of the node's processes, except where the cause could be a lost quorum or a certificate.
 //! - What the node reports about its services and containers. It uses the same network path but still counts,
@@ -9,15 +9,17 @@
 //! - The etcd peers: the node's member is not serving, all others are, and one of them fails to send to a peer, which
 //!   can only be this member. Or their leader receives nothing from it.
 //! - The hypervisor: the VM is not running, or its CPUs are idle or spinning. A VM that runs normally contradicts no
-//!   other view, because a process may hang.
+//!   other source, because a process may hang.
 //!
 //! Before defib repairs a VIP whose holder is unresponsive, a second source must confirm that the holder is gone.
 //!
 //! Serving peers that follow the node's member as their leader are a contradiction.
 //!
-//! Before a member is replaced, its peers' report that it is lost is one view. If the member still responds, only its
-//! data is corrupt. The step then provides the second view itself: it compares the data of all members before it
-//! changes anything.
+//! Before a member is replaced, its peers' report that it is lost is one source. If the member still responds, only its
+//! data is corrupt. The step then acts as the second source: it compares the data of all members before it changes
+//! anything.
+//!
+//! The value names in `reason!` are stable JSON keys: `patient` is the target node, `ill` is the evidence of failure.
 
 use super::etcd_member_lost::confirm_etcd_member_lost;
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
@@ -66,7 +68,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     let view = &ctx.view;
     let target_node = ctx.target_node;
-    // Another view would help, if one can be configured.
+    // Another source would help, if one can be configured.
     let missing_source =
         [ProbeKind::Apiserver, ProbeKind::EtcdMetrics].into_iter().find(|kind| !is_probe_enabled(ctx, *kind));
     let block = |reason: ReasonMessage| {
@@ -81,7 +83,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         if view.node_probe_data::<EtcdStatus>(target_node).is_ok() {
             return Ok(reason!("{lost}; defib compares the data of all members before making any change", lost));
         }
-        return match probe_view(ctx).or_else(|_| talos_view(ctx)) {
+        return match probe_verdict(ctx).or_else(|_| talos_verdict(ctx)) {
             Ok(failures) => Ok(reason!("{lost}; {ill}", lost, ill = failures)),
             Err(inconclusive) => block(reason!(
                 "no second source confirms that {patient} has failed ({lost}). Other results: {not}",
@@ -95,10 +97,8 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         let reason = reason!("{patient} is the working etcd leader and must not be disrupted", patient = target_node);
         return CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange);
     }
-    let mut verdicts = vec![probe_view(ctx), talos_view(ctx), peer_view(ctx)];
-    if let Some(verdict) = hypervisor_view(ctx) {
-        verdicts.push(verdict);
-    }
+    let mut verdicts = vec![probe_verdict(ctx), talos_verdict(ctx), etcd_peer_verdict(ctx)];
+    verdicts.extend(hypervisor_verdict(ctx));
     let mut failures = Vec::new();
     let mut inconclusive = Vec::new();
     for verdict in verdicts {
@@ -135,10 +135,10 @@ fn is_working_leader(ctx: &SafetyCheckContext<'_>) -> bool {
 
 fn check_vip_holder_is_gone(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let view = &ctx.view;
-    let for_vip = ctx.playbook.trigger.rule.layer() == StackLayer::Vip
+    let is_automatic_vip_repair = ctx.playbook.trigger.rule.layer() == StackLayer::Vip
         && !ctx.playbook.is_read_only()
         && ctx.operator_request.is_none();
-    if !for_vip {
+    if !is_automatic_vip_repair {
         return Ok(());
     }
     let Some((holder, _)) = unresponsive_vip_holder(view) else { return Ok(()) };
@@ -146,7 +146,7 @@ fn check_vip_holder_is_gone(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker>
         view.node_probe_data::<NodeLeases>(node).is_ok_and(|leases| leases.nodes_with_stale_lease.contains(holder))
     };
     if view.nodes().iter().any(lease_stopped)
-        || peer_view(&SafetyCheckContext { target_node: holder, ..*ctx }).is_ok()
+        || etcd_peer_verdict(&SafetyCheckContext { target_node: holder, ..*ctx }).is_ok()
         || view.vm_health_problem(holder).is_some()
     {
         return Ok(());
@@ -163,10 +163,10 @@ fn is_probe_enabled(ctx: &SafetyCheckContext<'_>, kind: ProbeKind) -> bool {
     ctx.view.settings.enabled_probes.contains(&kind)
 }
 
-/// `Ok` with the evidence if this view shows the node as unhealthy, otherwise `Err` with the reason.
-type ViewVerdict = Result<ReasonMessage, ReasonMessage>;
+/// `Ok` with the evidence if the source shows the node as unhealthy, otherwise `Err` with the reason.
+type SourceVerdict = Result<ReasonMessage, ReasonMessage>;
 
-fn probe_view(ctx: &SafetyCheckContext<'_>) -> ViewVerdict {
+fn probe_verdict(ctx: &SafetyCheckContext<'_>) -> SourceVerdict {
     let view = &ctx.view;
     let target_node = ctx.target_node;
     // A linearizable read fails on all members at once when quorum is lost. It counts against this member only if
@@ -178,7 +178,7 @@ fn probe_view(ctx: &SafetyCheckContext<'_>) -> ViewVerdict {
             continue;
         }
         let lookup = view.lookup_node_probe(target_node, kind);
-        // etcd status relayed by Talos belongs to the Talos view.
+        // etcd status relayed by Talos counts toward the Talos source.
         if lookup.is_via_talos() {
             continue;
         }
@@ -197,7 +197,7 @@ fn probe_view(ctx: &SafetyCheckContext<'_>) -> ViewVerdict {
     Err(reason!("defib's probes succeed"))
 }
 
-fn talos_view(ctx: &SafetyCheckContext<'_>) -> ViewVerdict {
+fn talos_verdict(ctx: &SafetyCheckContext<'_>) -> SourceVerdict {
     let view = &ctx.view;
     let target_node = ctx.target_node;
     let services = view
@@ -217,7 +217,7 @@ fn talos_view(ctx: &SafetyCheckContext<'_>) -> ViewVerdict {
     Err(reason!("Talos reports no fault"))
 }
 
-fn peer_view(ctx: &SafetyCheckContext<'_>) -> ViewVerdict {
+fn etcd_peer_verdict(ctx: &SafetyCheckContext<'_>) -> SourceVerdict {
     let view = &ctx.view;
     let target_node = ctx.target_node;
     let peers = || view.nodes().iter().filter(|node| *node != target_node);
@@ -250,7 +250,7 @@ fn peer_view(ctx: &SafetyCheckContext<'_>) -> ViewVerdict {
 }
 
 /// Returns `None` if no hypervisor is configured.
-fn hypervisor_view(ctx: &SafetyCheckContext<'_>) -> Option<ViewVerdict> {
+fn hypervisor_verdict(ctx: &SafetyCheckContext<'_>) -> Option<SourceVerdict> {
     let kind = ProbeKind::HypervisorVm;
     if matches!(ctx.view.lookup_node_probe(ctx.target_node, kind), ProbeLookup::NotConfigured) {
         return None;

@@ -4,10 +4,12 @@
 //! has no effect while a CPU limit throttles the VM. defib raises the share to at most [`CONTROL_PLANE_CPU_WEIGHT`],
 //! and never again after an operator has lowered it. That is derived from the reservations, so it survives a restart of
 //! defib.
+//!
+//! The value names in `reason!` are stable JSON keys: `patient` is the target node.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::action::CONTROL_PLANE_CPU_WEIGHT;
-use crate::diagnosis::machine::cpu_starved_by_host::{CPU_PRESSURE_CLEAR_THRESHOLD, RULE};
+use crate::diagnosis::machine::cpu_starved_by_host::{self, CPU_PRESSURE_CLEAR_THRESHOLD};
 use crate::finding::{FindingSubject, RuleVerdict};
 use crate::observation::{ProbeKind, ProbeTarget, VirtualMachine};
 use crate::reason::{ReasonMessage, reason};
@@ -25,7 +27,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 const PROBE: ProbeKind = ProbeKind::HypervisorVm;
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    RULE.required_probes(&ctx.view, ctx.target_node)
+    cpu_starved_by_host::RULE.required_probes(&ctx.view, ctx.target_node)
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
@@ -62,7 +64,9 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             return CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(PROBE));
         }
     };
-    if !matches!((RULE.assess)(view, &FindingSubject::Node(target_node.clone()), true), RuleVerdict::Raised(_)) {
+    let subject = FindingSubject::Node(target_node.clone());
+    let finding_was_open = true;
+    if !matches!((cpu_starved_by_host::RULE.assess)(view, &subject, finding_was_open), RuleVerdict::Raised(_)) {
         return CHECK.fail_with_blocker(
             reason!("{patient} has enough CPU time", patient = target_node),
             UnblockCondition::TargetNodeStateChange,

@@ -4,6 +4,8 @@
 //!
 //! Two other faults look the same from outside and a reset fixes neither: a hung QEMU, which no reset reaches, and a
 //! CPU-starved VM.
+//!
+//! The value names in `reason!` are stable JSON keys: `patient` is the target node.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::diagnosis::host::high_resource_usage;

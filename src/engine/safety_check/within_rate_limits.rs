@@ -29,16 +29,18 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if ctx.playbook.is_read_only() {
         return Ok(reason!("the playbook is read-only, so no rate limit applies"));
     }
-    let budget = ctx.run_history.check_budget(&budget_request(&ctx.view, ctx.playbook, ctx.target_node), ctx.now);
-    if budget.has_too_many_ineffective_runs {
-        return CHECK.fail_with_blocker(budget.reason, UnblockCondition::OperatorAck);
+    let decision = ctx.run_history.check_budget(&budget_request(&ctx.view, ctx.playbook, ctx.target_node), ctx.now);
+    if decision.has_too_many_ineffective_runs {
+        return CHECK.fail_with_blocker(decision.reason, UnblockCondition::OperatorAck);
     }
-    match (budget.retry_after, ctx.operator_request) {
-        (None, _) => Ok(budget.reason),
+    match (decision.retry_after, ctx.operator_request) {
+        (None, _) => Ok(decision.reason),
         (Some(_), Some(operator)) if operator.ignore_limits => {
-            Ok(reason!("{limits}; overridden by {by}", limits = budget.reason, by = operator.requested_by))
+            Ok(reason!("{limits}; overridden by {by}", limits = decision.reason, by = operator.requested_by))
         }
-        (Some(after), _) => CHECK.fail_with_blocker(budget.reason, UnblockCondition::AtTime(ctx.now.monotonic + after)),
+        (Some(after), _) => {
+            CHECK.fail_with_blocker(decision.reason, UnblockCondition::AtTime(ctx.now.monotonic + after))
+        }
     }
 }
 

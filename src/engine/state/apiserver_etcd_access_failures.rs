@@ -3,7 +3,7 @@
 //! An API server exits when its etcd client certificate has expired, or when a firewall blocks its connection to etcd.
 //! A restart by the kubelet does not help. After the exit, `/readyz` no longer reports the cause, so defib remembers
 //! the earlier response. After an election, or when quorum returns, an API server lags by seconds, so a failure counts
-//! only if it lasts. Bounded to one entry per node. `check` draws the conclusions.
+//! only if it lasts. Bounded to one entry per node.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -72,13 +72,13 @@ mod tests {
             let mut access = EtcdAccessFailures::default();
             for (at_s, serves, failing) in samples {
                 let at = MonotonicTime(at_s * 1_000);
-                let facts = ApiserverStatus {
+                let status = ApiserverStatus {
                     is_ready: failing.is_empty(),
                     failing_checks: failing.split_whitespace().map(str::to_owned).collect(),
                     ..ApiserverStatus::default()
                 };
                 let target = ProbeTarget::Node("prod".to_owned(), "cp1".to_owned());
-                let outcome = ProbeOutcome::Healthy(ProbeData::Apiserver(facts));
+                let outcome = ProbeOutcome::Healthy(ProbeData::Apiserver(status));
                 let kind = ProbeKind::Apiserver;
                 access.record(
                     &Observation {
@@ -96,9 +96,9 @@ mod tests {
         };
         assert_eq!(failure_age(&[(0, true, "etcd"), (31, true, "etcd etcd-readiness")], 100), Some(69));
         assert_eq!(failure_age(&[(0, true, "etcd"), (5, true, "etcd")], 100), None, "an election");
-        assert_eq!(failure_age(&[(0, false, "etcd"), (31, true, "etcd")], 100), None, "etcd served nobody");
-        assert_eq!(failure_age(&[(0, true, "etcd"), (31, true, "etcd"), (32, true, "")], 100), None, "it was mended");
+        assert_eq!(failure_age(&[(0, false, "etcd"), (31, true, "etcd")], 100), None, "etcd was not serving");
+        assert_eq!(failure_age(&[(0, true, "etcd"), (31, true, "etcd"), (32, true, "")], 100), None, "recovered");
         assert_eq!(failure_age(&[(0, true, "informer-sync"), (31, true, "informer-sync")], 100), None);
-        assert_eq!(failure_age(&[(0, true, "etcd"), (31, true, "etcd")], 4_000), None, "it is long ago");
+        assert_eq!(failure_age(&[(0, true, "etcd"), (31, true, "etcd")], 4_000), None, "the failure has expired");
     }
 }

@@ -1,7 +1,7 @@
 //! The cause of each API server's last exit, according to its own log.
 //!
 //! A log is readable only while the runtime keeps the dead container, so defib remembers the cause until the API server
-//! is ready, its pod is replaced, or an hour has passed. Bounded to one entry per node. `check` draws the conclusions.
+//! is ready, its pod is replaced, or an hour has passed. Bounded to one entry per node.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,9 +17,17 @@ const RETENTION: Duration = Duration::from_secs(3_600);
 /// Two readings of one log differ by less than this. Two distinct exits are further apart.
 const MIN_EXIT_GAP: Duration = Duration::from_secs(8);
 
-/// Per node: the last exit, when it was read, and whether the previous exit had the same message.
+/// The last exit of each node's API server.
 #[derive(Clone, Debug, Default)]
-pub struct ApiserverExits(BTreeMap<NodeName, (ContainerExit, MonotonicTime, bool)>);
+pub struct ApiserverExits(BTreeMap<NodeName, RecordedExit>);
+
+#[derive(Clone, Debug)]
+struct RecordedExit {
+    exit: ContainerExit,
+    read_at: MonotonicTime,
+    /// The previous exit logged the same message.
+    is_repeated: bool,
+}
 
 impl ApiserverExits {
     /// Updates the exits from one observation.
@@ -31,18 +39,15 @@ impl ApiserverExits {
         };
         match probe_data {
             ProbeData::KubeletLog(KubeletLog { last_container_exit: Some(exit), .. }) => {
-                let repeats = match self.0.get(node) {
-                    Some((previous, read_at, repeats))
-                        if previous.log_line == exit.log_line && !exit.log_line.is_empty() =>
-                    {
-                        *repeats
-                            || previous.age + observation.finished_at.duration_since(*read_at) > exit.age + MIN_EXIT_GAP
-                    }
-                    _ => false,
-                };
                 // Uses the response time, not the request time: a one-shot check sends all probes at once, so the pod
                 // may first be seen in between.
-                self.0.insert(node.clone(), (exit.clone(), observation.finished_at, repeats));
+                let read_at = observation.finished_at;
+                let is_repeated = self.0.get(node).is_some_and(|previous| {
+                    let has_same_message = previous.exit.log_line == exit.log_line && !exit.log_line.is_empty();
+                    let previous_age = previous.exit.age + read_at.duration_since(previous.read_at);
+                    has_same_message && (previous.is_repeated || previous_age > exit.age + MIN_EXIT_GAP)
+                });
+                self.0.insert(node.clone(), RecordedExit { exit: exit.clone(), read_at, is_repeated });
             }
             ProbeData::Apiserver(ApiserverStatus { is_ready: true, .. }) => {
                 self.0.remove(node);
@@ -53,7 +58,7 @@ impl ApiserverExits {
 
     /// Whether a node's API server exited twice in a row with the same message.
     pub(crate) fn is_exit_message_repeated(&self, node: &NodeName) -> bool {
-        self.0.get(node).is_some_and(|(.., repeats)| *repeats)
+        self.0.get(node).is_some_and(|recorded| recorded.is_repeated)
     }
 
     /// Returns a node's last API server exit and its age. `pod_since` is when the current pod first appeared.
@@ -63,7 +68,7 @@ impl ApiserverExits {
         pod_since: Option<MonotonicTime>,
         now: MonotonicTime,
     ) -> Option<(&ContainerExit, Duration)> {
-        let (exit, read_at, _) = self.0.get(node)?;
+        let RecordedExit { exit, read_at, .. } = self.0.get(node)?;
         // A new manifest may have fixed it.
         if pod_since.is_some_and(|since| *read_at < since) {
             return None;
@@ -106,7 +111,7 @@ mod tests {
         let age_secs = |exits: &ApiserverExits, pod_s: u64, at_s: u64| {
             exits
                 .last_exit(&node, Some(MonotonicTime(pod_s * 1_000)), MonotonicTime(at_s * 1_000))
-                .map(|(_, age_secs)| age_secs.as_secs())
+                .map(|(_, age)| age.as_secs())
         };
         assert_eq!(age_secs(&exits, 0, 20), Some(15));
         assert_eq!((age_secs(&exits, 12, 20), age_secs(&exits, 0, 3_700)), (None, None));

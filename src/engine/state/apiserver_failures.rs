@@ -28,8 +28,10 @@ pub(crate) struct ApiserverFailure {
     pub(crate) port_closed_at: Option<MonotonicTime>,
     /// The checks that failed in its last response.
     failing_checks: Vec<String>,
-    /// The first and the last time at which that process reported not ready.
-    failing_span: (MonotonicTime, MonotonicTime),
+    /// When that process first reported not ready.
+    first_failed_at: MonotonicTime,
+    /// When that process last reported not ready.
+    last_failed_at: MonotonicTime,
 }
 
 impl ApiserverFailure {
@@ -40,9 +42,8 @@ impl ApiserverFailure {
 
     /// Returns the checks on which it was stuck until its last response, unless etcd was among them.
     pub(crate) fn stuck_non_etcd_readyz_checks(&self) -> Option<String> {
-        let (first_at, last_at) = self.failing_span;
-        if last_at.duration_since(first_at) < STUCK_AFTER || self.failed_etcd_check() || self.failing_checks.is_empty()
-        {
+        let failed_for = self.last_failed_at.duration_since(self.first_failed_at);
+        if failed_for < STUCK_AFTER || self.failed_etcd_check() || self.failing_checks.is_empty() {
             return None;
         }
         Some(self.failing_checks.join(", "))
@@ -71,8 +72,11 @@ impl ApiserverFailures {
                 if status.failing_checks.iter().all(|check| check != SHUTDOWN_CHECK) =>
             {
                 let is_ongoing =
-                    !failure.failing_checks.is_empty() && failure.port_closed_at < Some(failure.failing_span.1);
-                failure.failing_span = (if is_ongoing { failure.failing_span.0 } else { at }, at);
+                    !failure.failing_checks.is_empty() && failure.port_closed_at < Some(failure.last_failed_at);
+                if !is_ongoing {
+                    failure.first_failed_at = at;
+                }
+                failure.last_failed_at = at;
                 failure.failing_checks.clone_from(&status.failing_checks);
             }
             ProbeOutcome::Unknown(UnknownStateCause::NoCredential | UnknownStateCause::Unauthorized(_)) => {

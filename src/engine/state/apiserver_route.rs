@@ -14,10 +14,10 @@ pub const VIP_FAILBACK_DELAY: Duration = Duration::from_secs(30);
 /// How to reach the API servers at one time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ApiRoute {
-    /// The VIP is down, so clients connect directly to the first of `ready`. Stays set while no API server is ready,
-    /// because there is no better route then.
+    /// The VIP is down, so clients connect directly to the first of `ready_apiserver_nodes`. Stays set while no API
+    /// server is ready, because there is no better route then.
     pub bypasses_vip: bool,
-    /// When the route became `direct`; `None` if it is not direct, or an earlier process did not record the time.
+    /// `None` if the route uses the VIP, or an earlier process did not record the time.
     pub bypasses_vip_since: Option<UnixMs>,
     /// The API servers that are ready, the best first.
     pub ready_apiserver_nodes: Vec<NodeName>,

@@ -17,11 +17,9 @@ pub struct EtcdMemberReport {
     pub cluster_id: u64,
     /// Its raft index: the last entry that it knew to be committed.
     pub raft_index: u64,
-    /// It was a learner, so it did not vote.
     pub is_learner: bool,
-    /// It reported corrupt data.
     pub is_corrupt: bool,
-    /// When it first reported these values.
+    /// When defib received this report.
     pub values_unchanged_since: MonotonicTime,
 }
 
@@ -35,7 +33,7 @@ pub struct EtcdMembership {
     /// For each member that now has older data, or another cluster's: its last report before that, and the detection
     /// time.
     rollbacks: BTreeMap<NodeName, (EtcdMemberReport, MonotonicTime)>,
-    /// The members in the last list, and whether each votes.
+    /// The members in the last list, as `(id, is_learner)`.
     listed: BTreeSet<(u64, bool)>,
     changed_at: Option<MonotonicTime>,
 }
@@ -43,11 +41,12 @@ pub struct EtcdMembership {
 impl EtcdMembership {
     /// Updates the history from one observation.
     pub fn record(&mut self, observation: &Observation) {
-        let (ProbeTarget::Node(_, node), ProbeOutcome::Healthy(facts)) = (&observation.target, &observation.outcome)
+        let (ProbeTarget::Node(_, node), ProbeOutcome::Healthy(probe_data)) =
+            (&observation.target, &observation.outcome)
         else {
             return;
         };
-        match facts {
+        match probe_data {
             ProbeData::EtcdStatus(status) if status.member_id != 0 => {
                 let report = EtcdMemberReport {
                     id: status.member_id,

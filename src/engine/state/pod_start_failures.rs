@@ -1,8 +1,8 @@
-//! Why the kubelets do not run their API servers' pods, by their last log lines about it.
+//! Why each kubelet does not run its API server's pod, according to the kubelet's log.
 //!
 //! A kubelet retries less and less often and logs nothing in between, and defib reads only the last few minutes of its
 //! log. So defib remembers the last reason until the kubelet logs another one, the pod runs, or the kubelet would have
-//! repeated it. Bounded to one entry per node. `check` draws the conclusions.
+//! repeated it. Bounded to one entry per node.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -70,19 +70,16 @@ mod tests {
         }
     }
 
-    fn log(failure: Option<u64>, back_off: bool) -> ProbeData {
+    fn kubelet_log(failure: Option<u64>, back_off: bool) -> ProbeData {
         let age = Duration::from_secs(failure.unwrap_or_default());
         let failure = failure.map(|_| PodStartFailure {
             kind: PodStartFailureKind::ImageUnavailable,
             message: String::new(),
             age,
         });
-        let length = Duration::from_secs(10);
-        let back_off = back_off.then_some(CrashLoopBackOff {
-            wait_duration: length,
-            first_log_line_age: age,
-            last_log_line_age: age,
-        });
+        let wait_duration = Duration::from_secs(10);
+        let back_off =
+            back_off.then_some(CrashLoopBackOff { wait_duration, first_log_line_age: age, last_log_line_age: age });
         ProbeData::KubeletLog(KubeletLog {
             pod_start_failure: failure,
             apiserver_back_off: back_off,
@@ -100,17 +97,20 @@ mod tests {
                 .for_each(|(probe_data, at_s)| failures.record(&observation(at_s, probe_data)));
             failures.recent_failure(&"cp1".to_owned(), MonotonicTime(at_s * 1_000)).map(|(_, age)| age.as_secs())
         };
-        let containers = |running| {
+        let containers = |is_running| {
             ProbeData::NodeContainers(vec![PodContainer {
                 name: APISERVER_POD_NAME.to_owned(),
-                is_running: running,
+                is_running,
                 ..PodContainer::default()
             }])
         };
-        assert_eq!(failure_age(vec![log(Some(5), false), log(None, false), containers(false)], 310), Some(305));
-        assert_eq!(failure_age(vec![log(Some(5), false)], 665), Some(660));
-        assert_eq!(failure_age(vec![log(Some(5), false)], 666), None);
-        assert_eq!(failure_age(vec![log(Some(5), false), log(None, true)], 20), None);
-        assert_eq!(failure_age(vec![log(Some(5), false), containers(true)], 20), None);
+        assert_eq!(
+            failure_age(vec![kubelet_log(Some(5), false), kubelet_log(None, false), containers(false)], 310),
+            Some(305)
+        );
+        assert_eq!(failure_age(vec![kubelet_log(Some(5), false)], 665), Some(660));
+        assert_eq!(failure_age(vec![kubelet_log(Some(5), false)], 666), None);
+        assert_eq!(failure_age(vec![kubelet_log(Some(5), false), kubelet_log(None, true)], 20), None);
+        assert_eq!(failure_age(vec![kubelet_log(Some(5), false), containers(true)], 20), None);
     }
 }

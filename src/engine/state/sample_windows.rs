@@ -198,11 +198,11 @@ impl SampleWindows {
         let is_via_load_balancer = matches!(observation.path, ProbeAccessRoute::LoadBalancer(_));
         self.observe_vip_probe(observation, is_via_load_balancer);
         self.observe_readiness(observation);
-        let ProbeOutcome::Healthy(facts) = &observation.outcome else {
+        let ProbeOutcome::Healthy(probe_data) = &observation.outcome else {
             self.observe_failure(observation);
             return;
         };
-        match (&observation.target, facts) {
+        match (&observation.target, probe_data) {
             (ProbeTarget::Node(_, node), ProbeData::EtcdMetrics(metrics)) => {
                 self.etcd.entry(node.clone()).or_default().push(at, metrics, is_same_process);
             }
@@ -289,7 +289,9 @@ impl SampleWindows {
             return;
         };
         let is_ready = match &observation.outcome {
-            ProbeOutcome::Healthy(facts) => matches!(facts, ProbeData::Apiserver(apiserver) if apiserver.is_ready),
+            ProbeOutcome::Healthy(probe_data) => {
+                matches!(probe_data, ProbeData::Apiserver(apiserver) if apiserver.is_ready)
+            }
             ProbeOutcome::Unhealthy(_) => false,
             ProbeOutcome::Unknown(_) => return,
         };
@@ -334,8 +336,8 @@ impl SampleWindows {
 
     /// The metrics of a node's member over its window; `None` before its second scrape.
     pub fn etcd_metrics_window(&self, node: &NodeName) -> Option<EtcdMetricsWindow<'_>> {
-        let (earlier, later, length) = self.etcd.get(node)?.oldest_and_newest_within(SAMPLE_WINDOW)?;
-        Some(EtcdMetricsWindow { earlier, later, duration: length })
+        let (earlier, later, duration) = self.etcd.get(node)?.oldest_and_newest_within(SAMPLE_WINDOW)?;
+        Some(EtcdMetricsWindow { earlier, later, duration })
     }
 
     /// Whether a node's member received anything from `member` between its last two scrapes, both made since `from`.
@@ -366,12 +368,12 @@ impl SampleWindows {
         let steal = |earlier, later| cpu_percent(earlier, later, |cpu| cpu.steal_s);
         let pairs = samples.0.iter().zip(samples.0.iter().skip(1));
         let highest_rate = pairs.filter_map(|((_, previous), (_, next))| steal(previous, next)).reduce(f64::max)?;
-        let (earlier, later, length) = samples.oldest_and_newest_within(SAMPLE_WINDOW)?;
+        let (earlier, later, duration) = samples.oldest_and_newest_within(SAMPLE_WINDOW)?;
         if highest_rate <= 0.0 {
             return None;
         }
         let share = steal(earlier, later)? / highest_rate;
-        Some(samples.0.back()?.0 - length.mul_f64(share.clamp(0.0, 1.0)))
+        Some(samples.0.back()?.0 - duration.mul_f64(share.clamp(0.0, 1.0)))
     }
 
     /// When a node's clock last jumped against defib's.
@@ -511,17 +513,16 @@ mod tests {
     use super::*;
     use crate::observation::{CpuTimes, ProbeAccessRoute, ProbeKind};
 
-    fn feed(windows: &mut SampleWindows, at_s: u64, kind: ProbeKind, facts: ProbeData) {
+    fn feed(windows: &mut SampleWindows, at_s: u64, kind: ProbeKind, probe_data: ProbeData) {
         let target = ProbeTarget::Node("prod".to_owned(), "cp1".to_owned());
-        let sent = MonotonicTime(at_s * 1_000);
         let at = MonotonicTime(at_s * 1_000);
         windows.observe(&Observation {
             target,
             path: ProbeAccessRoute::NodeAddress,
             kind,
-            sent_at: sent,
+            sent_at: at,
             finished_at: at,
-            outcome: ProbeOutcome::Healthy(facts),
+            outcome: ProbeOutcome::Healthy(probe_data),
         });
     }
 
@@ -563,9 +564,8 @@ mod tests {
             let node = "cp1".to_owned();
             for (at_s, (leads, bytes)) in [0, 10].into_iter().zip(leadership.into_iter().zip(bytes)) {
                 let is_leader = Some(leads);
-                let received_bytes = bytes.to_vec();
-                let metrics =
-                    EtcdMetrics { is_leader, received_bytes_by_peer: received_bytes, ..EtcdMetrics::default() };
+                let received_bytes_by_peer = bytes.to_vec();
+                let metrics = EtcdMetrics { is_leader, received_bytes_by_peer, ..EtcdMetrics::default() };
                 feed(&mut windows, at_s, ProbeKind::EtcdMetrics, ProbeData::EtcdMetrics(metrics.into()));
             }
             windows.etcd_metrics_window(&node).unwrap().bytes_received_as_leader(from)
@@ -573,7 +573,7 @@ mod tests {
         let bytes: [&[(u64, f64)]; 2] = [&[(2, 500.0), (3, 400.0)], &[(2, 900.0), (3, 400.0)]];
         assert_eq!([2, 3, 4].map(|from| received([true; 2], bytes, from)), [Some(400.0), Some(0.0), Some(0.0)]);
         assert_eq!(received([false, true], bytes, 3), None);
-        assert_eq!(received([true; 2], [&[], &[]], 3), None, "it does not say");
+        assert_eq!(received([true; 2], [&[], &[]], 3), None, "the metric is not reported");
     }
 
     #[test]
@@ -627,7 +627,7 @@ mod tests {
             let steal_s = f64::from(at_s.saturating_sub(6)) * 5.0;
             sample_cpu(&mut windows, u64::from(at_s) * 5, f64::from(at_s) * 5.0 - steal_s, steal_s);
         }
-        assert_eq!(windows.cpu_steal_percent(&node), Some(100.0), "what was before the last 30 s is over");
+        assert_eq!(windows.cpu_steal_percent(&node), Some(100.0), "samples older than 30 s do not count");
     }
 
     #[test]

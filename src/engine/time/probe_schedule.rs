@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn expedite_never_delays_a_round() {
+    fn bring_forward_never_delays_a_round() {
         let mut schedule = ProbeSchedule::new(vec![Duration::from_secs(5); 2], 1, MonotonicTime(0));
         while schedule.take_due_probe_index(MonotonicTime(1_000)).is_some() {}
         schedule.bring_forward_to(1, MonotonicTime(1_200));

@@ -1,8 +1,8 @@
 //! A VIP that does not stay on one node: every move cuts the connections of all its clients.
 //!
-//! Raised from [`VIP_MOVE_LIMIT`] moves within 15 minutes, clear below [`VIP_MOVE_CLEAR_THRESHOLD`]. etcd's mixin
-//! counts leaders in the same way, and the VIP moves with an election. A repair that makes a node give up the VIP only
-//! adds a move, so `vip-settled` blocks it.
+//! Opens at [`VIP_MOVE_LIMIT`] moves within 15 minutes and closes below [`VIP_MOVE_CLEAR_THRESHOLD`]. The etcd mixin
+//! counts leader changes in the same way. A repair that makes a node release the VIP only adds a move, so the
+//! `vip-settled` safety check blocks it.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_limit};

@@ -1,9 +1,9 @@
 //! The VIP is on a node whose API server is not ready, while another node's is.
 //!
-//! defib knows the holder by the certificate that answers at the VIP, if each API server has its own. If the port is
-//! closed there, Talos says which machine has the address. Without Talos, it is the only node whose own port is closed.
-//! Neither kube-vip nor Talos looks at the API server behind the VIP: a holder whose API server is in back-off keeps it
-//! for up to five minutes (seen on Talos 1.13.9).
+//! defib identifies the holder by the certificate presented at the VIP, if each API server has its own. If the VIP's
+//! port is closed, Talos reports which machine has the address. Without Talos, the holder is the only node whose own
+//! port is closed. Neither kube-vip nor Talos checks the API server behind the VIP, so a node whose API server is in
+//! CrashLoopBackOff keeps the VIP for up to five minutes (seen on Talos 1.13.9).
 
 use crate::diagnosis::kubeadm_steps::{FIND_VIP_HOLDER, USE_NODE_ADDRESS_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
@@ -56,7 +56,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
         };
     }
     let Some(ProbeData::Vip(vip)) = lookup.probe_data() else {
-        // If nothing answers at the VIP, that is a finding of its own.
+        // `vip-lost` covers a VIP that does not respond.
         return lookup.unknown_reason(ProbeKind::Vip).map_or(RuleVerdict::ConditionAbsent, RuleVerdict::Unknown);
     };
     if vip.is_ready {

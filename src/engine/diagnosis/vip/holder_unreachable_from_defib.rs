@@ -1,7 +1,6 @@
-//! The VIP is on a node that defib does not reach, while the other members of etcd do.
+//! The VIP is on a node that the other etcd members can reach, but defib cannot.
 //!
-//! A node that is unreachable from defib need not be down. This one is alive, so it rightly keeps the VIP, and clients
-//! may well reach it.
+//! The node is up, so it correctly keeps the VIP, and other clients may still reach it.
 
 use std::time::Duration;
 
@@ -60,23 +59,23 @@ pub(super) fn unreachable_holder_and_connected_peer<'a>(
     view: &ClusterView<'a>,
 ) -> Option<(&'a NodeName, &'a NodeName)> {
     let (holder, since) = unresponsive_vip_holder(view)?;
-    let member = view.observations.etcd_membership.member_id(holder)?;
-    let is_leader = view
+    let holder_member_id = view.observations.etcd_membership.member_id(holder)?;
+    let is_holder_leader = view
         .nodes()
         .iter()
         .filter_map(|node| view.node_probe_data::<EtcdStatus>(node).ok())
-        .all(|status| status.leader_id == member);
+        .all(|status| status.leader_id == holder_member_id);
     let is_in_contact = |peer: &&NodeName| {
         let ProbeLookup::Fresh(read) = view.lookup_node_probe(peer, ProbeKind::EtcdReadLinearizable) else {
             return false;
         };
-        let read_served_under_holder = is_leader
+        let read_served_under_holder = is_holder_leader
             && read.sent_at >= since
             && read.finished_at.duration_since(read.sent_at) < MAX_READ_WITHOUT_ELECTION;
         view.etcd_serves_linearizable_reads(peer)
             && (read_served_under_holder
                 || view.etcd_metrics_window(peer).is_ok()
-                    && view.observations.sample_windows.has_peer_traffic_from(peer, member, since))
+                    && view.observations.sample_windows.has_peer_traffic_from(peer, holder_member_id, since))
     };
     Some((holder, view.nodes().iter().filter(|peer| *peer != holder).find(is_in_contact)?))
 }

@@ -1,4 +1,4 @@
-//! The load balancer of the control plane endpoint does not lead to a ready API server, although there is one.
+//! The control plane load balancer does not forward to a ready API server, although at least one is ready.
 
 use std::time::Duration;
 
@@ -48,26 +48,26 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
                 .apiserver_readiness_changed_at(node)
                 .is_none_or(|at| view.now.duration_since(at) >= HEALTH_CHECK_DELAY)
     };
-    let ready = || view.apiserver_nodes().filter(|node| view.is_apiserver_ready(node));
-    if !ready().any(has_stable_readiness) {
+    let ready_nodes = || view.apiserver_nodes().filter(|node| view.is_apiserver_ready(node));
+    if !ready_nodes().any(has_stable_readiness) {
         return RuleVerdict::ConditionAbsent;
     }
     let probe = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
-    let is_lost = matches!((super::lost::RULE.assess)(view, subject, false), RuleVerdict::Raised(_));
+    let is_endpoint_unreachable = matches!((super::lost::RULE.assess)(view, subject, false), RuleVerdict::Raised(_));
     let fault = match (probe.probe_data(), probe.failure()) {
         (Some(ProbeData::Vip(vip)), _) if !vip.is_ready && view.apiserver_nodes().all(has_stable_readiness) => {
             "the load balancer forwards to an API server that is not ready".to_owned()
         }
-        (_, Some(failure)) if is_lost => failure.to_string(),
+        (_, Some(failure)) if is_endpoint_unreachable => failure.to_string(),
         _ => return probe.unknown_reason(ProbeKind::Vip).map_or(RuleVerdict::ConditionAbsent, RuleVerdict::Unknown),
     };
     if view.apiserver_nodes().count() == 1 {
         return RuleVerdict::raised(format!("{fault}, although the API server is ready"));
     }
-    let verb = if ready().count() == 1 { "is" } else { "are" };
+    let verb = if ready_nodes().count() == 1 { "is" } else { "are" };
     RuleVerdict::raised(format!(
         "{fault}, although {} of {} API servers {verb} ready",
-        ready().count(),
+        ready_nodes().count(),
         view.apiserver_nodes().count()
     ))
 }

@@ -48,7 +48,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
         // Some machine holds the VIP and responds: `vip-refuses` reports how.
         Some(ProbeFailure::ErrorStatus { .. }) => RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::Vip)),
         Some(failure) if failure.is_inconclusive() => {
-            if node_fails_likewise(view, failure) {
+            if any_apiserver_has_same_failure(view, failure) {
                 return RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::Vip));
             }
             RuleVerdict::raised(view.unexpected_vip_server().map(|server| server.description).unwrap_or_default())
@@ -83,7 +83,7 @@ fn is_port_filtered(view: &ClusterView<'_>) -> bool {
 }
 
 /// Whether an API server fails in the same way at its own address, in which case the VIP is not at fault.
-fn node_fails_likewise(view: &ClusterView<'_>, failure: &ProbeFailure) -> bool {
+fn any_apiserver_has_same_failure(view: &ClusterView<'_>, failure: &ProbeFailure) -> bool {
     let is_same_failure = |node_failure: &ProbeFailure| match (failure, node_failure) {
         (ProbeFailure::Tls { fault, .. }, ProbeFailure::Tls { fault: node_fault, .. }) => {
             fault.has_same_cause(node_fault)

@@ -1,9 +1,9 @@
-//! Two nodes answer at the VIP in turn, because both believe that they hold it.
+//! Two nodes respond at the VIP in turn, because both have the address assigned (split brain).
 //!
-//! defib detects that from the certificates of new connections, if each API server has its own. Raised from
-//! [`RAISE_AT_HOLDER_CHANGES`] changes within [`HOLDER_CHANGE_WINDOW`] among recurring nodes, clear below
-//! [`CLEAR_BELOW_HOLDER_CHANGES`]. A move, even a move and its return, stays below that. defib probes from one location
-//! only: if it always reaches the same one of two holders, it misses the other.
+//! defib detects this from the certificates of new connections, if each API server has its own. The finding opens at
+//! [`RAISE_AT_HOLDER_CHANGES`] changes within [`HOLDER_CHANGE_WINDOW`] and closes below [`CLEAR_BELOW_HOLDER_CHANGES`].
+//! A failover and a failback are not enough. defib probes from one location only, so it misses a second holder that its
+//! connections never reach.
 
 use std::collections::BTreeSet;
 

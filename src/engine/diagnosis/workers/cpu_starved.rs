@@ -1,6 +1,7 @@
-//! Workers that are lost or flapping while their host gives them too little CPU time.
+//! Workers that are NotReady or flapping while their hypervisor host (`{own-host}`) gives them too little CPU time.
 //!
-//! Uses the limit of `host-starved`, which covers the control plane. Source: incident A.
+//! Shares its threshold with `host-starved`, the same finding for control plane nodes. Source: incident A in
+//! `docs/incidents`.
 
 use super::{assess_workers, format_worker_list};
 use crate::diagnosis::machine::cpu_starved_by_host::CPU_PRESSURE_OPEN_THRESHOLD;

@@ -1,6 +1,6 @@
 //! Workers that change between Ready and NotReady.
 //!
-//! Source: incident B of 2025-04. Nodes flapped for a day, and the worst was a worker: Talos's record of it had reached
+//! Source: incident B in `docs/incidents`. Nodes flapped for a day, and one worker's Talos NodeStatus resource reached
 //! version 178.
 
 use super::{assess_workers, describe_distinguishing_traits, format_worker_list};
@@ -66,9 +66,9 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
 }
 
 fn describe_worker(worker: &WorkerNode) -> String {
-    let version = match worker.talos_report.as_ref().and_then(|machine| machine.node_status_resource_version_range) {
+    let version = match worker.talos_report.as_ref().and_then(|report| report.node_status_resource_version_range) {
         Some((first, current)) if first < current => format!(" (Talos NodeStatus version {first} → {current})"),
-        Some((_, now)) => format!(" (Talos NodeStatus version {now})"),
+        Some((_, current)) => format!(" (Talos NodeStatus version {current})"),
         None => String::new(),
     };
     format!("{} switched between Ready and NotReady {} times{version}", worker.name, worker.readiness_change_count)

@@ -1,6 +1,7 @@
 //! Many workers stopped reporting, while the control plane works (siderolabs/talos 8112).
 //!
-//! If most nodes did, that is `node-leases-stopped`. Control-plane nodes have findings of their own.
+//! A worker is *lost* if it is NotReady or has stopped renewing its lease. `node-leases-stopped` covers the case that
+//! most leases stop at once. Control plane nodes have their own findings.
 
 use super::{assess_workers, describe_distinguishing_traits, format_worker_list};
 use crate::diagnosis::apiserver::node_leases_stopped::report_with_most_lease_renewals;
@@ -40,22 +41,22 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 /// A single lost worker among many is routine. `status` lists it.
 const MIN_LOST_WORKERS: u64 = 2;
 /// At least one in this many workers must be lost.
-const LOST_ONE_IN: u64 = 5;
+const MIN_LOST_FRACTION_DENOMINATOR: u64 = 5;
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let api_ready = view.nodes().iter().any(|node| view.is_apiserver_ready(node));
-    let most_stopped =
+    let most_leases_stopped =
         matches!(report_with_most_lease_renewals(view), Ok(Some(leases)) if leases.have_most_leases_stopped());
     assess_workers(view, |workers| {
         let lost = workers.lost_count;
         let total = workers.total_count.unwrap_or_default();
-        let many_lost =
-            lost.saturating_mul(2) >= total || lost >= MIN_LOST_WORKERS && lost.saturating_mul(LOST_ONE_IN) >= total;
-        if !many_lost || !api_ready || most_stopped {
+        let many_lost = lost.saturating_mul(2) >= total
+            || lost >= MIN_LOST_WORKERS && lost.saturating_mul(MIN_LOST_FRACTION_DENOMINATOR) >= total;
+        if !many_lost || !api_ready || most_leases_stopped {
             return RuleVerdict::ConditionAbsent;
         }
         let affected: Vec<&WorkerNode> = workers.lost_workers().collect();
-        let Some(since) = affected.iter().map(|worker| worker.last_readiness_change_age).min() else {
+        let Some(onset_age) = affected.iter().map(|worker| worker.last_readiness_change_age).min() else {
             return RuleVerdict::ConditionAbsent;
         };
         let names = format_worker_list(&affected, lost, |worker| worker.name.clone());
@@ -63,6 +64,6 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
             "{lost} of {total} workers are NotReady or not reporting ({names}){}",
             describe_distinguishing_traits(workers, &affected)
         ))
-        .with_time_since_onset(since)
+        .with_time_since_onset(onset_age)
     })
 }

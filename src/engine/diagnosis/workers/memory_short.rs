@@ -1,7 +1,8 @@
-//! Workers that are lost or flap, and have too little memory.
+//! Workers that are NotReady or flapping, and low on memory.
 //!
-//! Source: incident B of 2025-04, after which the workers got 4 GiB. A pod that reaches its own limit is killed on the
-//! largest machine, too, so such a kill does not count.
+//! Source: incident B in `docs/incidents`. An OOM kill at a pod's own limit does not count, because more node memory
+//! would not prevent it. In the steps, `{own-host}` is the worker's hypervisor host, `{memory-figures}` summarizes its
+//! memory, and `{mib}` is the recommended size.
 
 use super::{assess_workers, format_worker_list};
 use crate::diagnosis::memory::{self, MIB};

@@ -1,7 +1,7 @@
 //! Workers whose virtual machine exited although nobody stopped it.
 //!
-//! A host without memory kills its largest process, which is a VM, and leaves no task. A machine that was shut down
-//! from inside leaves none either, so the host's own log decides.
+//! When the worker's hypervisor host (`{own-host}`) runs out of memory, it kills its largest process, which is a VM.
+//! Neither that nor a shutdown from inside the guest creates a Proxmox task, so only the host's log tells them apart.
 
 use super::{assess_workers, format_worker_list};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};

@@ -32,24 +32,24 @@ impl ActionLedger {
     /// Checks whether the limits allow one more run.
     pub fn check_budget(&self, request: &RateLimitRequest<'_>, now: ClockReading) -> RateLimitDecision {
         let RateLimitRequest { cluster, node, playbook, mutating_step: step, .. } = *request;
-        let disrupts = step.is_some_and(|step| step.risk_level() >= ActionRiskLevel::InterruptsMachine);
+        let is_disruptive = step.is_some_and(|step| step.risk_level() >= ActionRiskLevel::InterruptsMachine);
         let mut blocking = BlockingLimits::default();
 
         let run_usages = self.check_run_limits(request, now, &mut blocking);
         let disruption_usages =
-            if disrupts { self.check_disruption_limits(request, now, &mut blocking) } else { Vec::new() };
+            if is_disruptive { self.check_disruption_limits(request, now, &mut blocking) } else { Vec::new() };
         if let Some(wait) = self.remaining_cooldown(request, now) {
             blocking.add(reason!("{node} is in cooldown after its last repair", node), wait);
         }
-        if disrupts && let Some(wait) = self.remaining_disruption_spacing(cluster, now) {
+        if is_disruptive && let Some(wait) = self.remaining_disruption_spacing(cluster, now) {
             let reason = reason!(
                 "defib waits {spacing} after rebooting a node or starting, resuming or resetting a VM",
                 spacing = MIN_DISRUPTION_INTERVAL
             );
             blocking.add(reason, wait);
         }
-        let exhausted = self.has_too_many_ineffective_runs(cluster, node, playbook, now);
-        if exhausted {
+        let has_too_many_ineffective_runs = self.has_too_many_ineffective_runs(cluster, node, playbook, now);
+        if has_too_many_ineffective_runs {
             let times = RUNS_UNTIL_ACK_REQUIRED;
             let within = ACK_REQUIRED_RUN_WINDOW;
             let reason = reason!(
@@ -69,13 +69,13 @@ impl ActionLedger {
         let used = MessageValue::JoinedReasons(", ", run_usages);
         let reason = if !blocking.reasons.is_empty() {
             reason!("{blocks}", blocks = blocking.reasons)
-        } else if disrupts {
+        } else if is_disruptive {
             let disruption_usage_text = MessageValue::JoinedReasons(", ", disruption_usages);
             reason!("{used}. For all disruptive repairs, {machines}", used, machines = disruption_usage_text)
         } else {
             reason!("{used}", used)
         };
-        RateLimitDecision { reason, retry_after: blocking.retry_after, has_too_many_ineffective_runs: exhausted }
+        RateLimitDecision { reason, retry_after: blocking.retry_after, has_too_many_ineffective_runs }
     }
 
     /// Checks the playbook's limits for the node and for the cluster. Returns the usage of each.
@@ -86,9 +86,10 @@ impl ActionLedger {
         blocking: &mut BlockingLimits,
     ) -> Vec<ReasonMessage> {
         let RateLimitRequest { cluster, node, playbook, playbook_limits: limits, .. } = *request;
-        let rows = || self.entries_in(cluster).filter(|row| row.reservation.playbook == playbook);
-        let node_window = self.sliding_window(rows().filter(|row| row.reservation.node == *node), limits.per_node, now);
-        let cluster_window = self.sliding_window(rows(), limits.per_cluster, now);
+        let entries = || self.entries_in(cluster).filter(|entry| entry.reservation.playbook == playbook);
+        let node_window =
+            self.sliding_window(entries().filter(|entry| entry.reservation.node == *node), limits.per_node, now);
+        let cluster_window = self.sliding_window(entries(), limits.per_cluster, now);
         let mut usages = Vec::new();
         for (window, scope) in [(node_window, node), (cluster_window, cluster)] {
             let usage = window.describe_usage(scope);
@@ -108,10 +109,10 @@ impl ActionLedger {
         blocking: &mut BlockingLimits,
     ) -> Vec<ReasonMessage> {
         let RateLimitRequest { cluster, node, disruption_limits, fleet_disruption_usage: fleet_usage, .. } = *request;
-        let node_rows = self.entries_in(cluster).filter(|row| {
-            row.reservation.action_class >= ActionRiskLevel::InterruptsMachine && row.reservation.node == *node
+        let node_entries = self.entries_in(cluster).filter(|entry| {
+            entry.reservation.action_class >= ActionRiskLevel::InterruptsMachine && entry.reservation.node == *node
         });
-        let node_window = self.sliding_window(node_rows, disruption_limits.per_node, now);
+        let node_window = self.sliding_window(node_entries, disruption_limits.per_node, now);
         let fleet_window = SlidingWindow {
             run_count: fleet_usage.run_count,
             limit: disruption_limits.per_fleet,
@@ -132,9 +133,9 @@ impl ActionLedger {
     fn remaining_cooldown(&self, request: &RateLimitRequest<'_>, now: ClockReading) -> Option<Duration> {
         let last_run_age = self
             .entries_in(request.cluster)
-            .filter(|row| row.reservation.node == *request.node)
-            .filter(|row| row.reservation.playbook == request.playbook || !row.reservation.raises_cpu_share())
-            .map(|row| row.age.as_of(now))
+            .filter(|entry| entry.reservation.node == *request.node)
+            .filter(|entry| entry.reservation.playbook == request.playbook || !entry.reservation.raises_cpu_share())
+            .map(|entry| entry.age.as_of(now))
             .min()?;
         remaining_wait(request.playbook_limits.cooldown, last_run_age)
     }
@@ -143,14 +144,14 @@ impl ActionLedger {
     fn remaining_disruption_spacing(&self, cluster: &str, now: ClockReading) -> Option<Duration> {
         let last_disruption_age = self
             .entries_in(cluster)
-            .filter(|row| row.reservation.action_class >= ActionRiskLevel::InterruptsMachine)
-            .map(|row| row.age.as_of(now))
+            .filter(|entry| entry.reservation.action_class >= ActionRiskLevel::InterruptsMachine)
+            .map(|entry| entry.age.as_of(now))
             .min()?;
         remaining_wait(MIN_DISRUPTION_INTERVAL, last_disruption_age)
     }
 
     fn entries_in<'a>(&'a self, cluster: &'a str) -> impl Iterator<Item = &'a LedgerEntry> {
-        self.entries.iter().filter(move |row| row.reservation.cluster == cluster)
+        self.entries.iter().filter(move |entry| entry.reservation.cluster == cluster)
     }
 }
 

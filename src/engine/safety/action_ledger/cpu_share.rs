@@ -26,10 +26,13 @@ impl ActionLedger {
     /// Returns how long ago a node's VM last got a larger CPU share, or may have; `None` if never. A running step does
     /// not count yet.
     pub fn cpu_share_raise_age(&self, cluster: &ClusterId, node: &NodeName, now: ClockReading) -> Option<Duration> {
-        let node_rows =
-            self.entries.iter().filter(|row| row.reservation.cluster == *cluster && row.reservation.node == *node);
-        let raised = node_rows
-            .filter(|row| row.reservation.raises_cpu_share() && row.has_step_ended && !row.reservation.changed_nothing);
-        raised.map(|row| row.age.as_of(now)).min()
+        let node_entries = self
+            .entries
+            .iter()
+            .filter(|entry| entry.reservation.cluster == *cluster && entry.reservation.node == *node);
+        let raised = node_entries.filter(|entry| {
+            entry.reservation.raises_cpu_share() && entry.has_step_ended && !entry.reservation.changed_nothing
+        });
+        raised.map(|entry| entry.age.as_of(now)).min()
     }
 }

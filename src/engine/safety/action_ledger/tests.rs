@@ -57,20 +57,20 @@ fn reservation(node: &str, run: &str, wall_s: i64) -> StepReservation {
     }
 }
 
-fn budget(ledger: &ActionLedger, node: &str, playbook: &Playbook, at: ClockReading) -> RateLimitDecision {
-    budget_in_fleet(ledger, node, playbook, RateLimitWindowUsage::default(), at)
+fn check_limits(ledger: &ActionLedger, node: &str, playbook: &Playbook, at: ClockReading) -> RateLimitDecision {
+    check_limits_in_fleet(ledger, node, playbook, RateLimitWindowUsage::default(), at)
 }
 
-fn budget_in_fleet(
+fn check_limits_in_fleet(
     ledger: &ActionLedger,
     node: &str,
     playbook: &Playbook,
-    fleet_usage: RateLimitWindowUsage,
+    fleet_disruption_usage: RateLimitWindowUsage,
     at: ClockReading,
 ) -> RateLimitDecision {
-    let disruptive = DisruptionLimits::default();
+    let disruption_limits = DisruptionLimits::default();
     let limits = &playbook.limits;
-    let step = playbook.mutating_step();
+    let mutating_step = playbook.mutating_step();
     let cluster = &"c".into();
     let node = &node.into();
     let playbook = &*playbook.name;
@@ -80,9 +80,9 @@ fn budget_in_fleet(
             node,
             playbook,
             playbook_limits: limits,
-            mutating_step: step,
-            disruption_limits: disruptive,
-            fleet_disruption_usage: fleet_usage,
+            mutating_step,
+            disruption_limits,
+            fleet_disruption_usage,
         },
         at,
     )
@@ -100,7 +100,7 @@ fn limit_usages(
 }
 
 fn retry_after_secs(ledger: &ActionLedger, node: &str, at: ClockReading) -> Option<u64> {
-    budget(ledger, node, &restart_playbook(), at).retry_after.map(|wait| wait.as_secs())
+    check_limits(ledger, node, &restart_playbook(), at).retry_after.map(|wait| wait.as_secs())
 }
 
 #[test]
@@ -138,14 +138,10 @@ fn wall_clock_jumps_do_not_free_the_window() {
     let mut ledger = ActionLedger::from_saved_reservations(vec![reservation("n", "a", 900)], &[], clocks(0, 1_000));
     ledger.reserve(reservation("n", "b", 1_000), clocks(0, 1_000));
     let a_day_ahead = clocks(400, 1_400 + 86_400);
-    assert_eq!(retry_after_secs(&ledger, "n", a_day_ahead), Some(3_600 - 500), "a jump ahead is not believed");
+    assert_eq!(retry_after_secs(&ledger, "n", a_day_ahead), Some(3_600 - 500), "a forward jump is ignored");
     let a_day_back = clocks(400, 1_400 - 86_400);
-    assert_eq!(
-        retry_after_secs(&ledger, "n", a_day_back),
-        Some(3_600 - 500),
-        "a jump back leaves it spent, and no longer than it was"
-    );
-    assert_eq!(ledger.reservation_timestamp(a_day_back), UnixMs(1_400_000), "and is not written down");
+    assert_eq!(retry_after_secs(&ledger, "n", a_day_back), Some(3_600 - 500), "a backward jump is ignored");
+    assert_eq!(ledger.reservation_timestamp(a_day_back), UnixMs(1_400_000), "the timestamp ignores the jump");
 }
 
 #[test]
@@ -156,7 +152,7 @@ fn future_timestamp_counts_as_new() {
         clocks(0, 1_000),
     );
     assert_eq!(retry_after_secs(&ledger, "n", clocks(0, 1_000)), Some(3_600));
-    assert_eq!(retry_after_secs(&ledger, "n", clocks(600, 1_600)), Some(3_000), "and grows old from then on");
+    assert_eq!(retry_after_secs(&ledger, "n", clocks(600, 1_600)), Some(3_000), "the runs age from startup");
 }
 
 #[test]
@@ -186,9 +182,9 @@ fn disruptive_steps_are_spaced_across_all_nodes() {
         ..reservation("other", "a", 1_000)
     };
     let ledger = ActionLedger::from_saved_reservations(vec![disruption], &[], clocks(0, 1_100));
-    let wait = |playbook| budget(&ledger, "n", playbook, clocks(0, 1_100)).retry_after.map(|wait| wait.as_secs());
+    let wait = |playbook| check_limits(&ledger, "n", playbook, clocks(0, 1_100)).retry_after.map(|wait| wait.as_secs());
     assert_eq!(wait(&reboot), Some(500));
-    assert_eq!(wait(&restart_playbook()), None, "a service's restart is no such step");
+    assert_eq!(wait(&restart_playbook()), None, "a service restart is not disruptive");
 }
 
 #[test]
@@ -207,39 +203,41 @@ fn a_reservation_is_remembered_for_thirty_days() {
 #[test]
 fn five_runs_in_a_day_exhaust_a_playbook_until_acknowledged() {
     let runs = |count: i64| (0..count).map(|n| reservation("n", &format!("r{n}"), n * 4 * 3_600)).collect::<Vec<_>>();
-    let month = 86_400 * 20;
+    let twenty_days_s = 86_400 * 20;
     assert!(
-        !budget(
-            &ActionLedger::from_saved_reservations(runs(4), &[], clocks(0, month)),
+        !check_limits(
+            &ActionLedger::from_saved_reservations(runs(4), &[], clocks(0, twenty_days_s)),
             "n",
             &restart_playbook(),
-            clocks(0, month)
+            clocks(0, twenty_days_s)
         )
         .has_too_many_ineffective_runs
     );
-    let mut ledger = ActionLedger::from_saved_reservations(runs(5), &[], clocks(0, month));
+    let mut ledger = ActionLedger::from_saved_reservations(runs(5), &[], clocks(0, twenty_days_s));
     assert!(
-        budget(&ledger, "n", &restart_playbook(), clocks(0, month)).has_too_many_ineffective_runs,
-        "no time alone cures it"
+        check_limits(&ledger, "n", &restart_playbook(), clocks(0, twenty_days_s)).has_too_many_ineffective_runs,
+        "waiting does not replace an acknowledgement"
     );
-    assert!(!budget(&ledger, "other", &restart_playbook(), clocks(0, month)).has_too_many_ineffective_runs);
-    let six = ActionLedger::from_saved_reservations(runs(6), &[], clocks(0, month));
     assert!(
-        budget(&six, "n", &restart_playbook(), clocks(0, month)).has_too_many_ineffective_runs,
-        "nor does one run more"
+        !check_limits(&ledger, "other", &restart_playbook(), clocks(0, twenty_days_s)).has_too_many_ineffective_runs
     );
-    ledger.acknowledge("p".into(), "n".into(), clocks(10, month));
-    assert!(!budget(&ledger, "n", &restart_playbook(), clocks(11, month)).has_too_many_ineffective_runs);
+    let six = ActionLedger::from_saved_reservations(runs(6), &[], clocks(0, twenty_days_s));
+    assert!(
+        check_limits(&six, "n", &restart_playbook(), clocks(0, twenty_days_s)).has_too_many_ineffective_runs,
+        "a sixth run also needs an acknowledgement"
+    );
+    ledger.acknowledge("p".into(), "n".into(), clocks(10, twenty_days_s));
+    assert!(!check_limits(&ledger, "n", &restart_playbook(), clocks(11, twenty_days_s)).has_too_many_ineffective_runs);
 
     let ack = ExhaustedPlaybookAck { cluster: "c".into(), playbook: "p".into(), node: "n".into() };
     let saved_acks = |at_s: i64| [TimestampedRow { value: ack.clone(), written_at: UnixMs(at_s * 1_000), age: None }];
     let exhausted_after_restart = |at_s| {
-        ActionLedger::from_saved_reservations(runs(5), &saved_acks(at_s), clocks(0, month))
-            .has_too_many_ineffective_runs(&"c".into(), &"n".into(), "p", clocks(0, month))
+        ActionLedger::from_saved_reservations(runs(5), &saved_acks(at_s), clocks(0, twenty_days_s))
+            .has_too_many_ineffective_runs(&"c".into(), &"n".into(), "p", clocks(0, twenty_days_s))
     };
     assert!(!exhausted_after_restart(17 * 3_600), "an acknowledgement outlives the process");
-    assert!(!exhausted_after_restart(0), "a run of the same instant was seen by whoever looked");
-    assert!(exhausted_after_restart(-1), "one that came before the runs says nothing of them");
+    assert!(!exhausted_after_restart(0), "an acknowledgement covers a run with the same timestamp");
+    assert!(exhausted_after_restart(-1), "an acknowledgement does not cover later runs");
 }
 
 #[test]
@@ -254,8 +252,8 @@ fn acknowledgement_ends_backoff_of_earlier_runs_only() {
         assert_eq!(ledger.last_failure_age(&"c".into(), &"n".into(), "p", clocks(0, 1_200)).is_some(), elsewhere);
         elsewhere
     };
-    assert!(waits(599), "the run came after it");
-    assert!(!waits(600) && !waits(601), "whoever looked has seen the run");
+    assert!(waits(599), "the run came after the acknowledgement");
+    assert!(!waits(600) && !waits(601), "the acknowledgement covers the run");
     let late = clocks(0, 600 + i64::try_from(INEFFECTIVE_RUN_BACKOFF.as_secs()).unwrap());
     assert_eq!(
         ActionLedger::from_saved_reservations(failed(), &[], late).last_failure_age(
@@ -287,7 +285,7 @@ fn limit_usages_agree_with_the_budget() {
     let cluster = ("cluster".to_owned(), 2, 3, 1, None);
     let idle_node = ("other".to_owned(), 0, 2, 2, None);
     assert_eq!(summaries(clocks(0, 12_000)), [cluster.clone(), ("n".to_owned(), 2, 2, 0, full), idle_node.clone()]);
-    assert_eq!(used(clocks(0, 12_000)), used(clocks(1_599, 13_599)), "time alone changes nothing until there is room");
+    assert_eq!(used(clocks(0, 12_000)), used(clocks(1_599, 13_599)), "the usage is constant until a run expires");
     assert_eq!(summaries(clocks(1_600, 13_600)), [cluster, ("n".to_owned(), 1, 2, 1, None), idle_node]);
     assert!(
         limit_usages(&ledger, "elsewhere", &nodes, &restart_playbook(), clocks(0, 12_000))
@@ -304,7 +302,7 @@ fn zero_limit_never_becomes_available() {
     let usages = limit_usages(&ledger, "c", &["n"], &zero_limit, clocks(0, 12_000));
     let node = usages.iter().find(|usage| usage.subject == FindingSubject::Node("n".into())).unwrap();
     assert_eq!((node.remaining_runs(), node.available_at), (0, None));
-    assert_eq!(budget(&ledger, "n", &zero_limit, clocks(0, 12_000)).retry_after, Some(MAX_RATE_LIMIT_WINDOW));
+    assert_eq!(check_limits(&ledger, "n", &zero_limit, clocks(0, 12_000)).retry_after, Some(MAX_RATE_LIMIT_WINDOW));
 }
 
 #[test]
@@ -316,18 +314,22 @@ fn disruption_limits_apply_across_playbooks_per_node_and_fleet() {
         ..reservation("n", playbook, wall_s)
     };
     let at = clocks(0, 200_000);
-    let day = |rows: Vec<StepReservation>, node: &str| {
-        budget(&ActionLedger::from_saved_reservations(rows, &[], at), node, &reboot, at).retry_after
+    let retry_after = |rows: Vec<StepReservation>, node: &str| {
+        check_limits(&ActionLedger::from_saved_reservations(rows, &[], at), node, &reboot, at).retry_after
     };
     let three = vec![disruption("a", 120_000), disruption("b", 140_000), disruption("c", 190_000)];
-    assert_eq!(day(three[..2].to_vec(), "n"), None);
-    assert_eq!(day(three.clone(), "n"), Some(Duration::from_secs(86_400 - 80_000)), "until the first is a day old");
-    assert_eq!(day(three.clone(), "other"), None);
+    assert_eq!(retry_after(three[..2].to_vec(), "n"), None);
+    assert_eq!(
+        retry_after(three.clone(), "n"),
+        Some(Duration::from_secs(86_400 - 80_000)),
+        "until the first is a day old"
+    );
+    assert_eq!(retry_after(three.clone(), "other"), None);
     let ledger = ActionLedger::from_saved_reservations(three, &[], at);
     assert_eq!(
-        budget(&ledger, "n", &restart_playbook(), at).retry_after,
+        check_limits(&ledger, "n", &restart_playbook(), at).retry_after,
         None,
-        "what takes no machine down is not counted"
+        "the disruption limits do not apply to a service restart"
     );
 
     let limit = RateLimit { max_runs: 2, window: HOUR };
@@ -337,19 +339,19 @@ fn disruption_limits_apply_across_playbooks_per_node_and_fleet() {
     assert_eq!(
         used(&[60, 3_600]),
         RateLimitWindowUsage { run_count: 1, time_until_available: None },
-        "what is as old as the window has left it"
+        "a run exactly as old as the window has expired"
     );
     let full = used(&[60, 600, 4_000]);
     assert_eq!(full, RateLimitWindowUsage { run_count: 2, time_until_available: Some(Duration::from_secs(3_000)) });
     let empty = ActionLedger::from_saved_reservations(Vec::new(), &[], at);
-    let status = budget_in_fleet(&empty, "n", &reboot, full, at);
+    let status = check_limits_in_fleet(&empty, "n", &reboot, full, at);
     assert_eq!(status.retry_after, Some(Duration::from_secs(3_000)));
     let message = status.reason.to_string();
     assert!(
         message == "rate limit for disruptive repairs reached (2 of 6 runs used across all clusters in the last 1h)",
         "{message}"
     );
-    assert_eq!(budget_in_fleet(&empty, "n", &restart_playbook(), full, at).retry_after, None);
+    assert_eq!(check_limits_in_fleet(&empty, "n", &restart_playbook(), full, at).retry_after, None);
 }
 
 #[test]
@@ -367,26 +369,26 @@ fn ledger_is_empty_without_new_or_inherited_reservations() {
 fn cpu_share_raise_is_kept_permanently_and_causes_no_cooldown() {
     let cluster = "c".to_owned();
     let node = "n".to_owned();
-    let share = |run: &str, wall_s| StepReservation {
+    let cpu_share_raise = |run: &str, wall_s| StepReservation {
         action_text: "prioritise-vm".into(),
         playbook: "q".into(),
         ..reservation("n", run, wall_s)
     };
     let at = clocks(0, 12_000);
-    let raised = |rows: Vec<StepReservation>| {
+    let raise_age = |rows: Vec<StepReservation>| {
         ActionLedger::from_saved_reservations(rows, &[], at).cpu_share_raise_age(&cluster, &node, at)
     };
-    assert_eq!(raised(vec![share("a", 10_000)]), Some(Duration::from_secs(2_000)));
-    assert_eq!(raised(vec![reservation("n", "a", 10_000)]), None);
-    assert_eq!(raised(vec![StepReservation { changed_nothing: true, ..share("a", 10_000) }]), None);
+    assert_eq!(raise_age(vec![cpu_share_raise("a", 10_000)]), Some(Duration::from_secs(2_000)));
+    assert_eq!(raise_age(vec![reservation("n", "a", 10_000)]), None);
+    assert_eq!(raise_age(vec![StepReservation { changed_nothing: true, ..cpu_share_raise("a", 10_000) }]), None);
 
     let mut ledger = ActionLedger::from_saved_reservations(Vec::new(), &[], at);
-    ledger.reserve(share("a", 12_000), at);
-    assert_eq!(ledger.cpu_share_raise_age(&cluster, &node, at), None, "its own step is under way");
+    ledger.reserve(cpu_share_raise("a", 12_000), at);
+    assert_eq!(ledger.cpu_share_raise_age(&cluster, &node, at), None, "the step is still in progress");
     assert_eq!(
-        budget(&ledger, "n", &restart_playbook(), clocks(5, 12_005)).retry_after,
+        check_limits(&ledger, "n", &restart_playbook(), clocks(5, 12_005)).retry_after,
         None,
-        "no cooldown follows from it"
+        "raising the CPU share starts no cooldown"
     );
     ledger.record_step_outcome("a", &StepOutcome::Done(String::new()));
     let year_s = 365 * 24 * 3_600;

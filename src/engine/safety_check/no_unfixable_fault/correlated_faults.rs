@@ -1,9 +1,11 @@
-//! Component of the `curable` guard: a fault that begins on several nodes within a minute, or on most nodes within
-//! five, is not local to one node.
+//! Part of the `no_unfixable_fault` guard: a fault that begins on several nodes within a minute, or on most nodes
+//! within five, is not local to one node.
 //!
 //! Its cause is something the nodes share, such as their clients, a load balancer, a webhook or the network. A restart
 //! does not fix it and often makes it worse (kubernetes 65954, 99602). The aftermath of such a fault is still repaired:
 //! a back-off, and the last node on which the fault persists. An operator's command bypasses this check.
+//!
+//! The value names in `reason!` are stable JSON keys: `said` is a quoted message.
 
 use std::time::Duration;
 
@@ -88,9 +90,10 @@ fn check_exit_message_not_repeated(ctx: &SafetyCheckContext<'_>) -> Result<(), B
     }
     let Some((exit, ago)) = view.last_apiserver_exit(node) else { return Ok(()) };
     let serving_since = view.observations.etcd_member_liveness.get(node).serving_since;
-    let had_etcd = serving_since.is_some_and(|since| view.now.duration_since(since) > ago + APISERVER_STARTUP_TIMEOUT);
+    let was_etcd_serving =
+        serving_since.is_some_and(|since| view.now.duration_since(since) > ago + APISERVER_STARTUP_TIMEOUT);
     if exit.cause == ExitCause::NoErrorLogged
-        && had_etcd
+        && was_etcd_serving
         && view.observations.apiserver_exits.is_exit_message_repeated(node)
     {
         let reason = reason!(

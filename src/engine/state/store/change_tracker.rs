@@ -19,8 +19,6 @@ use crate::time::{ClockReading, MonotonicTime, UnixMs};
 const MAX_TRACKED_CHANGES: usize = 64;
 /// Talos derives a kernel log line's time from the boot time, so two readings of one line may differ by this much.
 const LOG_TIME_TOLERANCE: Duration = Duration::from_secs(5);
-/// The components whose versions are compared.
-const COMPONENTS: [&str; 3] = ["Talos", "Kubernetes", "etcd"];
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ChangeTracker {
@@ -38,8 +36,8 @@ pub(crate) struct ChangeTracker {
 /// A node's last probe results, and their times.
 #[derive(Clone, Debug, Default)]
 struct NodeBaseline {
-    /// In the order of [`COMPONENTS`].
-    versions: [(String, MonotonicTime); 3],
+    /// By component: Talos, Kubernetes and etcd.
+    versions: BTreeMap<&'static str, (String, MonotonicTime)>,
     members: (EtcdMembers, MonotonicTime),
     machine_config_applied_at: Option<UnixMs>,
 }
@@ -58,14 +56,14 @@ fn change_between(
     now: ClockReading,
     kind: ClusterChangeKind,
     node: Option<&NodeName>,
-    text: String,
+    description: String,
 ) -> ClusterChange {
     ClusterChange {
         kind,
         node: node.cloned(),
         earliest_at: now.wall.earlier_by(now.monotonic.duration_since(since)),
         latest_at: now.wall,
-        description: text,
+        description,
     }
 }
 
@@ -75,10 +73,10 @@ fn change_at(
     now: ClockReading,
     kind: ClusterChangeKind,
     node: Option<&NodeName>,
-    text: String,
+    description: String,
 ) -> Option<ClusterChange> {
     let at = at.min(now.wall);
-    let change = ClusterChange { kind, node: node.cloned(), earliest_at: at, latest_at: at, description: text };
+    let change = ClusterChange { kind, node: node.cloned(), earliest_at: at, latest_at: at, description };
     if change.may_be_in_hour_before(now.wall) { Some(change) } else { None }
 }
 
@@ -95,9 +93,9 @@ impl ChangeTracker {
         }
         let source = ChangeSource { node, sent_at: observation.sent_at, now };
         match probe_data {
-            ProbeData::NodeServices(services) => self.observe_version(source, 0, &services.os_version),
-            ProbeData::ApiserverVersion(version) => self.observe_version(source, 1, version),
-            ProbeData::EtcdStatus(status) => self.observe_version(source, 2, &status.version),
+            ProbeData::NodeServices(services) => self.observe_version(source, "Talos", &services.os_version),
+            ProbeData::ApiserverVersion(version) => self.observe_version(source, "Kubernetes", version),
+            ProbeData::EtcdStatus(status) => self.observe_version(source, "etcd", &status.version),
             ProbeData::EtcdMembers(list) if !list.members.is_empty() => self.observe_members(source, list),
             ProbeData::KernelLog(log) => {
                 if let Some(at) = log.machine_config_applied_at {
@@ -133,15 +131,14 @@ impl ChangeTracker {
     fn observe_version(
         &mut self,
         ChangeSource { node, sent_at, now }: ChangeSource<'_>,
-        component: usize,
+        component: &'static str,
         version: &str,
     ) {
         if version.is_empty() {
             return;
         }
         let Some(baseline) = self.nodes.get_mut(node) else { return };
-        let Some((known, since)) = baseline.versions.get_mut(component) else { return };
-        let Some(component) = COMPONENTS.get(component) else { return };
+        let (known, since) = baseline.versions.entry(component).or_default();
         if known != version {
             if !known.is_empty() {
                 let text = format!("{component} on {node} changed from {known} to {version}");
@@ -154,7 +151,7 @@ impl ChangeTracker {
 
     /// Compares a list with the same member's previous list, because the list of a partitioned member does not change.
     fn observe_members(&mut self, ChangeSource { node, sent_at, now }: ChangeSource<'_>, list: &EtcdMembers) {
-        let Some((known, last_seen)) = self.nodes.get_mut(node).map(|last| &mut last.members) else { return };
+        let Some((known, last_seen)) = self.nodes.get_mut(node).map(|baseline| &mut baseline.members) else { return };
         let since = std::mem::replace(last_seen, sent_at);
         if known == list {
             return;
@@ -178,8 +175,11 @@ impl ChangeTracker {
     }
 
     fn observe_configuration(&mut self, ChangeSource { node, now, .. }: ChangeSource<'_>, at: UnixMs) {
-        let Some(last) = self.nodes.get_mut(node) else { return };
-        if last.machine_config_applied_at.replace(at).is_none_or(|known| at.duration_since(known) > LOG_TIME_TOLERANCE)
+        let Some(baseline) = self.nodes.get_mut(node) else { return };
+        if baseline
+            .machine_config_applied_at
+            .replace(at)
+            .is_none_or(|known| at.duration_since(known) > LOG_TIME_TOLERANCE)
         {
             let text = format!("a machine configuration was applied to {node}");
             self.pending.extend(change_at(at, now, ClusterChangeKind::MachineConfig, Some(node), text));

@@ -26,10 +26,10 @@ pub(crate) struct HostHistory {
 impl HostHistory {
     /// Records one observation. The caller must pass observations in order.
     pub(crate) fn observe(&mut self, observation: &Observation) {
-        let (Some(node), ProbeOutcome::Healthy(facts)) = (observation.target.node(), &observation.outcome) else {
+        let (Some(node), ProbeOutcome::Healthy(probe_data)) = (observation.target.node(), &observation.outcome) else {
             return;
         };
-        let name = match facts {
+        let name = match probe_data {
             ProbeData::HypervisorVm(vm) => &vm.host,
             ProbeData::HypervisorHost(host) => {
                 if host.cpu_percent >= Some(BUSY_CPU_PERCENT)

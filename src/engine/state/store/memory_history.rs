@@ -65,11 +65,11 @@ impl MemoryHistories {
     /// Records one observation. The caller must pass observations in order.
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "sizes in bytes")]
     pub(crate) fn observe(&mut self, observation: &Observation) {
-        let (Some(node), ProbeOutcome::Healthy(facts)) = (observation.target.node(), &observation.outcome) else {
+        let (Some(node), ProbeOutcome::Healthy(probe_data)) = (observation.target.node(), &observation.outcome) else {
             return;
         };
         let at = observation.sent_at;
-        match facts {
+        match probe_data {
             ProbeData::MachineMetrics(machine) if machine.memory_total_bytes > 0 => self.update(node, |history| {
                 history.observe_size(at, machine.memory_total_bytes);
                 history
@@ -160,10 +160,10 @@ impl MemoryTrend {
     pub(crate) fn growth_in_hour_before(&self, ago: Duration, now: MonotonicTime) -> Option<MemoryGrowth> {
         let hour = || self.0.iter().filter(|minute| (ago..=ago + HOUR).contains(&now.duration_since(minute.start)));
         let first = hour().next()?;
-        let to = hour().map(|minute| minute.max).max()?;
+        let peak_bytes = hour().map(|minute| minute.max).max()?;
         Some(MemoryGrowth {
             first_bytes: first.first,
-            peak_bytes: to,
+            peak_bytes,
             period: now.duration_since(first.start).saturating_sub(ago),
         })
     }

@@ -6,18 +6,18 @@ use crate::observation::{EtcdStatus, KernelLog, NodeServices, ProbeAccessRoute, 
 
 const DAY_S: u64 = 86_400;
 
-fn now(at_s: u64) -> ClockReading {
+fn clock_at(at_s: u64) -> ClockReading {
     ClockReading {
         monotonic: MonotonicTime(at_s * 1_000),
         wall: UnixMs(i64::try_from((DAY_S + at_s) * 1_000).unwrap()),
     }
 }
 
-/// Returns the journal rows that these facts produce, each with its earliest and latest second.
-fn feed(changes: &mut ChangeTracker, at_s: u64, node: &str, facts: ProbeData) -> Vec<String> {
+/// Returns the journal rows that this probe result produces, each with its earliest and latest second.
+fn changes_after(changes: &mut ChangeTracker, at_s: u64, node: &str, data: ProbeData) -> Vec<String> {
     let target = ProbeTarget::Node("prod".to_owned(), node.to_owned());
-    let at = now(at_s).monotonic;
-    let outcome = ProbeOutcome::Healthy(facts);
+    let at = clock_at(at_s).monotonic;
+    let outcome = ProbeOutcome::Healthy(data);
     let observation = Observation {
         target,
         path: ProbeAccessRoute::NodeAddress,
@@ -26,10 +26,10 @@ fn feed(changes: &mut ChangeTracker, at_s: u64, node: &str, facts: ProbeData) ->
         finished_at: at,
         outcome,
     };
-    changes.observe(&observation, now(at_s), &[("cp1".to_owned(), 101)].into());
+    changes.observe(&observation, clock_at(at_s), &[("cp1".to_owned(), 101)].into());
     let mut records = Vec::new();
-    changes.sync_with_journal_records(&mut records, Some(now(5_000).wall), now(at_s));
-    let second = |at: UnixMs| at.duration_since(now(0).wall).as_secs();
+    changes.sync_with_journal_records(&mut records, Some(clock_at(5_000).wall), clock_at(at_s));
+    let second = |at: UnixMs| at.duration_since(clock_at(0).wall).as_secs();
     let row = |record: JournalRecord| match record {
         JournalRecord::ClusterChanged(change) => {
             format!("{}..{} {}", second(change.earliest_at), second(change.latest_at), change.description)
@@ -39,7 +39,7 @@ fn feed(changes: &mut ChangeTracker, at_s: u64, node: &str, facts: ProbeData) ->
     records.into_iter().map(row).collect()
 }
 
-const NONE: [&str; 0] = [];
+const NO_CHANGES: [&str; 0] = [];
 
 #[test]
 fn dates_version_change_between_two_probes() {
@@ -49,13 +49,16 @@ fn dates_version_change_between_two_probes() {
         |version: &str| ProbeData::EtcdStatus(EtcdStatus { version: version.to_owned(), ..EtcdStatus::default() });
     let kubernetes = |version: &str| ProbeData::ApiserverVersion(version.to_owned());
     let changes = &mut ChangeTracker::default();
-    for (at_s, facts) in [(0, talos("v1")), (5, talos("v1")), (6, etcd("3.5")), (7, kubernetes("v8")), (9, talos(""))] {
-        assert_eq!(feed(changes, at_s, "cp1", facts), NONE);
+    for (at_s, data) in [(0, talos("v1")), (5, talos("v1")), (6, etcd("3.5")), (7, kubernetes("v8")), (9, talos(""))] {
+        assert_eq!(changes_after(changes, at_s, "cp1", data), NO_CHANGES);
     }
-    assert_eq!(feed(changes, 10, "cp2", talos("v2")), NONE, "another node");
-    assert_eq!(feed(changes, 200, "cp1", talos("v2")), ["5..200 Talos on cp1 changed from v1 to v2"]);
-    assert_eq!(feed(changes, 201, "cp1", etcd("3.6")), ["6..201 etcd on cp1 changed from 3.5 to 3.6"]);
-    assert_eq!(feed(changes, 202, "cp1", kubernetes("v9")), ["7..202 Kubernetes on cp1 changed from v8 to v9"]);
+    assert_eq!(changes_after(changes, 10, "cp2", talos("v2")), NO_CHANGES, "another node");
+    assert_eq!(changes_after(changes, 200, "cp1", talos("v2")), ["5..200 Talos on cp1 changed from v1 to v2"]);
+    assert_eq!(changes_after(changes, 201, "cp1", etcd("3.6")), ["6..201 etcd on cp1 changed from 3.5 to 3.6"]);
+    assert_eq!(
+        changes_after(changes, 202, "cp1", kubernetes("v9")),
+        ["7..202 Kubernetes on cp1 changed from v8 to v9"]
+    );
 }
 
 #[test]
@@ -70,24 +73,27 @@ fn records_membership_change_once_despite_late_reports() {
     };
     let changes = &mut ChangeTracker::default();
     for node in ["cp1", "cp2"] {
-        assert_eq!(feed(changes, 0, node, list(7, &[1, 2, 3])), NONE);
+        assert_eq!(changes_after(changes, 0, node, list(7, &[1, 2, 3])), NO_CHANGES);
     }
     let both = ["0..10 member cp3 left etcd", "0..10 member cp4 joined etcd"];
-    assert_eq!(feed(changes, 10, "cp1", list(7, &[1, 2, 4])), both);
-    assert_eq!(feed(changes, 11, "cp2", list(7, &[1, 2, 3])), NONE, "it is cut off");
-    assert_eq!(feed(changes, 9_000, "cp2", list(7, &[1, 2, 4])), NONE, "it has caught up");
-    assert_eq!(feed(changes, 9_010, "cp2", list(8, &[9])), NONE, "another cluster's list");
+    assert_eq!(changes_after(changes, 10, "cp1", list(7, &[1, 2, 4])), both);
+    assert_eq!(changes_after(changes, 11, "cp2", list(7, &[1, 2, 3])), NO_CHANGES, "cp2 is partitioned");
+    assert_eq!(changes_after(changes, 9_000, "cp2", list(7, &[1, 2, 4])), NO_CHANGES, "cp2 has caught up");
+    assert_eq!(changes_after(changes, 9_010, "cp2", list(8, &[9])), NO_CHANGES, "another cluster's list");
 }
 
 #[test]
 fn records_log_line_or_task_once_within_an_hour() {
     let log = |at_s| {
-        ProbeData::KernelLog(KernelLog { machine_config_applied_at: Some(now(at_s).wall), ..KernelLog::default() })
+        ProbeData::KernelLog(KernelLog { machine_config_applied_at: Some(clock_at(at_s).wall), ..KernelLog::default() })
     };
     let changes = &mut ChangeTracker::default();
-    assert_eq!(feed(changes, 4_000, "cp1", log(100)), NONE);
-    assert_eq!(feed(changes, 4_030, "cp1", log(4_020)), ["4020..4020 a machine configuration was applied to cp1"]);
-    assert_eq!(feed(changes, 4_060, "cp1", log(4_021)), NONE);
+    assert_eq!(changes_after(changes, 4_000, "cp1", log(100)), NO_CHANGES);
+    assert_eq!(
+        changes_after(changes, 4_030, "cp1", log(4_020)),
+        ["4020..4020 a machine configuration was applied to cp1"]
+    );
+    assert_eq!(changes_after(changes, 4_060, "cp1", log(4_021)), NO_CHANGES);
 
     let host = |at_s: &[u64]| {
         let kind = "qmigrate".to_owned();
@@ -96,21 +102,21 @@ fn records_log_line_or_task_once_within_an_hour() {
             kind: kind.clone(),
             guest_id: Some(101),
             user: user.clone(),
-            started_at: now(*at_s).wall,
+            started_at: clock_at(*at_s).wall,
         };
         let name = "pve1".to_owned();
-        let begun = at_s.iter().map(task).collect();
+        let recently_started_tasks = at_s.iter().map(task).collect();
         ProbeData::HypervisorHost(Box::new(HypervisorHost {
             name,
-            recently_started_tasks: begun,
+            recently_started_tasks,
             ..HypervisorHost::default()
         }))
     };
     let expected = "3900..3900 ann@pve started a qmigrate task for VM 101 on pve1";
-    assert_eq!(feed(changes, 4_100, "cp1", host(&[3_900, 10])), [expected]);
+    assert_eq!(changes_after(changes, 4_100, "cp1", host(&[3_900, 10])), [expected]);
     assert_eq!(changes.history().last().unwrap().node.as_deref(), Some("cp1"));
     for list in [&[3_900, 10][..], &[], &[10], &[3_900, 10]] {
-        assert_eq!(feed(changes, 4_110, "cp2", host(list)), NONE);
+        assert_eq!(changes_after(changes, 4_110, "cp2", host(list)), NO_CHANGES);
     }
 }
 
@@ -125,11 +131,14 @@ fn keeps_pre_fault_changes_during_a_flood() {
     };
     let changes = &mut ChangeTracker::default();
     assert_eq!(
-        feed(changes, 4_000, "cp1", workload("namespace a".to_owned())),
+        changes_after(changes, 4_000, "cp1", workload("namespace a".to_owned())),
         ["3940..4000 new namespace a and 2 more"]
     );
     for minute in 0..1_000 {
-        assert_eq!(feed(changes, 6_000 + minute * 60, "cp1", workload(format!("namespace ci-{minute}"))).len(), 1);
+        assert_eq!(
+            changes_after(changes, 6_000 + minute * 60, "cp1", workload(format!("namespace ci-{minute}"))).len(),
+            1
+        );
     }
     let history = changes.history();
     assert_eq!((history.len(), history[0].description.as_str()), (MAX_TRACKED_CHANGES, "new namespace a and 2 more"));
@@ -152,7 +161,7 @@ fn tracks_own_action_without_journaling() {
         outcome_record("reboot on cp2".to_owned(), StepOutcome::Unknown(empty())),
     ];
     let mut changes = ChangeTracker::default();
-    changes.sync_with_journal_records(&mut records, None, now(1));
+    changes.sync_with_journal_records(&mut records, None, clock_at(1));
     assert_eq!(records.len(), 3);
     assert_eq!(
         Vec::from_iter(changes.history().iter().map(|change| change.description.as_str())),
