@@ -45,17 +45,17 @@ pub fn resolve_context<'n>(
             return None;
         }
     };
-    let fields = find_named(reader, root, ("contexts", "context"), name, position)?;
+    let fields = find_named(reader, root, "context", name, position)?;
     let Some(cluster) = fields.get("cluster") else {
         reader.report_error(fields.position, format!("context {} has no cluster", yaml::quote_value(name)));
         return None;
     };
     let cluster_name = reader.read_text(cluster, "cluster")?;
-    let cluster = (cluster_name, find_named(reader, root, ("clusters", "cluster"), cluster_name, cluster.position)?);
+    let cluster = (cluster_name, find_named(reader, root, "cluster", cluster_name, cluster.position)?);
     let user = match fields.get("user") {
         Some(node) => {
             let name = reader.read_text(node, "user")?;
-            Some((name, find_named(reader, root, ("users", "user"), name, node.position)?))
+            Some((name, find_named(reader, root, "user", name, node.position)?))
         }
         None => None,
     };
@@ -116,28 +116,28 @@ pub fn parse_bool(text: &str) -> Option<bool> {
     }
 }
 
-/// Returns the value for `name` in a list such as `contexts: [{ name: NAME, context: … }]`.
+/// Returns the entry with this name. `kind` is `context`, `cluster` or `user`.
 fn find_named<'n>(
     reader: &YamlReader<'_>,
     root: &'n YamlNode,
-    (list, key): (&str, &str),
+    kind: &str,
     name: &str,
     position: yaml::SourcePosition,
 ) -> Option<&'n YamlNode> {
-    let found = list_items(root, list).iter().find(|item| name_of(item) == Some(name));
-    let Some(found) = found else {
-        let available = match available_names(root, list) {
+    let list = format!("{kind}s");
+    let Some(found) = list_items(root, &list).iter().find(|item| name_of(item) == Some(name)) else {
+        let available = match available_names(root, &list) {
             names if names.is_empty() => format!("`{list}` is empty"),
             names => format!("expected one of {names}"),
         };
-        reader.report_error(position, format!("{key} {} not found; {available}", yaml::quote_value(name)));
+        reader.report_error(position, format!("{kind} {} not found; {available}", yaml::quote_value(name)));
         return None;
     };
-    let Some(inner) = found.get(key) else {
-        reader.report_error(found.position, format!("{key} {} is empty", yaml::quote_value(name)));
+    let Some(inner) = found.get(kind) else {
+        reader.report_error(found.position, format!("{kind} {} is empty", yaml::quote_value(name)));
         return None;
     };
-    reader.read_map_entries(inner, key)?;
+    reader.read_map_entries(inner, kind)?;
     Some(inner)
 }
 
@@ -173,7 +173,7 @@ mod tests {
         reader.into_result(found).map_err(|problems| problems.0[0].message.clone())
     }
 
-    const ADMIN: &str = "
+    const KUBECONFIG: &str = "
 current-context: a@prod
 contexts: [{ name: a@prod, context: { cluster: prod, user: a } }, { name: b, context: { cluster: prod, user: \"\" } }]
 clusters: [{ name: prod, cluster: { server: \"https://192.0.2.100:6443\" } }]
@@ -182,9 +182,9 @@ users: [{ name: a, user: { token: x } }]
 
     #[test]
     fn resolves_context_with_cluster_and_user() {
-        assert_eq!(resolve(ADMIN, None), Ok("a@prod prod Some(\"a\")".to_owned()));
-        let without_users = ADMIN.replace("users: [{ name: a, user: { token: x } }]", "users: null");
-        assert_eq!(resolve(&without_users, Some("b")), Ok("b prod None".to_owned()), "an empty user is none");
+        assert_eq!(resolve(KUBECONFIG, None), Ok("a@prod prod Some(\"a\")".to_owned()));
+        let without_users = KUBECONFIG.replace("users: [{ name: a, user: { token: x } }]", "users: null");
+        assert_eq!(resolve(&without_users, Some("b")), Ok("b prod None".to_owned()), "an empty user is ignored");
     }
 
     #[test]
@@ -193,18 +193,18 @@ users: [{ name: a, user: { token: x } }]
             ("{}", "no contexts found; use"),
             ("current-context: \"\"\ncontexts: []\n", "no contexts found; use"),
             (
-                &ADMIN.replace("current-context: a@prod", ""),
+                &KUBECONFIG.replace("current-context: a@prod", ""),
                 "no current context is set; set `context` to one of a@prod, b",
             ),
             (
-                &ADMIN.replace("current-context: a@prod", "current-context: c"),
+                &KUBECONFIG.replace("current-context: a@prod", "current-context: c"),
                 "context \"c\" not found; expected one of a@prod, b",
             ),
             (
-                &ADMIN.replace("cluster: prod, user: a", "cluster: dev, user: a"),
+                &KUBECONFIG.replace("cluster: prod, user: a", "cluster: dev, user: a"),
                 "cluster \"dev\" not found; expected one of prod",
             ),
-            (&ADMIN.replace("name: a, user", "name: z, user"), "user \"a\" not found; expected one of z"),
+            (&KUBECONFIG.replace("name: a, user", "name: z, user"), "user \"a\" not found; expected one of z"),
             ("[]", "expected a map for the kubeconfig"),
         ];
         for (text, expected) in cases {
@@ -238,7 +238,7 @@ users: [{ name: a, user: { token: x } }]
             ("token: x", "token: REDACTED", "`token` is redacted"),
             ("current-context: a@prod", "current-context: ENC[AES256_GCM,data:AAAA,type:str]", "encrypted with SOPS"),
         ] {
-            let error = resolve(&ADMIN.replace(from, to), None).unwrap_err();
+            let error = resolve(&KUBECONFIG.replace(from, to), None).unwrap_err();
             assert!(error.contains(expected), "{to}: {error}");
         }
     }

@@ -46,7 +46,7 @@ pub enum PemError {
 /// # Errors
 /// [`PemError`]: there is no block, or a block is broken.
 pub fn parse_blocks(text: &[u8]) -> Result<Vec<PemBlock>, PemError> {
-    let binary = text.starts_with(&[0x30]) && std::str::from_utf8(text).is_err();
+    let is_der = text.starts_with(&[0x30]) && std::str::from_utf8(text).is_err();
     let text = unwrap_encodings(text);
     let mut blocks = Vec::new();
     let mut rest = text.as_str();
@@ -57,11 +57,14 @@ pub fn parse_blocks(text: &[u8]) -> Result<Vec<PemBlock>, PemError> {
         blocks.push(parse_block(label, body)?);
         rest = after;
     }
-    match (blocks.is_empty(), binary) {
-        (false, _) => Ok(blocks),
-        (true, true) => Err(PemError::BinaryFormat),
-        (true, false) if input_file::is_sops_encrypted(&text) => Err(PemError::Sops),
-        (true, false) => Err(PemError::NoBlocks),
+    if !blocks.is_empty() {
+        Ok(blocks)
+    } else if is_der {
+        Err(PemError::BinaryFormat)
+    } else if input_file::is_sops_encrypted(&text) {
+        Err(PemError::Sops)
+    } else {
+        Err(PemError::NoBlocks)
     }
 }
 
@@ -78,8 +81,8 @@ fn parse_block(label: &str, body: &str) -> Result<PemBlock, PemError> {
     let (headers, lines): (Vec<&str>, Vec<&str>) = body.lines().partition(|line| line.contains(':'));
     let encoded: String = lines.iter().flat_map(|line| line.split_whitespace()).collect();
     let content = STANDARD.decode(encoded).map_err(|_| PemError::InvalidBase64(sanitize_label(label)))?;
-    let encrypted = label.contains("ENCRYPTED") || headers.iter().any(|line| line.contains("ENCRYPTED"));
-    Ok(PemBlock { label: label.to_owned(), content, is_encrypted: encrypted })
+    let is_encrypted = label.contains("ENCRYPTED") || headers.iter().any(|line| line.contains("ENCRYPTED"));
+    Ok(PemBlock { label: label.to_owned(), content, is_encrypted })
 }
 
 /// Removes the encodings that other tools added.

@@ -21,7 +21,7 @@ pub struct MetricsScanner<'w> {
     filter: MetricNameFilter<'w>,
     /// The start of a line whose end has not arrived yet.
     partial_line: Vec<u8>,
-    /// Whether the current line is skipped to its end, because it is too long or not requested.
+    /// Whether the current line is too long, and is skipped to its end.
     skipping: bool,
 }
 

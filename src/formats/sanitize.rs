@@ -128,7 +128,7 @@ mod tests {
             let output = escape_invisible_chars(&format!("a{c}b")).into_owned();
             assert!(output.starts_with("a\\u") && output.ends_with('b') && output.is_ascii(), "{c:?}: {output}");
             let parsed: String = serde_json::from_str(&format!("\"{output}\"")).unwrap();
-            assert_eq!(parsed, format!("a{c}b"), "it is what JSON says, too");
+            assert_eq!(parsed, format!("a{c}b"), "the escape must be valid JSON");
         }
         for plain in ["cp1: \"ready\" \\ it's\n\tso", "Grüße, e\u{301}, Ελληνικά, עברית, 日本語 ✗ ─ █ … 🩺", ""]
         {

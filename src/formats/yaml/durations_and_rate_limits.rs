@@ -12,12 +12,12 @@ const MAX_DURATION: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 /// The maximum count. More runs in one window would be no limit.
 const MAX_RATE_LIMIT_COUNT: u32 = 1_000;
 
-/// humantime's form, for a schema: `20s`, `5m`, `1h 30m`.
+/// The JSON Schema pattern of a humantime duration: `20s`, `5m`, `1h 30m`.
 pub const DURATION_PATTERN: &str = "^ *([0-9]+ *(nsec|ns|usec|us|msec|ms|seconds|second|secs|sec|s|minutes|minute|mins|min|m|hours|\
                         hour|hrs|hr|h|days|day|d|weeks|week|wks|wk|w|months|month|M|years|year|yrs|yr|y) *)+$";
-/// `2 per 1h`, for a schema.
+/// The JSON Schema pattern of a rate limit: `2 per 1h`.
 pub const RATE_LIMIT_PATTERN: &str = "^ *[0-9]+ +per +.+$";
-/// A name, for a schema: see [`YamlReader::read_name`].
+/// The JSON Schema pattern of a name; see [`YamlReader::read_name`].
 pub const NAME_PATTERN: &str = "^[a-z0-9.-]{1,63}$";
 
 impl YamlReader<'_> {

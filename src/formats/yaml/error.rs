@@ -35,18 +35,19 @@ impl YamlError {
     /// message.
     pub fn at_position(file: &Path, source: &str, position: SourcePosition, message: String) -> YamlError {
         let line = source.lines().nth(position.line.saturating_sub(1)).unwrap_or_default();
-        let message = match find_invisible_char(line) {
-            _ if input_file::is_sops_encrypted(line) => format!("{message}; {}", input_file::SOPS_DECRYPT_HINT),
-            Some((column, '\u{a0}')) => {
-                format!("{message} (column {column} contains a non-breaking space; replace it with a regular space)")
-            }
-            Some((column, character)) => {
-                format!(
+        let message = if input_file::is_sops_encrypted(line) {
+            format!("{message}; {}", input_file::SOPS_DECRYPT_HINT)
+        } else {
+            match find_invisible_char(line) {
+                Some((column, '\u{a0}')) => format!(
+                    "{message} (column {column} contains a non-breaking space; replace it with a regular space)"
+                ),
+                Some((column, character)) => format!(
                     "{message} (column {column} contains the invisible character U+{:04X}; remove it)",
                     u32::from(character)
-                )
+                ),
+                None => message,
             }
-            None => message,
         };
         YamlError {
             file: file.to_owned(),

@@ -93,20 +93,20 @@ impl<'a> YamlReader<'a> {
     /// Every error that was kept. A parser that returns no value has reported at least one.
     pub fn into_result<T>(self, value: Option<T>) -> Result<T, YamlErrors> {
         let mut errors = self.errors.into_inner();
-        match value {
-            Some(value) if errors.is_empty() => Ok(value),
-            _ => {
-                errors.sort_by_key(|error| (error.line, error.column));
-                if self.omitted_error_count.get() > 0 {
-                    let text = format!("too many errors; {} more not shown", self.omitted_error_count.get());
-                    errors.push(YamlError::without_position(self.file, text));
-                }
-                if errors.is_empty() {
-                    errors.push(YamlError::without_position(self.file, "cannot parse the file".to_owned()));
-                }
-                Err(YamlErrors(errors))
-            }
+        if let Some(value) = value
+            && errors.is_empty()
+        {
+            return Ok(value);
         }
+        errors.sort_by_key(|error| (error.line, error.column));
+        if self.omitted_error_count.get() > 0 {
+            let text = format!("too many errors; {} more not shown", self.omitted_error_count.get());
+            errors.push(YamlError::without_position(self.file, text));
+        }
+        if errors.is_empty() {
+            errors.push(YamlError::without_position(self.file, "cannot parse the file".to_owned()));
+        }
+        Err(YamlErrors(errors))
     }
 
     /// Reads a map with only these keys. `label` names the map in messages: `a node`.
@@ -131,9 +131,9 @@ impl<'a> YamlReader<'a> {
         #[cfg(feature = "seen-keys")]
         {
             let mut seen_keys = self.allowed_and_present_keys.borrow_mut();
-            let [known, written] = seen_keys.entry(label).or_default();
-            known.extend(keys.iter().map(|key| (*key).to_owned()));
-            written.extend(entries.iter().map(|entry| entry.key.clone()));
+            let [allowed, present] = seen_keys.entry(label).or_default();
+            allowed.extend(keys.iter().map(|key| (*key).to_owned()));
+            present.extend(entries.iter().map(|entry| entry.key.clone()));
         }
         Some(YamlMap { position: node.position, entries })
     }
@@ -158,7 +158,6 @@ impl<'a> YamlReader<'a> {
         node
     }
 
-    /// Reads a list.
     pub fn read_list<'n>(&self, node: &'n YamlNode, label: &str) -> Option<&'n [YamlNode]> {
         let YamlValue::List(items) = &node.value else {
             self.report_error(node.position, format!("expected a list for {}", quote_label(label)));

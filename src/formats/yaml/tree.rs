@@ -54,7 +54,6 @@ pub enum YamlValue {
     Null,
     /// A string, a number or a keyword. The caller decides which.
     Scalar(String),
-    /// A list.
     List(Vec<YamlNode>),
     /// A map; its keys are unique, in the order of the file.
     Map(Vec<YamlEntry>),
