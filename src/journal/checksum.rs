@@ -69,8 +69,8 @@ impl<'c> ChecksumWriter<'c> {
         let select = connection.prepare(&format!("SELECT {column_list} FROM {table} WHERE rowid = ?1"))?;
         let update = connection.prepare(&format!("UPDATE {table} SET sum = ?2 WHERE rowid = ?1"))?;
         // The last two columns are the checksum and the rowid.
-        let columns = select.column_count().saturating_sub(2);
-        Ok(ChecksumWriter { select, update, hashed_column_count: columns })
+        let hashed_column_count = select.column_count().saturating_sub(2);
+        Ok(ChecksumWriter { select, update, hashed_column_count })
     }
 
     /// Returns whether the row matches its checksum.

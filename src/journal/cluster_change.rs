@@ -45,13 +45,13 @@ impl ClusterChangeRecordBody {
     pub fn to_cluster_change(&self) -> Option<observation::ClusterChange> {
         let kind = ClusterChangeKind::from_name(&self.kind)?;
         let node = self.node.clone();
-        let text = self.text.clone();
+        let description = self.text.clone();
         Some(observation::ClusterChange {
             kind,
             node,
             earliest_at: UnixMs(self.earliest_at_ms),
             latest_at: UnixMs(self.latest_at_ms),
-            description: text,
+            description,
         })
     }
 }

@@ -29,8 +29,8 @@ impl ClusterRenames {
     /// Takes the renames from [`RecordBody::ClusterOrNodeRenames`] rows, the oldest first.
     pub(super) fn new(rows: impl Iterator<Item = RecordRow>) -> ClusterRenames {
         let rename = |row: RecordRow| match row.body {
-            RecordBody::ClusterOrNodeRenames(successors) if !successors.new_cluster_names.is_empty() => {
-                Some(RenameRow { seq: row.seq, at_ms: row.at_ms, renames: successors })
+            RecordBody::ClusterOrNodeRenames(renames) if !renames.new_cluster_names.is_empty() => {
+                Some(RenameRow { seq: row.seq, at_ms: row.at_ms, renames })
             }
             _ => None,
         };
@@ -56,7 +56,7 @@ impl ClusterRenames {
         update(&mut row.cluster);
         match &mut row.body {
             RecordBody::ConfigReload(reload) => reload.watched_clusters.iter_mut().for_each(update),
-            RecordBody::ClusterOrNodeRenames(successors) => successors.new_cluster_names.values_mut().for_each(update),
+            RecordBody::ClusterOrNodeRenames(renames) => renames.new_cluster_names.values_mut().for_each(update),
             _ => {}
         }
     }
@@ -66,9 +66,9 @@ impl ClusterRenames {
         let mut names = Vec::new();
         let mut name = cluster;
         let mut before_seq = i64::MAX;
-        for RenameRow { seq, renames: successors, .. } in self.0.iter().rev() {
-            let earlier = successors.new_cluster_names.iter().find(|(_, to)| *to == name).map(|(from, _)| from);
-            if earlier.is_some() || successors.new_cluster_names.contains_key(name) {
+        for RenameRow { seq, renames, .. } in self.0.iter().rev() {
+            let earlier = renames.new_cluster_names.iter().find(|(_, to)| *to == name).map(|(from, _)| from);
+            if earlier.is_some() || renames.new_cluster_names.contains_key(name) {
                 names.push(StoredClusterName { name: name.to_owned(), after_seq: *seq, before_seq });
                 // Without an earlier name, the older rows belong to the cluster that gave this name up.
                 let Some(earlier) = earlier else { return names };

@@ -31,13 +31,13 @@ pub(super) fn add_daily_uptime(
     max_rows: i64,
 ) -> rusqlite::Result<()> {
     let mut insert = connection.prepare(&format!("INSERT INTO day VALUES (?, ?, ?, ?) {ON_CONFLICT_ADD}"))?;
-    for DailyClusterAvailability { cluster, days_since_epoch: day, watched_minutes, outage_minutes } in parts {
-        insert.execute(params![cluster, day, watched_minutes, outage_minutes])?;
+    for DailyClusterAvailability { cluster, days_since_epoch, watched_minutes, outage_minutes } in parts {
+        insert.execute(params![cluster, days_since_epoch, watched_minutes, outage_minutes])?;
     }
     connection.execute("DELETE FROM day WHERE rowid <= (SELECT max(rowid) FROM day) - ?", [max_rows]).map(drop)
 }
 
-/// Moves the days of each removed cluster to its certain successors.
+/// Moves the rows of each cluster that was renamed to its new name, if the rename is confirmed.
 pub(super) fn transfer_daily_uptime(connection: &Connection, row: &RenamesRecordBody) -> rusqlite::Result<()> {
     let moves = || {
         row.successors.iter().filter(|successor| {

@@ -14,16 +14,16 @@ use defib_system::clock::BootRelativeTime;
 use super::record_body::{self, ConditionChange, FindingRef, RecordBody};
 use super::row::{StepIntentOutcome, StepIntentRow, StepOutcomeRow, UnsavedRecord, WriteBatch};
 
-/// Converts the engine's batch to rows that are written in one transaction. `boot` is the machine's current uptime.
-pub fn to_write_batch(batch: &JournalBatch, boot: Option<&BootRelativeTime>) -> WriteBatch {
+/// Converts the engine's batch to rows that are written in one transaction. `uptime` is the machine's current uptime.
+pub fn to_write_batch(batch: &JournalBatch, uptime: Option<&BootRelativeTime>) -> WriteBatch {
     WriteBatch {
-        action_intents: batch.step_intents.iter().map(|intent| intent_row(intent, boot)).collect(),
+        action_intents: batch.step_intents.iter().map(|intent| intent_row(intent, uptime)).collect(),
         outcomes: batch
             .step_outcomes
             .iter()
             .map(|(step, step_outcome)| outcome_row(step, step_outcome, batch.timestamp))
             .collect(),
-        records: batch.records.iter().map(|record| to_row(record, &batch.cluster, batch.timestamp, boot)).collect(),
+        records: batch.records.iter().map(|record| to_row(record, &batch.cluster, batch.timestamp, uptime)).collect(),
         ..WriteBatch::default()
     }
 }
@@ -40,7 +40,7 @@ pub fn outcome_row(step: &PlaybookStepId, step_outcome: &StepOutcome, at: UnixMs
     StepOutcomeRow { step_id: step.0.clone(), outcome, detail: step_outcome.detail().to_owned(), ended_at_ms: at.0 }
 }
 
-fn intent_row(intent: &StepIntent, boot: Option<&BootRelativeTime>) -> StepIntentRow {
+fn intent_row(intent: &StepIntent, uptime: Option<&BootRelativeTime>) -> StepIntentRow {
     StepIntentRow {
         step_id: intent.step_id.0.clone(),
         run_id: intent.run_id.clone(),
@@ -51,7 +51,7 @@ fn intent_row(intent: &StepIntent, boot: Option<&BootRelativeTime>) -> StepInten
         node: intent.node.clone(),
         action_class: intent.action_class.to_string(),
         reserved_at_ms: intent.rate_limit_reserved_at.0,
-        reserved_at_uptime: boot.cloned(),
+        reserved_at_uptime: uptime.cloned(),
         outcome: None,
         outcome_detail: None,
         ended_at_ms: None,
@@ -63,26 +63,26 @@ pub fn new_daemon_wide_record(body: RecordBody, at: UnixMs) -> UnsavedRecord {
     UnsavedRecord { at_ms: at.0, cluster: String::new(), body }
 }
 
-/// Converts one record to a row. `boot` is the machine's current uptime, from which a command's age is measured.
-pub fn to_row(record: &JournalRecord, cluster: &str, at: UnixMs, boot: Option<&BootRelativeTime>) -> UnsavedRecord {
-    UnsavedRecord { at_ms: at.0, cluster: cluster.to_owned(), body: record_body(record, cluster, boot) }
+/// Converts one record to a row. `uptime` is the machine's current uptime, from which a command's age is measured.
+pub fn to_row(record: &JournalRecord, cluster: &str, at: UnixMs, uptime: Option<&BootRelativeTime>) -> UnsavedRecord {
+    UnsavedRecord { at_ms: at.0, cluster: cluster.to_owned(), body: record_body(record, cluster, uptime) }
 }
 
-fn record_body(record: &JournalRecord, cluster: &str, boot: Option<&BootRelativeTime>) -> RecordBody {
+fn record_body(record: &JournalRecord, cluster: &str, uptime: Option<&BootRelativeTime>) -> RecordBody {
     match record {
         JournalRecord::FindingChanged {
             key,
-            is_open: opened,
-            is_flapping: flapping,
-            evidence: text,
+            is_open,
+            is_flapping,
+            evidence,
             vm_id,
             busiest_guest_id,
-            placeholder_values: template_vars,
+            placeholder_values,
         } => RecordBody::Finding(record_body::FindingBody {
             vm_id: *vm_id,
             busiest_guest_id: *busiest_guest_id,
-            template_vars: template_vars.clone(),
-            ..finding_body(key, *opened, *flapping, text)
+            template_vars: placeholder_values.clone(),
+            ..finding_body(key, *is_open, *is_flapping, evidence)
         }),
         JournalRecord::IncidentChanged { incident_id, state, root_cause, open_findings, text } => {
             incident_body(incident_id, *state, root_cause.as_ref(), open_findings, text)
@@ -91,20 +91,20 @@ fn record_body(record: &JournalRecord, cluster: &str, boot: Option<&BootRelative
             playbook,
             node,
             check_name: check,
-            is_raised: raised,
+            is_raised,
             text,
             unblock_condition,
             is_not_applicable: not_applicable,
-            lacks_operator_permission: lacks_permission,
+            lacks_operator_permission,
         } => RecordBody::Blocker(record_body::BlockerRecordBody {
             playbook: playbook.clone(),
             node: node.clone(),
             check: (*check).to_owned(),
-            change: condition_change(*raised),
+            change: condition_change(*is_raised),
             text: text.clone(),
             unblock_condition: unblock_condition.clone(),
             not_applicable: *not_applicable,
-            is_missing_config_permission: *lacks_permission,
+            is_missing_config_permission: *lacks_operator_permission,
         }),
         JournalRecord::RunAnnounced { run_id: run, playbook, node, text } => announced_body(run, playbook, node, text),
         JournalRecord::RunSelected {
@@ -114,14 +114,14 @@ fn record_body(record: &JournalRecord, cluster: &str, boot: Option<&BootRelative
             node,
             operator,
             passed_checks,
-            is_only_tested_in_simulation: unproven,
+            is_only_tested_in_simulation,
         } => RecordBody::RunSelected(record_body::RunSelectedBody {
             run: run.clone(),
             incident: incident.clone(),
             playbook: playbook.clone(),
             node: node.clone(),
             requested_by: operator.clone(),
-            is_only_tested_in_simulation: *unproven,
+            is_only_tested_in_simulation: *is_only_tested_in_simulation,
             passed_checks: passed_checks.iter().map(|(check, text)| passed_check(check, text)).collect(),
         }),
         JournalRecord::StepEnded { run_id: run, step_id: step, action_description: action, outcome } => {
@@ -131,9 +131,11 @@ fn record_body(record: &JournalRecord, cluster: &str, boot: Option<&BootRelative
             run_end_body(run_id, *outcome, text, unresolved_findings.as_ref())
         }
         JournalRecord::ClusterChanged(changed) => RecordBody::ClusterChange(changed.into()),
-        JournalRecord::PostStepRegression(harm) => RecordBody::PostStepRegression(harmful_repair_body(harm, cluster)),
+        JournalRecord::PostStepRegression(regression) => {
+            RecordBody::PostStepRegression(regression_body(regression, cluster))
+        }
         JournalRecord::OperatorCommand { operator, command } => {
-            RecordBody::OperatorCommand(command_body(operator, command, boot))
+            RecordBody::OperatorCommand(command_body(operator, command, uptime))
         }
         JournalRecord::RouteChanged { route, text } => RecordBody::ApiRoute(route_body(route, text)),
     }
@@ -214,10 +216,10 @@ fn unresolved_entry(unresolved: &FindingsLeftOpenByPlaybook) -> record_body::Unr
 }
 
 fn route_body(route: &ApiRoute, text: &str) -> record_body::ApiRouteRecordBody {
-    let direct_since_ms = route.bypasses_vip_since.map(|since| since.0);
+    let vip_bypassed_since_ms = route.bypasses_vip_since.map(|since| since.0);
     record_body::ApiRouteRecordBody {
         bypasses_vip: route.bypasses_vip,
-        vip_bypassed_since_ms: direct_since_ms,
+        vip_bypassed_since_ms,
         ready_apiservers: route.ready_apiserver_nodes.clone(),
         text: text.to_owned(),
     }
@@ -231,43 +233,43 @@ fn finding_ref(key: &FindingKey) -> FindingRef {
     FindingRef { finding: key.rule_name.to_owned(), scope: key.subject.to_string() }
 }
 
-fn harmful_repair_body(harm: &PostRepairRegression, cluster: &str) -> record_body::PostStepRegressionBody {
-    let (lost, voters_before, voters_after) = match harm.kind {
-        RegressionKind::EtcdVotersLost { serving_before: before, serving_now: remaining } => {
-            ("voters", Some(before), Some(remaining))
+fn regression_body(regression: &PostRepairRegression, cluster: &str) -> record_body::PostStepRegressionBody {
+    let (regression_kind, voters_before, voters_after) = match regression.kind {
+        RegressionKind::EtcdVotersLost { serving_before, serving_now } => {
+            ("voters", Some(serving_before), Some(serving_now))
         }
         RegressionKind::ApiAvailabilityLost => ("service", None, None),
     };
     record_body::PostStepRegressionBody {
-        run: harm.run_id.clone(),
-        playbook: harm.playbook.clone(),
-        node: harm.node.clone(),
-        regression_kind: lost.to_owned(),
+        run: regression.run_id.clone(),
+        playbook: regression.playbook.clone(),
+        node: regression.node.clone(),
+        regression_kind: regression_kind.to_owned(),
         voters_before,
         voters_after,
-        text: harm.kind.to_string(),
-        ack_command: harm.ack_command(cluster),
+        text: regression.kind.to_string(),
+        ack_command: regression.ack_command(cluster),
     }
 }
 
 fn command_body(
     operator: &str,
     command: &RecordedCommand,
-    boot: Option<&BootRelativeTime>,
+    uptime: Option<&BootRelativeTime>,
 ) -> record_body::OperatorCommandRecordBody {
     let base = record_body::OperatorCommandRecordBody {
         operator: operator.to_owned(),
-        boot_id: boot.map(|boot| boot.boot_id.clone()),
-        uptime_ms: boot.map(|boot| u64::try_from(boot.uptime.as_millis()).unwrap_or(u64::MAX)),
+        boot_id: uptime.map(|since_boot| since_boot.boot_id.clone()),
+        uptime_ms: uptime.map(|since_boot| u64::try_from(since_boot.uptime.as_millis()).unwrap_or(u64::MAX)),
         ..record_body::OperatorCommandRecordBody::default()
     };
     match command {
-        RecordedCommand::Pause { reason, expires_at: until, applies_to_all_clusters: all_clusters } => {
+        RecordedCommand::Pause { reason, expires_at, applies_to_all_clusters } => {
             record_body::OperatorCommandRecordBody {
                 command_kind: record_body::OperatorCommandKind::Pause,
                 reason: Some(reason.clone()),
-                pause_until_ms: Some(until.0),
-                applies_to_all_clusters: Some(*all_clusters),
+                pause_until_ms: Some(expires_at.0),
+                applies_to_all_clusters: Some(*applies_to_all_clusters),
                 ..base
             }
         }
@@ -280,13 +282,13 @@ fn command_body(
             node: Some(node.clone()),
             ..base
         },
-        RecordedCommand::Recover { run_id: run, playbook, node, skip_trigger_wait: skip_wait, ignore_limits } => {
+        RecordedCommand::Recover { run_id, playbook, node, skip_trigger_wait, ignore_limits } => {
             record_body::OperatorCommandRecordBody {
                 command_kind: record_body::OperatorCommandKind::Recover,
-                started_run_id: Some(run.clone()),
+                started_run_id: Some(run_id.clone()),
                 playbook: Some(playbook.clone()),
                 node: Some(node.clone()),
-                skip_trigger_wait: Some(*skip_wait),
+                skip_trigger_wait: Some(*skip_trigger_wait),
                 ignore_rate_limits: Some(*ignore_limits),
                 ..base
             }

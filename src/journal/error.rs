@@ -48,11 +48,7 @@ pub enum JournalError {
     /// Another user may write to a file of the journal.
     #[error("{} is owned by UID {owner_uid}, which does not own the directory; remove the file or change its owner with \
              chown", path.display())]
-    WrongOwner {
-        path: PathBuf,
-        /// Its owner's id.
-        owner_uid: u32,
-    },
+    WrongOwner { path: PathBuf, owner_uid: u32 },
     /// The mode of the directory or of a file cannot be set.
     #[error("cannot restrict write access to {}; make the defib user its owner and set mode {mode:o}", path.display())]
     ChmodFailed {
@@ -85,7 +81,6 @@ pub enum JournalError {
     )]
     NewerFormat {
         file: PathBuf,
-        /// Its format.
         found_version: i64,
         /// The newest format that this version knows.
         supported_version: i64,
@@ -117,15 +112,13 @@ pub enum JournalError {
     StepNotInProgress(String),
 }
 
-/// What a journal has lost, according to its high-water mark.
+/// What a journal has lost, according to its high-water mark: a file that counts the journal's safety records (step
+/// intents, operator commands and regressions).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JournalLoss {
     /// There is no journal.
     #[error("is missing along with {expected_entries} safety record{}", if *.expected_entries == 1 { "" } else { "s" })]
-    JournalMissing {
-        /// The number of binding entries that it had.
-        expected_entries: i64,
-    },
+    JournalMissing { expected_entries: i64 },
     /// There is no journal, but an older version kept one in this directory.
     #[error("is missing (an older defib version stored it in {})", .0.display())]
     InLegacyDir(PathBuf),
@@ -134,12 +127,7 @@ pub enum JournalLoss {
     WrongJournal,
     /// It is an old copy.
     #[error("is an outdated copy (only {found_entries} of {expected_entries} safety records)")]
-    OutdatedCopy {
-        /// The number of binding entries in the copy.
-        found_entries: i64,
-        /// The number of binding entries in the journal.
-        expected_entries: i64,
-    },
+    OutdatedCopy { found_entries: i64, expected_entries: i64 },
     /// The mark itself cannot be read.
     #[error("has a corrupt marker file ({})", .0.display())]
     HighWaterMarkDamaged(PathBuf),
@@ -161,7 +149,7 @@ impl JournalError {
         }
     }
 
-    /// Whether no later process would find what is written now. Only a restart detects what is there instead.
+    /// Whether further writes would be lost to the next process. defib must restart to reopen the journal.
     pub fn requires_restart(&self) -> bool {
         matches!(self, JournalError::FileReplaced(_) | JournalError::HighWaterMarkUnwritable { .. })
     }
@@ -171,9 +159,8 @@ impl JournalError {
     pub(super) fn is_fatal(&self) -> bool {
         match self {
             JournalError::Corrupt { .. } => true,
-            _ if self.requires_restart() => true,
             JournalError::Sqlite { source, .. } => source.sqlite_error_code() == Some(ErrorCode::SystemIoFailure),
-            _ => false,
+            _ => self.requires_restart(),
         }
     }
 }

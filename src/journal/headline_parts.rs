@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 #[serde(default)]
 pub struct SentenceParts {
     /// The first sentence, without its period.
+    #[serde(rename = "first")]
     pub first: String,
     /// The first sentence without its problem or reason.
     pub statement: String,

@@ -2,9 +2,9 @@
 //! entries it must contain.
 //!
 //! If a journal were removed, emptied, or replaced by another one or by an old copy, defib would treat it as new and
-//! forget every limit, pause and harm. The journal therefore counts its binding entries (intents, commands, harms), and
-//! the count is written to this file before the writer reports a batch as durable. After a crash the journal may be
-//! ahead of its mark, never behind.
+//! forget every rate limit, pause and regression. The journal therefore counts its *safety entries* (step intents,
+//! operator commands and regressions), and the count is written to this file before the writer reports a batch as
+//! durable. After a crash the journal may be ahead of its mark, never behind.
 //!
 //! defib often cannot write beside a mounted volume; the mark is then inside the directory. Does not detect that
 //! journal and mark were restored or removed together.
@@ -21,10 +21,12 @@ use super::error::{JournalError, JournalLoss};
 
 /// The mark's file name inside the journal's directory.
 const FALLBACK_MARK_FILE_NAME: &str = "journal.mark";
-/// The base directory of a relative `journal` in `/etc/defib/defib.yaml`: now, and in the first version.
-const CURRENT_AND_LEGACY_BASE_DIRS: (&str, &str) = ("/var/lib/defib", "/etc/defib");
+/// The base directory of a relative `journal` in `/etc/defib/defib.yaml`.
+const BASE_DIR: &str = "/var/lib/defib";
+/// The base directory that the first version of defib used.
+const LEGACY_BASE_DIR: &str = "/etc/defib";
 
-/// The journal's id, and how many binding entries it has had.
+/// The journal's ID and how many safety entries it has had, stored in the single-row table `stand`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct JournalIdAndWriteCount {
     journal_id: String,
@@ -50,7 +52,6 @@ impl JournalIdAndWriteCount {
         connection.execute("UPDATE stand SET journal = lower(hex(randomblob(16)))", []).map(drop)
     }
 
-    /// Counts a binding entry.
     pub(super) fn increment_restricting_write_count(connection: &Connection) -> rusqlite::Result<()> {
         connection.execute("UPDATE stand SET writes = writes + 1", []).map(drop)
     }
@@ -71,10 +72,7 @@ impl HighWaterMarkFile {
     pub(super) fn for_journal_dir(dir: &Path) -> HighWaterMarkFile {
         let mut name = dir.file_name().unwrap_or("journal".as_ref()).to_owned();
         name.push(".mark");
-        let legacy_dir = dir
-            .strip_prefix(CURRENT_AND_LEGACY_BASE_DIRS.0)
-            .ok()
-            .map(|relative| Path::new(CURRENT_AND_LEGACY_BASE_DIRS.1).join(relative));
+        let legacy_dir = dir.strip_prefix(BASE_DIR).ok().map(|relative| Path::new(LEGACY_BASE_DIR).join(relative));
         HighWaterMarkFile {
             path_beside_dir: dir.with_file_name(name),
             fallback_path_inside_dir: dir.join(FALLBACK_MARK_FILE_NAME),
@@ -134,9 +132,11 @@ impl HighWaterMarkFile {
         let Some(marked) = JournalIdAndWriteCount::parse(&text) else {
             return Ok(Some(JournalLoss::HighWaterMarkDamaged(file.clone())));
         };
+        // The journal never had a safety entry, so nothing is lost.
+        if marked.safety_entry_count == 0 {
+            return Ok(None);
+        }
         Ok(match found {
-            // The journal never had a binding entry, so nothing is lost.
-            _ if marked.safety_entry_count == 0 => None,
             None => Some(JournalLoss::JournalMissing { expected_entries: marked.safety_entry_count }),
             Some(found) if found.journal_id != marked.journal_id => Some(JournalLoss::WrongJournal),
             Some(found) if found.safety_entry_count < marked.safety_entry_count => Some(JournalLoss::OutdatedCopy {

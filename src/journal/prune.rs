@@ -2,7 +2,9 @@
 //! still count.
 //!
 //! Pruning is frequent and small, but deletes faster than rows are written. Rows that are in force are never deleted,
-//! however many rows follow them: every cluster keeps its newest command and harm of each kind.
+//! however many rows follow them: every cluster keeps its newest operator command and regression of each kind.
+//!
+//! In the SQL, the record kind `harm` is a regression after a repair, and `heirs` is a rename of clusters or nodes.
 
 use rusqlite::{Connection, OptionalExtension, TransactionBehavior, params};
 
@@ -17,9 +19,9 @@ pub(super) struct RetentionLimits {
     /// The file's limit in pages of 4 KiB. When three quarters are in use, the oldest records are deleted, so that the
     /// file reuses its pages and can always take the next row.
     pub(super) max_pages: u32,
-    /// The number of records, without commands, harms and successors.
+    /// The number of records other than commands, regressions and renames.
     pub(super) max_records: i64,
-    /// The number of commands and harms, and separately that of successors rows.
+    /// The number of commands and regressions. The same limit applies separately to renames.
     pub(super) max_operator_commands: i64,
     /// The number of intents. It is enough for every limit of five hundred clusters that each use seven intents a day.
     pub(super) max_step_intents: i64,
@@ -28,7 +30,7 @@ pub(super) struct RetentionLimits {
 }
 
 impl Default for RetentionLimits {
-    /// 512 MiB. Binding rows take at most 50 of them.
+    /// 512 MiB, of which intents, commands and regressions take at most 50 MiB.
     fn default() -> RetentionLimits {
         RetentionLimits {
             max_pages: 131_072,
@@ -72,7 +74,7 @@ pub(super) fn prune(connection: &mut Connection, limits: &RetentionLimits) -> ru
     transaction.commit()
 }
 
-/// Deletes commands and harms that a later one of the same kind superseded. A successors row between them keeps both,
+/// Deletes commands and regressions that a later one of the same kind superseded. A rename between them keeps both,
 /// because another cluster may have inherited the earlier one.
 fn prune_commands(connection: &Connection, max_rows: i64) -> rusqlite::Result<()> {
     let last: Option<i64> = connection

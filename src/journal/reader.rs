@@ -56,14 +56,14 @@ pub struct UnreadableRows {
 
 impl UnreadableRows {
     /// Counts a row. Must be called from the newest row to the oldest.
-    pub(super) fn add(&mut self, number: i64) {
+    pub(super) fn add(&mut self, row_id: i64) {
         self.count += 1;
         if self.newest_row_ids.len() < MAX_LISTED_ROWS {
-            self.newest_row_ids.push(number);
+            self.newest_row_ids.push(row_id);
         }
     }
 
-    /// `2 of \`record\` (seq 7, 4)`; `None` if all rows could be read.
+    /// Describes the rows by their count, table and newest IDs; `None` if all rows could be read.
     pub fn describe(&self, table: &str, id_column: &str) -> Option<String> {
         if self.count == 0 {
             return None;
@@ -96,8 +96,8 @@ impl RecordFilter<'_> {
     /// Builds the SQL condition and its parameters.
     fn sql_condition(&self, renames: &ClusterRenames) -> (String, Vec<Value>) {
         let (mut filter, mut values) = self.kinds_to_sql(self.kinds, renames);
-        if let Some((since_ms, states)) = self.since_ms_and_lookback_kinds {
-            let (state_filter, state_values) = self.kinds_to_sql(states, renames);
+        if let Some((since_ms, lookback_kinds)) = self.since_ms_and_lookback_kinds {
+            let (state_filter, state_values) = self.kinds_to_sql(lookback_kinds, renames);
             let last = format!("SELECT seq FROM record WHERE {state_filter} AND at_ms < ? ORDER BY seq DESC LIMIT 1");
             filter.push_str(&format!(" AND seq >= coalesce(({last}), 0)"));
             values.extend(state_values);
@@ -106,7 +106,7 @@ impl RecordFilter<'_> {
         (filter, values)
     }
 
-    /// Builds the SQL condition for these kinds, ignoring `since`.
+    /// Builds the SQL condition for these kinds, without the lower time bound.
     fn kinds_to_sql(&self, kinds: &[&str], renames: &ClusterRenames) -> (String, Vec<Value>) {
         let mut filter = String::from("1");
         let mut values: Vec<Value> = Vec::new();
@@ -171,7 +171,9 @@ impl JournalReader {
     pub fn is_simulated(&self) -> bool {
         let query = "SELECT body ->> '$.model' FROM (SELECT kind, body FROM record ORDER BY seq LIMIT 1)
                      WHERE kind = 'start' AND json_valid(body)";
-        self.connection.query_row(query, [], |row| row.get::<_, Option<bool>>(0)).is_ok_and(|model| model == Some(true))
+        self.connection
+            .query_row(query, [], |row| row.get::<_, Option<bool>>(0))
+            .is_ok_and(|simulated| simulated == Some(true))
     }
 
     /// The newest records, newest first: at most `limit`. `cluster` and `kinds` restrict them, if given.
@@ -219,7 +221,7 @@ impl JournalReader {
         count.map(i64::unsigned_abs).map_err(JournalError::sqlite("read", &self.file))
     }
 
-    /// The renames of clusters. Unreadable rows are left out.
+    /// Returns the renames of clusters (record kind `heirs`). Unreadable rows are left out.
     ///
     /// # Errors
     /// Fails if SQLite does.
