@@ -144,9 +144,7 @@ fn parse_document(
         .and_then(|node| metrics::parse_metrics_listener(reader, node, base_dir, dashboard_address));
     let dashboard_host_names = map.get("names").map_or_else(Vec::new, |node| parse_host_names(reader, node));
     let network_check_addresses = map.get("canaries").map_or_else(Vec::new, |node| parse_network_checks(reader, node));
-    let defaults = ThresholdOverrides::default();
-    let defaults =
-        map.get("thresholds").map_or(defaults.clone(), |node| thresholds::parse_thresholds(reader, node, &defaults));
+    let global_thresholds = parse_global_thresholds(reader, &map);
     let disruption_limits =
         map.get("disruptive").map_or_else(DisruptionLimits::default, |node| parse_disruptive_limits(reader, node));
     let notification_receivers = map.get("notify").map_or_else(Vec::new, |node| {
@@ -163,7 +161,7 @@ fn parse_document(
     listeners.extend(log_receiver.map(|log_receiver| log_receiver.listen_address));
     let globals = FileWideSettings {
         config_dir: base_dir,
-        thresholds: &defaults,
+        thresholds: &global_thresholds,
         hypervisors: &hypervisors,
         node_logs_parent_dir: log_receiver.map(|_| &*journal_dir),
     };
@@ -216,6 +214,11 @@ fn split_clusters(parsed_clusters: Vec<ParsedCluster>) -> (Vec<ClusterConfig>, V
         clusters.push(cluster);
     }
     (clusters, allowed_playbooks)
+}
+
+fn parse_global_thresholds(reader: &YamlReader<'_>, map: &YamlMap<'_>) -> ThresholdOverrides {
+    let Some(node) = map.get("thresholds") else { return ThresholdOverrides::default() };
+    thresholds::parse_thresholds(reader, node, &ThresholdOverrides::default())
 }
 
 fn parse_mode(reader: &YamlReader<'_>, map: &YamlMap<'_>) -> Option<OperatingMode> {

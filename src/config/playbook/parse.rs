@@ -118,10 +118,7 @@ fn parse_document(
     let trigger_key_position = when_node.map_or(root.position, |node| node.position);
     let required_checks = map.get("require").map_or_else(Vec::new, |node| parse_requirements(reader, node));
     let steps = reader.required_value(&map, "steps").and_then(|node| parse_steps(reader, node));
-    let read_only = steps.as_ref().is_some_and(|steps| {
-        !steps.is_empty() && steps.iter().all(|step| step.risk_level() == ActionRiskLevel::ReadOnly)
-    });
-    if read_only {
+    if steps.as_deref().is_some_and(are_read_only) {
         reject_repair_keys(reader, &map);
         let playbook = Playbook {
             name: name?,
@@ -160,12 +157,7 @@ fn parse_document(
     }
 
     let steps = steps?;
-    let disruptive = steps.iter().any(|step| step.risk_level() >= ActionRiskLevel::InterruptsMachine);
-    let announcement_lead_time = match veto {
-        Some(veto) => veto?,
-        None if disruptive => DEFAULT_VETO_WINDOW,
-        None => Duration::ZERO,
-    };
+    let announcement_lead_time = veto.unwrap_or_else(|| Some(default_veto_window(&steps)))?;
     let playbook = Playbook {
         name: name?,
         trigger: trigger?,
@@ -180,6 +172,15 @@ fn parse_document(
         interrupted_run_id: None,
     };
     Some((playbook, trigger_key_position, on_failure_node.map_or(root.position, |node| node.position)))
+}
+
+fn are_read_only(steps: &[Action]) -> bool {
+    !steps.is_empty() && steps.iter().all(|step| step.risk_level() == ActionRiskLevel::ReadOnly)
+}
+
+fn default_veto_window(steps: &[Action]) -> Duration {
+    let is_disruptive = steps.iter().any(|step| step.risk_level() >= ActionRiskLevel::InterruptsMachine);
+    if is_disruptive { DEFAULT_VETO_WINDOW } else { Duration::ZERO }
 }
 
 /// Reports the keys that have no effect in a read-only playbook.
