@@ -218,9 +218,9 @@ async fn run_loop(
         RealClusterBackend::start(&config, fallbacks, events, clock, is_daemon_with_journal.then(|| Arc::clone(hub)))
     };
     let AssembledDaemon {
-        status_hub: hub,
-        operator_command_rx: mut commands,
-        journal_ack_rx: mut journal_acks,
+        status_hub,
+        mut operator_command_rx,
+        mut journal_ack_rx,
         engine_driver: mut driver,
         started_at,
         _servers,
@@ -229,21 +229,20 @@ async fn run_loop(
     log_receiver::move_renamed_log_dirs(&ReceivedLogsRoot::in_journal_dir(&config.journal_dir), &startup.renames);
     spawn_heartbeat_task(&config, no_journal_reason.is_none());
     driver.ports.systemd_notifier = if is_daemon { SystemdNotifier::from_env() } else { SystemdNotifier::default() };
-    let notifier = NotifierThread::new(&hub, weak_journal, is_daemon);
+    let notifier = NotifierThread::new(&status_hub, weak_journal, is_daemon);
     let loaded = ConfigWithPlaybooks { config, playbooks };
     let mut config_manager = ConfigManager::start(loaded, (saved, started_at), no_journal_reason, notifier)?;
     let _logs = if is_daemon_with_journal {
-        log_receiver::spawn_log_receiver_thread(config_manager.subscribe_to_config(), &hub)?
+        log_receiver::spawn_log_receiver_thread(config_manager.subscribe_to_config(), &status_hub)?
     } else {
         None
     };
-    let mut reloads = spawn_reload_task(&hub, &config_manager, is_daemon);
     tokio::pin!(journal_restored);
     let inputs = LoopInputs {
         signals: &mut signals,
-        reloads: &mut reloads,
-        journal_acks: &mut journal_acks,
-        commands: &mut commands,
+        reloads: &mut spawn_reload_task(&status_hub, &config_manager, is_daemon),
+        journal_acks: &mut journal_ack_rx,
+        commands: &mut operator_command_rx,
         observations_and_outcomes: &mut incoming,
     };
     let (reason, exit) =

@@ -197,15 +197,12 @@ pub(super) fn main(args: &RehearseArgs, config_file: &Path) -> CliExit {
             return CliExit::UsageError;
         }
     };
-    let dashboard_address = match args.listen {
-        None if args.keep => Some(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))),
-        dashboard_address => dashboard_address,
-    };
+    let free_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+    let dashboard_address = if args.keep { args.listen.or(Some(free_port)) } else { args.listen };
     let mut engine_settings = world::simulated_fleet_settings(NODE_COUNT, args.mode.into(), playbooks);
-    engine_settings
-        .clusters
-        .values_mut()
-        .for_each(|cluster| cluster.allowed_playbooks.retain(|name| allowed.contains(name)));
+    for cluster in engine_settings.clusters.values_mut() {
+        cluster.allowed_playbooks.retain(|name| allowed.contains(name));
+    }
     if scenario.nodes_on_first_host.is_some() {
         world::enable_hypervisor_probes(&mut engine_settings);
     }
