@@ -1,7 +1,7 @@
 //! Drives the engine: feeds it events and dispatches its requests.
 //!
 //! `run`, `check` and the tests all use [`EngineDriver::run_iteration`], and differ only in their [`EngineIo`]. Time is
-//! an argument, so a turn can be replayed. Waiting between turns is the caller's job.
+//! an argument, so an iteration can be replayed. Waiting between iterations is the caller's job.
 
 use std::collections::BTreeSet;
 
@@ -31,31 +31,31 @@ pub trait EngineIo {
     fn before_event(&mut self, event: &EngineEvent) {
         let _ = event;
     }
-    /// Called after all events of a turn are handled, before the `due` clusters are evaluated.
+    /// Called after all events of an iteration are handled, before the `due` clusters are evaluated.
     fn before_evaluation<'a>(&mut self, now: ClockReading, due: impl Iterator<Item = &'a ClusterId>) {
         let _ = (now, due);
     }
-    /// Answers a command, by its number.
-    fn reply_to_command(&mut self, command: u64, reply: CommandReply) {
-        let _ = (command, reply);
+    /// Sends the reply to an operator's command.
+    fn reply_to_command(&mut self, request_id: u64, reply: CommandReply) {
+        let _ = (request_id, reply);
     }
 }
 
-/// The engine with its ports.
-pub struct EngineDriver<P> {
+/// The engine together with its [`EngineIo`].
+pub struct EngineDriver<Io> {
     fleet: FleetEngine,
-    /// The engine's environment.
-    pub ports: P,
+    /// The engine's I/O interface.
+    pub ports: Io,
 }
 
-impl<P: EngineIo> EngineDriver<P> {
+impl<Io: EngineIo> EngineDriver<Io> {
     /// Starts from the settings and from the state that an earlier process left.
-    pub fn new(settings: &FleetSettings, saved: &SavedState, now: ClockReading, ports: P) -> EngineDriver<P> {
+    pub fn new(settings: &FleetSettings, saved: &SavedState, now: ClockReading, ports: Io) -> EngineDriver<Io> {
         EngineDriver { fleet: FleetEngine::restore(settings, saved, now), ports }
     }
 
-    /// Applies new settings: see [`FleetEngine::reconfigure`] for the clusters that `moved`, and
-    /// [`FleetEngine::inherit_safety_state`] for the `successors`.
+    /// Applies new settings: see [`FleetEngine::reconfigure`] for `readdressed_clusters`, and
+    /// [`FleetEngine::inherit_safety_state`] for `clusters_inheriting_state`.
     pub fn reconfigure(
         &mut self,
         settings: &FleetSettings,
@@ -67,8 +67,8 @@ impl<P: EngineIo> EngineDriver<P> {
         self.fleet.reconfigure(settings, (saved, now), readdressed_clusters, now);
     }
 
-    /// Feeds the events to the engine and dispatches its output. Returns when the next turn is due if no event arrives
-    /// first.
+    /// Feeds the events to the engine and dispatches its output. Returns when the next iteration is due if no event
+    /// arrives first.
     pub fn run_iteration(
         &mut self,
         events: impl IntoIterator<Item = EngineEvent>,
@@ -88,30 +88,30 @@ impl<P: EngineIo> EngineDriver<P> {
     fn dispatch(&mut self, output: PollOutput) {
         let PollOutput {
             cluster,
-            journal_batch: batch,
-            probes_to_send: probes,
-            steps_to_start: steps,
-            command_replies: replies,
-            changed_api_route: route,
-            has_status_changed: status_changed,
+            journal_batch,
+            probes_to_send,
+            steps_to_start,
+            command_replies,
+            changed_api_route,
+            has_status_changed,
         } = output;
-        if let Some(batch) = batch {
-            self.ports.write_journal_batch(batch);
+        if let Some(journal_batch) = journal_batch {
+            self.ports.write_journal_batch(journal_batch);
         }
-        for (target, kind) in probes {
+        for (target, kind) in probes_to_send {
             self.ports.request_probe(target, kind);
         }
-        for step in steps {
+        for step in steps_to_start {
             self.ports.start_step(step);
         }
-        if let Some(route) = route {
+        if let Some(route) = changed_api_route {
             self.ports.set_api_route(&cluster, route);
         }
-        if status_changed && let Some(status) = self.fleet.cluster_status(&cluster) {
+        if has_status_changed && let Some(status) = self.fleet.cluster_status(&cluster) {
             self.ports.publish_status(&cluster, status);
         }
-        for (command, reply) in replies {
-            self.ports.reply_to_command(command, reply);
+        for (request_id, reply) in command_replies {
+            self.ports.reply_to_command(request_id, reply);
         }
     }
 

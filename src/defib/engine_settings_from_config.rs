@@ -1,4 +1,7 @@
 //! Turns the operator's configuration and playbooks into the engine's settings.
+//!
+//! The configuration key `arm` lists the playbooks that may run automatically. `arm-unproven` does the same for
+//! playbooks that were tested only in simulation.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -22,12 +25,15 @@ pub fn load_config_and_playbooks(
     load: impl FnOnce(Option<&Path>) -> Result<Vec<Playbook>, YamlErrors>,
 ) -> Result<(Config, Vec<Playbook>), YamlErrors> {
     let text = defib_config::read_config_text(file)?;
-    let draft = defib_config::UnvalidatedConfig::new(file, &text);
-    let playbooks = load(playbook_dir(&draft));
+    let unvalidated = defib_config::UnvalidatedConfig::new(file, &text);
+    let playbooks = load(playbook_dir(&unvalidated));
     if let Ok(playbooks) = &playbooks {
-        draft.allowed_playbooks.iter().for_each(|allowed| validate_allowed_playbook(&draft.reader, allowed, playbooks));
+        unvalidated
+            .allowed_playbooks
+            .iter()
+            .for_each(|allowed| validate_allowed_playbook(&unvalidated.reader, allowed, playbooks));
     }
-    match (draft.into_validated(), playbooks) {
+    match (unvalidated.into_validated(), playbooks) {
         (Ok(config), Ok(playbooks)) => Ok((config, playbooks)),
         (Ok(_), Err(problems)) | (Err(problems), Ok(_)) => Err(problems),
         (Err(mut problems), Err(playbook_problems)) => {
@@ -39,11 +45,11 @@ pub fn load_config_and_playbooks(
 
 /// Returns the directory of custom playbooks. An unreadable directory is reported at its position in the configuration
 /// and treated as empty, so that the allowed playbooks are still validated.
-fn playbook_dir<'a>(draft: &'a defib_config::UnvalidatedConfig<'_>) -> Option<&'a Path> {
-    let dir = draft.config.as_ref()?.playbooks_dir.as_deref()?;
+fn playbook_dir<'a>(unvalidated: &'a defib_config::UnvalidatedConfig<'_>) -> Option<&'a Path> {
+    let dir = unvalidated.config.as_ref()?.playbooks_dir.as_deref()?;
     let Err(error) = std::fs::read_dir(dir) else { return Some(dir) };
     let text = format!("cannot read directory {}: {error}", dir.display());
-    draft.reader.report_error(draft.playbooks_key_position?, text);
+    unvalidated.reader.report_error(unvalidated.playbooks_key_position?, text);
     None
 }
 
@@ -69,20 +75,20 @@ fn validate_allowed_playbook(reader: &YamlReader<'_>, allowed: &AllowedPlaybook,
 
 /// The engine's settings from a configuration and its playbooks.
 pub fn engine_settings(config: &Config, playbooks: Vec<Playbook>) -> FleetSettings {
-    let cluster = |cluster: &ClusterConfig| ClusterSettings {
+    let cluster_settings = |cluster: &ClusterConfig| ClusterSettings {
         platform: cluster.platform(),
         topology: cluster.topology(),
         nodes: cluster.nodes.iter().map(|node| node.name.clone()).collect(),
         enabled_probes: cluster.enabled_probes().map(|spec| spec.kind).collect(),
         allowed_playbooks: allowed_playbooks(cluster, &playbooks).map(|playbook| playbook.name.clone()).collect(),
-        disallowed_playbook_reasons: not_allowed_in_cluster(cluster, &playbooks).collect(),
+        disallowed_playbook_reasons: disallowed_playbook_reasons(cluster, &playbooks).collect(),
         maintenance_windows: cluster.maintenance_windows.clone(),
         threshold_overrides: cluster.threshold_overrides.clone(),
         vip_provider: cluster.vip.as_ref().and_then(|vip| vip.provider),
     };
     FleetSettings {
         mode: config.mode,
-        clusters: config.clusters.iter().map(|entry| (entry.name.clone(), cluster(entry))).collect(),
+        clusters: config.clusters.iter().map(|cluster| (cluster.name.clone(), cluster_settings(cluster))).collect(),
         network_check_addresses: config.network_check_addresses.iter().map(ToString::to_string).collect(),
         playbooks,
         disruption_limits: config.disruption_limits,
@@ -99,7 +105,7 @@ enum NotAllowedReason<'a> {
     /// This custom playbook supersedes the built-in one.
     Superseded(&'a Playbook),
     /// `arm` lists only playbooks that were tested on real components. `arm-unproven` may list any playbook.
-    Unproven,
+    TestedOnlyInSimulation,
 }
 
 /// Returns the playbooks that a cluster lists, each with the reason if it does not run automatically.
@@ -132,7 +138,7 @@ fn not_allowed_reason<'a>(
     if candidate.test_evidence == PlaybookTestEvidence::SimulatedOnly
         && cluster.allowed_playbooks.contains(&candidate.name)
     {
-        return Some(NotAllowedReason::Unproven);
+        return Some(NotAllowedReason::TestedOnlyInSimulation);
     }
     None
 }
@@ -165,13 +171,16 @@ pub fn config_warnings(config: &Config, playbooks: &[Playbook]) -> Vec<String> {
 /// not errors, because an older version may have accepted them.
 pub fn disallowed_playbook_warnings(config: &Config, playbooks: &[Playbook]) -> Vec<String> {
     let for_cluster =
-        |cluster| not_allowed_in_cluster(cluster, playbooks).map(move |text| format!("{}: {text}", cluster.name));
+        |cluster| disallowed_playbook_reasons(cluster, playbooks).map(move |text| format!("{}: {text}", cluster.name));
     config.clusters.iter().flat_map(for_cluster).collect()
 }
 
 /// Like [`disallowed_playbook_warnings`], for one cluster.
-fn not_allowed_in_cluster<'a>(cluster: &'a ClusterConfig, playbooks: &'a [Playbook]) -> impl Iterator<Item = String> {
-    listed_playbooks(cluster, playbooks).filter_map(|(Playbook { name, test_evidence: proof, .. }, not_allowed)| {
+fn disallowed_playbook_reasons<'a>(
+    cluster: &'a ClusterConfig,
+    playbooks: &'a [Playbook],
+) -> impl Iterator<Item = String> {
+    listed_playbooks(cluster, playbooks).filter_map(|(Playbook { name, test_evidence, .. }, not_allowed)| {
         let reason = match not_allowed? {
             NotAllowedReason::NoVmWriteToken => {
                 "no API token with write access to VMs is configured. Set `act` under `hypervisors`, and set \
@@ -179,7 +188,9 @@ fn not_allowed_in_cluster<'a>(cluster: &'a ClusterConfig, playbooks: &'a [Playbo
                     .to_owned()
             }
             NotAllowedReason::Superseded(custom) => format!("it is superseded by your playbook {}", custom.name),
-            NotAllowedReason::Unproven => format!("{proof}; to allow it, move it from `arm` to `arm-unproven`"),
+            NotAllowedReason::TestedOnlyInSimulation => {
+                format!("{test_evidence}; to allow it, move it from `arm` to `arm-unproven`")
+            }
         };
         Some(format!("defib will not run {name} automatically: {reason}"))
     })
@@ -207,29 +218,30 @@ pub fn playbook_allowlist_corrections(config: &Config, playbooks: &[Playbook]) -
 /// Like [`playbook_allowlist_corrections`], for one cluster. `None` if its lists are correct.
 fn allowlist_correction(cluster: &ClusterConfig, playbooks: &[Playbook]) -> Option<String> {
     let mut arm = Vec::new();
-    let mut unproven = Vec::new();
-    let mut wrong = false;
+    let mut arm_unproven = Vec::new();
+    let mut needs_correction = false;
     for (Playbook { name, .. }, not_allowed) in listed_playbooks(cluster, playbooks) {
-        wrong |= matches!(not_allowed, Some(NotAllowedReason::Superseded(_) | NotAllowedReason::Unproven));
+        needs_correction |=
+            matches!(not_allowed, Some(NotAllowedReason::Superseded(_) | NotAllowedReason::TestedOnlyInSimulation));
         match not_allowed {
             Some(NotAllowedReason::Superseded(_)) => {}
             None | Some(NotAllowedReason::NoVmWriteToken) if cluster.allowed_playbooks.contains(name) => {
                 arm.push(name.as_str())
             }
-            _ => unproven.push(name.as_str()),
+            _ => arm_unproven.push(name.as_str()),
         }
     }
-    if !wrong {
+    if !needs_correction {
         return None;
     }
     let name = &cluster.name;
     let arm = arm.join(", ");
-    let unproven = unproven.join(", ");
-    Some(format!("in cluster {name}, set `arm: [{arm}]` and `arm-unproven: [{unproven}]`"))
+    let arm_unproven = arm_unproven.join(", ");
+    Some(format!("in cluster {name}, set `arm: [{arm}]` and `arm-unproven: [{arm_unproven}]`"))
 }
 
 /// Describes a configured cluster, without its playbooks.
-pub(crate) fn to_watched_cluster(cluster: &ClusterConfig, multi_cluster: bool) -> MonitoredClusterInfo {
+pub(crate) fn to_watched_cluster(cluster: &ClusterConfig, has_other_clusters: bool) -> MonitoredClusterInfo {
     MonitoredClusterInfo {
         name: cluster.name.clone(),
         nodes: cluster.nodes.iter().map(|node| node.name.clone()).collect(),
@@ -248,7 +260,7 @@ pub(crate) fn to_watched_cluster(cluster: &ClusterConfig, multi_cluster: bool) -
         },
         topology: cluster.topology(),
         allowed_playbooks: Vec::new(),
-        has_other_clusters: multi_cluster,
+        has_other_clusters,
         owner_contact: cluster.owner_contact.clone(),
         runbook: cluster.runbook.clone(),
     }
@@ -258,11 +270,11 @@ pub(crate) fn to_watched_cluster(cluster: &ClusterConfig, multi_cluster: bool) -
 mod tests {
     use super::*;
 
-    const CLUSTER: &str = "clusters:\n  - name: lab\n    nodes: [{ name: cp1, address: 192.0.2.1 }]\n";
+    const CLUSTER_YAML: &str = "clusters:\n  - name: lab\n    nodes: [{ name: cp1, address: 192.0.2.1 }]\n";
 
     /// The test cluster, with these lines added.
     fn config_with(lines: &str) -> String {
-        format!("{CLUSTER}{lines}\n")
+        format!("{CLUSTER_YAML}{lines}\n")
     }
 
     /// Returns the allowed playbooks and the warnings for these configuration lines and custom playbooks.
@@ -274,7 +286,7 @@ mod tests {
             std::fs::write(playbook_path.join(format!("{name}.yaml")), text).unwrap();
         }
         let file = dir.path().join("defib.yaml");
-        std::fs::write(&file, format!("playbooks: mine\n{CLUSTER}{lines}\n")).unwrap();
+        std::fs::write(&file, format!("playbooks: mine\n{CLUSTER_YAML}{lines}\n")).unwrap();
         let load = |dir: Option<&Path>| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, dir);
         let (config, playbooks) = load_config_and_playbooks(&file, load).unwrap();
         let names = allowed_playbooks(&config.clusters[0], &playbooks).map(|entry| entry.name.clone()).collect();
@@ -286,7 +298,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("defib.yaml");
         std::fs::write(&file, include_str!("../../deploy/defib.example.yaml")).unwrap();
-        // The example names a folder of playbooks that the reader must create.
+        // The example names a playbook directory that the user must create.
         std::fs::create_dir(dir.path().join("playbooks")).unwrap();
         let (config, playbooks) = load_config_and_playbooks(&file, |custom| {
             defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, custom)
@@ -321,12 +333,12 @@ mod tests {
     }
 
     #[test]
-    fn proof_depends_on_playbook_content_not_name() {
-        let shipped = playbook::builtin_playbook_yaml("restart-kubelet").unwrap();
+    fn test_evidence_depends_on_playbook_content_not_name() {
+        let builtin = playbook::builtin_playbook_yaml("restart-kubelet").unwrap();
         let arm = "    arm: [restart-kubelet]";
-        let commented = format!("# Ours.\n{shipped}\n");
+        let commented = format!("# Ours.\n{builtin}\n");
         assert_eq!(allowed_and_warnings(arm, &[("restart-kubelet", &commented)]).0, ["restart-kubelet"]);
-        let changed = shipped.replace("for: 20s", "for: 5s");
+        let changed = builtin.replace("for: 20s", "for: 5s");
         assert_eq!(allowed_and_warnings(arm, &[("restart-kubelet", &changed)]).0, [""; 0]);
     }
 
@@ -380,7 +392,7 @@ mod tests {
         let problems = load_config_and_playbooks(&file, load).unwrap_err();
         assert_eq!(problems.0.len(), 1);
         assert!(problems.0[0].message.ends_with("; did you mean `restart-kubelet`?"), "{problems}");
-        // All mistakes are reported at once, each with its line: the folder, the mode, and the unknown playbook.
+        // All mistakes are reported at once, each with its line: the directory, the mode, and the unknown playbook.
         std::fs::write(&file, config_with("    arm: [restart-kubelett]\nplaybooks: gone\nmode: atc")).unwrap();
         let problems =
             load_config_and_playbooks(&file, |path| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, path))

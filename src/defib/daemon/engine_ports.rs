@@ -1,5 +1,5 @@
-//! Connects the engine to the journal, the hub, the terminal and the clusters. Forwards each engine request without
-//! blocking.
+//! Connects the engine to the journal, the status hub, the terminal and the clusters. Forwards each engine request
+//! without blocking.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use defib_journal::recording::FlightRecorder;
 use defib_journal::{Journal, JournalError, RecordBody, UnsavedRecord, WriteBatch, engine_output_to_rows};
 use defib_presentation::metrics::ClusterGauges;
 use defib_presentation::report::cluster_state_recorder::ClusterStateRecorder;
-use defib_presentation::report::layer_health_levels;
+use defib_presentation::report::{journal_record_line, layer_health_levels};
 use defib_presentation::status_hub::{PendingReplies, QueuedCommand, StatusHub, StatusHubSettings};
 use defib_presentation::{api, metrics};
 use defib_system::clock::Clock;
@@ -34,11 +34,11 @@ use crate::engine_driver::EngineIo;
 
 /// Records queued for printing. Further ones are dropped, but the journal has them all.
 pub(super) const PRINT_QUEUE_CAPACITY: usize = 1024;
-/// The states of the layers are written to the journal at most this often.
+/// The minimum interval between journal records of the health of the stack layers, such as etcd and the API server.
 const LAYER_WRITE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The engine's ports in a running daemon or rehearsal.
-pub(super) struct DaemonEngineIo<O> {
+/// The [`EngineIo`] of a running daemon or rehearsal.
+pub(super) struct DaemonEngineIo<Backend> {
     /// The journal, or why there is none.
     journal: Result<Arc<Journal>, String>,
     /// Notified when the journal was removed or replaced.
@@ -46,12 +46,12 @@ pub(super) struct DaemonEngineIo<O> {
     /// Each batch gets exactly one acknowledgement.
     pub(super) journal_batches_sent: u64,
     ack_tx: mpsc::Sender<EngineEvent>,
-    pub(super) cluster_backend: O,
+    pub(super) cluster_backend: Backend,
     print_tx: SyncSender<UnsavedRecord>,
     gauges: ClusterGauges,
     pub(super) status_hub: Arc<StatusHub>,
     pending_replies: PendingReplies,
-    /// Intents without an outcome, by the step's id.
+    /// Keyed by step ID.
     steps_awaiting_outcome: BTreeMap<String, StepAwaitingOutcome>,
     /// Every cluster's layers as they were last written to the journal.
     written_layer_health: BTreeMap<ClusterId, RecordBody>,
@@ -66,31 +66,30 @@ pub(super) struct DaemonEngineIo<O> {
     pub(super) systemd_notifier: SystemdNotifier,
 }
 
-/// An intent without an outcome.
+/// A step whose start is in the journal, but whose outcome is not.
 struct StepAwaitingOutcome {
     cluster: ClusterId,
-    run: String,
-    action: String,
+    run_id: String,
+    action_description: String,
 }
 
-impl<O> DaemonEngineIo<O> {
-    /// Creates the ports from the journal and its acknowledgement channel, the hub, and the printer thread's queue.
+impl<Backend> DaemonEngineIo<Backend> {
     pub(super) fn new(
         (journal, ack_tx): (Result<Arc<Journal>, String>, mpsc::Sender<EngineEvent>),
-        backend: O,
-        (hub, print_tx): (Arc<StatusHub>, SyncSender<UnsavedRecord>),
-        recorder: Option<FlightRecorder>,
-        constraints: PauseAndLimitStore,
-    ) -> DaemonEngineIo<O> {
+        cluster_backend: Backend,
+        (status_hub, print_tx): (Arc<StatusHub>, SyncSender<UnsavedRecord>),
+        flight_recorder: Option<FlightRecorder>,
+        action_constraints: PauseAndLimitStore,
+    ) -> DaemonEngineIo<Backend> {
         DaemonEngineIo {
             journal,
             journal_replaced_signal: Arc::default(),
             journal_batches_sent: 0,
             ack_tx,
-            cluster_backend: backend,
+            cluster_backend,
             print_tx,
             gauges: ClusterGauges::default(),
-            status_hub: hub,
+            status_hub,
             pending_replies: PendingReplies::default(),
             steps_awaiting_outcome: BTreeMap::new(),
             written_layer_health: BTreeMap::new(),
@@ -98,8 +97,8 @@ impl<O> DaemonEngineIo<O> {
             layers_written_at: None,
             uptime: UptimeCounter::default(),
             cluster_state_recorder: ClusterStateRecorder::default(),
-            flight_recorder: recorder,
-            action_constraints: constraints,
+            flight_recorder,
+            action_constraints,
             systemd_notifier: SystemdNotifier::default(),
         }
     }
@@ -134,12 +133,12 @@ impl<O> DaemonEngineIo<O> {
 
     /// Applies a new configuration: other clusters, or other settings for the same ones.
     pub(super) fn apply_hub_settings(&mut self, settings: StatusHubSettings) {
-        let is_watched = |cluster: &ClusterId| settings.clusters.iter().any(|entry| entry.name == *cluster);
-        self.gauges.retain_clusters(is_watched);
-        self.written_layer_health.retain(|cluster, _| is_watched(cluster));
-        self.changed_layer_health.retain(|cluster, _| is_watched(cluster));
-        // Flush before the journal learns of renames, so that these minutes move to the new names.
-        self.flush_uptime(self.action_constraints.engine_turn_started_at, is_watched);
+        let is_monitored = |cluster: &ClusterId| settings.clusters.iter().any(|entry| entry.name == *cluster);
+        self.gauges.retain_clusters(is_monitored);
+        self.written_layer_health.retain(|cluster, _| is_monitored(cluster));
+        self.changed_layer_health.retain(|cluster, _| is_monitored(cluster));
+        // Flush before the journal learns of renames, so that the accumulated uptime moves to the new names.
+        self.flush_uptime(self.action_constraints.engine_turn_started_at, is_monitored);
         self.cluster_state_recorder.reconfigure(&settings);
         self.status_hub.reconfigure(settings);
     }
@@ -151,14 +150,14 @@ impl<O> DaemonEngineIo<O> {
         }
     }
 
-    fn flush_uptime(&mut self, now: ClockReading, is_watched: impl Fn(&ClusterId) -> bool) {
-        let days = self.uptime.take_daily_totals(now, is_watched);
+    fn flush_uptime(&mut self, now: ClockReading, is_monitored: impl Fn(&ClusterId) -> bool) {
+        let days = self.uptime.take_daily_totals(now, is_monitored);
         if !days.is_empty() {
             self.append_to_journal(WriteBatch { cluster_availability_increments: days, ..WriteBatch::default() });
         }
     }
 
-    /// Writes what `status` shows to the journal if it changed.
+    /// Writes what `defib status` shows to the journal if it changed.
     pub(super) fn write_changed_cluster_states(&mut self, now: ClockReading) {
         let records = self.cluster_state_recorder.take_due_records(&self.status_hub.settings(), now);
         if !records.is_empty() {
@@ -186,23 +185,24 @@ impl<O> DaemonEngineIo<O> {
     /// Logs the cluster state on one line, with the same wording as the other outputs.
     fn log_state(&self, cluster: &ClusterId, status: &ClusterStatus) {
         let settings = self.status_hub.settings();
-        let Some(watched) = settings.clusters.iter().find(|entry| entry.name == *cluster) else { return };
-        let headline = api::build_headline(watched.context_for_output_text(settings.mode), Some(status));
-        tracing::info!(target: "defib::state", "{cluster}: {}", defib_presentation::report::journal_record_line::cluster_state_line(&headline));
+        let Some(cluster_info) = settings.clusters.iter().find(|entry| entry.name == *cluster) else { return };
+        let headline = api::build_headline(cluster_info.context_for_output_text(settings.mode), Some(status));
+        let line = journal_record_line::cluster_state_line(&headline);
+        tracing::info!(target: "defib::state", "{cluster}: {line}");
     }
 
     /// Writes a batch without waiting for its acknowledgement.
     pub(super) fn append_to_journal(&self, batch: WriteBatch) {
         let Ok(journal) = &self.journal else { return };
-        let replaced = Arc::clone(&self.journal_replaced_signal);
+        let journal_replaced = Arc::clone(&self.journal_replaced_signal);
         journal.append(batch, move |result| {
             if let Err(error) = result {
-                handle_write_error(&error, &replaced);
+                handle_write_error(&error, &journal_replaced);
             }
         });
     }
 
-    /// Publishes a record to the hub and the printer. If the print queue is full, the line is skipped.
+    /// Publishes a record to the status hub and the printer. If the print queue is full, the line is skipped.
     fn broadcast(&self, record: &UnsavedRecord) {
         self.status_hub.publish_record(record);
         let _ = self.print_tx.try_send(record.clone());
@@ -218,12 +218,14 @@ impl<O> DaemonEngineIo<O> {
         self.flush_uptime(self.action_constraints.engine_turn_started_at, |_| false);
         let at = clock.now().wall;
         let mut batch = WriteBatch::default();
-        for (step, StepAwaitingOutcome { cluster, run, action }) in std::mem::take(&mut self.steps_awaiting_outcome) {
-            let step = PlaybookStepId(step);
-            let outcome = final_outcomes.take_outcome(&step, reason);
-            batch.outcomes.push(engine_output_to_rows::outcome_row(&step, &outcome, at));
+        for (step_id, StepAwaitingOutcome { cluster, run_id, action_description }) in
+            std::mem::take(&mut self.steps_awaiting_outcome)
+        {
+            let step_id = PlaybookStepId(step_id);
+            let outcome = final_outcomes.take_outcome(&step_id, reason);
+            batch.outcomes.push(engine_output_to_rows::outcome_row(&step_id, &outcome, at));
             let record = engine_output_to_rows::to_row(
-                &JournalRecord::StepEnded { run_id: run, step_id: step, action_description: action, outcome },
+                &JournalRecord::StepEnded { run_id, step_id, action_description, outcome },
                 &cluster,
                 at,
                 None,
@@ -238,7 +240,7 @@ impl<O> DaemonEngineIo<O> {
     }
 }
 
-impl<O: ClusterBackend> EngineIo for DaemonEngineIo<O> {
+impl<Backend: ClusterBackend> EngineIo for DaemonEngineIo<Backend> {
     fn write_journal_batch(&mut self, batch: JournalBatch) {
         self.journal_batches_sent += 1;
         self.action_constraints.apply_journal_batch(&batch);
@@ -247,7 +249,7 @@ impl<O: ClusterBackend> EngineIo for DaemonEngineIo<O> {
         }
         metrics::count_finished_runs(&batch);
         for record in &batch.records {
-            // `notify` sends messages to people; these lines are for people who only read the log.
+            // Notifications are sent elsewhere. These lines are for operators who only read the log.
             match record {
                 JournalRecord::RunEnded {
                     run_id: run,
@@ -257,15 +259,22 @@ impl<O: ClusterBackend> EngineIo for DaemonEngineIo<O> {
                 } => {
                     tracing::error!(cluster = batch.cluster, run, "{text}; operator action is required");
                 }
-                JournalRecord::PostStepRegression(harm) => {
-                    tracing::error!(cluster = batch.cluster, run = harm.run_id, "{harm}; operator action is required");
+                JournalRecord::PostStepRegression(regression) => {
+                    tracing::error!(
+                        cluster = batch.cluster,
+                        run = regression.run_id,
+                        "{regression}; operator action is required"
+                    );
                 }
                 _ => {}
             }
         }
         for intent in &batch.step_intents {
-            let action = format!("{} on {}", intent.action, intent.node);
-            let entry = StepAwaitingOutcome { cluster: intent.cluster.clone(), run: intent.run_id.clone(), action };
+            let entry = StepAwaitingOutcome {
+                cluster: intent.cluster.clone(),
+                run_id: intent.run_id.clone(),
+                action_description: format!("{} on {}", intent.action, intent.node),
+            };
             self.steps_awaiting_outcome.insert(intent.step_id.0.clone(), entry);
         }
         for (step, _) in &batch.step_outcomes {
@@ -281,9 +290,9 @@ impl<O: ClusterBackend> EngineIo for DaemonEngineIo<O> {
         }
         let ack_tx = self.ack_tx.clone();
         let cluster = batch.cluster;
-        let id = batch.id;
+        let batch_id = batch.id;
         let acknowledge = move |result: Result<(), String>| {
-            if ack_tx.try_send(EngineEvent::JournalBatchStored { cluster, batch_id: id, result }).is_err() {
+            if ack_tx.try_send(EngineEvent::JournalBatchStored { cluster, batch_id, result }).is_err() {
                 tracing::error!(
                     "cannot deliver a journal acknowledgment because the main loop has stopped or is stuck"
                 );
@@ -293,10 +302,10 @@ impl<O: ClusterBackend> EngineIo for DaemonEngineIo<O> {
             // The batch is refused, so the engine never starts its steps.
             Err(reason) => acknowledge(Err(reason.clone())),
             Ok(journal) => {
-                let replaced = Arc::clone(&self.journal_replaced_signal);
+                let journal_replaced = Arc::clone(&self.journal_replaced_signal);
                 journal.append(rows, move |result| {
                     acknowledge(result.map_err(|error| {
-                        handle_write_error(&error, &replaced);
+                        handle_write_error(&error, &journal_replaced);
                         error.to_string()
                     }));
                 });
@@ -350,17 +359,17 @@ impl<O: ClusterBackend> EngineIo for DaemonEngineIo<O> {
         }
     }
 
-    fn reply_to_command(&mut self, command: u64, reply: CommandReply) {
-        self.pending_replies.send_reply(command, reply);
+    fn reply_to_command(&mut self, request_id: u64, reply: CommandReply) {
+        self.pending_replies.send_reply(request_id, reply);
     }
 }
 
 /// Logs a rejected batch. If the journal was removed or replaced, requests a restart, which is the only way to read the
 /// new one.
-fn handle_write_error(error: &JournalError, replaced: &Notify) {
+fn handle_write_error(error: &JournalError, journal_replaced: &Notify) {
     tracing::error!(error = format_error_chain(error), "failed to write to the journal");
     if error.requires_restart() {
-        replaced.notify_one();
+        journal_replaced.notify_one();
     }
 }
 

@@ -1,4 +1,4 @@
-//! Converts the current settings for the hub and for the journal's `start` row.
+//! Converts the current settings for the status hub and for the journal's `start` row.
 
 use defib_config::{ClusterConfig, Config};
 use defib_engine::fleet::FleetSettings;
@@ -21,13 +21,8 @@ pub(super) fn status_hub_settings(
         allowed_playbooks: allowed(&cluster.name).unwrap_or_default(),
         ..engine_settings_from_config::to_watched_cluster(cluster, config.clusters.len() > 1)
     };
-    let watched = config.clusters.iter().map(describe).collect();
-    StatusHubSettings {
-        mode: config.mode,
-        clusters: watched,
-        no_journal_reason,
-        ..hub_settings_without_clusters(settings)
-    }
+    let clusters = config.clusters.iter().map(describe).collect();
+    StatusHubSettings { mode: config.mode, clusters, no_journal_reason, ..hub_settings_without_clusters(settings) }
 }
 
 /// Like [`status_hub_settings`], without the clusters.
@@ -46,7 +41,7 @@ pub(super) fn hub_settings_without_clusters(settings: &FleetSettings) -> StatusH
     }
 }
 
-/// The part of the `start` row that describes the program and its settings, without its clusters.
+/// The part of the `start` row that describes defib and its settings, without its clusters.
 pub(super) fn start_record_body(settings: &FleetSettings) -> ProcessStartBody {
     ProcessStartBody {
         pid: std::process::id(),

@@ -70,13 +70,13 @@ async fn run_engine(settings: FleetSettings, observer: ClusterObserver, hub: Arc
     let mut driver = EngineDriver::new(&settings, &SavedState::default(), clock.now(), ports);
     let mut pending = Vec::new();
     loop {
-        let wake = driver.run_iteration(pending.drain(..), clock.now());
+        let wake_at = driver.run_iteration(pending.drain(..), clock.now());
         driver.ports.hub.record_loop_iteration();
         pending.append(&mut driver.ports.acknowledgements);
-        let wake = clock.to_instant(wake.unwrap_or_else(|| clock.monotonic_now()));
+        let wake_at = clock.to_instant(wake_at.unwrap_or_else(|| clock.monotonic_now()));
         tokio::select! {
             count = incoming.recv_many(&mut pending, MAX_EVENTS_PER_ITERATION) => if count == 0 { return },
-            () = tokio::time::sleep_until(wake.into()) => {}
+            () = tokio::time::sleep_until(wake_at.into()) => {}
         }
     }
 }
@@ -84,7 +84,7 @@ async fn run_engine(settings: FleetSettings, observer: ClusterObserver, hub: Arc
 struct ObserveOnlyIo {
     hub: Arc<StatusHub>,
     probe_requests: mpsc::Sender<(ProbeTarget, ProbeKind)>,
-    /// The answers to this turn's journal batches.
+    /// The acknowledgements of this iteration's journal batches.
     acknowledgements: Vec<EngineEvent>,
 }
 

@@ -22,55 +22,56 @@ use super::runtime_thread::RuntimeThread;
 /// How often the addresses and the open incidents are looked up.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Starts the thread if `logs` is configured. `loaded` yields the current configuration and every reload.
+/// Starts the thread if `logs` is configured. `config_rx` yields the current configuration and every reload.
 pub(super) fn spawn_log_receiver_thread(
-    mut loaded: watch::Receiver<Arc<ConfigWithPlaybooks>>,
+    mut config_rx: watch::Receiver<Arc<ConfigWithPlaybooks>>,
     hub: &Arc<StatusHub>,
 ) -> Result<Option<RuntimeThread>, DaemonError> {
-    let first = Arc::clone(&loaded.borrow());
-    let Some(logs) = first.config.log_receiver else { return Ok(None) };
-    let log_dir = ReceivedLogsRoot::in_journal_dir(&first.config.journal_dir);
+    let initial = Arc::clone(&config_rx.borrow());
+    let Some(logs) = initial.config.log_receiver else { return Ok(None) };
+    let log_dir = ReceivedLogsRoot::in_journal_dir(&initial.config.journal_dir);
     let senders = SenderAddressMap::default();
     let hub = Arc::clone(hub);
-    update_senders(&senders, &first.config, &hub);
+    update_senders(&senders, &initial.config, &hub);
     let work = async move {
         let mut revision = 0;
         loop {
             let archiver = IncidentLogArchiver::new(log_dir.clone(), logs.max_storage_bytes);
             let receiver_task =
                 tokio::spawn(LogReceiver::new(logs, log_dir.clone(), senders.clone(), hub.clock()).run());
-            let renames = archive_until_rename(&mut loaded, (&hub, &mut revision), &senders, archiver).await;
+            let renames = archive_until_rename(&mut config_rx, &hub, &mut revision, &senders, archiver).await;
             receiver_task.abort();
             let Some(renames) = renames else { return };
-            // Senders connect again by themselves.
+            // Senders reconnect automatically.
             let _ = receiver_task.await;
-            for successors in &renames {
-                move_renamed_log_dirs(&log_dir, successors);
+            for rename_record in &renames {
+                move_renamed_log_dirs(&log_dir, rename_record);
             }
-            update_senders(&senders, &Arc::clone(&loaded.borrow()).config, &hub);
+            update_senders(&senders, &Arc::clone(&config_rx.borrow()).config, &hub);
         }
     };
     RuntimeThread::start("logs", work).map(Some).map_err(DaemonError::SpawnLogReceiverThread)
 }
 
-/// Runs until a reload renames a cluster or a node, and returns the renames after the hub's `revision`.
+/// Runs until a reload renames a cluster or a node, and returns the renames after the status hub's `revision`.
 async fn archive_until_rename(
-    loaded: &mut watch::Receiver<Arc<ConfigWithPlaybooks>>,
-    (hub, revision): (&StatusHub, &mut u64),
+    config_rx: &mut watch::Receiver<Arc<ConfigWithPlaybooks>>,
+    hub: &StatusHub,
+    revision: &mut u64,
     senders: &SenderAddressMap,
     mut archiver: IncidentLogArchiver,
 ) -> Option<Vec<RenamesRecordBody>> {
-    let mut failed = false;
-    let mut current = Arc::clone(&loaded.borrow());
+    let mut last_attempt_failed = false;
+    let mut current = Arc::clone(&config_rx.borrow());
     loop {
-        if let Ok(changed) = tokio::time::timeout(REFRESH_INTERVAL, loaded.changed()).await {
+        if let Ok(changed) = tokio::time::timeout(REFRESH_INTERVAL, config_rx.changed()).await {
             changed.ok()?;
-            current = Arc::clone(&loaded.borrow());
+            current = Arc::clone(&config_rx.borrow());
             let mut renames = Vec::new();
             for (newest, record) in hub.records_after_revision(*revision) {
                 *revision = newest;
-                if let RecordBody::ClusterOrNodeRenames(successors) = &record.body {
-                    renames.push(successors.clone());
+                if let RecordBody::ClusterOrNodeRenames(rename_record) = &record.body {
+                    renames.push(rename_record.clone());
                 }
             }
             if !renames.is_empty() {
@@ -84,11 +85,11 @@ async fn archive_until_rename(
         // The first copy reads ten minutes of logs per node, which must not block the UDP receiver.
         let task = tokio::task::spawn_blocking(move || (archiver.archive_new_lines(&open, now_ms), archiver));
         let (result, returned) = task.await.ok()?;
-        if !failed && let Err(error) = &result {
+        if !last_attempt_failed && let Err(error) = &result {
             tracing::error!(%error, "failed to archive the logs of an incident");
         }
         archiver = returned;
-        failed = result.is_err();
+        last_attempt_failed = result.is_err();
     }
 }
 
@@ -102,7 +103,7 @@ fn update_senders(senders: &SenderAddressMap, config: &Config, hub: &StatusHub) 
     };
     senders.set_discovered_nodes(config.clusters.iter().flat_map(workers));
     let holder = |cluster: &ClusterConfig| {
-        let status = hub.latest_status(&cluster.name).1?;
+        let (_, Some(status)) = hub.latest_status(&cluster.name) else { return None };
         let node = status.vip_holder.clone()?;
         let vip = cluster.vip.as_ref()?.ip()?;
         Some((cluster.name.clone(), node, vip))
@@ -116,6 +117,6 @@ fn open_incidents(cluster: &ClusterConfig, hub: &StatusHub) -> Vec<IncidentToArc
         id: id.clone(),
         control_plane_nodes: cluster.nodes.iter().map(|node| node.name.clone()).collect(),
     };
-    let Some(status) = hub.latest_status(&cluster.name).1 else { return Vec::new() };
+    let (_, Some(status)) = hub.latest_status(&cluster.name) else { return Vec::new() };
     status.open_incidents.iter().map(|open| incident(&open.id)).collect()
 }

@@ -45,8 +45,9 @@ struct ProbeSupervisor {
     hypervisors: BTreeMap<String, Arc<dyn HypervisorDriver>>,
     events: mpsc::Sender<EngineEvent>,
     clock: Clock,
-    /// The hub, which shows when a cluster is quiet, and the lock that serializes snapshots. `None` disables snapshots.
-    snapshots: Option<(Arc<StatusHub>, Arc<Mutex<()>>)>,
+    /// The hub, which shows when a cluster has no failure or active run, and the lock that serializes snapshots. `None`
+    /// disables snapshots.
+    snapshot_context: Option<(Arc<StatusHub>, Arc<Mutex<()>>)>,
 }
 
 /// The probes of one cluster, or those of the network check addresses. They end when this is dropped.
@@ -57,32 +58,33 @@ struct ProbeTasks {
 }
 
 impl RealClusterBackend {
-    /// Starts the probes, and sends their results to the loop through `events`.
+    /// Starts the probes, and sends their results to the loop through `events`. Scheduled etcd snapshots run only if
+    /// `snapshot_hub` is given.
     pub(super) fn start(
         config: &Config,
         api_fallbacks: ApiFallbackProxies,
         events: mpsc::Sender<EngineEvent>,
         clock: Clock,
-        snapshots: Option<Arc<StatusHub>>,
+        snapshot_hub: Option<Arc<StatusHub>>,
     ) -> Result<RealClusterBackend, DaemonError> {
         let cluster_thread =
             RuntimeThread::start("clusters", async { match stall_free_time::run_stall_detection_timer().await {} })
                 .map_err(DaemonError::SpawnProbeThread)?;
-        let evidence = config.journal_dir.join(EVIDENCE_DIR);
-        let executor = StepExecutor::new(Arc::new(FleetClients::new(&[])), clock, evidence, events.clone());
+        let evidence_dir = config.journal_dir.join(EVIDENCE_DIR);
+        let executor = StepExecutor::new(Arc::new(FleetClients::new(&[])), clock, evidence_dir, events.clone());
         {
             let _guard = cluster_thread.enter_runtime();
             // Timer lag is measured on the thread that waits for the clusters' responses.
             tokio::spawn(self_monitor::report_own_health(config.journal_dir.clone(), clock, events.clone()));
         }
-        let snapshots = snapshots.map(|hub| (hub, Arc::default()));
+        let snapshot_context = snapshot_hub.map(|hub| (hub, Arc::default()));
         let probes = ProbeSupervisor {
             clusters: BTreeMap::new(),
             network_checks: None,
             hypervisors: BTreeMap::new(),
             events,
             clock,
-            snapshots,
+            snapshot_context,
         };
         let mut backend = RealClusterBackend { probes, executor, api_fallbacks, cluster_thread };
         backend.reconfigure(config);
@@ -149,11 +151,12 @@ impl ProbeSupervisor {
             *probe_offset,
         ));
         *probe_offset += observer.configured_probes().len();
-        if let Some(snapshots) = &self.snapshots {
+        if let Some((hub, snapshot_lock)) = &self.snapshot_context {
             scheduled_snapshots::spawn_snapshot_schedules(
                 observer.snapshot_dirs(),
                 &clients,
-                snapshots,
+                hub,
+                snapshot_lock,
                 self.clock,
                 &mut tasks,
             );
@@ -208,21 +211,21 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let bind = |address: &str| TcpListener::bind((address, 0)).unwrap();
         let servers = ["127.0.0.1", "127.0.0.2", "127.0.0.2", "127.0.0.3", "127.0.0.3"].map(bind);
-        let [a, b, other_b, canary, other_canary] =
+        let [port_a, port_b, other_port_b, check_port, other_check_port] =
             servers.each_ref().map(|listener| listener.local_addr().unwrap().port());
         let cluster = |name: &str, host: u8, port: u16| {
             let nodes = format!("nodes: [{{ name: cp1, address: 127.0.0.{host} }}]");
             format!("  - {{ name: {name}, arm: [], {nodes}, ports: {{ apiserver: {port}, etcd: {port} }} }}\n")
         };
-        let cluster_a = cluster("a", 1, a);
-        let cluster_b = cluster("b", 2, b);
-        let first = format!("canaries: [\"127.0.0.3:{canary}\"]\nclusters:\n{cluster_a}{cluster_b}");
+        let cluster_a = cluster("a", 1, port_a);
+        let cluster_b = cluster("b", 2, port_b);
+        let first = format!("canaries: [\"127.0.0.3:{check_port}\"]\nclusters:\n{cluster_a}{cluster_b}");
         let config =
             |text: &str| UnvalidatedConfig::new(&dir.path().join("defib.yaml"), text).into_validated().unwrap();
         for (from, to, unchanged) in [
             ("arm: []".to_owned(), "arm: [restart-kubelet]".to_owned(), [true, true, true]),
-            (cluster_b, cluster("b", 2, other_b), [true, true, false]),
-            (format!(":{canary}\""), format!(":{other_canary}\""), [false, true, true]),
+            (cluster_b, cluster("b", 2, other_port_b), [true, true, false]),
+            (format!(":{check_port}\""), format!(":{other_check_port}\""), [false, true, true]),
             ("name: a,".to_owned(), "name: z,".to_owned(), [true, false, true]),
         ] {
             let (events, _incoming) = mpsc::channel(1);

@@ -1,8 +1,8 @@
-//! `defib rehearse`: runs the whole program against a simulated cluster, including the loop, the engine, the ledger,
+//! `defib rehearse`: runs all of defib against a simulated cluster, including the loop, the engine, the rate limits,
 //! the on-disk journal, the socket and the listener. Only the clock and the [`ClusterBackend`] are simulated.
 //!
 //! Virtual time jumps from event to event, but never faster than the chosen speed. It stops while the journal writes,
-//! so the same seed, story and settings give the same rehearsal on any disk. The rehearsal starts with
+//! so the same seed, scenario and settings give the same rehearsal on any disk. The rehearsal starts with
 //! [`DELAY_BEFORE_FIRST_EVENT`], an uneventful period that is played instantly, because a pod counts as settled only
 //! after five minutes.
 //!
@@ -49,7 +49,7 @@ use super::shutdown::{ShutdownStepOutcomes, SignalReceiver, close_journal, liste
 use super::{ClusterBackend, DaemonError, run_loop_iteration, self_monitor};
 use crate::engine_driver::EngineDriver;
 
-/// Virtual time from the start of the simulation to the first cue.
+/// Virtual time from the start of the simulation to the first scenario event.
 pub const DELAY_BEFORE_FIRST_EVENT: Duration = Duration::from_secs(330);
 /// When the daemon starts. Every simulated component is running by then.
 const DAEMON_START: MonotonicTime = MonotonicTime(10_000);
@@ -63,19 +63,19 @@ const PAUSE_FILE_INTERVAL: Duration = Duration::from_secs(1);
 pub struct RehearsalConfig {
     /// The faults and repairs, and their times.
     pub scenario: Scenario,
-    /// The program's settings: those of `defib_simulator::world::simulated_fleet_settings`.
+    /// defib's settings: those of `defib_simulator::world::simulated_fleet_settings`.
     pub engine_settings: FleetSettings,
     /// The journal's directory. It must not contain a journal yet.
     pub journal_dir: PathBuf,
-    /// Where the dashboard is served. `None`: nowhere.
+    /// Where the dashboard is served. `None` disables the dashboard.
     pub dashboard_address: Option<SocketAddr>,
     /// Virtual seconds for each real second. `None`: as fast as possible.
     pub speed_factor: Option<f64>,
     /// The seed for everything random.
     pub random_seed: u64,
-    /// Continues after the story, in real time, until a signal ends it.
+    /// Continues after the scenario, in real time, until a signal ends it.
     pub keep_running: bool,
-    /// The receivers of messages. The messages say that this is a rehearsal.
+    /// Notifications sent to these receivers are marked as a rehearsal.
     pub notification_receivers: Vec<NotificationReceiverConfig>,
 }
 
@@ -84,17 +84,17 @@ pub struct RehearsalConfig {
 pub enum RehearsalEvent<'a> {
     /// The dashboard is served at this address.
     DashboardListening(SocketAddr),
-    /// The story broke or repaired something in the model.
+    /// The scenario broke or repaired something in the model.
     ScenarioEventApplied(&'a ScenarioEvent),
-    /// The program changed something in the model.
+    /// defib changed something in the model.
     DefibActed(&'a str),
-    /// The model reacted.
+    /// The state of the simulated cluster changed.
     ModelChanged(&'a ModelEvent),
-    /// The program wrote this record.
+    /// defib wrote this record.
     RecordWritten(&'a UnsavedRecord),
     /// This run waits for an operator's approval. Its record follows.
     RunProposed(&'a str),
-    /// The story is over.
+    /// The scenario is over.
     Finished(&'a RehearsalResult),
 }
 
@@ -109,75 +109,75 @@ pub enum RehearsalEndReason {
     Signal(&'static str),
 }
 
-/// What happened, in the model and in the program's records.
+/// What happened, in the model and in defib's records.
 #[derive(Clone, Debug)]
 pub struct RehearsalResult {
     pub end_reason: RehearsalEndReason,
-    /// Measured from the first cue.
+    /// Measured from the first scenario event.
     pub duration: Duration,
-    /// Transitions of API availability, timed from the first cue. The API is available before the first one.
+    /// Transitions of API availability, timed from the first scenario event. The API is available before the first one.
     pub api_availability_changes: Vec<(Duration, bool)>,
     /// All records, up to a limit.
     pub records: Vec<UnsavedRecord>,
-    /// The cluster's state at the end, as the program reports it. `None`: a signal ended the rehearsal.
+    /// The cluster's state at the end, as defib reports it. `None`: a signal ended the rehearsal.
     pub final_headline: Option<ClusterHeadline>,
-    /// How to prevent a recurrence, with the command to run. `None` if no risk existed before the story began.
+    /// How to prevent a recurrence, with the command to run. `None` if no risk existed before the scenario began.
     pub prevention_advice: Option<String>,
-    /// The first thing that the program could not check for a while after the first cue, and why.
+    /// The first thing that defib could not check for a while after the first scenario event, and why.
     pub first_monitoring_gap: Option<String>,
 }
 
-/// The time of a record, from the first cue; `None` before it.
+/// The time of a record, from the first scenario event; `None` before it.
 pub fn since_first_scenario_event(at: UnixMs) -> Option<Duration> {
     let first = SIMULATION_START_TIME.later_by(DELAY_BEFORE_FIRST_EVENT);
     if at >= first { Some(at.duration_since(first)) } else { None }
 }
 
-/// Plays the story to its end, and continues after it if `keep` is set.
+/// Plays the scenario to its end, and continues after it if `keep_running` is set.
 ///
 /// # Errors
-/// [`DaemonError`], before the story began.
+/// Returns [`DaemonError`] if the daemon cannot start.
 pub async fn run_rehearsal(
     rehearsal: RehearsalConfig,
     mut on_event: impl FnMut(UnixMs, RehearsalEvent<'_>),
 ) -> Result<(), DaemonError> {
     let mut signals = listen_for_signals()?;
-    let (clock, clock_control) = Clock::simulated(SIMULATION_START_TIME);
-    clock_control.set_time(DAEMON_START);
+    let (clock, clock_handle) = Clock::simulated(SIMULATION_START_TIME);
+    clock_handle.set_time(DAEMON_START);
     let journal = Journal::open_for_simulation(&rehearsal.journal_dir, clock.now().wall)?.journal;
     let RehearsalConfig { scenario, engine_settings: settings, random_seed: seed, .. } = &rehearsal;
-    let listening = match rehearsal.dashboard_address {
+    let dashboard_listener = match rehearsal.dashboard_address {
         Some(address) => Some(bind_dashboard(address, clock, &mut on_event).await?),
         None => None,
     };
     let journal = Arc::new(journal);
     let weak_journal = Arc::downgrade(&journal);
     let (print_tx, print_rx) = sync_channel(PRINT_QUEUE_CAPACITY);
-    let parts = DaemonInputs {
+    let inputs = DaemonInputs {
         clock,
         settings,
         hub_settings: hub_settings(settings),
         constraints: PauseAndLimitStore::new(SavedState::default(), Vec::new(), clock.now()),
         journal: Ok(journal),
         journal_dir: &rehearsal.journal_dir,
-        dashboard_listener: listening,
+        dashboard_listener,
         printer_tx: print_tx,
         start_record: start_record(&rehearsal),
     };
-    let daemon = AssembledDaemon::new(parts, |_| Ok(SimulatedBackend::default()))?;
+    let daemon = AssembledDaemon::new(inputs, |_| Ok(SimulatedBackend::default()))?;
     let AssembledDaemon {
-        status_hub: hub,
+        status_hub,
         operator_command_rx: commands,
         journal_ack_rx: journal_acks,
         engine_driver: driver,
         _servers,
         ..
     } = daemon;
-    let notifier = spawn_notifier(&rehearsal, hub, weak_journal);
+    let notifier = spawn_notifier(&rehearsal, status_hub, weak_journal);
     let mut simulation = SimulationLoop {
         config: &rehearsal,
         clock,
-        clock_control,
+        clock_handle,
         world: SimulatedWorld::new(settings, scenario.build_model(*seed), *seed),
         progress: RehearsalProgress::new(&rehearsal),
         driver,
@@ -233,7 +233,7 @@ async fn bind_dashboard(
 struct SimulationLoop<'a> {
     config: &'a RehearsalConfig,
     clock: Clock,
-    clock_control: SimulatedClockHandle,
+    clock_handle: SimulatedClockHandle,
     world: SimulatedWorld,
     progress: RehearsalProgress,
     driver: EngineDriver<DaemonEngineIo<SimulatedBackend>>,
@@ -246,26 +246,27 @@ struct SimulationLoop<'a> {
 }
 
 impl SimulationLoop<'_> {
-    /// Runs until the story ends, or until a signal arrives, whose name it returns.
+    /// Runs until the scenario ends, or until a signal arrives, whose name it returns.
     async fn run(
         &mut self,
         signals: &mut SignalReceiver,
         on_event: &mut impl FnMut(UnixMs, RehearsalEvent<'_>),
     ) -> Option<&'static str> {
         let clock = self.clock;
-        let mut wake = Some(DAEMON_START);
+        let mut wake_at = Some(DAEMON_START);
         loop {
-            let next = [self.world.next_event_at(), wake, self.progress.next_event_at()].into_iter().flatten().min();
-            let next = next.unwrap_or(clock.monotonic_now() + PAUSE_FILE_INTERVAL).max(clock.monotonic_now());
+            let next_at =
+                [self.world.next_event_at(), wake_at, self.progress.next_event_at()].into_iter().flatten().min();
+            let next_at = next_at.unwrap_or(clock.monotonic_now() + PAUSE_FILE_INTERVAL).max(clock.monotonic_now());
             let mut command_event = None;
             tokio::select! {
                 biased;
                 signal = next_signal(signals) => return Some(signal),
                 Some(command) = self.commands.recv() => {
                     command_event = Some(self.driver.ports.register_operator_command(command));
-                    self.clock_control.set_time(self.progress.request_arrival_time(clock.monotonic_now(), next));
+                    self.clock_handle.set_time(self.progress.request_arrival_time(clock.monotonic_now(), next_at));
                 }
-                () = self.progress.wait_until_virtual_time(next) => self.clock_control.set_time(next),
+                () = self.progress.wait_until_virtual_time(next_at) => self.clock_handle.set_time(next_at),
             }
             let now = clock.now();
             for scenario_event in self.progress.apply_due_events(&mut self.world.model, now.monotonic) {
@@ -275,8 +276,8 @@ impl SimulationLoop<'_> {
                 on_event(now.wall, RehearsalEvent::ModelChanged(&change));
             }
             let events = self.collect_events(command_event, now.monotonic);
-            wake = run_loop_iteration(&mut self.driver, events, now)
-                .map(|wake| wake.max(MonotonicTime(now.monotonic.0 + 1)));
+            wake_at = run_loop_iteration(&mut self.driver, events, now)
+                .map(|wake_at| wake_at.max(MonotonicTime(now.monotonic.0 + 1)));
             if let Some(status) = self.driver.cluster_status(&SIMULATED_CLUSTER_NAME.to_owned())
                 && let Some(run) = self.progress.detect_new_proposal(status, now.monotonic)
             {
@@ -293,16 +294,16 @@ impl SimulationLoop<'_> {
         }
     }
 
-    /// Returns the engine's input for the turn at `now`.
+    /// Returns the engine's input for the iteration at `now`.
     fn collect_events(&mut self, command_event: Option<EngineEvent>, now: MonotonicTime) -> Vec<EngineEvent> {
         let mut events = self.world.advance_to(now, true);
         events.extend(command_event);
         if now >= self.next_pause_file_check_at {
             self.next_pause_file_check_at = now + PAUSE_FILE_INTERVAL;
-            let pause_file = self_monitor::read_pause_file(&self.config.journal_dir);
+            let pause_reason_from_file = self_monitor::read_pause_file(&self.config.journal_dir);
             events.push(EngineEvent::DefibProcessHealth(DefibProcessHealth {
                 timer_lag: Duration::ZERO,
-                pause_reason_from_file: pause_file,
+                pause_reason_from_file,
             }));
         }
         if self.config.dashboard_address.is_some() {
@@ -321,7 +322,7 @@ impl SimulationLoop<'_> {
         }
     }
 
-    /// Passes the turn's probes and steps to the simulated cluster, and reports its records.
+    /// Passes the iteration's probes and steps to the simulated cluster, and reports its records.
     fn dispatch_output(&mut self, now: UnixMs, on_event: &mut impl FnMut(UnixMs, RehearsalEvent<'_>)) {
         let SimulatedBackend { probe_requests, steps } = std::mem::take(&mut self.driver.ports.cluster_backend);
         for (target, kind) in probe_requests {
@@ -340,23 +341,23 @@ impl SimulationLoop<'_> {
         }
     }
 
-    /// Returns the result if the story ends now.
+    /// Returns the result if the scenario ends now.
     fn check_end(&mut self, now: MonotonicTime) -> Option<RehearsalResult> {
         let RehearsalConfig { scenario, engine_settings: settings, .. } = self.config;
         let status = self.driver.cluster_status(&SIMULATED_CLUSTER_NAME.to_owned());
         let run_active = status.is_some_and(|status| status.active_run.is_some());
         let is_healthy = status.is_none_or(|status| !status.has_failure());
-        let end = self.progress.detect_end_reason(now, run_active, is_healthy)?;
-        let mut result = self.progress.to_result(end, now);
-        if let Some(watched) = hub_settings(settings).clusters.first()
+        let end_reason = self.progress.detect_end_reason(now, run_active, is_healthy)?;
+        let mut result = self.progress.to_result(end_reason, now);
+        if let Some(cluster) = hub_settings(settings).clusters.first()
             && let Some(status) = status
         {
-            let cluster_info = watched.context_for_output_text(settings.mode);
+            let cluster_info = cluster.context_for_output_text(settings.mode);
             result.final_headline = Some(api::build_headline(cluster_info, Some(status)));
             // Use the recorded metrics: a VM may have used much CPU time then, and little now.
             let node_metrics = vm_metrics::vm_metrics_by_node(result.records.iter().map(|record| &record.body));
             let past_status = ClusterStatus { node_metrics, ..ClusterStatus::default() };
-            result.prevention_advice = prevention_step(scenario, &watched.nodes, |key| {
+            result.prevention_advice = prevention_step(scenario, &cluster.nodes, |key| {
                 api::next_steps_for_finding(cluster_info, &past_status, key)
             });
         }
@@ -364,27 +365,29 @@ impl SimulationLoop<'_> {
     }
 }
 
-/// Returns the first remedy for the story's risk finding, which existed before the outage.
+/// Returns the first remedy for the scenario's risk finding, which existed before the outage.
 fn prevention_step(
     scenario: &Scenario,
     nodes: &[NodeName],
-    steps: impl Fn(&FindingKey) -> Vec<String>,
+    next_steps_for: impl Fn(&FindingKey) -> Vec<String>,
 ) -> Option<String> {
     if !scenario.is_outage_preventable {
         return None;
     }
     let mut rules = scenario.expected_findings.iter().filter_map(|name| diagnosis::find_rule(name));
     let rule = rules.find(|rule| rule.severity == Severity::Risk)?;
-    steps(&rule.finding_key(nodes.first()?)).into_iter().next()
+    next_steps_for(&rule.finding_key(nodes.first()?)).into_iter().next()
 }
 
-/// Simulates the same story and seed without defib. Returns the availability transitions and the duration as in
+/// Simulates the same scenario and seed without defib. Returns the availability transitions and the duration as in
 /// [`RehearsalResult`], with the same end conditions as a rehearsal.
 pub fn simulate_without_defib(scenario: &Scenario, seed: u64) -> (Vec<(Duration, bool)>, Duration) {
     let mut model = scenario.build_model(seed);
     let mut progress = RehearsalProgress::with_speed(scenario.clone(), None);
     let mut now = MonotonicTime(0);
-    while progress.detect_end_reason(now, false, true).is_none() {
+    let run_active = false;
+    let is_healthy = true;
+    while progress.detect_end_reason(now, run_active, is_healthy).is_none() {
         now = now + MODEL_TIME_STEP;
         progress.apply_due_events(&mut model, now);
         progress.advance_model(&mut model, now);
@@ -393,7 +396,7 @@ pub fn simulate_without_defib(scenario: &Scenario, seed: u64) -> (Vec<(Duration,
 }
 
 fn hub_settings(settings: &FleetSettings) -> StatusHubSettings {
-    let watched = settings.clusters.iter().map(|(name, cluster)| MonitoredClusterInfo {
+    let clusters = settings.clusters.iter().map(|(name, cluster)| MonitoredClusterInfo {
         name: name.clone(),
         nodes: cluster.nodes.clone(),
         node_addresses: (1..=cluster.nodes.len()).map(|number| format!("192.0.2.{number}")).collect(),
@@ -407,7 +410,7 @@ fn hub_settings(settings: &FleetSettings) -> StatusHubSettings {
         runbook: None,
     });
     StatusHubSettings {
-        clusters: watched.collect(),
+        clusters: clusters.collect(),
         simulated: true,
         has_network_checks: true,
         ..super::hub_settings::hub_settings_without_clusters(settings)
@@ -430,7 +433,7 @@ fn start_record(rehearsal: &RehearsalConfig) -> ProcessStartBody {
     }
 }
 
-/// Collects the engine's requests until the turn is over.
+/// Collects the engine's requests until the iteration is over.
 #[derive(Default)]
 struct SimulatedBackend {
     probe_requests: Vec<(ProbeTarget, ProbeKind)>,

@@ -142,7 +142,7 @@ impl ConfigManager {
     pub(super) fn start(
         loaded: ConfigWithPlaybooks,
         startup_state: (SavedState, ClockReading),
-        without_journal: Option<String>,
+        no_journal_reason: Option<String>,
         mut notifier: NotifierThread,
     ) -> Result<ConfigManager, DaemonError> {
         if loaded.config.has_high_cardinality_metrics {
@@ -155,12 +155,7 @@ impl ConfigManager {
         }
         notifier.start_if_needed(&loaded.config).map_err(DaemonError::SpawnNotifierThread)?;
         notifier.receivers.send_replace(loaded.config.notification_receivers.clone());
-        Ok(ConfigManager {
-            current: watch::Sender::new(Arc::new(loaded)),
-            startup_state,
-            no_journal_reason: without_journal,
-            notifier,
-        })
+        Ok(ConfigManager { current: watch::Sender::new(Arc::new(loaded)), startup_state, no_journal_reason, notifier })
     }
 
     /// Subscribes to the current configuration and every reload.
@@ -189,16 +184,16 @@ impl ConfigManager {
             Err(errors) => Err(errors),
         };
         let loaded = Arc::clone(&self.current.borrow());
-        let to_record = |changes: Vec<String>, refused| {
+        let to_record = |changes_or_errors: Vec<String>, refused| {
             let config = &loaded.config;
-            let watched = config.clusters.iter().map(|cluster| cluster.name.clone()).collect();
+            let watched_clusters = config.clusters.iter().map(|cluster| cluster.name.clone()).collect();
             RecordBody::ConfigReload(record_body::ConfigReloadBody {
                 requested_by,
                 config_file: file.clone(),
-                changes_or_errors: changes,
+                changes_or_errors,
                 refused,
                 mode: config.mode.to_string(),
-                watched_clusters: watched,
+                watched_clusters,
             })
         };
         match applied {
@@ -237,11 +232,11 @@ impl ConfigManager {
         let ConfigWithPlaybooks { config, playbooks } = &loaded;
         let old = &old.config;
         let settings = engine_settings_from_config::engine_settings(config, playbooks.clone());
-        let is_unmoved = |before: &&ClusterConfig| {
+        let keeps_addresses = |before: &&ClusterConfig| {
             config.clusters.iter().any(|after| after.name == before.name && after.has_same_addresses(before))
         };
         let readdressed_clusters: BTreeSet<ClusterId> =
-            old.clusters.iter().filter(|before| !is_unmoved(before)).map(|before| before.name.clone()).collect();
+            old.clusters.iter().filter(|before| !keeps_addresses(before)).map(|before| before.name.clone()).collect();
         // A cluster with an active run cannot change: defib must observe the result.
         let mut busy = Vec::new();
         for id in &readdressed_clusters {

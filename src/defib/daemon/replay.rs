@@ -1,8 +1,8 @@
 //! Replays a recording through a fresh engine, with the recorded or changed settings, up to the first action that
 //! differs.
 //!
-//! The engine is pure: the same turns give the same records, so every difference comes from the changed settings. After
-//! the first differing action the recorded observations no longer apply, because the cluster would have reacted
+//! The engine is pure: the same iterations give the same records, so every difference comes from the changed settings.
+//! After the first differing action the recorded observations no longer apply, because the cluster would have reacted
 //! differently. The replay stops there and says so.
 //!
 //! Actions are compared from the time the incident opened. Some facts need history, such as rates over minutes and a
@@ -31,9 +31,9 @@ use crate::engine_driver::{EngineDriver, EngineIo};
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct ReplayResult {
-    /// The number of turns that were played.
+    /// The number of iterations that were played.
     pub engine_iteration_count: usize,
-    /// The time of the last turn.
+    /// The time of the last iteration.
     pub last_iteration_at: ClockReading,
     /// Actions since the incident opened that are the same as in the recording, each with its time.
     pub actions_matching_recording: Vec<(ClockReading, RecordedAction)>,
@@ -43,7 +43,7 @@ pub struct ReplayResult {
     pub matching_record_count: usize,
     /// The first record that differs.
     pub first_record_diff: Option<RecordDiff>,
-    /// The guard that was skipped because the recording predates its probe.
+    /// The safety check that was skipped because the recording predates its probe.
     pub skipped_safety_check: Option<&'static str>,
 }
 
@@ -86,48 +86,52 @@ pub fn settings_from_recording(header: &RecordingHeader, playbooks: Vec<Playbook
     }
 }
 
-/// Replays the recording with the `changed` settings. The recording does not say why an action was not taken, because a
-/// waiting playbook writes no record, so a second engine with the `recorded` settings determines that.
-pub fn replay_recording(recording: &Recording, recorded: &FleetSettings, changed: &FleetSettings) -> ReplayResult {
+/// Replays the recording with `changed_settings`. The recording does not say why an action was not taken, because a
+/// waiting playbook writes no record, so a second engine with `recorded_settings` determines that.
+pub fn replay_recording(
+    recording: &Recording,
+    recorded_settings: &FleetSettings,
+    changed_settings: &FleetSettings,
+) -> ReplayResult {
     let header = &recording.header;
-    let turns = group_by_iteration(&recording.lines);
-    let mut player = ReplayEngine::new(header, changed);
-    let until = header.first_iteration_at;
-    let skipped_guard = changed.enabled_safety_guards.disabled_guard();
+    let iterations = group_by_iteration(&recording.lines);
+    let mut engine = ReplayEngine::new(header, changed_settings);
     let mut result = ReplayResult {
         engine_iteration_count: 0,
-        last_iteration_at: until,
+        last_iteration_at: header.first_iteration_at,
         actions_matching_recording: Vec::new(),
         first_action_diff: None,
         matching_record_count: 0,
         first_record_diff: None,
-        skipped_safety_check: skipped_guard,
+        skipped_safety_check: changed_settings.enabled_safety_guards.disabled_guard(),
     };
-    for (turn, writes) in &turns {
-        player.run_iteration(turn, writes);
-        let at = turn.now;
+    for (input, recorded_batches) in &iterations {
+        engine.run_iteration(input, recorded_batches);
+        let at = input.now;
         result.engine_iteration_count += 1;
         result.last_iteration_at = at;
-        let in_incident = at.monotonic >= header.incident_opened_at.monotonic;
-        let sides = (&mut player.recorded, &mut player.replayed);
-        compare_rows(&mut result, at, sides, in_incident);
-        let sides = (&mut player.recorded, &mut player.replayed);
-        let Some((recorded_action, replayed_action)) = compare_actions(&mut result, at, sides, in_incident) else {
+        if at.monotonic < header.incident_opened_at.monotonic {
+            continue;
+        }
+        compare_rows(&mut result, at, &engine.recorded.rows, &engine.replayed.rows);
+        let Some((recorded_action, replayed_action)) =
+            compare_actions(&mut result, at, &engine.recorded.actions, &engine.replayed.actions)
+        else {
             continue;
         };
-        let mut baseline = ReplayEngine::new(header, recorded);
+        let mut baseline = ReplayEngine::new(header, recorded_settings);
         if recorded_action.is_none() {
-            for (turn, writes) in turns.iter().take(result.engine_iteration_count) {
-                baseline.run_iteration(turn, writes);
+            for (input, recorded_batches) in iterations.iter().take(result.engine_iteration_count) {
+                baseline.run_iteration(input, recorded_batches);
             }
         }
         let recorded_decision = baseline.decision(
-            recorded_action.as_ref().map(|action| player.recorded.decision_for(action)),
+            recorded_action.as_ref().map(|action| engine.recorded.decision_for(action)),
             replayed_action.as_ref(),
             at,
         );
-        let replayed_decision = player.decision(
-            replayed_action.as_ref().map(|action| player.replayed.decision_for(action)),
+        let replayed_decision = engine.decision(
+            replayed_action.as_ref().map(|action| engine.replayed.decision_for(action)),
             recorded_action.as_ref(),
             at,
         );
@@ -138,17 +142,17 @@ pub fn replay_recording(recording: &Recording, recorded: &FleetSettings, changed
     result
 }
 
-/// Groups the records by turn. Records before the first turn belong to a turn that was dropped.
+/// Groups the records by iteration. Records before the first iteration belong to an iteration that was dropped.
 fn group_by_iteration(lines: &[RecordingLine]) -> Vec<(&RecordedEngineInput, Vec<&RecordedBatch>)> {
-    let mut turns: Vec<(&RecordedEngineInput, Vec<&RecordedBatch>)> = Vec::new();
+    let mut iterations: Vec<(&RecordedEngineInput, Vec<&RecordedBatch>)> = Vec::new();
     for line in lines {
-        match (line, turns.last_mut()) {
-            (RecordingLine::EngineInput(turn), _) => turns.push((turn, Vec::new())),
-            (RecordingLine::Batch(write), Some((_, writes))) => writes.push(write),
+        match (line, iterations.last_mut()) {
+            (RecordingLine::EngineInput(input), _) => iterations.push((input, Vec::new())),
+            (RecordingLine::Batch(batch), Some((_, recorded_batches))) => recorded_batches.push(batch),
             _ => {}
         }
     }
-    turns
+    iterations
 }
 
 /// A fresh engine, with its output and the recorded output.
@@ -157,7 +161,7 @@ struct ReplayEngine<'a> {
     driver: EngineDriver<ReplayEngineIo>,
     recorded: EngineOutputLog,
     replayed: EngineOutputLog,
-    /// The latest observation per probe. `None` unless the recording predates a guard.
+    /// The latest observation per probe. `None` unless the recording predates a safety check.
     latest_observations: Option<BTreeMap<(ProbeTarget, ProbeKind), Observation>>,
 }
 
@@ -175,17 +179,17 @@ impl<'a> ReplayEngine<'a> {
         }
     }
 
-    fn run_iteration(&mut self, turn: &RecordedEngineInput, writes: &[&RecordedBatch]) {
+    fn run_iteration(&mut self, input: &RecordedEngineInput, recorded_batches: &[&RecordedBatch]) {
         let ReplayEngine { cluster, driver, recorded, replayed, latest_observations } = self;
         recorded.begin_iteration();
         replayed.begin_iteration();
-        let mut events = remap_events(turn, cluster, (recorded, replayed));
+        let mut events = remap_events(input, cluster, recorded, replayed);
         if let Some(latest_observations) = latest_observations {
-            let acted = writes.iter().any(|write| !write.intents.is_empty());
-            let acted_at = if acted { Some(turn.now) } else { None };
+            let acted = recorded_batches.iter().any(|batch| !batch.intents.is_empty());
+            let acted_at = if acted { Some(input.now) } else { None };
             repeat_observations(latest_observations, &mut driver.ports.probe_requests, &mut events, acted_at);
         }
-        driver.run_iteration(events, turn.now);
+        driver.run_iteration(events, input.now);
         for batch in driver.ports.batches.drain(..) {
             replayed.push_batch(batch.id);
             let rows = engine_output_to_rows::to_write_batch(&batch, None);
@@ -198,9 +202,9 @@ impl<'a> ReplayEngine<'a> {
             });
             replayed.extend(rows.records.iter().map(|row| RecordedRow::from(&row.body)), steps);
         }
-        for write in writes {
-            recorded.push_batch(write.batch_number);
-            recorded.extend(write.records.iter().cloned(), write.intents.iter().cloned());
+        for batch in recorded_batches {
+            recorded.push_batch(batch.batch_number);
+            recorded.extend(batch.records.iter().cloned(), batch.intents.iter().cloned());
         }
     }
 
@@ -291,37 +295,39 @@ fn repeat_observations(
     events.extend(std::mem::take(requested).iter().filter_map(|probe| latest.get(probe)).map(restamp));
 }
 
-/// Returns the turn's events, with batch and step ids mapped to this engine's.
+/// Returns the iteration's events, with batch and step ids mapped to this engine's.
 fn remap_events(
-    turn: &RecordedEngineInput,
+    input: &RecordedEngineInput,
     cluster: &ClusterId,
-    (recorded, replayed): (&mut EngineOutputLog, &mut EngineOutputLog),
+    recorded: &mut EngineOutputLog,
+    replayed: &mut EngineOutputLog,
 ) -> Vec<EngineEvent> {
     let mut events = Vec::new();
     // Acknowledge batches that the recording lacks immediately, like the recorded ones.
-    if recorded.unacked.is_empty() {
-        let ack = |batch| EngineEvent::JournalBatchStored { cluster: cluster.clone(), batch_id: batch, result: Ok(()) };
-        events.extend(std::mem::take(&mut replayed.unacked).into_iter().map(ack));
+    if recorded.unacked_batch_ids.is_empty() {
+        let ack = |batch_id| EngineEvent::JournalBatchStored { cluster: cluster.clone(), batch_id, result: Ok(()) };
+        events.extend(std::mem::take(&mut replayed.unacked_batch_ids).into_iter().map(ack));
     }
-    for event in &turn.events {
+    for event in &input.events {
         match event {
-            EngineEvent::JournalBatchStored { cluster, batch_id: batch, result } => {
-                recorded.unacked.remove(batch);
-                let index = recorded.batches.iter().rposition(|id| id == batch);
-                let batch = index.and_then(|index| replayed.batches.get(index)).copied();
-                if let Some(batch) = batch
-                    && replayed.unacked.remove(&batch)
+            EngineEvent::JournalBatchStored { cluster, batch_id, result } => {
+                recorded.unacked_batch_ids.remove(batch_id);
+                let index = recorded.batch_ids.iter().rposition(|id| id == batch_id);
+                let batch_id = index.and_then(|index| replayed.batch_ids.get(index)).copied();
+                if let Some(batch_id) = batch_id
+                    && replayed.unacked_batch_ids.remove(&batch_id)
                 {
                     events.push(EngineEvent::JournalBatchStored {
                         cluster: cluster.clone(),
-                        batch_id: batch,
+                        batch_id,
                         result: result.clone(),
                     });
                 }
             }
             EngineEvent::StepEnded { cluster, step_id: step, outcome } => {
-                let index = recorded.steps.iter().position(|id| *id == step.0);
-                let step = index.and_then(|index| replayed.steps.get(index)).cloned().unwrap_or_else(|| step.0.clone());
+                let index = recorded.step_ids.iter().position(|id| *id == step.0);
+                let step =
+                    index.and_then(|index| replayed.step_ids.get(index)).cloned().unwrap_or_else(|| step.0.clone());
                 events.push(EngineEvent::StepEnded {
                     cluster: cluster.clone(),
                     step_id: PlaybookStepId(step),
@@ -338,28 +344,28 @@ fn remap_events(
 #[derive(Default)]
 struct EngineOutputLog {
     /// The numbers of all batches, in order.
-    batches: Vec<u64>,
+    batch_ids: Vec<u64>,
     /// The batches that the journal has not acknowledged yet.
-    unacked: BTreeSet<u64>,
+    unacked_batch_ids: BTreeSet<u64>,
     /// The ids of all steps, in order.
-    steps: Vec<String>,
-    /// The records and steps of this turn.
+    step_ids: Vec<String>,
+    /// The records and steps of this iteration.
     rows: Vec<RecordedRow>,
     actions: Vec<RecordedAction>,
-    /// The checks that a run passed, by the run's id.
-    passed: BTreeMap<String, Vec<(String, String)>>,
+    /// The name and result text of each check.
+    passed_checks_by_run: BTreeMap<String, Vec<(String, String)>>,
 }
 
 impl EngineOutputLog {
-    fn push_batch(&mut self, batch: u64) {
-        self.batches.push(batch);
-        self.unacked.insert(batch);
+    fn push_batch(&mut self, batch_id: u64) {
+        self.batch_ids.push(batch_id);
+        self.unacked_batch_ids.insert(batch_id);
     }
 
     fn extend(&mut self, rows: impl Iterator<Item = RecordedRow>, steps: impl Iterator<Item = RecordedAction>) {
         for row in rows {
             if let RecordBody::RunSelected(decision) = RecordBody::from_columns(&row.kind, &row.body) {
-                self.passed.insert(
+                self.passed_checks_by_run.insert(
                     decision.run,
                     decision.passed_checks.into_iter().map(|passed| (passed.check, passed.text)).collect(),
                 );
@@ -367,12 +373,12 @@ impl EngineOutputLog {
             self.rows.push(row);
         }
         for step in steps {
-            self.steps.push(step.step_id.clone());
+            self.step_ids.push(step.step_id.clone());
             self.actions.push(step);
         }
     }
 
-    /// Drops the records and steps of the turn before.
+    /// Drops the records and steps of the iteration before.
     fn begin_iteration(&mut self) {
         self.rows.clear();
         self.actions.clear();
@@ -380,22 +386,20 @@ impl EngineOutputLog {
 
     /// The action, with the checks that its run passed.
     fn decision_for(&self, action: &RecordedAction) -> ReplayDecision {
-        ReplayDecision::Acted(action.clone(), self.passed.get(&action.run_id).cloned().unwrap_or_default())
+        ReplayDecision::Acted(
+            action.clone(),
+            self.passed_checks_by_run.get(&action.run_id).cloned().unwrap_or_default(),
+        )
     }
 }
 
-/// Compares the actions of this turn. Returns the first difference: the recorded action, and the replay's.
+/// Compares the actions of this iteration. Returns the first difference: the recorded action, and the replay's.
 fn compare_actions(
     result: &mut ReplayResult,
     at: ClockReading,
-    (recorded_log, replayed_log): (&mut EngineOutputLog, &mut EngineOutputLog),
-    in_incident: bool,
+    recorded: &[RecordedAction],
+    replayed: &[RecordedAction],
 ) -> Option<(Option<RecordedAction>, Option<RecordedAction>)> {
-    let recorded = std::mem::take(&mut recorded_log.actions);
-    let replayed = std::mem::take(&mut replayed_log.actions);
-    if !in_incident {
-        return None;
-    }
     for index in 0..recorded.len().max(replayed.len()) {
         let expected = recorded.get(index);
         let actual = replayed.get(index);
@@ -410,15 +414,8 @@ fn compare_actions(
     None
 }
 
-fn compare_rows(
-    result: &mut ReplayResult,
-    at: ClockReading,
-    (recorded_log, replayed_log): (&mut EngineOutputLog, &mut EngineOutputLog),
-    in_incident: bool,
-) {
-    let recorded = std::mem::take(&mut recorded_log.rows);
-    let replayed = std::mem::take(&mut replayed_log.rows);
-    if !in_incident || result.first_record_diff.is_some() {
+fn compare_rows(result: &mut ReplayResult, at: ClockReading, recorded: &[RecordedRow], replayed: &[RecordedRow]) {
+    if result.first_record_diff.is_some() {
         return;
     }
     for index in 0..recorded.len().max(replayed.len()) {

@@ -1,7 +1,7 @@
 //! A thread with its own runtime, so that work of one kind does not delay other work.
 //!
 //! The daemon has one for its loop, one for everything that talks to clusters, and one for each socket or listener that
-//! serves requests. So a slow answer of a cluster delays no decision, and a page delays no probe.
+//! serves requests. A slow cluster therefore cannot delay a decision, and a dashboard request cannot delay a probe.
 
 use std::io;
 use std::sync::mpsc::{Receiver, sync_channel};

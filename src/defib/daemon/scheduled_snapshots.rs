@@ -1,8 +1,8 @@
 //! Takes scheduled etcd snapshots in background tasks.
 //!
 //! One snapshot runs at a time across all clusters, from a follower that has every entry. A snapshot is read-only but
-//! slows the member down, so none is taken during an outage or a run. A failed snapshot is retried later, and reported
-//! by the finding `backup-failed`. Does not restore snapshots.
+//! slows the member down, so none is taken during an outage or a playbook run. A failed snapshot is retried later, and
+//! reported by the finding `backup-failed`. Does not restore snapshots.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,13 +30,14 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) fn spawn_snapshot_schedules<'a>(
     snapshot_dirs: impl Iterator<Item = &'a Arc<SnapshotDirectory>>,
     clients: &Arc<FleetClients>,
-    (hub, snapshot_lock): &(Arc<StatusHub>, Arc<Mutex<()>>),
+    hub: &Arc<StatusHub>,
+    snapshot_lock: &Arc<Mutex<()>>,
     clock: Clock,
     tasks: &mut JoinSet<()>,
 ) {
-    for snapshots in snapshot_dirs {
+    for snapshot_dir in snapshot_dirs {
         tasks.spawn(run_schedule(
-            Arc::clone(snapshots),
+            Arc::clone(snapshot_dir),
             Arc::clone(clients),
             Arc::clone(hub),
             clock,
@@ -46,41 +47,45 @@ pub(super) fn spawn_snapshot_schedules<'a>(
 }
 
 async fn run_schedule(
-    snapshots: Arc<SnapshotDirectory>,
+    snapshot_dir: Arc<SnapshotDirectory>,
     clients: Arc<FleetClients>,
     hub: Arc<StatusHub>,
     clock: Clock,
     snapshot_lock: Arc<Mutex<()>>,
 ) {
-    let retry_after = RETRY_AFTER.min(snapshots.snapshot_interval());
+    let retry_after = RETRY_AFTER.min(snapshot_dir.snapshot_interval());
     let mut failed_at = None;
     loop {
         tokio::time::sleep(DUE_CHECK_INTERVAL).await;
         let backing_off = failed_at.is_some_and(|at| clock.monotonic_now().duration_since(at) < retry_after);
-        if backing_off || !has_no_failure_or_run(&hub, snapshots.cluster_name()) {
+        if backing_off || !has_no_failure_or_run(&hub, snapshot_dir.cluster_name()) {
             continue;
         }
-        let dir = Arc::clone(&snapshots);
+        let dir = Arc::clone(&snapshot_dir);
         let listing = run_blocking(move || dir.read_status().map_err(|error| dir_error_message(&dir, &error))).await;
         let result = match listing {
             Ok(existing) if !is_due(&existing, clock.now().wall) => continue,
             Ok(_) => {
                 let _guard = snapshot_lock.lock().await;
-                take_snapshot(&snapshots, &clients.etcd_member_clients(snapshots.cluster_name()), clock.now().wall)
-                    .await
+                take_snapshot(
+                    &snapshot_dir,
+                    &clients.etcd_member_clients(snapshot_dir.cluster_name()),
+                    clock.now().wall,
+                )
+                .await
             }
             Err(reason) => Err(reason),
         };
-        let cluster = snapshots.cluster_name();
+        let cluster = snapshot_dir.cluster_name();
         match result {
             Ok(text) => {
                 tracing::info!(cluster, "etcd snapshot saved: {text}");
-                snapshots.set_last_error(None);
+                snapshot_dir.set_last_error(None);
                 failed_at = None;
             }
             Err(reason) => {
                 tracing::warn!(cluster, "etcd snapshot failed: {reason}");
-                snapshots.set_last_error(Some(reason));
+                snapshot_dir.set_last_error(Some(reason));
                 failed_at = Some(clock.monotonic_now());
             }
         }
@@ -89,7 +94,8 @@ async fn run_schedule(
 
 /// Returns whether the cluster has no outage and no active run. False until its first status.
 fn has_no_failure_or_run(hub: &StatusHub, cluster: &str) -> bool {
-    hub.latest_status(cluster).1.is_some_and(|status| !status.has_failure() && status.active_run.is_none())
+    let (_, status) = hub.latest_status(cluster);
+    status.is_some_and(|status| !status.has_failure() && status.active_run.is_none())
 }
 
 /// A snapshot dated in the future, after the clock was set back, counts as recent. Otherwise every check would take
@@ -99,7 +105,7 @@ fn is_due(existing: &SnapshotStatus, now: UnixMs) -> bool {
 }
 
 async fn take_snapshot(
-    snapshots: &Arc<SnapshotDirectory>,
+    snapshot_dir: &Arc<SnapshotDirectory>,
     members: &[(String, Arc<EtcdMemberClient>)],
     now: UnixMs,
 ) -> Result<String, String> {
@@ -117,12 +123,12 @@ async fn take_snapshot(
         let reason = if unresponsive.is_empty() { String::new() } else { format!(" ({})", unresponsive.join("; ")) };
         return Err(format!("no etcd member can provide a snapshot{reason}"));
     };
-    let dir = Arc::clone(snapshots);
+    let dir = Arc::clone(snapshot_dir);
     let file =
         run_blocking(move || dir.prepare_next_snapshot_path(now).map_err(|error| dir_error_message(&dir, &error)))
             .await?;
     let saved = etcd_snapshot::save_snapshot(member, &file).await.map_err(|error| format_error_chain(&error))?;
-    let dir = Arc::clone(snapshots);
+    let dir = Arc::clone(snapshot_dir);
     let pruned =
         run_blocking(move || dir.prune_old_snapshots().map_err(|error| dir_error_message(&dir, &error))).await?;
     let pruned_note =
@@ -130,8 +136,8 @@ async fn take_snapshot(
     Ok(format!("wrote {} bytes from {name} to {}{pruned_note}", saved.size_bytes, file.display()))
 }
 
-fn dir_error_message(snapshots: &SnapshotDirectory, error: &std::io::Error) -> String {
-    format!("{}: {error}", AsRef::<std::path::Path>::as_ref(snapshots).display())
+fn dir_error_message(snapshot_dir: &SnapshotDirectory, error: &std::io::Error) -> String {
+    format!("{}: {error}", AsRef::<std::path::Path>::as_ref(snapshot_dir).display())
 }
 
 /// The disk may be slow, and must not block the loop.
@@ -149,12 +155,18 @@ mod tests {
 
     #[test]
     fn snapshot_is_due_when_missing_or_as_old_as_the_interval() {
-        let snapshots = |at: Option<i64>| SnapshotStatus {
+        let status_with_snapshot_at = |at: Option<i64>| SnapshotStatus {
             interval: Duration::from_secs(60),
             newest_snapshot: at.map(|at| SnapshotInfo { taken_at: UnixMs(at), size_bytes: 1 }),
             last_error: None,
         };
-        assert!(is_due(&snapshots(None), UnixMs(0)) && is_due(&snapshots(Some(0)), UnixMs(60_000)));
-        assert!(!is_due(&snapshots(Some(0)), UnixMs(59_999)) && !is_due(&snapshots(Some(1_000_000)), UnixMs(0)));
+        assert!(
+            is_due(&status_with_snapshot_at(None), UnixMs(0))
+                && is_due(&status_with_snapshot_at(Some(0)), UnixMs(60_000))
+        );
+        assert!(
+            !is_due(&status_with_snapshot_at(Some(0)), UnixMs(59_999))
+                && !is_due(&status_with_snapshot_at(Some(1_000_000)), UnixMs(0))
+        );
     }
 }

@@ -20,9 +20,9 @@ const MAX_PAUSE_FILE_BYTES: u64 = 256;
 const DISK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Updates the heartbeat file next to the journal for as long as the process runs.
-pub(super) async fn keep_heartbeat_file_updated(journal: PathBuf) {
+pub(super) async fn keep_heartbeat_file_updated(journal_dir: PathBuf) {
     loop {
-        let dir = journal.clone();
+        let dir = journal_dir.clone();
         match tokio::task::spawn_blocking(move || heartbeat::write_heartbeat(&dir)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::debug!(%error, "failed to update the heartbeat file"),
@@ -33,17 +33,17 @@ pub(super) async fn keep_heartbeat_file_updated(journal: PathBuf) {
 }
 
 /// Sends health reports until the main loop exits.
-pub(super) async fn report_own_health(journal: PathBuf, clock: Clock, events: mpsc::Sender<EngineEvent>) {
+pub(super) async fn report_own_health(journal_dir: PathBuf, clock: Clock, events: mpsc::Sender<EngineEvent>) {
     let mut last_sent = None;
     let mut timer_lag = Duration::ZERO;
     let mut pending_check = None;
     loop {
-        let dir = journal.clone();
+        let dir = journal_dir.clone();
         // One check at a time, however long the disk hangs.
         let mut check =
             pending_check.take().unwrap_or_else(|| tokio::task::spawn_blocking(move || read_pause_file(&dir)));
-        let pause_file = match tokio::time::timeout(DISK_TIMEOUT, &mut check).await {
-            Ok(Ok(pause_file)) => pause_file,
+        let pause_reason_from_file = match tokio::time::timeout(DISK_TIMEOUT, &mut check).await {
+            Ok(Ok(pause_reason_from_file)) => pause_reason_from_file,
             Ok(Err(_)) => return,
             Err(_) => {
                 pending_check = Some(check);
@@ -53,7 +53,7 @@ pub(super) async fn report_own_health(journal: PathBuf, clock: Clock, events: mp
                 ))
             }
         };
-        let health = DefibProcessHealth { timer_lag, pause_reason_from_file: pause_file };
+        let health = DefibProcessHealth { timer_lag, pause_reason_from_file };
         // Every timer is a few milliseconds late, so small changes are not reported.
         let changed = last_sent.as_ref().is_none_or(|old: &DefibProcessHealth| {
             old.pause_reason_from_file != health.pause_reason_from_file
@@ -75,9 +75,9 @@ pub(super) async fn report_own_health(journal: PathBuf, clock: Clock, events: mp
 }
 
 /// The first line of the pause file; `None` if there is no such file. A file that cannot be read, or is not a regular
-/// file, pauses, too.
-pub(super) fn read_pause_file(journal: &Path) -> Option<String> {
-    let file = journal.join(PAUSE_FILE);
+/// file, also pauses defib.
+pub(super) fn read_pause_file(journal_dir: &Path) -> Option<String> {
+    let file = journal_dir.join(PAUSE_FILE);
     if file.symlink_metadata().is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound) {
         return None;
     }
@@ -95,15 +95,15 @@ pub(super) fn read_pause_file(journal: &Path) -> Option<String> {
 
 const JOURNAL_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Completes when the journal is usable again, and never if `journal` is `None`. A hanging disk blocks only the retry
-/// thread.
-pub(super) async fn wait_until_journal_usable(journal: Option<PathBuf>, clock: Clock) {
-    let Some(journal) = journal else { return std::future::pending().await };
+/// Completes when the journal is usable again, and never if `journal_dir` is `None`. A hanging disk blocks only the
+/// retry thread.
+pub(super) async fn wait_until_journal_usable(journal_dir: Option<PathBuf>, clock: Clock) {
+    let Some(journal_dir) = journal_dir else { return std::future::pending().await };
     let (ready_tx, ready_rx) = tokio::sync::oneshot::channel();
     let retry = move || {
         while !ready_tx.is_closed() {
             std::thread::sleep(JOURNAL_RETRY_INTERVAL);
-            if Journal::open(&journal, clock.now().wall).is_ok() {
+            if Journal::open(&journal_dir, clock.now().wall).is_ok() {
                 let _ = ready_tx.send(());
                 return;
             }
@@ -144,7 +144,7 @@ mod tests {
         std::os::unix::fs::symlink("nowhere", dir.path().join(PAUSE_FILE)).unwrap();
         assert!(
             read_pause_file(dir.path()).unwrap().contains("cannot read the pause file"),
-            "a link to nowhere pauses all the same"
+            "a dangling symlink must also pause defib"
         );
     }
 }

@@ -52,19 +52,14 @@ pub(super) fn start_servers(
         }
         Err(_) => {}
     }
-    if let Some(WebServerSetup {
-        listener,
-        prometheus_handle: metrics,
-        request_guard: guard,
-        login_tokens,
-        metrics_listener_config: metrics_listen,
-    }) = web_setup
+    if let Some(WebServerSetup { listener, prometheus_handle, request_guard, login_tokens, metrics_listener_config }) =
+        web_setup
     {
-        let monitoring = Arc::new(MonitoringEndpoints::new(Arc::clone(hub), metrics));
-        if let Some(listen) = metrics_listen {
+        let monitoring = Arc::new(MonitoringEndpoints::new(Arc::clone(hub), prometheus_handle));
+        if let Some(listen) = metrics_listener_config {
             threads.push(spawn_server("metrics", web::serve_metrics(listen, Arc::clone(&monitoring)))?);
         }
-        let site = DashboardSite::new(Arc::clone(hub), monitoring, (guard, login_tokens), journal.to_owned());
+        let site = DashboardSite::new(Arc::clone(hub), monitoring, (request_guard, login_tokens), journal.to_owned());
         threads.push(spawn_server("listener", web::serve_dashboard(listener, Arc::new(site)))?);
     }
     Ok(threads)

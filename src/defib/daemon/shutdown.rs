@@ -22,8 +22,7 @@ use crate::engine_driver::EngineDriver;
 
 /// How long to wait for the journal to flush at exit.
 const JOURNAL_CLOSE_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// A second signal within this time counts as the first one: for one Ctrl-C, both the terminal and the program that
-/// started us may send a signal.
+/// A second signal within this time is ignored: one Ctrl-C may arrive from both the terminal and the parent process.
 const SIGNAL_DEBOUNCE: Duration = Duration::from_secs(1);
 const SIGNAL_QUEUE_CAPACITY: usize = 4;
 
@@ -35,15 +34,17 @@ pub(super) const RELOAD_SIGNAL: &str = "SIGHUP";
 
 /// Whether the process was started in a terminal. Closing the terminal also sends SIGHUP, and must stop the daemon
 /// instead of reloading it.
-pub(super) struct ControllingTerminal(bool);
+pub(super) struct ControllingTerminal {
+    was_attached: bool,
+}
 
 impl ControllingTerminal {
     pub(super) fn detect() -> ControllingTerminal {
-        ControllingTerminal(ControllingTerminal::is_attached())
+        ControllingTerminal { was_attached: ControllingTerminal::is_attached() }
     }
 
     pub(super) fn has_closed(&self) -> bool {
-        self.0 && !ControllingTerminal::is_attached()
+        self.was_attached && !ControllingTerminal::is_attached()
     }
 
     fn is_attached() -> bool {
@@ -54,7 +55,7 @@ impl ControllingTerminal {
 /// The results of waiting for in-flight steps at shutdown.
 #[derive(Debug, Default)]
 pub(super) struct ShutdownStepOutcomes {
-    /// The outcomes of steps that were under way.
+    /// The outcomes of steps that were in progress.
     pub(super) outcomes: BTreeMap<PlaybookStepId, StepOutcome>,
     /// The second signal, if one ended the wait.
     pub(super) aborted_by: Option<&'static str>,
@@ -67,7 +68,7 @@ pub(super) struct ShutdownStepOutcomes {
 /// [`DaemonError::InstallSignalHandlers`].
 pub fn listen_for_signals() -> Result<SignalReceiver, DaemonError> {
     let (signal_tx, signals) = mpsc::channel(SIGNAL_QUEUE_CAPACITY);
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let proc_status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     for (kind, name) in [
         (SignalKind::terminate(), "SIGTERM"),
         (SignalKind::interrupt(), "SIGINT"),
@@ -75,7 +76,7 @@ pub fn listen_for_signals() -> Result<SignalReceiver, DaemonError> {
         (SignalKind::user_defined1(), "SIGUSR1"),
         (SignalKind::user_defined2(), "SIGUSR2"),
     ] {
-        if kind == SignalKind::hangup() && is_ignored(&status, kind) {
+        if kind == SignalKind::hangup() && is_ignored(&proc_status, kind) {
             continue;
         }
         let mut stream = signal(kind).map_err(DaemonError::InstallSignalHandlers)?;
@@ -86,8 +87,8 @@ pub fn listen_for_signals() -> Result<SignalReceiver, DaemonError> {
 }
 
 /// Returns whether the signal was set to be ignored by the parent, such as `nohup`. defib then ignores it too.
-fn is_ignored(status: &str, kind: SignalKind) -> bool {
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+fn is_ignored(proc_status: &str, kind: SignalKind) -> bool {
+    let mask = proc_status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
     mask >> (kind.as_raw_value() - 1) & 1 == 1
 }
@@ -126,14 +127,14 @@ pub(super) async fn drain_pending_talos_calls(
 
 impl ShutdownStepOutcomes {
     fn record_event(&mut self, event: EngineEvent) {
-        if let EngineEvent::StepEnded { step_id: step, outcome, .. } = event {
-            self.outcomes.insert(step, outcome);
+        if let EngineEvent::StepEnded { step_id, outcome, .. } = event {
+            self.outcomes.insert(step_id, outcome);
         }
     }
 
     /// Returns the outcome of a step that has none in the journal yet: the one received, or *unknown*.
-    pub(super) fn take_outcome(&mut self, step: &PlaybookStepId, signal_name: &str) -> StepOutcome {
-        self.outcomes.remove(step).unwrap_or_else(|| {
+    pub(super) fn take_outcome(&mut self, step_id: &PlaybookStepId, signal_name: &str) -> StepOutcome {
+        self.outcomes.remove(step_id).unwrap_or_else(|| {
             let abort_note = match self.aborted_by {
                 Some(second_signal) => format!(", then forced by {second_signal}"),
                 None => String::new(),
@@ -189,7 +190,7 @@ fn forced_exit_message(pending: &PendingTalosCall, signal_name: &str) -> String 
 }
 
 /// Closes the journal after flushing its queue. Gives up if the disk hangs.
-pub(super) fn close_journal<O: ClusterBackend + Send + 'static>(driver: EngineDriver<DaemonEngineIo<O>>) {
+pub(super) fn close_journal<Backend: ClusterBackend + Send + 'static>(driver: EngineDriver<DaemonEngineIo<Backend>>) {
     let (done_tx, done_rx) = sync_channel::<()>(1);
     let spawned = std::thread::Builder::new().name("end".to_owned()).spawn(move || {
         drop(driver);
@@ -206,15 +207,15 @@ mod tests {
 
     use super::*;
 
-    fn unanswered(action: Action) -> PendingTalosCall {
+    fn pending_call(action: Action) -> PendingTalosCall {
         PendingTalosCall { action, node: "cp1".to_owned(), address: Some([192, 0, 2, 1].into()) }
     }
 
     #[test]
     fn shutdown_messages_state_the_risk_for_the_node() {
-        let deadline = Duration::from_secs(60);
+        let timeout = Duration::from_secs(60);
         let service = RestartableService::Kubelet;
-        let restart = unanswered(Action::RestartService { service, timeout: deadline });
+        let restart = pending_call(Action::RestartService { service, timeout });
         let message = waiting_message(&restart);
         assert!(
             message.starts_with("waiting up to two minutes for Talos to complete \"restart kubelet\" on cp1; "),
@@ -228,7 +229,7 @@ mod tests {
             "{message}"
         );
         let container = RestartableContainer::KubeApiserver;
-        let message = waiting_message(&unanswered(Action::RestartContainer { container, timeout: deadline }));
+        let message = waiting_message(&pending_call(Action::RestartContainer { container, timeout }));
         assert!(message.contains("\"restart container kube-apiserver\" on cp1"), "{message}");
     }
 
@@ -240,7 +241,7 @@ mod tests {
         let outcome = StepOutcome::Done("restarted".to_owned());
         let ended = EngineEvent::StepEnded { cluster: "prod".to_owned(), step_id: step("a"), outcome: outcome.clone() };
         events.send(ended).await.unwrap();
-        // The same Ctrl-C, sent again by the program that started us.
+        // The same Ctrl-C, sent again by the parent process.
         signal_tx.send("SIGINT").await.unwrap();
         let mut outcomes =
             drain_pending_talos_calls(&PendingTalosCalls::default(), &mut incoming, &mut signals, |message| {

@@ -15,7 +15,7 @@ pub(super) struct DaemonStartupState {
     pub(super) clock: Clock,
     pub(super) journal: Result<Journal, JournalError>,
     pub(super) pauses_and_limits: PauseAndLimitStore,
-    /// Writes the configured machines to the journal. `constraints` already has them.
+    /// Writes the configured machines to the journal. `pauses_and_limits` already has them.
     pub(super) configured_machines_batch: WriteBatch,
     /// The renames since the previous process's configuration.
     pub(super) renames: RenamesRecordBody,
@@ -36,28 +36,29 @@ impl DaemonStartupState {
         if JournalReader::open(&config.journal_dir).is_ok_and(|reader| reader.is_simulated()) {
             return Err(DaemonError::JournalBelongsToRehearsal(config.journal_dir.clone()));
         }
-        let last_alive_ms = heartbeat::last_heartbeat_at_ms(&config.journal_dir);
+        let last_heartbeat_at_ms = heartbeat::last_heartbeat_at_ms(&config.journal_dir);
         match Journal::open(&config.journal_dir, clock.now().wall) {
-            Ok(opened) => Ok(DaemonStartupState::from_opened(opened, config, clock, last_alive_ms)),
+            Ok(opened) => Ok(DaemonStartupState::from_opened(opened, config, clock, last_heartbeat_at_ms)),
             Err(error @ JournalError::Locked { .. }) => Err(error.into()),
-            Err(error) => Ok(DaemonStartupState::new(Err(error), (SavedState::default(), Vec::new()), config, clock)),
+            Err(error) => Ok(DaemonStartupState::new(Err(error), SavedState::default(), Vec::new(), config, clock)),
         }
     }
 
-    /// Transfers the `saved` state from the `known` machines to the configured ones.
+    /// Transfers the `saved` state from the previously monitored nodes to the configured ones.
     fn new(
         journal: Result<Journal, JournalError>,
-        (saved, previously_monitored_nodes): (SavedState, Vec<EverMonitoredNode>),
+        saved: SavedState,
+        previously_monitored_nodes: Vec<EverMonitoredNode>,
         config: &Config,
         clock: Clock,
     ) -> DaemonStartupState {
-        let mut constraints = PauseAndLimitStore::new(saved, previously_monitored_nodes, clock.now());
-        let (renames, machines_batch) = constraints.apply_config(config, clock.now());
+        let mut pauses_and_limits = PauseAndLimitStore::new(saved, previously_monitored_nodes, clock.now());
+        let (renames, configured_machines_batch) = pauses_and_limits.apply_config(config, clock.now());
         DaemonStartupState {
             clock,
             journal,
-            pauses_and_limits: constraints,
-            configured_machines_batch: machines_batch,
+            pauses_and_limits,
+            configured_machines_batch,
             renames,
             interrupted_steps: Vec::new(),
             unfinished_runs: Vec::new(),
@@ -71,7 +72,7 @@ impl DaemonStartupState {
         opened: OpenedJournal,
         config: &Config,
         clock: Clock,
-        last_alive_ms: Option<i64>,
+        last_heartbeat_at_ms: Option<i64>,
     ) -> DaemonStartupState {
         let boot = clock::boot_id_and_uptime();
         if boot.is_none() {
@@ -80,8 +81,8 @@ impl DaemonStartupState {
             );
         }
         let saved = restore::load_saved_state(&opened, boot.as_ref());
-        let OpenedJournal { journal, startup_state: loaded, .. } = opened;
-        for intent in &loaded.interrupted_step_intents {
+        let OpenedJournal { journal, startup_state, .. } = opened;
+        for intent in &startup_state.interrupted_step_intents {
             let step = &intent.step_id;
             let action = &intent.action;
             let node = &intent.node;
@@ -92,18 +93,26 @@ impl DaemonStartupState {
                 "action was interrupted; its result is unknown and it counts toward the rate limits"
             );
         }
-        let damaged = loaded.describe_damage();
-        if let Some(rows) = &damaged {
+        let journal_damage_summary = startup_state.describe_damage();
+        if let Some(rows) = &journal_damage_summary {
             let journal = journal.database_path().display();
             tracing::error!(%journal, "the journal has damaged entries ({rows}); any actions among them still count \
                 toward the rate limits");
         }
         DaemonStartupState {
-            interrupted_steps: loaded.interrupted_step_intents.into_iter().map(|intent| intent.step_id).collect(),
-            unfinished_runs: loaded.unfinished_runs.iter().map(|(cluster, run)| format!("{cluster}/{run}")).collect(),
-            journal_damage_summary: damaged,
-            last_heartbeat_at_ms: last_alive_ms,
-            ..DaemonStartupState::new(Ok(journal), (saved, loaded.known_machines), config, clock)
+            interrupted_steps: startup_state
+                .interrupted_step_intents
+                .into_iter()
+                .map(|intent| intent.step_id)
+                .collect(),
+            unfinished_runs: startup_state
+                .unfinished_runs
+                .iter()
+                .map(|(cluster, run)| format!("{cluster}/{run}"))
+                .collect(),
+            journal_damage_summary,
+            last_heartbeat_at_ms,
+            ..DaemonStartupState::new(Ok(journal), saved, startup_state.known_machines, config, clock)
         }
     }
 }

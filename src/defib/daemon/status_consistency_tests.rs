@@ -34,16 +34,16 @@ use crate::engine_driver::{EngineDriver, EngineIo};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Collects the engine's requests in one turn.
+/// Collects the engine's requests in one iteration.
 #[derive(Default)]
-struct CapturingPorts {
+struct CapturingEngineIo {
     batches: Vec<JournalBatch>,
     probes: Vec<(ProbeTarget, ProbeKind)>,
     steps: Vec<StepExecutionPermit>,
     state_recorder: ClusterStateRecorder,
 }
 
-impl EngineIo for CapturingPorts {
+impl EngineIo for CapturingEngineIo {
     fn write_journal_batch(&mut self, batch: JournalBatch) {
         self.batches.push(batch);
     }
@@ -62,19 +62,19 @@ impl EngineIo for CapturingPorts {
 fn test_cluster() -> MonitoredClusterInfo {
     let numbered = |prefix: &str| (1..=3).map(|number| format!("{prefix}{number}")).collect();
     let nodes = numbered("cp");
-    let addresses = numbered("192.0.2.");
+    let node_addresses = numbered("192.0.2.");
     let vip = Some("192.0.2.100:6443".to_owned());
     MonitoredClusterInfo {
         name: SIMULATED_CLUSTER_NAME.to_owned(),
         nodes,
-        node_addresses: addresses,
+        node_addresses,
         vip,
         environment: ClusterEnvironment::TALOS_ON_PROXMOX,
         ..MonitoredClusterInfo::default()
     }
 }
 
-/// Returns the engine's settings for a story, with every playbook allowed that defib may run by itself.
+/// Returns the engine's settings for a scenario, with every playbook allowed that defib may run by itself.
 fn scenario_settings(scenario: &Scenario, mode: OperatingMode, playbooks: &[Playbook]) -> FleetSettings {
     let mut settings = world::simulated_fleet_settings(3, mode, playbooks.to_vec());
     let is_allowed = |candidate: &&Playbook| {
@@ -88,13 +88,16 @@ fn scenario_settings(scenario: &Scenario, mode: OperatingMode, playbooks: &[Play
     settings
 }
 
-/// Plays a story for as long as `defib rehearse` does. Returns the journal, and for each second from the first fault
-/// on the time, the engine's status and the number of rows.
-fn simulate(
-    scenario: &Scenario,
-    mode: OperatingMode,
-    playbooks: &[Playbook],
-) -> (Vec<RecordRow>, Vec<(ClockReading, ClusterStatus, usize)>) {
+struct StatusSample {
+    now: ClockReading,
+    status: ClusterStatus,
+    /// The number of journal rows written so far.
+    row_count: usize,
+}
+
+/// Plays a scenario for as long as `defib rehearse` does. Returns the journal, and one sample per second starting at
+/// the first fault.
+fn simulate(scenario: &Scenario, mode: OperatingMode, playbooks: &[Playbook]) -> (Vec<RecordRow>, Vec<StatusSample>) {
     let settings = scenario_settings(scenario, mode, playbooks);
     let hub_settings =
         StatusHubSettings { mode, clusters: vec![test_cluster()], simulated: true, ..StatusHubSettings::default() };
@@ -102,16 +105,16 @@ fn simulate(
     let mut next_second = MonotonicTime(10_000);
     let mut world = SimulatedWorld::new(&settings, scenario.build_model(1), 1);
     let mut driver =
-        EngineDriver::new(&settings, &SavedState::default(), clock_at(next_second), CapturingPorts::default());
+        EngineDriver::new(&settings, &SavedState::default(), clock_at(next_second), CapturingEngineIo::default());
     let mut scenario_events = scenario.events.iter().peekable();
-    let mut next_turn_at = None;
+    let mut next_iteration_at = None;
     let mut writable_for_s = 0;
     let mut rows = Vec::<UnsavedRecord>::new();
-    let mut seconds = Vec::new();
+    let mut samples = Vec::new();
     let mut now = clock_at(next_second);
     loop {
         now = clock_at(
-            [world.next_event_at(), next_turn_at]
+            [world.next_event_at(), next_iteration_at]
                 .into_iter()
                 .flatten()
                 .fold(next_second, MonotonicTime::min)
@@ -127,16 +130,17 @@ fn simulate(
         if now.monotonic == next_second {
             events.push(EngineEvent::DefibProcessHealth(health));
         }
-        next_turn_at =
-            driver.run_iteration(events, now).map(|next_turn_at| next_turn_at.max(MonotonicTime(now.monotonic.0 + 1)));
-        let CapturingPorts { batches, probes, steps, state_recorder: states } = &mut driver.ports;
+        next_iteration_at = driver
+            .run_iteration(events, now)
+            .map(|next_iteration_at| next_iteration_at.max(MonotonicTime(now.monotonic.0 + 1)));
+        let CapturingEngineIo { batches, probes, steps, state_recorder } = &mut driver.ports;
         for batch in batches.drain(..) {
             rows.extend(engine_output_to_rows::to_write_batch(&batch, None).records);
             let stored_event =
                 EngineEvent::JournalBatchStored { cluster: batch.cluster, batch_id: batch.id, result: Ok(()) };
             world.schedule_event(Duration::from_millis(2), stored_event);
         }
-        rows.extend(states.take_due_records(&hub_settings, now));
+        rows.extend(state_recorder.take_due_records(&hub_settings, now));
         probes.drain(..).for_each(|(target, kind)| world.request_probe(&target, kind));
         steps.drain(..).for_each(|step| drop(world.start_step(&step)));
         if now.monotonic < next_second {
@@ -147,16 +151,16 @@ fn simulate(
             continue;
         }
         let Some(status) = driver.cluster_status(&SIMULATED_CLUSTER_NAME.to_owned()) else { continue };
-        seconds.push((now, status.clone(), rows.len()));
-        let after = now.monotonic.duration_since(first_fault + scenario.duration()).as_secs();
-        writable_for_s = if after > 0 && world.model.accepts_writes() { writable_for_s + 1 } else { 0 };
-        if writable_for_s > 30 && status.active_run.is_none() && (!status.has_failure() || after >= 360)
-            || after >= 1_200
+        samples.push(StatusSample { now, status: status.clone(), row_count: rows.len() });
+        let secs_since_last_event = now.monotonic.duration_since(first_fault + scenario.duration()).as_secs();
+        writable_for_s = if secs_since_last_event > 0 && world.model.accepts_writes() { writable_for_s + 1 } else { 0 };
+        if writable_for_s > 30 && status.active_run.is_none() && (!status.has_failure() || secs_since_last_event >= 360)
+            || secs_since_last_event >= 1_200
         {
             break;
         }
     }
-    (to_numbered_rows(rows), seconds)
+    (to_numbered_rows(rows), samples)
 }
 
 fn clock_at(monotonic: MonotonicTime) -> ClockReading {
@@ -181,7 +185,6 @@ fn to_numbered_rows(rows: Vec<UnsavedRecord>) -> Vec<RecordRow> {
     (1..).zip(rows).map(to_row).collect()
 }
 
-/// Collapses whitespace.
 fn collapse_whitespace(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
@@ -201,10 +204,10 @@ fn assert_screens_agree(live: &ClusterStateJson, from_journal: &ClusterStateJson
     let page = collapse_whitespace(&html_text(&defib_presentation::web::render_state_only_page(&test_cluster(), live)));
     let level = live.headline.health_level;
     let (shown_level, title, sentence) = live.headline.level_title_and_sentence();
-    let whole = SentenceParts::of_statement(sentence.trim_end_matches('.'));
-    let parts = live.headline.displayed_parts().unwrap_or(&whole);
-    let first = format!("{} {title} {}.", shown_level.symbol(), parts.first);
-    for text in [&first].into_iter().chain(&parts.notes) {
+    let unsplit_sentence = SentenceParts::of_statement(sentence.trim_end_matches('.'));
+    let parts = live.headline.displayed_parts().unwrap_or(&unsplit_sentence);
+    let headline_text = format!("{} {title} {}.", shown_level.symbol(), parts.first);
+    for text in [&headline_text].into_iter().chain(&parts.notes) {
         assert!(page.contains(&collapse_whitespace(text)), "{context}: {text}\n{page}");
     }
     // The terminal shows the parts of the sentence on separate lines. A risk's problem replaces the statement.
@@ -250,14 +253,15 @@ fn assert_screens_agree(live: &ClusterStateJson, from_journal: &ClusterStateJson
 fn assert_report_agrees(
     rows: &[RecordRow],
     status: &ClusterStatus,
-    (mode, now): (OperatingMode, ClockReading),
+    mode: OperatingMode,
+    now: ClockReading,
     context: &str,
 ) {
     let Some(incident) = status.worst_incident() else { return };
-    let watched = test_cluster();
+    let monitored_cluster = test_cluster();
     let read_only_playbooks = BTreeSet::new();
     let source = postmortem::PostmortemInput {
-        context: watched.context_for_output_text(mode),
+        context: monitored_cluster.context_for_output_text(mode),
         incident: &incident.id,
         rows,
         unreadable_journal_row_ids: &[],
@@ -285,40 +289,40 @@ fn assert_report_agrees(
 }
 
 fn assert_outputs_agree(scenario: &Scenario, mode: OperatingMode, playbooks: &[Playbook]) {
-    let (rows, seconds) = simulate(scenario, mode, playbooks);
-    let watched = test_cluster();
-    let cluster_info = watched.context_for_output_text(mode);
+    let (rows, samples) = simulate(scenario, mode, playbooks);
+    let monitored_cluster = test_cluster();
+    let cluster_info = monitored_cluster.context_for_output_text(mode);
     let mut history = JournalHistory::default();
-    let mut thread = ClusterNotificationState::default();
-    let mut consumed = 0;
+    let mut notification_state = ClusterNotificationState::default();
+    let mut applied_row_count = 0;
     let mut live = api::build_cluster_state(ClusterStateContext::default(), None);
     let mut last_checked_state_seq = None;
     let mut last_checked_report_key = None;
-    for (now, mut status, row_count) in seconds {
+    for StatusSample { now, mut status, row_count } in samples {
         let context = format!(
             "{} in mode {mode} at {:?}",
             scenario.name,
             now.monotonic.duration_since(MonotonicTime(0) + DELAY_BEFORE_FIRST_EVENT)
         );
         let at = i64::try_from(now.monotonic.0).unwrap();
-        for row in &rows[std::mem::replace(&mut consumed, row_count)..row_count] {
-            thread.apply_record(&row.body, history.apply_row(row), at, at);
+        for row in &rows[std::mem::replace(&mut applied_row_count, row_count)..row_count] {
+            notification_state.apply_record(&row.body, history.apply_row(row), at, at);
         }
         let cluster = history.cluster(SIMULATED_CLUSTER_NAME);
-        let (row, shown) = cluster.last_recorded_state.clone().unwrap();
+        let (row, recorded) = cluster.last_recorded_state.clone().unwrap();
         // Rendering is slow, so compare screens and reports only when the state changes.
         if last_checked_state_seq.replace(row.seq) != Some(row.seq) {
             live = api::build_cluster_state(ClusterStateContext::without_daemon(cluster_info, now), Some(&status));
             assert_screens_agree(&live, &cluster.state_at(cluster_info, true, now.wall.0), &context);
         }
-        let cause = (
-            shown.health_level.clone(),
-            shown.worst_incident.clone(),
-            shown.root_cause.clone(),
+        let report_key = (
+            recorded.health_level.clone(),
+            recorded.worst_incident.clone(),
+            recorded.root_cause.clone(),
             cluster.incident_rows.len(),
         );
-        if last_checked_report_key.replace(cause.clone()) != Some(cause) {
-            assert_report_agrees(&rows[..row_count], &status, (mode, now), &context);
+        if last_checked_report_key.replace(report_key.clone()) != Some(report_key) {
+            assert_report_agrees(&rows[..row_count], &status, mode, now, &context);
         }
         status.playbook_decisions = Vec::new();
         status.active_run = None;
@@ -326,20 +330,20 @@ fn assert_outputs_agree(scenario: &Scenario, mode: OperatingMode, playbooks: &[P
         let root = status.root_cause().map(FindingKeyJson::from);
         assert_eq!(
             (headline.health_level.name(), &root),
-            (&*shown.health_level, &shown.root_cause.as_ref().map(FindingKeyJson::from)),
+            (&*recorded.health_level, &recorded.root_cause.as_ref().map(FindingKeyJson::from)),
             "{context}"
         );
         // The reason for an unknown state contains changing numbers.
         assert!(
-            headline.state_description == shown.summary || headline.health_level == HealthLevel::Unknown,
-            "{context}: {headline:#?} {shown:#?}"
+            headline.state_description == recorded.summary || headline.health_level == HealthLevel::Unknown,
+            "{context}: {headline:#?} {recorded:#?}"
         );
         assert_eq!(
             (headline.other_problems, headline.impact, headline.cause_confidence),
-            (shown.other_problems, shown.impact, shown.cause_confidence),
+            (recorded.other_problems, recorded.impact, recorded.cause_confidence),
             "{context}"
         );
-        if let Some(message) = thread.take_due_notification(&live, now, &[]) {
+        if let Some(message) = notification_state.take_due_notification(&live, now, &[]) {
             assert_eq!(
                 (&*message.health_level, message.root_cause.as_ref().map(FindingKeyJson::from)),
                 (headline.health_level.name(), root),
@@ -357,7 +361,7 @@ fn status_report_page_and_messages_agree_in_every_second_of_every_rehearsal() {
     let scenario_runs: Vec<_> =
         scenario::all_scenarios().into_iter().map(|scenario| (scenario, OperatingMode::Act)).chain(observed).collect();
     assert!(scenario_runs.len() > 40);
-    // Each failure prints its message, and the other stories are still played.
+    // Each failure prints its message, and the other scenarios are still played.
     let fails = |(scenario, mode): &&(Scenario, OperatingMode)| {
         std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| assert_outputs_agree(scenario, *mode, &playbooks)))
             .is_err()

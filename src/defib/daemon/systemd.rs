@@ -11,7 +11,7 @@ use defib_engine::time::MonotonicTime;
 
 /// Short enough for a watchdog of ten seconds or more.
 const WATCHDOG_INTERVAL: Duration = Duration::from_secs(5);
-/// Readiness is reported after this time regardless, because somebody is waiting for the service to start.
+/// Readiness is reported after this time at the latest, because `systemctl start` blocks until then.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Sends sd_notify messages. Does nothing without a notification socket.
@@ -36,7 +36,8 @@ impl SystemdNotifier {
         }
     }
 
-    /// Called after each turn. The daemon is ready once the state of every cluster is known, or known to be unknown.
+    /// Called after each iteration. The daemon is ready once the state of every cluster is known, or known to be
+    /// unknown.
     pub(super) fn notify_after_loop_iteration(
         &mut self,
         now: MonotonicTime,

@@ -21,15 +21,15 @@ const DAY_MS: i64 = 86_400_000;
 pub(super) struct UptimeCounter {
     /// The state of each cluster, and up to when it is counted.
     states: BTreeMap<ClusterId, (HealthLevel, MonotonicTime)>,
-    /// By cluster and day: the milliseconds that were watched, and those of an outage.
+    /// By cluster and day: the milliseconds that were monitored, and those of an outage.
     totals: BTreeMap<(ClusterId, i64), (i64, i64)>,
     flushed_at: MonotonicTime,
 }
 
 impl UptimeCounter {
     pub(super) fn set_health_level(&mut self, cluster: &ClusterId, level: HealthLevel, now: ClockReading) {
-        if let Some(before) = self.states.insert(cluster.clone(), (level, now.monotonic)) {
-            self.accumulate(cluster, before, now);
+        if let Some((previous_level, since)) = self.states.insert(cluster.clone(), (level, now.monotonic)) {
+            self.accumulate(cluster, previous_level, since, now);
         }
     }
 
@@ -37,43 +37,45 @@ impl UptimeCounter {
         now.monotonic.duration_since(self.flushed_at) >= FLUSH_INTERVAL
     }
 
-    /// Returns the totals up to `now`. From then on, only clusters that pass `is_watched` are counted.
+    /// Returns the totals up to `now`. From then on, only clusters that pass `is_monitored` are counted.
     pub(super) fn take_daily_totals(
         &mut self,
         now: ClockReading,
-        is_watched: impl Fn(&ClusterId) -> bool,
+        is_monitored: impl Fn(&ClusterId) -> bool,
     ) -> Vec<DailyClusterAvailability> {
-        for (cluster, state) in std::mem::take(&mut self.states) {
-            self.accumulate(&cluster, state, now);
-            if is_watched(&cluster) {
-                self.states.insert(cluster, (state.0, now.monotonic));
+        for (cluster, (level, since)) in std::mem::take(&mut self.states) {
+            self.accumulate(&cluster, level, since, now);
+            if is_monitored(&cluster) {
+                self.states.insert(cluster, (level, now.monotonic));
             }
         }
         self.flushed_at = now.monotonic;
         let minutes = |ms: i64| ms as f64 / 60_000.0;
-        let day = |((cluster, day), (watched, outage))| DailyClusterAvailability {
+        let day = |((cluster, day), (monitored_ms, outage_ms))| DailyClusterAvailability {
             cluster,
             days_since_epoch: day,
-            watched_minutes: minutes(watched),
-            outage_minutes: minutes(outage),
+            watched_minutes: minutes(monitored_ms),
+            outage_minutes: minutes(outage_ms),
         };
         std::mem::take(&mut self.totals).into_iter().map(day).collect()
     }
 
     /// The duration comes from the monotonic clock. The wall clock only determines the day.
-    fn accumulate(&mut self, cluster: &ClusterId, (level, since): (HealthLevel, MonotonicTime), now: ClockReading) {
+    fn accumulate(&mut self, cluster: &ClusterId, level: HealthLevel, since: MonotonicTime, now: ClockReading) {
         let elapsed = now.monotonic.duration_since(since);
         if level == HealthLevel::Unknown || elapsed > MAX_GAP {
             return;
         }
         let elapsed = i64::try_from(elapsed.as_millis()).unwrap_or_default();
         let day = now.wall.0.div_euclid(DAY_MS);
-        let today = now.wall.0.rem_euclid(DAY_MS).min(elapsed);
-        for (day, ms) in [(day - 1, elapsed - today), (day, today)].into_iter().filter(|(_, ms)| *ms > 0) {
-            let (watched, outage) = self.totals.entry((cluster.clone(), day)).or_default();
-            *watched += ms;
+        let elapsed_today = now.wall.0.rem_euclid(DAY_MS).min(elapsed);
+        for (day, ms) in
+            [(day - 1, elapsed - elapsed_today), (day, elapsed_today)].into_iter().filter(|(_, ms)| *ms > 0)
+        {
+            let (monitored_ms, outage_ms) = self.totals.entry((cluster.clone(), day)).or_default();
+            *monitored_ms += ms;
             if level == HealthLevel::Outage {
-                *outage += ms;
+                *outage_ms += ms;
             }
         }
     }
@@ -88,26 +90,26 @@ mod tests {
     #[test]
     fn splits_time_by_day_and_skips_unobserved_time() {
         // Midnight comes after 45 s.
-        let at = |s: u32| ClockReading {
-            monotonic: MonotonicTime(u64::from(s) * 1_000),
-            wall: UnixMs(DAY_MS + (i64::from(s) - 45) * 1_000),
+        let at = |secs: u32| ClockReading {
+            monotonic: MonotonicTime(u64::from(secs) * 1_000),
+            wall: UnixMs(DAY_MS + (i64::from(secs) - 45) * 1_000),
         };
         let mut uptime = UptimeCounter::default();
         let prod = "prod".to_owned();
-        let take = |uptime: &mut UptimeCounter, s, still_watched| -> Vec<_> {
+        let take_totals = |uptime: &mut UptimeCounter, secs, still_monitored| -> Vec<_> {
             uptime
-                .take_daily_totals(at(s), |_| still_watched)
+                .take_daily_totals(at(secs), |_| still_monitored)
                 .iter()
                 .map(|day| (day.days_since_epoch, day.watched_minutes, day.outage_minutes))
                 .collect()
         };
-        for (s, level) in [(0, HealthLevel::Unknown), (15, HealthLevel::Degraded), (30, HealthLevel::Outage)] {
-            uptime.set_health_level(&prod, level, at(s));
+        for (secs, level) in [(0, HealthLevel::Unknown), (15, HealthLevel::Degraded), (30, HealthLevel::Outage)] {
+            uptime.set_health_level(&prod, level, at(secs));
         }
         assert!(!uptime.is_flush_due(at(59)) && uptime.is_flush_due(at(60)));
-        assert_eq!(take(&mut uptime, 60, true), [(0, 0.5, 0.25), (1, 0.25, 0.25)]);
-        assert_eq!(take(&mut uptime, 600, true), [], "defib stood still");
-        assert_eq!(take(&mut uptime, 660, false), [(1, 1.0, 1.0)]);
-        assert_eq!(take(&mut uptime, 720, true), [], "the cluster is gone");
+        assert_eq!(take_totals(&mut uptime, 60, true), [(0, 0.5, 0.25), (1, 0.25, 0.25)]);
+        assert_eq!(take_totals(&mut uptime, 600, true), [], "time during which defib was stalled must not count");
+        assert_eq!(take_totals(&mut uptime, 660, false), [(1, 1.0, 1.0)]);
+        assert_eq!(take_totals(&mut uptime, 720, true), [], "the cluster is gone");
     }
 }

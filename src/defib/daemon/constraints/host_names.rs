@@ -2,7 +2,7 @@
 //!
 //! The journal stores the host name that a machine first reports. The engine knows only node names, so that host name
 //! is replaced by the node name before an observation reaches the engine. Any other host name is left unchanged, and
-//! the `identity` guard blocks.
+//! the `identity` safety check blocks actions on that node.
 
 use defib_config::Config;
 use defib_engine::interface::event::EngineEvent;
@@ -42,18 +42,19 @@ impl PauseAndLimitStore {
 /// Maps host names in observations to node names as a daemon would, using the journal read-only. If the journal cannot
 /// be read, every host name counts as the first one reported.
 pub fn map_host_names_to_nodes(config: &Config, observations: &[Observation]) -> Vec<Observation> {
-    let known = JournalReader::open(&config.journal_dir).and_then(|reader| reader.known_machines()).unwrap_or_default();
-    let watched: Vec<EverMonitoredNode> = config.clusters.iter().flat_map(configured_machines).collect();
-    let (_, mut known) = state_transfer_on_rename::detect_renames(&known, &watched, 0);
+    let known_machines =
+        JournalReader::open(&config.journal_dir).and_then(|reader| reader.known_machines()).unwrap_or_default();
+    let configured_nodes: Vec<EverMonitoredNode> = config.clusters.iter().flat_map(configured_machines).collect();
+    let (_, mut known_machines) = state_transfer_on_rename::detect_renames(&known_machines, &configured_nodes, 0);
     let mut observations = observations.to_vec();
     for observation in &mut observations {
-        apply_node_name(&mut known, observation);
+        apply_node_name(&mut known_machines, observation);
     }
     observations
 }
 
 /// Replaces the reported host name with the node name. Returns the node's index if its host name is new.
-fn apply_node_name(known: &mut [EverMonitoredNode], observation: &mut Observation) -> Option<usize> {
+fn apply_node_name(known_machines: &mut [EverMonitoredNode], observation: &mut Observation) -> Option<usize> {
     let Observation {
         target: ProbeTarget::Node(cluster, node),
         outcome: ProbeOutcome::Healthy(ProbeData::MachineIdentity(identity)),
@@ -63,30 +64,42 @@ fn apply_node_name(known: &mut [EverMonitoredNode], observation: &mut Observatio
         return None;
     };
     let in_cluster = |entry: &EverMonitoredNode| entry.is_in_current_config && entry.cluster == *cluster;
-    let is_new_name = match_identity(known.iter_mut().filter(|entry| in_cluster(entry)).collect(), node, identity);
+    let is_new_name = pin_and_replace_host_name(
+        known_machines.iter_mut().filter(|entry| in_cluster(entry)).collect(),
+        node,
+        identity,
+    );
     if !is_new_name {
         return None;
     }
-    known.iter().position(|entry| in_cluster(entry) && entry.node_name == *node)
+    known_machines.iter().position(|entry| in_cluster(entry) && entry.node_name == *node)
 }
 
-/// Matches the identity reported at `node`'s address against `nodes`. Returns true if that node's host name is new.
-fn match_identity(mut nodes: Vec<&mut EverMonitoredNode>, node: &str, identity: &mut MachineIdentity) -> bool {
+/// Finds the node that `identity` belongs to and replaces its host name with the node name. Returns true if this stored
+/// a new host name for `node`, at whose address the identity was reported.
+fn pin_and_replace_host_name(
+    mut nodes: Vec<&mut EverMonitoredNode>,
+    node: &str,
+    identity: &mut MachineIdentity,
+) -> bool {
     if identity.host_name.is_empty() || !identity.certificate_matches_host_name() {
         return false;
     }
     let has_reported =
         |entry: &EverMonitoredNode| entry.host_name.as_ref().is_some_and(|name| identity.has_hostname_of_node(name));
     // The configuration comes first: an operator accepts another machine by giving the node its host name.
-    let by_config = nodes.iter().position(|entry| identity.has_hostname_of_node(&entry.node_name));
-    let known = by_config.or_else(|| nodes.iter().position(|entry| has_reported(entry)));
-    let unnamed = || nodes.iter().position(|entry| entry.node_name == node && entry.host_name.is_none());
-    let Some(machine) = known.or_else(unnamed).and_then(|index| nodes.get_mut(index)) else { return false };
+    let index_by_node_name = nodes.iter().position(|entry| identity.has_hostname_of_node(&entry.node_name));
+    let known_index = index_by_node_name.or_else(|| nodes.iter().position(|entry| has_reported(entry)));
+    let index_without_host_name =
+        || nodes.iter().position(|entry| entry.node_name == node && entry.host_name.is_none());
+    let Some(machine) = known_index.or_else(index_without_host_name).and_then(|index| nodes.get_mut(index)) else {
+        return false;
+    };
     let is_new_name = machine.node_name == node && !has_reported(machine);
     if is_new_name {
         machine.host_name = Some(identity.host_name.clone());
     }
-    if by_config.is_none() {
+    if index_by_node_name.is_none() {
         identity.host_name.clone_from(&machine.node_name);
         identity.certificate_common_name.clear();
     }
@@ -137,7 +150,7 @@ mod tests {
     fn first_host_name_is_pinned() {
         let mut nodes =
             ["cp1", "cp2"].map(|node| EverMonitoredNode { node_name: node.to_owned(), ..EverMonitoredNode::default() });
-        for (node_name, host_name, certificate, expected_name, expect_learned) in [
+        for (node_name, host_name, certificate, expected_name, expect_new_name) in [
             ("cp1", "cp2", "", "cp2", false),
             ("cp1", "talos-7f1", "talos-000", "talos-7f1", false),
             ("cp1", "talos-7f1", "talos-7f1", "cp1", true),
@@ -150,14 +163,13 @@ mod tests {
             ("cp1", "talos-7f1", "talos-7f1", "talos-7f1", false),
         ] {
             let host_name = host_name.to_owned();
-            let certificate_name = certificate.to_owned();
-            let reported =
-                MachineIdentity { host_name, certificate_common_name: certificate_name, ..MachineIdentity::default() };
+            let certificate_common_name = certificate.to_owned();
+            let reported = MachineIdentity { host_name, certificate_common_name, ..MachineIdentity::default() };
             let mut identity = reported.clone();
-            let learned = match_identity(nodes.iter_mut().collect(), node_name, &mut identity);
+            let is_new_name = pin_and_replace_host_name(nodes.iter_mut().collect(), node_name, &mut identity);
             assert_eq!(
-                (identity.host_name.as_str(), learned),
-                (expected_name, expect_learned),
+                (identity.host_name.as_str(), is_new_name),
+                (expected_name, expect_new_name),
                 "{reported:?} at {node_name}"
             );
             assert_eq!(identity.certificate_matches_host_name(), reported.certificate_matches_host_name());

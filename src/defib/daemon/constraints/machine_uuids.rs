@@ -1,4 +1,5 @@
-//! Transfers pauses, limits and stops to a machine with a known UUID before the engine sees its observation.
+//! Recognizes a renamed node by its firmware UUID, and transfers its pauses and rate limits before the engine sees the
+//! observation.
 //!
 //! defib acts on a node only after Talos or the hypervisor has identified the machine, so no action can precede the
 //! transfer.
@@ -16,7 +17,7 @@ use crate::daemon::ClusterBackend;
 use crate::daemon::engine_ports::DaemonEngineIo;
 use crate::engine_driver::EngineDriver;
 
-impl<O: ClusterBackend> EngineDriver<DaemonEngineIo<O>> {
+impl<Backend: ClusterBackend> EngineDriver<DaemonEngineIo<Backend>> {
     /// Processes an observation that identifies a node's machine. `settings` returns the current settings.
     pub(in crate::daemon) fn handle_machine_identity(
         &mut self,
@@ -30,7 +31,7 @@ impl<O: ClusterBackend> EngineDriver<DaemonEngineIo<O>> {
             return;
         };
         let Some(uuid) = machine_uuid(outcome, node) else { return };
-        let is_busy = self.cluster_status(cluster).is_some_and(|status| status.active_run.is_some());
+        let has_active_run = self.cluster_status(cluster).is_some_and(|status| status.active_run.is_some());
         let constraints = &mut self.ports.action_constraints;
         let is_new_uuid = |machine: &EverMonitoredNode| {
             machine.is_in_current_config
@@ -41,7 +42,7 @@ impl<O: ClusterBackend> EngineDriver<DaemonEngineIo<O>> {
         let Some(index) = constraints.known_machines.iter().position(is_new_uuid) else { return };
         // The engine cannot switch limits during a run. Withholding the observation keeps defib from acting on the
         // node.
-        if is_busy && constraints.known_machines.iter().any(|machine| machine.firmware_uuids.contains(&uuid)) {
+        if has_active_run && constraints.known_machines.iter().any(|machine| machine.firmware_uuids.contains(&uuid)) {
             let reason =
                 format!("{node} was renamed; its rate limits will be transferred when the current run finishes");
             *outcome = ProbeOutcome::Unknown(UnknownStateCause::LocalError(reason));
@@ -56,10 +57,10 @@ impl<O: ClusterBackend> EngineDriver<DaemonEngineIo<O>> {
         }
         let batch = constraints.transfer_pauses_and_limits(&renames, now);
         self.ports.append_to_journal(batch);
-        // A cluster that is still watched only passed constraints on and received none.
-        let is_changed = |id: &&ClusterId| *id == cluster || self.cluster_status(id).is_none();
-        let changed = renames.affected_clusters().filter(is_changed).cloned().collect();
-        self.apply_settings(&settings(), (&BTreeSet::new(), &changed), now);
+        // A cluster that is still monitored only passed constraints on and received none.
+        let inherits_state = |id: &&ClusterId| *id == cluster || self.cluster_status(id).is_none();
+        let clusters_inheriting_state = renames.affected_clusters().filter(inherits_state).cloned().collect();
+        self.apply_settings(&settings(), (&BTreeSet::new(), &clusters_inheriting_state), now);
     }
 }
 
@@ -117,26 +118,27 @@ mod tests {
                 format!("clusters:\n  - {{ name: z, nodes: [{{ name: z, address: 192.0.2.9 }}] }}\n{extra_cluster}");
             let config = UnvalidatedConfig::new(&dir.join("defib.yaml"), &text).into_validated().unwrap();
             let clock = Clock::start();
-            let DaemonStartupState {
-                journal,
-                pauses_and_limits: mut constraints,
-                configured_machines_batch: machines_batch,
-                ..
-            } = DaemonStartupState::load_from_journal(&config, clock).unwrap();
+            let DaemonStartupState { journal, mut pauses_and_limits, configured_machines_batch, .. } =
+                DaemonStartupState::load_from_journal(&config, clock).unwrap();
             let settings = engine_settings_from_config::engine_settings(&config, Vec::new());
-            let saved = constraints.saved_state_at(clock.now()).clone();
+            let saved = pauses_and_limits.saved_state_at(clock.now()).clone();
             let hub = Arc::new(StatusHub::new(clock, status_hub_settings(&config, &settings, None)).0);
             let journal = (Ok(Arc::new(journal.unwrap())), mpsc::channel(1).0);
-            let ports =
-                DaemonEngineIo::new(journal, NoopBackend, (hub, std::sync::mpsc::sync_channel(0).0), None, constraints);
-            ports.append_to_journal(machines_batch);
+            let ports = DaemonEngineIo::new(
+                journal,
+                NoopBackend,
+                (hub, std::sync::mpsc::sync_channel(0).0),
+                None,
+                pauses_and_limits,
+            );
+            ports.append_to_journal(configured_machines_batch);
             TestDaemon { driver: EngineDriver::new(&settings, &saved, clock.now(), ports), config, clock }
         }
 
-        fn observe(&mut self, (cluster, node): (&str, &str), kind: ProbeKind, facts: ProbeData) {
+        fn observe(&mut self, cluster: &str, node: &str, kind: ProbeKind, probe_data: ProbeData) {
             let target = ProbeTarget::Node(cluster.to_owned(), node.to_owned());
             let now = self.clock.now();
-            let outcome = ProbeOutcome::Healthy(facts);
+            let outcome = ProbeOutcome::Healthy(probe_data);
             let mut event = EngineEvent::ProbeCompleted(Observation {
                 target,
                 path: ProbeAccessRoute::TalosApi,
@@ -151,9 +153,9 @@ mod tests {
                 now,
             );
             self.driver.run_iteration([event], now);
-            let watched = self.driver.ports.action_constraints.take_unsaved_machines();
+            let unsaved_machines = self.driver.ports.action_constraints.take_unsaved_machines();
             self.driver.ports.append_to_journal(defib_journal::WriteBatch {
-                start_time_and_watched_machines: watched,
+                start_time_and_watched_machines: unsaved_machines,
                 ..Default::default()
             });
         }
@@ -166,41 +168,42 @@ mod tests {
 
     fn talos_identity(host_name: &str) -> ProbeData {
         let host_name = host_name.to_owned();
-        let uuid = Some(UUID.to_owned());
-        ProbeData::MachineIdentity(MachineIdentity { host_name, firmware_uuid: uuid, ..MachineIdentity::default() })
+        let firmware_uuid = Some(UUID.to_owned());
+        ProbeData::MachineIdentity(MachineIdentity { host_name, firmware_uuid, ..MachineIdentity::default() })
     }
 
     #[test]
     fn pause_follows_uuid_across_new_name_and_address() {
         let vm =
             ProbeData::HypervisorVm(Box::new(VirtualMachine { uuid: Some(UUID.to_owned()), ..Default::default() }));
-        for (kind, facts) in [(ProbeKind::MachineIdentity, talos_identity("n")), (ProbeKind::HypervisorVm, vm)] {
+        for (kind, probe_data) in [(ProbeKind::MachineIdentity, talos_identity("n")), (ProbeKind::HypervisorVm, vm)] {
             let dir = tempfile::tempdir().unwrap();
-            let mut first = TestDaemon::start(dir.path(), "  - { name: a, nodes: [{ name: x, address: 192.0.2.1 }] }");
-            first.observe(("a", "x"), ProbeKind::MachineIdentity, talos_identity("x"));
+            let mut before_rename =
+                TestDaemon::start(dir.path(), "  - { name: a, nodes: [{ name: x, address: 192.0.2.1 }] }");
+            before_rename.observe("a", "x", ProbeKind::MachineIdentity, talos_identity("x"));
             let duration = std::time::Duration::from_secs(3_600);
             let request =
                 OperatorCommandPayload::Pause { cluster: Some("a".to_owned()), reason: "racks".to_owned(), duration };
-            first.driver.run_iteration(
+            before_rename.driver.run_iteration(
                 [EngineEvent::CommandReceived(OperatorCommand {
                     request_id: 1,
                     requested_by: "ada".to_owned(),
                     action: request,
                 })],
-                first.clock.now(),
+                before_rename.clock.now(),
             );
-            drop(first);
+            drop(before_rename);
             drop(TestDaemon::start(dir.path(), ""));
 
             let nodes = "[{ name: n, address: 192.0.2.3 }, { name: m, address: 192.0.2.4 }]";
             let renamed_cluster = format!("  - {{ name: b, nodes: {nodes} }}");
-            let mut later = TestDaemon::start(dir.path(), &renamed_cluster);
-            later.observe(("b", "m"), ProbeKind::MachineIdentity, talos_identity("n"));
-            assert!(!later.is_paused("b"), "it answered at the address of another node");
-            later.observe(("b", "n"), kind, facts);
-            assert!(later.is_paused("b") && !later.is_paused("z"));
-            drop(later);
-            assert!(TestDaemon::start(dir.path(), &renamed_cluster).is_paused("b"), "the journal has it, too");
+            let mut after_rename = TestDaemon::start(dir.path(), &renamed_cluster);
+            after_rename.observe("b", "m", ProbeKind::MachineIdentity, talos_identity("n"));
+            assert!(!after_rename.is_paused("b"), "a machine at another node's address must not transfer the pause");
+            after_rename.observe("b", "n", kind, probe_data);
+            assert!(after_rename.is_paused("b") && !after_rename.is_paused("z"));
+            drop(after_rename);
+            assert!(TestDaemon::start(dir.path(), &renamed_cluster).is_paused("b"), "the pause must survive a restart");
         }
     }
 }

@@ -14,19 +14,20 @@ pub(in crate::daemon) fn move_renamed_log_dirs(log_dir: &ReceivedLogsRoot, renam
         let node = log_dir.node_log(cluster, "node");
         Some(log_dir.as_ref().join(parent).join(node.as_ref().parent()?.file_name()?))
     };
-    let mut clusters = Vec::new();
+    let mut cluster_moves = Vec::new();
     for parent in ["nodes", "incidents"] {
         for (from, to) in &renames.new_cluster_names {
             if let Some(from_dir) = cluster_dir(parent, from)
                 && let Some(to_dir) = cluster_dir(parent, to)
             {
-                clusters.push((from_dir, to_dir));
+                cluster_moves.push((from_dir, to_dir));
             }
         }
     }
     let node_dir = |cluster, node| log_dir.node_log(cluster, node).as_ref().to_owned();
-    let nodes = renames.renamed_nodes().map(|(cluster, from, to)| (node_dir(cluster, from), node_dir(cluster, to)));
-    if let Err(error) = move_all(clusters.into_iter()).and_then(|()| move_all(nodes)) {
+    let node_moves =
+        renames.renamed_nodes().map(|(cluster, from, to)| (node_dir(cluster, from), node_dir(cluster, to)));
+    if let Err(error) = move_all(cluster_moves.into_iter()).and_then(|()| move_all(node_moves)) {
         tracing::error!(%error, folder = %log_dir.as_ref().display(), "failed to move the received logs after a \
             rename");
     }

@@ -1,4 +1,4 @@
-//! Tracks a rehearsal's position in its story, its speed, its end and its result.
+//! Tracks a rehearsal's position in its scenario, its speed, its end and its result.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,10 +16,10 @@ use super::{DELAY_BEFORE_FIRST_EVENT, RehearsalConfig, RehearsalEndReason, Rehea
 
 /// The API counts as recovered after being available for this long.
 const STEADY_PERIOD: Duration = Duration::from_secs(30);
-/// The time limit after the last cue. It is longer than the longest back-off and what follows it.
+/// The time limit after the last scenario event. It exceeds the longest restart backoff plus the startup time.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(1_200);
-/// If something is still broken when service is back, it recovers by itself within this time, or never: a kubelet waits
-/// for at most five minutes.
+/// How long to wait for the remaining failures to clear once the API is back. The kubelet's restart backoff is at most
+/// five minutes.
 const FULL_HEALTH_TIMEOUT: Duration = Duration::from_secs(360);
 /// The most records that are kept for the result.
 const MAX_RECORDS: usize = 20_000;
@@ -42,7 +42,7 @@ pub(super) struct RehearsalProgress {
     applied_event_count: usize,
     /// A real instant and its virtual time, from the last speed change.
     time_anchor: (Instant, MonotonicTime),
-    observer: ModelChangeDetector,
+    change_detector: ModelChangeDetector,
     pub(super) api_availability_changes: Vec<(Duration, bool)>,
     available_since: Option<MonotonicTime>,
     /// How long the API must be available before the rehearsal ends.
@@ -61,19 +61,19 @@ impl RehearsalProgress {
         }
     }
 
-    pub(super) fn with_speed(story: Scenario, speed: Option<f64>) -> RehearsalProgress {
-        let first = MonotonicTime(0) + DELAY_BEFORE_FIRST_EVENT;
+    pub(super) fn with_speed(scenario: Scenario, speed: Option<f64>) -> RehearsalProgress {
+        let first_event_at = MonotonicTime(0) + DELAY_BEFORE_FIRST_EVENT;
         RehearsalProgress {
-            scenario: story,
+            scenario,
             speed,
             is_interactive: speed.is_some(),
             proposed_run_id: None,
             condition_unknown_since: BTreeMap::new(),
             first_monitoring_gap: None,
-            first_event_at: first,
+            first_event_at,
             applied_event_count: 0,
-            time_anchor: (Instant::now(), first),
-            observer: ModelChangeDetector::default(),
+            time_anchor: (Instant::now(), first_event_at),
+            change_detector: ModelChangeDetector::default(),
             api_availability_changes: Vec::new(),
             available_since: None,
             steady_period: STEADY_PERIOD,
@@ -83,7 +83,7 @@ impl RehearsalProgress {
     }
 
     pub(super) fn next_event_at(&self) -> Option<MonotonicTime> {
-        self.scenario.events.get(self.applied_event_count).map(|cue| self.first_event_at + cue.offset_from_start)
+        self.scenario.events.get(self.applied_event_count).map(|event| self.first_event_at + event.offset_from_start)
     }
 
     /// Returns the current virtual seconds per real second: at most one while an approval is pending.
@@ -95,23 +95,27 @@ impl RehearsalProgress {
         }
     }
 
-    /// Updates from the engine's status. Returns a run that was just proposed.
-    pub(super) fn detect_new_proposal(&mut self, status: &ClusterStatus, now: MonotonicTime) -> Option<String> {
-        if self.first_monitoring_gap.is_none() {
-            self.condition_unknown_since
-                .retain(|key, _| status.findings_with_unknown_state.iter().any(|condition| condition.key == *key));
-            for condition in &status.findings_with_unknown_state {
-                let since = *self.condition_unknown_since.entry(condition.key.clone()).or_insert(now);
-                if since >= self.first_event_at
-                    && now.duration_since(since) >= MIN_REPORTED_MONITORING_GAP
-                    && self.first_monitoring_gap.is_none()
-                {
-                    let FindingKey { rule_name: rule, subject, .. } = &condition.key;
-                    self.first_monitoring_gap =
-                        Some(format!("defib could not run the {rule} check on {subject}: {}", condition.reason));
-                }
+    /// Records the first check whose result has been unknown for [`MIN_REPORTED_MONITORING_GAP`].
+    fn track_monitoring_gap(&mut self, status: &ClusterStatus, now: MonotonicTime) {
+        if self.first_monitoring_gap.is_some() {
+            return;
+        }
+        self.condition_unknown_since
+            .retain(|key, _| status.findings_with_unknown_state.iter().any(|condition| condition.key == *key));
+        for condition in &status.findings_with_unknown_state {
+            let since = *self.condition_unknown_since.entry(condition.key.clone()).or_insert(now);
+            if since >= self.first_event_at && now.duration_since(since) >= MIN_REPORTED_MONITORING_GAP {
+                let FindingKey { rule_name, subject, .. } = &condition.key;
+                self.first_monitoring_gap =
+                    Some(format!("defib could not run the {rule_name} check on {subject}: {}", condition.reason));
+                return;
             }
         }
+    }
+
+    /// Updates the progress from the engine's status. Returns the ID of a run that was just proposed.
+    pub(super) fn detect_new_proposal(&mut self, status: &ClusterStatus, now: MonotonicTime) -> Option<String> {
+        self.track_monitoring_gap(status, now);
         let proposed = status.proposed_run.as_ref().map(|proposal| &proposal.run_id);
         if proposed == self.proposed_run_id.as_ref() {
             return None;
@@ -122,18 +126,22 @@ impl RehearsalProgress {
     }
 
     /// Returns the real instant for a virtual time. `None` means immediately.
-    fn real_instant(&self, tick: MonotonicTime) -> Option<Instant> {
-        if tick <= self.first_event_at {
+    fn real_instant(&self, virtual_time: MonotonicTime) -> Option<Instant> {
+        if virtual_time <= self.first_event_at {
             return None;
         }
         let speed = self.effective_speed()?;
-        let (real, from) = self.time_anchor;
-        Some(real + Duration::try_from_secs_f64(tick.duration_since(from).as_secs_f64() / speed).unwrap_or_default())
+        let (real_anchor, virtual_anchor) = self.time_anchor;
+        Some(
+            real_anchor
+                + Duration::try_from_secs_f64(virtual_time.duration_since(virtual_anchor).as_secs_f64() / speed)
+                    .unwrap_or_default(),
+        )
     }
 
-    /// Waits until this virtual time. Other tasks get their turn in any case.
-    pub(super) async fn wait_until_virtual_time(&self, tick: MonotonicTime) {
-        match self.real_instant(tick) {
+    /// Waits until this virtual time. Always yields to other tasks.
+    pub(super) async fn wait_until_virtual_time(&self, virtual_time: MonotonicTime) {
+        match self.real_instant(virtual_time) {
             Some(deadline) if deadline > Instant::now() + MIN_SLEEP => tokio::time::sleep_until(deadline).await,
             _ => tokio::task::yield_now().await,
         }
@@ -142,27 +150,27 @@ impl RehearsalProgress {
     /// The virtual time for a request that arrives between `now` and `next`.
     pub(super) fn request_arrival_time(&self, now: MonotonicTime, next: MonotonicTime) -> MonotonicTime {
         let Some(speed) = self.effective_speed() else { return now };
-        let (real, from) = self.time_anchor;
-        let elapsed = Duration::try_from_secs_f64(real.elapsed().as_secs_f64() * speed).unwrap_or_default();
-        (from + elapsed).clamp(now, next)
+        let (real_anchor, virtual_anchor) = self.time_anchor;
+        let elapsed = Duration::try_from_secs_f64(real_anchor.elapsed().as_secs_f64() * speed).unwrap_or_default();
+        (virtual_anchor + elapsed).clamp(now, next)
     }
 
-    /// Applies the cues that are due, and returns them.
+    /// Applies the scenario events that are due, and returns them.
     pub(super) fn apply_due_events(&mut self, model: &mut ClusterModel, now: MonotonicTime) -> Vec<ScenarioEvent> {
         let mut applied = Vec::new();
         while self.next_event_at().is_some_and(|at| at <= now) {
             if self.applied_event_count == 0 {
                 self.time_anchor = (Instant::now(), self.first_event_at);
             }
-            let cue = &self.scenario.events[self.applied_event_count];
-            for fault in &cue.faults {
-                if cue.injects_faults {
+            let event = &self.scenario.events[self.applied_event_count];
+            for fault in &event.faults {
+                if event.injects_faults {
                     model.inject_fault(fault);
                 } else {
                     model.clear_fault(fault);
                 }
             }
-            applied.push(cue.clone());
+            applied.push(event.clone());
             self.applied_event_count += 1;
         }
         applied
@@ -184,7 +192,7 @@ impl RehearsalProgress {
         changes
     }
 
-    /// Returns the changes that an observer sees now. Empty before the story begins.
+    /// Returns the changes that an observer sees now. Empty before the scenario begins.
     fn observe_model(&mut self, model: &ClusterModel, now: MonotonicTime) -> Vec<ModelEvent> {
         if self.applied_event_count == 0 && now < self.first_event_at - STEADY_PERIOD {
             return Vec::new();
@@ -194,7 +202,7 @@ impl RehearsalProgress {
             self.api_availability_changes.push((now.duration_since(self.first_event_at), available));
         }
         self.available_since = if available { Some(self.available_since.unwrap_or(now)) } else { None };
-        self.observer.poll_events(model)
+        self.change_detector.poll_events(model)
     }
 
     /// Returns how the rehearsal ends, if it ends now. While something may still recover by itself, virtual time runs
@@ -216,7 +224,7 @@ impl RehearsalProgress {
             self.speed = None;
             return None;
         }
-        let end = if steady && !run_active {
+        let end_reason = if steady && !run_active {
             RehearsalEndReason::Recovered
         } else if now.duration_since(last_event_at) >= RECOVERY_TIMEOUT {
             RehearsalEndReason::TimedOut
@@ -227,12 +235,12 @@ impl RehearsalProgress {
         // If the rehearsal continues, it does so in real time.
         self.speed = Some(1.0);
         self.time_anchor = (Instant::now(), now);
-        Some(end)
+        Some(end_reason)
     }
 
-    pub(super) fn to_result(&self, end: RehearsalEndReason, now: MonotonicTime) -> RehearsalResult {
+    pub(super) fn to_result(&self, end_reason: RehearsalEndReason, now: MonotonicTime) -> RehearsalResult {
         RehearsalResult {
-            end_reason: end,
+            end_reason,
             duration: now.duration_since(self.first_event_at),
             api_availability_changes: self.api_availability_changes.clone(),
             records: self.records.clone(),
