@@ -82,13 +82,13 @@ pub enum ActionSyntax {
     WithParameter(ActionParameter),
 }
 
-/// The parameter that an action takes in addition to `deadline`.
+/// The parameter that an action takes in addition to its timeout (the playbook key `deadline`).
 #[derive(Debug)]
 pub struct ActionParameter {
     /// The parameter's key in the playbook.
     pub key: &'static str,
     pub allowed_values: &'static [&'static str],
-    /// Builds the action from one of the allowed values and the deadline.
+    /// Builds the action from one of the allowed values and the timeout.
     pub build_action: fn(&str, Duration) -> Option<Action>,
 }
 
@@ -106,8 +106,8 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
         syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "service",
             allowed_values: &["kubelet"],
-            build_action: |value, deadline| {
-                Some(Action::RestartService { service: RestartableService::from_name(value)?, timeout: deadline })
+            build_action: |value, timeout| {
+                Some(Action::RestartService { service: RestartableService::from_name(value)?, timeout })
             },
         }),
     },
@@ -117,8 +117,8 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
         syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "service",
             allowed_values: &["kubelet"],
-            build_action: |value, deadline| {
-                Some(Action::StartService { service: RestartableService::from_name(value)?, timeout: deadline })
+            build_action: |value, timeout| {
+                Some(Action::StartService { service: RestartableService::from_name(value)?, timeout })
             },
         }),
     },
@@ -129,8 +129,8 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
         syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "container",
             allowed_values: &["kube-apiserver", "kube-vip"],
-            build_action: |value, deadline| {
-                Some(Action::RestartContainer { container: RestartableContainer::from_name(value)?, timeout: deadline })
+            build_action: |value, timeout| {
+                Some(Action::RestartContainer { container: RestartableContainer::from_name(value)?, timeout })
             },
         }),
     },
@@ -142,8 +142,8 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
         syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "store",
             allowed_values: &["etcd"],
-            build_action: |value, deadline| match value {
-                "etcd" => Some(Action::ReclaimEtcdSpace { timeout: deadline }),
+            build_action: |value, timeout| match value {
+                "etcd" => Some(Action::ReclaimEtcdSpace { timeout }),
                 _ => None,
             },
         }),
@@ -152,7 +152,7 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
         name: "move-leader",
         description: "transfers etcd leadership to the most up-to-date healthy voting member; fails if the node's \
                       member is no longer the leader",
-        syntax: ActionSyntax::WithTimeout(|deadline| Action::MoveEtcdLeader { new_leader: None, timeout: deadline }),
+        syntax: ActionSyntax::WithTimeout(|timeout| Action::MoveEtcdLeader { new_leader: None, timeout }),
     },
     ActionSpec {
         name: "replace-member",
@@ -160,7 +160,7 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
                       the node's member if it is still listed. Talos then wipes the EPHEMERAL partition (and the \
                       ETCD partition, if present) and reboots the node so that it rejoins etcd. Stops at the first \
                       error. Only an operator can start it, and it requires a Talos credential with the os:admin role",
-        syntax: ActionSyntax::WithTimeout(|deadline| Action::ReplaceEtcdMember { timeout: deadline }),
+        syntax: ActionSyntax::WithTimeout(|timeout| Action::ReplaceEtcdMember { timeout }),
     },
     ActionSpec {
         name: "reboot-node",
@@ -168,46 +168,44 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
         syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "mode",
             allowed_values: &["default", "powercycle"],
-            build_action: |value, deadline| {
-                Some(Action::RebootNode { mode: RebootMode::from_name(value)?, timeout: deadline })
-            },
+            build_action: |value, timeout| Some(Action::RebootNode { mode: RebootMode::from_name(value)?, timeout }),
         }),
     },
     ActionSpec {
         name: "start-vm",
         description: "starts the node's VM through the hypervisor",
-        syntax: ActionSyntax::WithTimeout(|deadline| Action::OperateVm {
+        syntax: ActionSyntax::WithTimeout(|timeout| Action::OperateVm {
             operation: VmOperation::Start,
             location: None,
-            timeout: deadline,
+            timeout,
         }),
     },
     ActionSpec {
         name: "resume-vm",
         description: "resumes the node's paused VM through the hypervisor",
-        syntax: ActionSyntax::WithTimeout(|deadline| Action::OperateVm {
+        syntax: ActionSyntax::WithTimeout(|timeout| Action::OperateVm {
             operation: VmOperation::Resume,
             location: None,
-            timeout: deadline,
+            timeout,
         }),
     },
     ActionSpec {
         name: "reset-vm",
         description: "performs a hard reset of the node's VM through the hypervisor",
-        syntax: ActionSyntax::WithTimeout(|deadline| Action::OperateVm {
+        syntax: ActionSyntax::WithTimeout(|timeout| Action::OperateVm {
             operation: VmOperation::Reset,
             location: None,
-            timeout: deadline,
+            timeout,
         }),
     },
     ActionSpec {
         name: "prioritise-vm",
         description: "raises the CPU weight (cpuunits) of the node's VM to 1024 (never higher). This takes effect \
                       without a restart. `defib history` shows the command that restores the old value",
-        syntax: ActionSyntax::WithTimeout(|deadline| Action::OperateVm {
+        syntax: ActionSyntax::WithTimeout(|timeout| Action::OperateVm {
             operation: VmOperation::RaiseCpuWeight,
             location: None,
-            timeout: deadline,
+            timeout,
         }),
     },
 ];
@@ -262,7 +260,7 @@ pub enum VmOperation {
 }
 
 /// The CPU weight (`cpuunits`) given to a control-plane VM, and the most that defib ever sets. The value comes from
-/// incident A.
+/// the "incident A" example in `docs/incidents`.
 pub const CONTROL_PLANE_CPU_WEIGHT: u64 = 1_024;
 
 impl VmOperation {
@@ -325,7 +323,7 @@ impl RestartableContainer {
 /// The risk level of an action, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ActionRiskLevel {
-    /// Read-only. No limits or guards apply.
+    /// Read-only. No rate limits or safety checks apply.
     ReadOnly,
     /// Affects one service on which no etcd member depends.
     AffectsOneService,
@@ -338,7 +336,7 @@ pub enum ActionRiskLevel {
 }
 
 impl ActionRiskLevel {
-    /// Every class, the least harmful first.
+    /// Every level, the least harmful first.
     const ALL: [ActionRiskLevel; 5] = [
         ActionRiskLevel::ReadOnly,
         ActionRiskLevel::AffectsOneService,
@@ -359,7 +357,7 @@ impl ActionRiskLevel {
     }
 
     pub fn from_name(name: &str) -> Option<ActionRiskLevel> {
-        ActionRiskLevel::ALL.into_iter().find(|class| class.name() == name)
+        ActionRiskLevel::ALL.into_iter().find(|level| level.name() == name)
     }
 }
 
@@ -428,14 +426,14 @@ impl Action {
     pub fn configured_timeout(&self) -> Duration {
         match self {
             Action::CollectDiagnostics => Duration::from_secs(10),
-            Action::RestartService { timeout: deadline, .. }
-            | Action::StartService { timeout: deadline, .. }
-            | Action::RestartContainer { timeout: deadline, .. }
-            | Action::ReclaimEtcdSpace { timeout: deadline }
-            | Action::MoveEtcdLeader { timeout: deadline, .. }
-            | Action::ReplaceEtcdMember { timeout: deadline }
-            | Action::OperateVm { timeout: deadline, .. }
-            | Action::RebootNode { timeout: deadline, .. } => *deadline,
+            Action::RestartService { timeout, .. }
+            | Action::StartService { timeout, .. }
+            | Action::RestartContainer { timeout, .. }
+            | Action::ReclaimEtcdSpace { timeout }
+            | Action::MoveEtcdLeader { timeout, .. }
+            | Action::ReplaceEtcdMember { timeout }
+            | Action::OperateVm { timeout, .. }
+            | Action::RebootNode { timeout, .. } => *timeout,
         }
     }
 

@@ -1,8 +1,8 @@
-//! One execution of a playbook: select → preflight → reserve → durable → recheck → start → verify.
+//! One execution of a playbook, and its phases.
 //!
-//! This order keeps a run safe. Fresh probes come before any reservation. The reservation is durable before anything
-//! starts, and every check is evaluated once more in between. A crash after the reservation can waste part of a limit
-//! but never exceed it. `cluster` chooses the run, and `action_ledger` counts the limits.
+//! A run first repeats the probes that its safety checks need (the *preflight*). It then counts its step against the
+//! rate limits (the *reservation*), waits until the journal has stored that, evaluates every check once more, runs the
+//! step and verifies the result. A crash after the reservation can waste part of a limit but never exceed it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,7 +55,7 @@ pub(crate) struct ActiveRun {
 
 #[derive(Clone, Debug)]
 pub(crate) enum RunPhase {
-    /// Announced. A pause can prevent the run before `until`.
+    /// Announced. A pause can prevent the run before `veto_deadline`.
     InVetoWindow { veto_deadline: MonotonicTime, starts_at: UnixMs },
     /// Waiting for fresh probes.
     Preflight { probes: Vec<(ProbeTarget, ProbeKind)> },
@@ -86,7 +86,7 @@ impl RunPhase {
     /// Returns the announced start time, if the run is in that phase.
     pub(crate) fn starts_at(&self) -> Option<UnixMs> {
         match self {
-            RunPhase::InVetoWindow { starts_at: at, .. } => Some(*at),
+            RunPhase::InVetoWindow { starts_at, .. } => Some(*starts_at),
             _ => None,
         }
     }
@@ -144,7 +144,7 @@ impl ActiveRun {
         self.playbook.steps.get(self.step_index)
     }
 
-    /// Returns the index of the mutating step, of which a playbook has at most one. The harmless steps around it delay
+    /// Returns the index of the mutating step, of which a playbook has at most one. The read-only steps around it delay
     /// nothing.
     pub(crate) fn mutating_step_index(&self) -> Option<usize> {
         self.playbook.steps.iter().position(|action| action.risk_level() > ActionRiskLevel::ReadOnly)

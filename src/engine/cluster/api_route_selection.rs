@@ -51,13 +51,14 @@ enum ServerReadiness {
 impl RouteSelector {
     /// Creates a selector from the route of an earlier process, without nodes that are no longer configured.
     pub(crate) fn from_saved_route(saved: &ApiRoute, nodes: &[NodeName]) -> RouteSelector {
-        let ready: Vec<_> = saved.ready_apiserver_nodes.iter().filter(|node| nodes.contains(node)).cloned().collect();
+        let ready_apiserver_nodes: Vec<_> =
+            saved.ready_apiserver_nodes.iter().filter(|node| nodes.contains(node)).cloned().collect();
         RouteSelector {
-            last_announced_node: ready.first().cloned(),
+            last_announced_node: ready_apiserver_nodes.first().cloned(),
             route: ApiRoute {
                 bypasses_vip: saved.bypasses_vip,
                 bypasses_vip_since: if saved.bypasses_vip { saved.bypasses_vip_since } else { None },
-                ready_apiserver_nodes: ready,
+                ready_apiserver_nodes,
                 nodes_failing_last_probe: Vec::new(),
             },
             ..RouteSelector::default()
@@ -69,19 +70,19 @@ impl RouteSelector {
         &self.route
     }
 
-    /// Re-evaluates the route. `vip_lost` is whether an open finding says that the VIP serves no one. `lost` holds the
-    /// nodes with an open finding against their API server or machine. Returns a message if the change is worth
-    /// reporting; the order of the servers after the first is not.
+    /// Re-evaluates the route. `vip_lost` is whether an open finding says that the VIP serves no one.
+    /// `nodes_with_open_finding` holds the nodes with an open finding against their API server or machine. Returns a
+    /// message if the change is worth reporting; the order of the servers after the first is not.
     pub(crate) fn update(
         &mut self,
         view: ClusterView<'_>,
         vip_lost: bool,
-        lost: &BTreeSet<NodeName>,
+        nodes_with_open_finding: &BTreeSet<NodeName>,
     ) -> Option<String> {
         let was_direct = self.route.bypasses_vip;
         let readiness: BTreeMap<&NodeName, ServerReadiness> =
             view.apiserver_nodes().map(|node| (node, server_readiness(view, node))).collect();
-        self.rank_servers(&readiness, view, lost);
+        self.rank_servers(&readiness, view, nodes_with_open_finding);
         let any_ready = readiness.values().any(|readiness| matches!(readiness, ServerReadiness::Ready(_)));
         let vip_healthy = is_vip_healthy(view);
         self.vip_healthy_since = if vip_healthy { Some(self.vip_healthy_since.unwrap_or(view.now)) } else { None };
@@ -104,7 +105,7 @@ impl RouteSelector {
         &mut self,
         readiness: &BTreeMap<&NodeName, ServerReadiness>,
         view: ClusterView<'_>,
-        lost: &BTreeSet<NodeName>,
+        nodes_with_open_finding: &BTreeSet<NodeName>,
     ) {
         let readiness_of = |node: &NodeName| readiness.get(node).copied().unwrap_or(ServerReadiness::NotReady);
         let latency = |node: &NodeName| match readiness_of(node) {
@@ -117,13 +118,15 @@ impl RouteSelector {
         let suspects: Vec<NodeName> =
             std::mem::take(&mut self.route.nodes_failing_last_probe).into_iter().chain(failed).collect();
         let ready: &mut Vec<NodeName> = &mut self.route.ready_apiserver_nodes;
-        let suspect = &mut self.route.nodes_failing_last_probe;
         *ready = retained;
         for node in suspects {
             match readiness_of(&node) {
                 ServerReadiness::Ready(_) => ready.push(node),
-                _ if lost.contains(&node) => {}
-                _ => suspect.push(node),
+                _ => {
+                    if !nodes_with_open_finding.contains(&node) {
+                        self.route.nodes_failing_last_probe.push(node);
+                    }
+                }
             }
         }
         // The sort is stable: the order stays among the servers that are known to be ready, and among the others.
@@ -174,8 +177,12 @@ impl RouteSelector {
 
 fn server_readiness(view: ClusterView<'_>, node: &NodeName) -> ServerReadiness {
     match view.lookup_node_probe(node, ProbeKind::Apiserver) {
-        ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Healthy(ProbeData::Apiserver(facts)), .. }) => {
-            if facts.is_ready { ServerReadiness::Ready(facts.readyz_latency) } else { ServerReadiness::NotReady }
+        ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Healthy(ProbeData::Apiserver(status)), .. }) => {
+            if status.is_ready {
+                ServerReadiness::Ready(status.readyz_latency)
+            } else {
+                ServerReadiness::NotReady
+            }
         }
         ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Unhealthy(_), .. }) => ServerReadiness::NotReady,
         _ => ServerReadiness::Unknown,
@@ -185,7 +192,9 @@ fn server_readiness(view: ClusterView<'_>, node: &NodeName) -> ServerReadiness {
 /// Whether a ready server responds at the VIP. Rejected credentials count as healthy, because defib cannot learn more.
 fn is_vip_healthy(view: ClusterView<'_>) -> bool {
     match view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip) {
-        ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Healthy(ProbeData::Vip(facts)), .. }) => facts.is_ready,
+        ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Healthy(ProbeData::Vip(status)), .. }) => {
+            status.is_ready
+        }
         ProbeLookup::Fresh(Observation {
             outcome: ProbeOutcome::Unknown(UnknownStateCause::Unauthorized(_)), ..
         }) => true,

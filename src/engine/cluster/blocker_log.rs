@@ -1,5 +1,6 @@
-//! Tracks which blockers are in the journal, so that each is recorded once when it begins, when its kind of unblock
-//! condition changes, and when it ends. Values change constantly and appear only in the status.
+//! A blocker is a failed safety check that keeps a playbook from running on a node. This module tracks which blockers
+//! are in the journal, so that each is recorded once when it begins, when its kind of unblock condition changes, and
+//! when it ends. The numbers in its reason change constantly and appear only in the status.
 
 use std::collections::BTreeMap;
 use std::mem::{Discriminant, discriminant};
@@ -53,15 +54,12 @@ impl BlockerLog {
 }
 
 /// Builds the record of a blocker that began (`Some`) or ended (`None`).
-fn blocker_record(
-    (playbook, node, check): &BlockerKey,
-    blocker: Option<&Blocker>,
-    now: MonotonicTime,
-) -> JournalRecord {
+fn blocker_record(key: &BlockerKey, blocker: Option<&Blocker>, now: MonotonicTime) -> JournalRecord {
+    let (playbook, node, check_name) = key;
     JournalRecord::BlockerChanged {
         playbook: playbook.clone(),
         node: node.clone(),
-        check_name: check,
+        check_name,
         is_raised: blocker.is_some(),
         text: blocker.map(|blocker| blocker.reason.to_string()).unwrap_or_default(),
         unblock_condition: blocker.map(|blocker| blocker.unblock_condition.describe(now)).unwrap_or_default(),

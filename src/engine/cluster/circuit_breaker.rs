@@ -23,7 +23,7 @@ const REGRESSION_WATCH_PERIOD: Duration = Duration::from_secs(5 * 60);
 /// A loss must last this long: an election takes up to 1.3 s, and reads time out after 2.5 s and repeat every 2 s.
 const MIN_LOSS_DURATION: Duration = Duration::from_secs(10);
 
-/// The runs being watched for harm, and the harm found.
+/// The runs that are monitored for a regression, and the regression found.
 #[derive(Debug, Default)]
 pub(crate) struct CircuitBreaker {
     /// One entry for each run whose step was started. The limits on runs bound their number.
@@ -60,12 +60,12 @@ enum ExemptVoters {
 }
 
 impl CircuitBreaker {
-    /// Creates a breaker with the unacknowledged harm from an earlier process, if any.
-    pub(crate) fn from_saved_regression(harm: Option<PostRepairRegression>) -> CircuitBreaker {
-        CircuitBreaker { watches: Vec::new(), regression: harm }
+    /// Creates a breaker with the unacknowledged regression from an earlier process, if any.
+    pub(crate) fn from_saved_regression(regression: Option<PostRepairRegression>) -> CircuitBreaker {
+        CircuitBreaker { watches: Vec::new(), regression }
     }
 
-    /// Returns the harm that has tripped the breaker.
+    /// Returns the regression that has tripped the breaker.
     pub(crate) fn unacknowledged_regression(&self) -> Option<&PostRepairRegression> {
         self.regression.as_ref()
     }
@@ -73,24 +73,28 @@ impl CircuitBreaker {
     /// Records what is working. Must be called just before a mutating step.
     pub(crate) fn record_health_before_step(
         &mut self,
-        run: &str,
+        run_id: &str,
         playbook: &str,
         node: &NodeName,
         action: &Action,
         view: &ClusterView<'_>,
     ) {
-        let exempt = match action.risk_level() {
-            // The members stop one after another while their data is rewritten.
-            ActionRiskLevel::ModifiesEtcdData | ActionRiskLevel::ErasesMachine => ExemptVoters::AllNodes,
-            _ if view.platform().disruption_caused_by(action).stops_etcd => ExemptVoters::TargetNode,
-            _ => ExemptVoters::NoNodes,
+        // The members stop one after another while their data is rewritten.
+        let rewrites_etcd_data =
+            matches!(action.risk_level(), ActionRiskLevel::ModifiesEtcdData | ActionRiskLevel::ErasesMachine);
+        let exempt = if rewrites_etcd_data {
+            ExemptVoters::AllNodes
+        } else if view.platform().disruption_caused_by(action).stops_etcd {
+            ExemptVoters::TargetNode
+        } else {
+            ExemptVoters::NoNodes
         };
-        let run = run.to_owned();
+        let run_id = run_id.to_owned();
         let playbook = playbook.to_owned();
         let node = node.clone();
         let is_ready = |node: &&NodeName| view.is_apiserver_ready(node);
         self.watches.push(RegressionWatch {
-            regression: PostRepairRegression { run_id: run, playbook, node, kind: RegressionKind::ApiAvailabilityLost },
+            regression: PostRepairRegression { run_id, playbook, node, kind: RegressionKind::ApiAvailabilityLost },
             etcd_serving_before_step: view
                 .nodes()
                 .iter()
@@ -107,7 +111,7 @@ impl CircuitBreaker {
         });
     }
 
-    /// Returns the new harm if anything got worse. `current_run` is the ID of the run in progress.
+    /// Returns the new regression if anything got worse. `current_run` is the ID of the run in progress.
     pub(crate) fn detect_regression(
         &mut self,
         current_run: Option<&str>,
@@ -148,10 +152,10 @@ impl CircuitBreaker {
             if let (Some(since), Some(loss)) = (since, loss)
                 && now.duration_since(since) >= MIN_LOSS_DURATION
             {
-                let harm = PostRepairRegression { kind: loss, ..watch.regression.clone() };
+                let regression = PostRepairRegression { kind: loss, ..watch.regression.clone() };
                 self.watches.clear();
-                self.regression = Some(harm.clone());
-                return Some(harm);
+                self.regression = Some(regression.clone());
+                return Some(regression);
             }
         }
         None
@@ -159,7 +163,7 @@ impl CircuitBreaker {
 
     /// Resets the breaker if this playbook tripped it on this node. Returns whether it did.
     pub(crate) fn acknowledge(&mut self, playbook: &str, node: &NodeName) -> bool {
-        self.regression.take_if(|harm| harm.playbook == playbook && harm.node == *node).is_some()
+        self.regression.take_if(|regression| regression.playbook == playbook && regression.node == *node).is_some()
     }
 }
 
@@ -188,14 +192,11 @@ impl RegressionWatch {
             .filter(fails)
             .filter(|node| !is_exempt(node) && !self.shut_down_by_others.contains(*node))
             .count();
-        let remaining = view.nodes().len() - failed;
-        if remaining >= self.etcd_serving_before_step.len() {
+        let serving_now = view.nodes().len() - failed;
+        if serving_now >= self.etcd_serving_before_step.len() {
             return None;
         }
-        Some(RegressionKind::EtcdVotersLost {
-            serving_before: self.etcd_serving_before_step.len(),
-            serving_now: remaining,
-        })
+        Some(RegressionKind::EtcdVotersLost { serving_before: self.etcd_serving_before_step.len(), serving_now })
     }
 }
 
@@ -208,7 +209,7 @@ pub(super) fn is_shut_down_on_request(view: &ClusterView<'_>, node: &NodeName) -
 
 /// Whether any API server or the VIP works. `None` if unknown.
 fn is_api_up(view: &ClusterView<'_>) -> Option<bool> {
-    let ready = |facts: &ProbeData| match facts {
+    let ready = |probe_data: &ProbeData| match probe_data {
         ProbeData::Apiserver(server) => server.is_ready,
         ProbeData::Vip(vip) => vip.is_ready,
         _ => false,

@@ -39,13 +39,13 @@ impl RecentRepairs {
     /// Records a successful run.
     pub(crate) fn record_successful_run(
         &mut self,
-        run: &str,
+        run_id: &str,
         playbook: &Arc<Playbook>,
         node: &NodeName,
         now: MonotonicTime,
     ) {
         self.0.push(RecentRepair {
-            run_id: run.to_owned(),
+            run_id: run_id.to_owned(),
             playbook: Arc::clone(playbook),
             node: node.clone(),
             run_ended_at: now,

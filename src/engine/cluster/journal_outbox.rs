@@ -19,7 +19,7 @@ pub(super) struct JournalOutbox {
     pub(super) pending_step_outcomes: Vec<(PlaybookStepId, StepOutcome)>,
     /// The ID of the last batch sent.
     last_sent_batch_id: u64,
-    /// The batch that records a harm, until it is durable.
+    /// The batch that records a regression after a repair, until it is durable.
     pending_regression_batch_id: Option<u64>,
     /// Since when a batch has been waiting for acknowledgement.
     unacked_since: Option<MonotonicTime>,
@@ -33,14 +33,14 @@ impl JournalOutbox {
     }
 
     /// Starts the next batch with the records and outcomes buffered since the last one.
-    pub(super) fn begin_batch(&mut self, cluster: ClusterId, at: UnixMs) -> JournalBatch {
-        let outcomes = std::mem::take(&mut self.pending_step_outcomes);
+    pub(super) fn begin_batch(&mut self, cluster: ClusterId, timestamp: UnixMs) -> JournalBatch {
+        let step_outcomes = std::mem::take(&mut self.pending_step_outcomes);
         let records = std::mem::take(&mut self.pending_records);
         JournalBatch {
             id: self.last_sent_batch_id + 1,
             cluster,
-            timestamp: at,
-            step_outcomes: outcomes,
+            timestamp,
+            step_outcomes,
             records,
             step_intents: Vec::new(),
         }
@@ -59,29 +59,29 @@ impl JournalOutbox {
         Some(batch)
     }
 
-    /// Handles the journal's response to a batch. `harm` is the currently unacknowledged harm.
+    /// Handles the journal's response to a batch.
     pub(super) fn on_batch_stored(
         &mut self,
-        batch: u64,
+        batch_id: u64,
         is_durable: bool,
         unacknowledged_regression: Option<&PostRepairRegression>,
         now: MonotonicTime,
     ) {
         self.is_failing = !is_durable;
         if is_durable
-            && let Some(harm_batch) = self.pending_regression_batch_id
-            && harm_batch <= batch
+            && let Some(regression_batch_id) = self.pending_regression_batch_id
+            && regression_batch_id <= batch_id
         {
             self.pending_regression_batch_id = None;
-            if harm_batch < batch
+            if regression_batch_id < batch_id
                 && let Some(unacknowledged_regression) = unacknowledged_regression
             {
-                // The journal rejected the batch with the harm. Record it again, because the next process must know
-                // about it.
+                // The journal rejected the batch with the regression. Record it again, because the next process must
+                // know about it.
                 self.pending_records.push(JournalRecord::PostStepRegression(unacknowledged_regression.clone()));
             }
         }
-        self.unacked_since = if batch < self.last_sent_batch_id { Some(now) } else { None };
+        self.unacked_since = if batch_id < self.last_sent_batch_id { Some(now) } else { None };
     }
 
     /// Returns whether an acknowledgement is overdue. If so, the journal counts as failing until it responds.

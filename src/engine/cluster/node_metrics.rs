@@ -29,13 +29,13 @@ pub(crate) fn next_step_placeholders(
     let (Some(rule), Some(node)) = (diagnosis::find_rule(key.rule_name), key.subject.node()) else {
         return Default::default();
     };
-    let (vm, neighbour) = if rule.needs_vm_ids() { vm_ids(view, node) } else { (None, None) };
-    let mut values = template_values(view, node);
+    let (vm_id, busiest_guest_id) = if rule.needs_vm_ids() { vm_ids(view, node) } else { (None, None) };
+    let mut values = node_placeholder_values(view, node);
     values.retain(|name, _| rule.troubleshooting_steps.iter().any(|step| step.contains(&format!("{{{name}}}"))));
-    (vm, neighbour, values)
+    (vm_id, busiest_guest_id, values)
 }
 
-fn template_values(view: &ClusterView<'_>, node: &NodeName) -> PlaceholderValues {
+fn node_placeholder_values(view: &ClusterView<'_>, node: &NodeName) -> PlaceholderValues {
     let mut values = memory::memory_placeholder_values(view, node, oom_killed::longest_oom_kill_window(view));
     values.extend(template_values::host_placeholder_values(view, node));
     values
@@ -82,6 +82,6 @@ fn node_metrics(view: &ClusterView<'_>, node: &NodeName) -> NodeMetrics {
             .node_probe_data::<HypervisorHost>(node)
             .ok()
             .and_then(|host| host.defib_location_on_host.clone()),
-        next_step_placeholder_values: template_values(view, node),
+        next_step_placeholder_values: node_placeholder_values(view, node),
     }
 }

@@ -1,7 +1,7 @@
 //! Decides whether an observation is significant enough to trigger an immediate poll.
 //!
 //! While no outage is pending and nothing is in progress, only a significant observation does. Otherwise the cluster is
-//! polled when a wait or a blocker ends, or after a second. A lasting outage therefore costs little more than none.
+//! polled when a timer expires, or after a second. A lasting outage therefore costs little more than a healthy cluster.
 //!
 //! Values that change constantly (raft index, latency, bytes, load) are not significant by themselves: the rules that
 //! read them wait for seconds anyway. `diagnosis` interprets observations, and `cluster` decides when all of them
@@ -30,40 +30,44 @@ fn probe_data_differs_significantly(previous: &ProbeData, current: &ProbeData) -
         | (ProbeData::MachineMetrics(_), ProbeData::MachineMetrics(_))
         | (ProbeData::ControlPlaneObjects(_), ProbeData::ControlPlaneObjects(_))
         | (ProbeData::HypervisorHost(_), ProbeData::HypervisorHost(_)) => false,
-        (ProbeData::EtcdStatus(a), ProbeData::EtcdStatus(b)) => {
-            (a.cluster_id, a.member_id, a.leader_id, a.raft_term, a.is_learner)
-                != (b.cluster_id, b.member_id, b.leader_id, b.raft_term, b.is_learner)
-                || a.errors != b.errors
-                || a.version != b.version
+        (ProbeData::EtcdStatus(old), ProbeData::EtcdStatus(new)) => {
+            (old.cluster_id, old.member_id, old.leader_id, old.raft_term, old.is_learner)
+                != (new.cluster_id, new.member_id, new.leader_id, new.raft_term, new.is_learner)
+                || old.errors != new.errors
+                || old.version != new.version
         }
-        (ProbeData::Apiserver(a), ProbeData::Apiserver(b)) => {
-            (a.is_ready, a.is_live, a.certificate_not_after) != (b.is_ready, b.is_live, b.certificate_not_after)
-                || a.failing_checks != b.failing_checks
-                || a.certificate_sha256 != b.certificate_sha256
+        (ProbeData::Apiserver(old), ProbeData::Apiserver(new)) => {
+            (old.is_ready, old.is_live, old.certificate_not_after)
+                != (new.is_ready, new.is_live, new.certificate_not_after)
+                || old.failing_checks != new.failing_checks
+                || old.certificate_sha256 != new.certificate_sha256
         }
-        (ProbeData::Vip(a), ProbeData::Vip(b)) => {
-            (a.is_ready, a.certificate_not_after) != (b.is_ready, b.certificate_not_after)
-                || a.certificate_sha256 != b.certificate_sha256
+        (ProbeData::Vip(old), ProbeData::Vip(new)) => {
+            (old.is_ready, old.certificate_not_after) != (new.is_ready, new.certificate_not_after)
+                || old.certificate_sha256 != new.certificate_sha256
         }
-        (ProbeData::KubeletLog(a), ProbeData::KubeletLog(b)) => {
-            let length = |log: &KubeletLog| log.apiserver_back_off.as_ref().map(|back_off| back_off.wait_duration);
-            let problem = |log: &KubeletLog| log.pod_start_failure.as_ref().map(|problem| problem.kind);
+        (ProbeData::KubeletLog(old), ProbeData::KubeletLog(new)) => {
+            let backoff_duration =
+                |log: &KubeletLog| log.apiserver_back_off.as_ref().map(|back_off| back_off.wait_duration);
+            let start_failure_kind = |log: &KubeletLog| log.pod_start_failure.as_ref().map(|failure| failure.kind);
             let exit_cause = |log: &KubeletLog| log.last_container_exit.as_ref().map(|exit| exit.cause);
-            length(a) != length(b) || problem(a) != problem(b) || exit_cause(a) != exit_cause(b)
+            backoff_duration(old) != backoff_duration(new)
+                || start_failure_kind(old) != start_failure_kind(new)
+                || exit_cause(old) != exit_cause(new)
         }
-        (ProbeData::KernelLog(a), ProbeData::KernelLog(b)) => {
+        (ProbeData::KernelLog(old), ProbeData::KernelLog(new)) => {
             let counts = |log: &KernelLog| (log.oom_kills.len(), log.disk_errors.len(), log.stalls.len());
-            counts(a) != counts(b)
+            counts(old) != counts(new)
         }
-        (ProbeData::Workers(a), ProbeData::Workers(b)) => {
-            (a.total_count, a.lost_count) != (b.total_count, b.lost_count)
+        (ProbeData::Workers(old), ProbeData::Workers(new)) => {
+            (old.total_count, old.lost_count) != (new.total_count, new.lost_count)
         }
         (ProbeData::Logs(_), ProbeData::Logs(_)) => false,
-        (ProbeData::HypervisorVm(a), ProbeData::HypervisorVm(b)) => {
-            (&a.host, &a.state, &a.config_lock, &a.running_task, &a.ha_state, a.cpu_units)
-                != (&b.host, &b.state, &b.config_lock, &b.running_task, &b.ha_state, b.cpu_units)
-                || (a.qmp_responds, &a.stopped_by) != (b.qmp_responds, &b.stopped_by)
-                || a.describe_problem().is_some() != b.describe_problem().is_some()
+        (ProbeData::HypervisorVm(old), ProbeData::HypervisorVm(new)) => {
+            (&old.host, &old.state, &old.config_lock, &old.running_task, &old.ha_state, old.cpu_units)
+                != (&new.host, &new.state, &new.config_lock, &new.running_task, &new.ha_state, new.cpu_units)
+                || (old.qmp_responds, &old.stopped_by) != (new.qmp_responds, &new.stopped_by)
+                || old.describe_problem().is_some() != new.describe_problem().is_some()
         }
         (previous, current) => previous != current,
     }
@@ -79,7 +83,7 @@ mod tests {
     };
     use crate::time::MonotonicTime;
 
-    fn outcome(at_ms: u64, kind: ProbeKind, outcome: ProbeOutcome) -> Observation {
+    fn observation_at(at_ms: u64, kind: ProbeKind, outcome: ProbeOutcome) -> Observation {
         let target = ProbeTarget::Node("prod".to_owned(), "cp1".to_owned());
         Observation {
             target,
@@ -91,51 +95,47 @@ mod tests {
         }
     }
 
-    fn status(index: u64, leader: u64) -> ProbeOutcome {
-        ProbeOutcome::Healthy(ProbeData::EtcdStatus(EtcdStatus {
-            raft_index: index,
-            leader_id: leader,
-            ..EtcdStatus::default()
-        }))
+    fn etcd_status(raft_index: u64, leader_id: u64) -> ProbeOutcome {
+        ProbeOutcome::Healthy(ProbeData::EtcdStatus(EtcdStatus { raft_index, leader_id, ..EtcdStatus::default() }))
     }
 
     #[test]
     fn first_late_and_changed_observations_are_significant() {
         let kind = ProbeKind::EtcdStatus;
-        let first = outcome(0, kind, status(1, 7));
+        let first = observation_at(0, kind, etcd_status(1, 7));
         assert!(is_significant_change(None, &first));
-        assert!(!is_significant_change(Some(&first), &outcome(1_000, kind, status(2, 7))));
-        assert!(is_significant_change(Some(&first), &outcome(1_000, kind, status(2, 8))));
-        assert!(is_significant_change(Some(&first), &outcome(60_000, kind, status(2, 7))));
-        let refused = outcome(1_000, kind, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused));
+        assert!(!is_significant_change(Some(&first), &observation_at(1_000, kind, etcd_status(2, 7))));
+        assert!(is_significant_change(Some(&first), &observation_at(1_000, kind, etcd_status(2, 8))));
+        assert!(is_significant_change(Some(&first), &observation_at(60_000, kind, etcd_status(2, 7))));
+        let refused = observation_at(1_000, kind, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused));
         assert!(is_significant_change(Some(&first), &refused));
         assert!(!is_significant_change(
             Some(&refused),
-            &outcome(2_000, kind, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused))
+            &observation_at(2_000, kind, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused))
         ));
         assert!(is_significant_change(
             Some(&refused),
-            &outcome(2_000, kind, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionReset))
+            &observation_at(2_000, kind, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionReset))
         ));
         assert!(is_significant_change(
             Some(&refused),
-            &outcome(2_000, kind, ProbeOutcome::Unknown(UnknownStateCause::Unauthorized(String::new())))
+            &observation_at(2_000, kind, ProbeOutcome::Unknown(UnknownStateCause::Unauthorized(String::new())))
         ));
     }
 
     #[test]
     fn readiness_is_significant_and_latency_is_not() {
         let kind = ProbeKind::Apiserver;
-        let ready = |ready, took_ms| {
-            let took = Duration::from_millis(took_ms);
+        let apiserver_status = |is_ready, latency_ms| {
+            let readyz_latency = Duration::from_millis(latency_ms);
             ProbeOutcome::Healthy(ProbeData::Apiserver(ApiserverStatus {
-                is_ready: ready,
-                readyz_latency: took,
+                is_ready,
+                readyz_latency,
                 ..ApiserverStatus::default()
             }))
         };
-        let before = outcome(0, kind, ready(true, 1));
-        assert!(!is_significant_change(Some(&before), &outcome(1_000, kind, ready(true, 900))));
-        assert!(is_significant_change(Some(&before), &outcome(1_000, kind, ready(false, 1))));
+        let before = observation_at(0, kind, apiserver_status(true, 1));
+        assert!(!is_significant_change(Some(&before), &observation_at(1_000, kind, apiserver_status(true, 900))));
+        assert!(is_significant_change(Some(&before), &observation_at(1_000, kind, apiserver_status(false, 1))));
     }
 }

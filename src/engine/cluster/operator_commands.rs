@@ -32,15 +32,20 @@ const PAUSE_FILE_AUTHOR: &str = "the pause file";
 pub(super) struct CommandQueue {
     /// Commands waiting for the next poll.
     queued: Vec<OperatorCommand>,
-    /// Replies that wait for a batch to become durable, as (batch ID, command ID, reply).
-    deferred_replies: Vec<(u64, u64, CommandReply)>,
-    /// Replies that are ready to send.
+    deferred_replies: Vec<DeferredReply>,
+    /// Replies that are ready to send, each with its request ID.
     replies: Vec<(u64, CommandReply)>,
-    paused: Option<CommandPause>,
+    command_pause: Option<CommandPause>,
     /// The pause from the pause file, and when the file was first seen.
     file_pause: Option<(ClusterPause, MonotonicTime)>,
-    /// The active maintenance windows.
-    windows: ActiveMaintenanceWindows,
+    maintenance_windows: ActiveMaintenanceWindows,
+}
+
+/// A reply that waits for a journal batch to become durable.
+struct DeferredReply {
+    batch_id: u64,
+    request_id: u64,
+    reply: CommandReply,
 }
 
 /// A pause requested by a command.
@@ -68,8 +73,8 @@ impl CommandPause {
 impl CommandQueue {
     /// Creates a queue with the pause that an earlier process left active.
     pub(super) fn from_saved_pause(saved: Option<&TimestampedRow<ClusterPause>>, now: ClockReading) -> CommandQueue {
-        let paused = saved.and_then(|saved| CommandPause::restored(saved, now));
-        CommandQueue { paused, ..CommandQueue::default() }
+        let command_pause = saved.and_then(|saved| CommandPause::restored(saved, now));
+        CommandQueue { command_pause, ..CommandQueue::default() }
     }
 
     pub(super) fn enqueue(&mut self, command: OperatorCommand) {
@@ -90,17 +95,17 @@ impl CommandQueue {
     ) -> impl Iterator<Item = (&ClusterPause, UnblockCondition)> {
         let is_later = |applied_at: MonotonicTime| since.is_none_or(|since| applied_at > since);
         let mut pauses = Vec::new();
-        if let Some(paused) = &self.paused
-            && is_later(paused.applied_at)
+        if let Some(command_pause) = &self.command_pause
+            && is_later(command_pause.applied_at)
         {
-            pauses.push((&paused.pause, UnblockCondition::AtTime(paused.ends_at)));
+            pauses.push((&command_pause.pause, UnblockCondition::AtTime(command_pause.ends_at)));
         }
         if let Some((pause, applied_at)) = &self.file_pause
             && is_later(*applied_at)
         {
             pauses.push((pause, UnblockCondition::OperatorIntervention));
         }
-        for (pause, began, unblock_condition) in self.windows.iter_as_pauses() {
+        for (pause, began, unblock_condition) in self.maintenance_windows.iter_as_pauses() {
             if is_later(began) {
                 pauses.push((pause, unblock_condition));
             }
@@ -112,7 +117,7 @@ impl CommandQueue {
     pub(super) fn update_pause_file(&mut self, reason: Option<String>, now: ClockReading) {
         let previous = self.file_pause.take();
         let Some(reason) = reason else { return };
-        let (since, applied_at) = match previous {
+        let (started_at, applied_at) = match previous {
             Some((pause, applied_at)) => (pause.started_at, applied_at),
             None => (now.wall, now.monotonic),
         };
@@ -120,7 +125,7 @@ impl CommandQueue {
             kind: PauseKind::PauseFile,
             paused_by: PAUSE_FILE_AUTHOR.to_owned(),
             reason: sanitize_text(&reason),
-            started_at: since,
+            started_at,
             expires_at: None,
             min_blocked_action_class: ActionRiskLevel::ReadOnly,
         };
@@ -128,21 +133,21 @@ impl CommandQueue {
     }
 
     /// Releases the replies that waited for this batch.
-    pub(super) fn on_batch_stored(&mut self, batch: u64, result: &Result<(), String>) {
-        let (due, waiting): (Vec<_>, Vec<_>) =
-            self.deferred_replies.drain(..).partition(|(number, ..)| *number <= batch);
-        self.deferred_replies = waiting;
-        self.replies.extend(due.into_iter().map(|(_, id, reply)| match result {
-            Ok(()) => (id, reply),
-            Err(reason) => (id, unsaved_reply(&reply, &format!("the journal write failed ({reason})"))),
-        }));
+    pub(super) fn on_batch_stored(&mut self, batch_id: u64, result: &Result<(), String>) {
+        for deferred in self.deferred_replies.extract_if(.., |deferred| deferred.batch_id <= batch_id) {
+            let reply = match result {
+                Ok(()) => deferred.reply,
+                Err(reason) => unsaved_reply(&deferred.reply, &format!("the journal write failed ({reason})")),
+            };
+            self.replies.push((deferred.request_id, reply));
+        }
     }
 
     /// Fails all deferred replies because the journal does not respond.
     pub(super) fn fail_deferred_replies(&mut self) {
-        let waiting = std::mem::take(&mut self.deferred_replies);
-        let fail = |(_, id, reply)| (id, unsaved_reply(&reply, "the journal is not responding"));
-        self.replies.extend(waiting.into_iter().map(fail));
+        for DeferredReply { request_id, reply, .. } in self.deferred_replies.drain(..) {
+            self.replies.push((request_id, unsaved_reply(&reply, "the journal is not responding")));
+        }
     }
 }
 
@@ -158,49 +163,57 @@ fn unsaved_reply(reply: &CommandReply, reason: &str) -> CommandReply {
 
 impl ClusterEngine {
     /// Replaces the pause, ledger, breaker and escalations with inherited ones. No run may be in progress.
-    pub(crate) fn inherit_safety_state(&mut self, seed: RestoredClusterState) {
-        self.operator_commands.paused = CommandQueue::from_saved_pause(seed.pause.as_ref(), seed.now).paused;
-        self.past_runs.action_ledger = seed.action_ledger;
+    pub(crate) fn inherit_safety_state(&mut self, inherited: RestoredClusterState) {
+        self.operator_commands.command_pause =
+            CommandQueue::from_saved_pause(inherited.pause.as_ref(), inherited.now).command_pause;
+        self.past_runs.action_ledger = inherited.action_ledger;
         if self.operator_commands.file_pause.is_some() {
             self.past_runs.action_ledger.record_pause();
         }
-        self.past_runs.circuit_breaker = CircuitBreaker::from_saved_regression(seed.unacknowledged_regression);
-        self.past_runs.escalations = EscalationTracker::from_unresolved_findings(seed.unresolved_findings);
-        self.run_state.last_run_number = self.run_state.last_run_number.max(seed.last_run_number);
-        self.incidents.inherit_from_renamed_cluster(seed.last_incident_number, seed.open_incidents);
+        self.past_runs.circuit_breaker = CircuitBreaker::from_saved_regression(inherited.unacknowledged_regression);
+        self.past_runs.escalations = EscalationTracker::from_unresolved_findings(inherited.unresolved_findings);
+        self.run_state.last_run_number = self.run_state.last_run_number.max(inherited.last_run_number);
+        self.incidents.inherit_from_renamed_cluster(inherited.last_incident_number, inherited.open_incidents);
     }
 
     /// Applies the queued commands and ends an expired pause. Returns the preview, recover and approve commands for
     /// later.
     pub(super) fn apply_commands(&mut self, poll: &mut PollContext) -> Vec<OperatorCommand> {
         let now = poll.now;
-        self.operator_commands.windows.update(&self.settings.maintenance_windows, now);
-        if self.operator_commands.paused.as_ref().is_some_and(|paused| paused.ends_at <= now.monotonic) {
-            self.operator_commands.paused = None;
+        self.operator_commands.maintenance_windows.update(&self.settings.maintenance_windows, now);
+        if self
+            .operator_commands
+            .command_pause
+            .as_ref()
+            .is_some_and(|command_pause| command_pause.ends_at <= now.monotonic)
+        {
+            self.operator_commands.command_pause = None;
         }
         let mut deferred = Vec::new();
         for command in std::mem::take(&mut self.operator_commands.queued) {
-            let OperatorCommand { request_id: id, requested_by: by, action: request } = command;
-            let by = sanitize_text(&by);
-            let result = match request {
+            let OperatorCommand { request_id, requested_by, action } = command;
+            let requested_by = sanitize_text(&requested_by);
+            let result = match action {
                 OperatorCommandPayload::Pause { reason, duration, cluster } => {
-                    self.pause(&by, &reason, duration, cluster.is_none(), poll)
+                    self.pause(&requested_by, &reason, duration, cluster.is_none(), poll)
                 }
                 OperatorCommandPayload::Resume { .. } => self.resume(),
                 OperatorCommandPayload::AckPlaybookFailures { playbook, node, .. } => self.ack(playbook, node, now),
-                request @ (OperatorCommandPayload::Preview(_)
+                action @ (OperatorCommandPayload::Preview(_)
                 | OperatorCommandPayload::Recover(_)
                 | OperatorCommandPayload::Approve { .. }) => {
-                    deferred.push(OperatorCommand { request_id: id, requested_by: by, action: request });
+                    deferred.push(OperatorCommand { request_id, requested_by, action });
                     continue;
                 }
             };
             match result {
                 Ok((recorded, text)) => {
-                    poll.journal_batch.records.push(JournalRecord::OperatorCommand { operator: by, command: recorded });
-                    self.operator_commands.deferred_replies.push((poll.journal_batch.id, id, CommandReply::Done(text)));
+                    poll.journal_batch
+                        .records
+                        .push(JournalRecord::OperatorCommand { operator: requested_by, command: recorded });
+                    self.reply_when_stored(poll.journal_batch.id, request_id, CommandReply::Done(text));
                 }
-                Err(reply) => self.operator_commands.replies.push((id, reply)),
+                Err(reply) => self.operator_commands.replies.push((request_id, reply)),
             }
         }
         deferred
@@ -208,10 +221,10 @@ impl ClusterEngine {
 
     fn pause(
         &mut self,
-        by: &str,
+        requested_by: &str,
         reason: &str,
         duration: std::time::Duration,
-        all_clusters: bool,
+        applies_to_all_clusters: bool,
         poll: &PollContext,
     ) -> Result<(RecordedCommand, String), CommandReply> {
         let now = poll.now;
@@ -227,35 +240,40 @@ impl ClusterEngine {
             )));
         }
         // Do not shorten a longer pause that someone relies on.
-        if let Some(paused) = &self.operator_commands.paused
-            && paused.ends_at > now.monotonic + duration
+        if let Some(command_pause) = &self.operator_commands.command_pause
+            && command_pause.ends_at > now.monotonic + duration
         {
-            let by = &paused.pause.paused_by;
-            let remaining = HumanDuration(paused.ends_at.duration_since(now.monotonic));
-            let text = format!("{by} has already paused {} for another {remaining} ({})", self.id, paused.pause.reason);
+            let paused_by = &command_pause.pause.paused_by;
+            let remaining = HumanDuration(command_pause.ends_at.duration_since(now.monotonic));
+            let text = format!(
+                "{paused_by} has already paused {} for another {remaining} ({})",
+                self.id, command_pause.pause.reason
+            );
             return Err(CommandReply::Refused(format!("{text}; to shorten the pause, resume first")));
         }
-        let until = poll.journal_batch.timestamp.later_by(duration);
+        let expires_at = poll.journal_batch.timestamp.later_by(duration);
         let pause = ClusterPause {
             kind: PauseKind::OperatorCommand,
-            paused_by: by.to_owned(),
+            paused_by: requested_by.to_owned(),
             reason: reason.clone(),
             started_at: poll.journal_batch.timestamp,
-            expires_at: Some(until),
+            expires_at: Some(expires_at),
             min_blocked_action_class: ActionRiskLevel::ReadOnly,
         };
-        self.operator_commands.paused =
+        self.operator_commands.command_pause =
             Some(CommandPause { pause, ends_at: now.monotonic + duration, applied_at: now.monotonic });
         self.past_runs.action_ledger.record_pause();
         let text = format!("automatic repairs on {} are paused for {}", self.id, HumanDuration(duration));
-        Ok((RecordedCommand::Pause { reason, expires_at: until, applies_to_all_clusters: all_clusters }, text))
+        Ok((RecordedCommand::Pause { reason, expires_at, applies_to_all_clusters }, text))
     }
 
     fn resume(&mut self) -> Result<(RecordedCommand, String), CommandReply> {
-        if self.operator_commands.paused.take().is_none() {
+        if self.operator_commands.command_pause.take().is_none() {
             return Err(CommandReply::NothingToDo(match &self.operator_commands.file_pause {
-                Some((file, _)) => format!("{} is paused by {}; delete the file to resume", self.id, file.paused_by),
-                None if self.operator_commands.windows.iter_as_pauses().next().is_some() => {
+                Some((file_pause, _)) => {
+                    format!("{} is paused by {}; delete the file to resume", self.id, file_pause.paused_by)
+                }
+                None if self.operator_commands.maintenance_windows.iter_as_pauses().next().is_some() => {
                     format!("{} is paused only by a maintenance window in the configuration", self.id)
                 }
                 None => format!("{} is not paused", self.id),
@@ -264,8 +282,8 @@ impl ClusterEngine {
         Ok((
             RecordedCommand::Resume,
             match &self.operator_commands.file_pause {
-                Some((file, _)) => {
-                    format!("the manual pause has ended, but {} is still paused by {}", self.id, file.paused_by)
+                Some((file_pause, _)) => {
+                    format!("the manual pause has ended, but {} is still paused by {}", self.id, file_pause.paused_by)
                 }
                 None => format!("{} is no longer paused", self.id),
             },
@@ -281,17 +299,17 @@ impl ClusterEngine {
         let definition = self.action_policy.playbooks.iter().find(|candidate| candidate.name == playbook);
         let had_escalated =
             definition.is_some_and(|candidate| self.past_runs.escalations.acknowledge(candidate, &node));
-        let had_harm = self.past_runs.circuit_breaker.acknowledge(&playbook, &node);
+        let had_regression = self.past_runs.circuit_breaker.acknowledge(&playbook, &node);
         // An empty node name also matches runs on this node, which are what the operator acknowledges.
         let ineffective =
             self.past_runs.action_ledger.ineffective_run_backoff(&self.id, &NodeName::new(), &playbook, None, now);
         let needs_ack = ineffective.is_some_and(|(run, _)| run.node == node);
         let is_exhausted = self.past_runs.action_ledger.has_too_many_ineffective_runs(&self.id, &node, &playbook, now);
-        if !is_exhausted && !had_escalated && !had_harm && !needs_ack {
+        if !is_exhausted && !had_escalated && !had_regression && !needs_ack {
             return Err(CommandReply::NothingToDo(format!("there is nothing to acknowledge for {playbook} on {node}")));
         }
         self.past_runs.action_ledger.acknowledge(playbook.clone(), node.clone(), now);
-        let text = if had_harm {
+        let text = if had_regression {
             format!("defib can run repairs on {} again", self.id)
         } else {
             format!("{playbook} can run on {node} again")
@@ -301,13 +319,13 @@ impl ClusterEngine {
 
     /// Handles the preview, recover and approve commands.
     pub(super) fn handle_recovery_commands(&mut self, commands: Vec<OperatorCommand>, poll: &mut PollContext) {
-        for OperatorCommand { request_id: id, requested_by: by, action: kind } in commands {
-            let (request, execute) = match kind {
+        for OperatorCommand { request_id, requested_by, action } in commands {
+            let (request, execute) = match action {
                 OperatorCommandPayload::Preview(request) => (request, false),
                 OperatorCommandPayload::Recover(request) => (request, true),
-                OperatorCommandPayload::Approve { run_id: run, .. } => {
-                    if let Some(reply) = self.approve_proposal(id, &run, by, poll) {
-                        self.operator_commands.replies.push((id, reply));
+                OperatorCommandPayload::Approve { run_id, .. } => {
+                    if let Some(reply) = self.approve_proposal(request_id, &run_id, requested_by, poll) {
+                        self.operator_commands.replies.push((request_id, reply));
                     }
                     continue;
                 }
@@ -316,27 +334,27 @@ impl ClusterEngine {
                 | OperatorCommandPayload::AckPlaybookFailures { .. } => continue,
             };
             let RecoveryRequest { skip_trigger_wait, ignore_limits, .. } = request;
-            let is_explicit = request.playbook.is_some() && request.node.is_some();
-            let operator = ManualRunOptions {
-                requested_by: by,
+            let specifies_playbook_and_node = request.playbook.is_some() && request.node.is_some();
+            let run_options = ManualRunOptions {
+                requested_by,
                 requested_at: poll.now.monotonic,
                 skip_trigger_wait,
                 ignore_limits,
-                specifies_playbook_and_node: is_explicit,
+                specifies_playbook_and_node,
             };
-            if let Some(reply) = self.request(id, &request, execute, operator, poll) {
-                self.operator_commands.replies.push((id, reply));
+            if let Some(reply) = self.preview_or_start_run(request_id, &request, execute, run_options, poll) {
+                self.operator_commands.replies.push((request_id, reply));
             }
         }
     }
 
     /// Handles a recovery request. Returns `None` if the reply is deferred until the batch is durable.
-    fn request(
+    fn preview_or_start_run(
         &mut self,
-        id: u64,
+        request_id: u64,
         request: &RecoveryRequest,
         execute: bool,
-        operator: ManualRunOptions,
+        run_options: ManualRunOptions,
         poll: &mut PollContext,
     ) -> Option<CommandReply> {
         if let Some(refusal) = self.refuse_unknown_names(request) {
@@ -353,7 +371,7 @@ impl ClusterEngine {
         {
             return Some(CommandReply::RunStarted { run_id: run.id.clone() });
         }
-        let candidates = self.recovery_candidates(request, &operator, poll);
+        let candidates = self.recovery_candidates(request, &run_options, poll);
         let preview = || RecoveryPreview {
             cluster: self.id.clone(),
             plans: candidates.iter().map(|candidate| candidate.plan.clone()).collect(),
@@ -363,34 +381,29 @@ impl ClusterEngine {
         }
         let chosen = match &request.plan_fingerprint {
             None => candidates.first(),
-            Some(fingerprint) => match candidates.iter().find(|candidate| candidate.plan.fingerprint == *fingerprint) {
-                None => return Some(CommandReply::PlanChanged(preview())),
-                found => found,
-            },
+            Some(fingerprint) => candidates.iter().find(|candidate| candidate.plan.fingerprint == *fingerprint),
         };
-        let chosen = match chosen {
-            Some(candidate) if candidate.plan.has_no_blockers() => candidate,
-            _ => {
-                let is_triggered = candidates.iter().any(|candidate| candidate.plan.trigger_finding.is_some());
-                return Some(if is_triggered {
-                    CommandReply::Blocked(preview())
-                } else {
-                    CommandReply::NothingToDo("no open finding needs a repair".to_owned())
-                });
+        if chosen.is_none() && request.plan_fingerprint.is_some() {
+            return Some(CommandReply::PlanChanged(preview()));
+        }
+        let Some(chosen) = chosen.filter(|candidate| candidate.plan.has_no_blockers()) else {
+            if candidates.iter().any(|candidate| candidate.plan.trigger_finding.is_some()) {
+                return Some(CommandReply::Blocked(preview()));
             }
+            return Some(CommandReply::NothingToDo("no open finding needs a repair".to_owned()));
         };
-        let by = operator.requested_by.clone();
-        let run = self.allocate_run_id();
-        let run = self.begin_run(run, &chosen.evaluation, Some(operator), poll);
+        let requested_by = run_options.requested_by.clone();
+        let run_id = self.allocate_run_id();
+        let run_id = self.begin_run(run_id, &chosen.evaluation, Some(run_options), poll);
         let recorded = RecordedCommand::Recover {
-            run_id: run.clone(),
+            run_id: run_id.clone(),
             playbook: chosen.plan.playbook.clone(),
             node: chosen.plan.node.clone(),
             skip_trigger_wait: request.skip_trigger_wait,
             ignore_limits: request.ignore_limits,
         };
-        poll.journal_batch.records.push(JournalRecord::OperatorCommand { operator: by, command: recorded });
-        self.reply_when_stored(poll.journal_batch.id, id, CommandReply::RunStarted { run_id: run });
+        poll.journal_batch.records.push(JournalRecord::OperatorCommand { operator: requested_by, command: recorded });
+        self.reply_when_stored(poll.journal_batch.id, request_id, CommandReply::RunStarted { run_id });
         None
     }
 
@@ -412,8 +425,8 @@ impl ClusterEngine {
     }
 
     /// Defers a reply until the batch is durable.
-    pub(super) fn reply_when_stored(&mut self, batch: u64, id: u64, reply: CommandReply) {
-        self.operator_commands.deferred_replies.push((batch, id, reply));
+    pub(super) fn reply_when_stored(&mut self, batch_id: u64, request_id: u64, reply: CommandReply) {
+        self.operator_commands.deferred_replies.push(DeferredReply { batch_id, request_id, reply });
     }
 
     /// Moves the ready replies to the poll output.

@@ -19,16 +19,13 @@ impl OutageTracker {
     /// Updates the tracker from the next status and returns the current or a recent outage.
     pub(super) fn update(&mut self, status: &ClusterStatus) -> Option<OutagePeriod> {
         let now = status.evaluated_at;
-        let ongoing = match self.newest {
-            Some(outage) if outage.ended_at.is_none() => Some(outage),
-            _ => None,
-        };
+        let ongoing = self.newest.filter(|outage| outage.ended_at.is_none());
         match (status.outage_observed_since(), ongoing) {
             // The start is fixed here: the findings that make up an outage change while it lasts.
             (Some(since), None) => {
-                let began =
+                let started_at =
                     self.earliest_next_outage_start.map_or(since, |(boundary, _)| since.max(boundary)).min(now.wall);
-                self.newest = Some(OutagePeriod { started_at: began, ended_at: None });
+                self.newest = Some(OutagePeriod { started_at, ended_at: None });
             }
             // What defib observed just before it noticed being cut off was not an outage.
             (None, _) if status.is_own_network_down => {

@@ -53,10 +53,10 @@ impl ClusterEngine {
         let is_running = |playbook: &Playbook| {
             self.run_state.active_run.as_ref().is_some_and(|run| run.playbook.name == playbook.name)
         };
-        let repairs = self.interrupted_restart_playbooks(now);
+        let restart_completions = self.interrupted_restart_playbooks(now);
         let open_findings: Vec<_> =
             self.tracked_findings.iter().filter(|(_, tracked)| tracked.debouncer.open_since().is_some()).collect();
-        for playbook in repairs.iter().chain(self.action_policy.playbooks.iter()) {
+        for playbook in restart_completions.iter().chain(self.action_policy.playbooks.iter()) {
             if playbook.is_manual_only() && !is_running(playbook) {
                 continue;
             }
@@ -86,7 +86,7 @@ impl ClusterEngine {
     }
 
     /// Evaluates a playbook on the nodes that a finding names, and returns the best candidate. `None` if the finding is
-    /// not open, or the playbook's turn has not come on any of these nodes.
+    /// not open, or the escalation has not reached the playbook on any of these nodes.
     fn evaluate_for_finding(
         &self,
         view: ClusterView<'_>,
@@ -103,15 +103,15 @@ impl ClusterEngine {
         let mut candidates: Vec<PlaybookEvaluation> = Vec::new();
         for node in nodes {
             let current_run = self.current_run_of(playbook, node);
-            let operator = current_run.and_then(|run| run.operator_request.as_ref());
-            let turn_blocker = match self.escalation_position(playbook, node) {
+            let operator_request = current_run.and_then(|run| run.operator_request.as_ref());
+            let escalation_blocker = match self.escalation_position(playbook, node) {
                 EscalationPosition::PredecessorHasNotFailed(_) if current_run.is_none() => continue,
                 EscalationPosition::AlreadyRun(blocker) if current_run.is_none() => Some(blocker),
                 _ => None,
             };
-            let mut evaluation = self.evaluate_playbook(view, playbook, node, operator, now);
-            let trigger_blocker = self.trigger_blocker(playbook, tracked, since, operator, now);
-            if let Some(blocker) = turn_blocker.or(trigger_blocker) {
+            let mut evaluation = self.evaluate_playbook(view, playbook, node, operator_request, now);
+            let trigger_blocker = self.trigger_blocker(playbook, tracked, since, operator_request, now);
+            if let Some(blocker) = escalation_blocker.or(trigger_blocker) {
                 evaluation.check_results.blockers.insert(0, blocker);
             }
             self.block_if_clearing(&mut evaluation.check_results, tracked, now);
@@ -150,7 +150,6 @@ impl ClusterEngine {
         playbooks
     }
 
-    /// Whether it is the playbook's turn in its escalation.
     fn escalation_position(&self, playbook: &Playbook, node: &NodeName) -> EscalationPosition {
         self.past_runs.escalations.playbook_position(&self.action_policy.playbooks, playbook, node, |name| {
             self.settings.allowed_playbooks.contains(name)
@@ -162,10 +161,10 @@ impl ClusterEngine {
         view: ClusterView<'_>,
         playbook: &Arc<Playbook>,
         node: &NodeName,
-        operator: Option<&ManualRunOptions>,
+        operator_request: Option<&ManualRunOptions>,
         now: ClockReading,
     ) -> PlaybookEvaluation {
-        let other_run = match &self.run_state.active_run {
+        let other_active_run = match &self.run_state.active_run {
             Some(run) if !run.matches_playbook_and_node(&playbook.name, node) => {
                 Some(OtherActiveRun { id: &run.id, playbook: &run.playbook.name, node: &run.target_node })
             }
@@ -173,30 +172,30 @@ impl ClusterEngine {
         };
         // An operator's request overrides the pauses active at that time. A later pause blocks.
         let pauses: Vec<_> =
-            self.operator_commands.pauses_since(operator.map(|operator| operator.requested_at)).collect();
-        let similar_nodes = self.nodes_with_same_finding(playbook, node);
+            self.operator_commands.pauses_since(operator_request.map(|request| request.requested_at)).collect();
+        let peers_with_simultaneous_finding = self.nodes_with_same_finding(playbook, node);
         let ctx = SafetyCheckContext {
             view,
             playbook,
             target_node: node,
-            peers_with_simultaneous_finding: &similar_nodes,
+            peers_with_simultaneous_finding: &peers_with_simultaneous_finding,
             enabled_guards: self.action_policy.guards,
             run_history: &self.past_runs.action_ledger,
             operating_mode: self.action_policy.mode,
-            operator_request: operator,
+            operator_request,
             active_pauses: &pauses,
             is_journal_available: self.journal_outbox.is_journal_available(),
             unacknowledged_harmful_repair: self.past_runs.circuit_breaker.unacknowledged_regression(),
-            other_active_run: other_run,
+            other_active_run,
             now,
             check_duration_argument: Duration::ZERO,
             required_probes: &[],
         };
         let mut probes = ctx.collect_required_probes();
-        let mut results = SafetyCheckContext { required_probes: &probes, ..ctx }.evaluate_all_checks();
+        let mut check_results = SafetyCheckContext { required_probes: &probes, ..ctx }.evaluate_all_checks();
         if self.current_run_of(playbook, node).is_some_and(ActiveRun::has_reserved_rate_limit) {
             // A run is not blocked by its own reservation, but it is by an unresponsive journal.
-            results.blockers.retain(|blocker| {
+            check_results.blockers.retain(|blocker| {
                 blocker.check_name != RATE_LIMIT_CHECK_NAME
                     || blocker.unblock_condition == UnblockCondition::JournalWritable
             });
@@ -205,14 +204,14 @@ impl ClusterEngine {
         PlaybookEvaluation {
             playbook: Arc::clone(playbook),
             node: node.clone(),
-            check_results: results,
+            check_results,
             required_probes: probes,
         }
     }
 
-    /// See [`SafetyCheckContext::peers_with_simultaneous_finding`].
+    /// Returns the other nodes on which the playbook's trigger finding began at about the same time.
     fn nodes_with_same_finding(&self, playbook: &Playbook, node: &NodeName) -> Vec<NodeName> {
-        let began = |node: &NodeName| {
+        let finding_onset = |node: &NodeName| {
             let key = playbook.trigger.rule.finding_key(node);
             if key.subject == FindingSubject::Cluster {
                 return None;
@@ -220,12 +219,12 @@ impl ClusterEngine {
             let debouncer = &self.tracked_findings.get(&key)?.debouncer;
             debouncer.open_since().or(debouncer.pending_since())
         };
-        let Some(node_start) = began(node) else { return Vec::new() };
+        let Some(node_start) = finding_onset(node) else { return Vec::new() };
         let peer_offset = |peer: &NodeName| {
             if peer == node {
                 return None;
             }
-            began(peer).map(|at| at.duration_since(node_start).max(node_start.duration_since(at)))
+            finding_onset(peer).map(|at| at.duration_since(node_start).max(node_start.duration_since(at)))
         };
         let peers = self.nodes_with_onset_within(MAJORITY_FAULT_ONSET_WINDOW, peer_offset).nodes;
         if self.is_node_majority(peers.len() + 1) {
@@ -240,7 +239,7 @@ impl ClusterEngine {
         playbook: &Playbook,
         tracked: &TrackedFinding,
         since: MonotonicTime,
-        operator: Option<&ManualRunOptions>,
+        operator_request: Option<&ManualRunOptions>,
         now: ClockReading,
     ) -> Option<Blocker> {
         let name = playbook.trigger.rule.name;
@@ -251,12 +250,12 @@ impl ClusterEngine {
             return Some(Blocker::not_triggered(reason, UnblockCondition::TargetNodeStateChange));
         }
         let open_for = now.monotonic.duration_since(since);
-        let has_waited = name == holder_apiserver_not_ready::RULE.name
+        let continues_partial_vip_repair = name == holder_apiserver_not_ready::RULE.name
             && self.past_runs.partly_repaired_vip_fault_since == Some(since);
         if open_for >= required
-            || has_waited
+            || continues_partial_vip_repair
             || self.action_policy.is_one_shot_check
-            || operator.is_some_and(|operator| operator.skip_trigger_wait)
+            || operator_request.is_some_and(|request| request.skip_trigger_wait)
         {
             return None;
         }
@@ -275,9 +274,9 @@ impl ClusterEngine {
         if !results.blockers.is_empty() {
             return;
         }
-        let Some(clear) = tracked.debouncer.clear_since() else { return };
+        let Some(clear_since) = tracked.debouncer.clear_since() else { return };
         let remaining =
-            self.debounce_timing(tracked.rule).close_after.saturating_sub(now.monotonic.duration_since(clear));
+            self.debounce_timing(tracked.rule).close_after.saturating_sub(now.monotonic.duration_since(clear_since));
         let finding = tracked.rule.name;
         let reason = reason!(
             "{finding} appears to be resolved and closes in {left} unless it recurs",
@@ -287,7 +286,7 @@ impl ClusterEngine {
         results.blockers.push(Blocker::not_triggered(reason, UnblockCondition::TargetNodeStateChange));
     }
 
-    /// Blocks while a recent repair by the same playbook may still recur, before it is tried elsewhere.
+    /// Blocks a playbook until it is known whether its last repair held.
     fn block_if_repair_unconfirmed(&self, results: &mut SafetyCheckResults, playbook: &Playbook) {
         if !results.blockers.is_empty() {
             return;
@@ -410,7 +409,7 @@ impl ClusterEngine {
         &mut self,
         id: String,
         chosen: &PlaybookEvaluation,
-        operator: Option<ManualRunOptions>,
+        operator_request: Option<ManualRunOptions>,
         poll: &mut PollContext,
     ) -> String {
         let now = poll.now;
@@ -420,7 +419,7 @@ impl ClusterEngine {
             incident_id: self.incidents.mark_for_immediate_write(&key),
             playbook: Arc::clone(&chosen.playbook),
             target_node: chosen.node.clone(),
-            operator_request: operator,
+            operator_request,
             preflight_requested_at: now.monotonic,
             phase: RunPhase::InVetoWindow {
                 veto_deadline: now.monotonic + chosen.playbook.announcement_lead_time,
@@ -432,10 +431,10 @@ impl ClusterEngine {
         if run.operator_request.is_some() || chosen.playbook.announcement_lead_time.is_zero() {
             run.start_preflight(&chosen.required_probes, now.monotonic, &mut poll.output);
         } else {
-            let veto = HumanDuration(chosen.playbook.announcement_lead_time);
+            let delay = HumanDuration(chosen.playbook.announcement_lead_time);
             let warning = chosen.playbook.test_evidence.untested_playbook_warning();
             let text = format!(
-                "starts in {veto}{warning}. To cancel it and pause all repairs, run `defib pause --reason \"manual \
+                "starts in {delay}{warning}. To cancel it and pause all repairs, run `defib pause --reason \"manual \
                  repair\"`"
             );
             let playbook = chosen.playbook.name.clone();
@@ -458,7 +457,7 @@ impl ClusterEngine {
     pub(super) fn recovery_candidates(
         &self,
         request: &RecoveryRequest,
-        operator: &ManualRunOptions,
+        operator_request: &ManualRunOptions,
         poll: &PollContext,
     ) -> Vec<RecoveryCandidate> {
         let now = poll.now;
@@ -470,24 +469,23 @@ impl ClusterEngine {
             self.action_policy.playbooks.iter().filter(|playbook| is_requested(&request.playbook, &playbook.name))
         {
             for node in self.settings.nodes.iter().filter(|node| is_requested(&request.node, node)) {
-                let mut evaluation = self.evaluate_playbook(view, playbook, node, Some(operator), now);
+                let mut evaluation = self.evaluate_playbook(view, playbook, node, Some(operator_request), now);
                 let key = evaluation.trigger_key();
                 let open = self
                     .tracked_findings
                     .get(&key)
                     .and_then(|tracked| Some((tracked, tracked.debouncer.confirmed_open_since()?)));
-                let turn = match self.escalation_position(playbook, node) {
+                let escalation_blocker = match self.escalation_position(playbook, node) {
                     EscalationPosition::PredecessorHasNotFailed(blocker) | EscalationPosition::AlreadyRun(blocker)
-                        if !operator.skip_trigger_wait =>
+                        if !operator_request.skip_trigger_wait =>
                     {
                         Some(blocker)
                     }
                     _ => None,
                 };
                 let blocker = match open {
-                    Some((tracked, since)) => {
-                        turn.or_else(|| self.trigger_blocker(playbook, tracked, since, Some(operator), now))
-                    }
+                    Some((tracked, since)) => escalation_blocker
+                        .or_else(|| self.trigger_blocker(playbook, tracked, since, Some(operator_request), now)),
                     None => {
                         let reason = reason!(
                             "this playbook's trigger ({finding}) has not been detected",
@@ -514,46 +512,46 @@ impl ClusterEngine {
     fn build_plan(
         &self,
         evaluation: &PlaybookEvaluation,
-        trigger: Option<FindingKey>,
+        trigger_finding: Option<FindingKey>,
         poll: &PollContext,
     ) -> RecoveryPlan {
-        let PlaybookEvaluation { playbook, node, check_results: results, .. } = evaluation;
+        let PlaybookEvaluation { playbook, node, check_results, .. } = evaluation;
         let steps: Vec<String> = playbook.steps.iter().map(|action| format!("{action} on {node}")).collect();
-        let verify = &playbook.verification;
+        let verification = &playbook.verification;
         let is_read_only = playbook.is_read_only();
         let view = self.cluster_view(poll);
-        let limits = || {
+        let describe_remaining_runs = || {
             self.past_runs
                 .action_ledger
                 .check_budget(&budget_request(&view, playbook, node), poll.now)
                 .reason
                 .to_string()
         };
-        let success = || {
-            let findings = verify.describe_resolved_state(node);
-            let within = HumanDuration(verify.clear_timeout);
-            let steady_for = HumanDuration(verify.stay_clear_duration);
+        let describe_verification = || {
+            let findings = verification.describe_resolved_state(node);
+            let within = HumanDuration(verification.clear_timeout);
+            let steady_for = HumanDuration(verification.stay_clear_duration);
             format!("defib waits up to {within} until {findings}, then checks that this holds for {steady_for}")
         };
         RecoveryPlan {
             playbook: playbook.name.clone(),
             node: node.clone(),
-            trigger_finding: trigger,
+            trigger_finding,
             remaining_runs_text: if is_read_only {
                 "one run each time the problem occurs".to_owned()
             } else {
-                limits()
+                describe_remaining_runs()
             },
             verification_text: if is_read_only {
                 "nothing to verify (read-only playbook)".to_owned()
             } else {
-                success()
+                describe_verification()
             },
-            fingerprint: plan_fingerprint(&playbook.name, node, &steps, results),
+            fingerprint: plan_fingerprint(&playbook.name, node, &steps, check_results),
             action_class: playbook.action_class(),
             playbook_test_evidence: playbook.test_evidence,
             steps,
-            check_results: results.clone(),
+            check_results: check_results.clone(),
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::safety::action_ledger::RunEffectOnFinding;
 use crate::time::HumanDuration;
 
 impl ClusterEngine {
-    /// Checks earlier runs for recurrences and harm. Must run after diagnosis and before any decision.
+    /// Checks earlier runs for recurrences and regressions. Must run after diagnosis and before any decision.
     pub(super) fn detect_recurrences_and_regressions(&mut self, poll: &mut PollContext) {
         let mut repairs = std::mem::take(&mut self.past_runs.recent_repairs);
         repairs.forget_repairs_on_nodes(|node| is_shut_down_on_request(&self.cluster_view(poll), node));
@@ -30,10 +30,10 @@ impl ClusterEngine {
         }
         let current_run = self.run_state.active_run.as_ref().map(|run| run.id.as_str());
         let mut breaker = std::mem::take(&mut self.past_runs.circuit_breaker);
-        let harm = breaker.detect_regression(current_run, &self.cluster_view(poll));
+        let regression = breaker.detect_regression(current_run, &self.cluster_view(poll));
         self.past_runs.circuit_breaker = breaker;
-        if let Some(harm) = harm {
-            poll.journal_batch.records.push(JournalRecord::PostStepRegression(harm));
+        if let Some(regression) = regression {
+            poll.journal_batch.records.push(JournalRecord::PostStepRegression(regression));
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Probe bursts: when defib suspects a fault or a target has just failed, it probes again at short intervals, over
 //! every path that could contradict or complete the result.
 //!
-//! A suspicion (an open connection was dropped) costs one probe; only a failure widens the burst. A wide burst probes
-//! the failed target again, and everything related whose last result is older than [`REPROBE_AGE`]: the target's other
-//! probe kinds, its peers, the VIP, and the network checks, because defib itself may be cut off. A successful result
-//! ends the burst. Only a change starts one, so a lasting outage costs no more than the regular probes.
+//! A dropped connection starts a *narrow* burst, which repeats one probe. A failure makes it *wide*. A wide burst
+//! probes the failed target again, and everything related whose last result is older than [`REPROBE_AGE`]: the target's
+//! other probe kinds, its peers, the VIP, and the network checks, because defib itself may be cut off. A successful
+//! result ends the burst. Only a change starts one, so a lasting outage costs no more than the regular probes.
 //!
 //! The hypervisor of a failed machine is probed once: it responds when the machine does not, but is itself under load
 //! in such outages. The machine's metrics, its kernel log and etcd's metrics are also probed once: they show the cause,
@@ -69,6 +69,14 @@ pub(crate) struct BurstScheduler {
     renewal_checked_at: BTreeMap<ProbeTarget, MonotonicTime>,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum BurstScope {
+    /// Repeats only the probe that triggered the burst.
+    Narrow,
+    /// Also probes everything related to the target.
+    Wide,
+}
+
 #[derive(Debug)]
 struct ProbeBurst {
     /// The probe whose success ends the burst. `None` if a rule raised it from successful probes.
@@ -76,8 +84,7 @@ struct ProbeBurst {
     started_at: MonotonicTime,
     /// An index into [`ROUND_OFFSETS`].
     next_round: usize,
-    /// A probe failed, so the burst also probes everything related to the target.
-    probes_related_targets: bool,
+    scope: BurstScope,
     hypervisor_probed: bool,
 }
 
@@ -85,7 +92,7 @@ impl BurstScheduler {
     /// Starts a narrow burst because an open connection to this target was dropped.
     pub(crate) fn on_connection_lost(&mut self, target: ProbeTarget, kind: ProbeKind, now: MonotonicTime) {
         if is_liveness_probe(kind) {
-            self.start_burst(target, Some(kind), false, now);
+            self.start_burst(target, Some(kind), BurstScope::Narrow, now);
         }
     }
 
@@ -104,12 +111,12 @@ impl BurstScheduler {
         if is_failure(&observation.outcome) {
             if let Some(burst) = self.active.get_mut(target) {
                 // The suspicion is confirmed: restart the burst as a wide one.
-                if !burst.probes_related_targets {
+                if burst.scope == BurstScope::Narrow {
                     burst.next_round = 0;
                 }
-                burst.probes_related_targets = true;
+                burst.scope = BurstScope::Wide;
             } else if previous.is_some_and(|previous| is_success(&previous.outcome)) {
-                self.start_burst(target.clone(), Some(kind), true, now);
+                self.start_burst(target.clone(), Some(kind), BurstScope::Wide, now);
             }
         } else if is_success(&observation.outcome)
             && let Some(burst) = self.active.get(target)
@@ -123,13 +130,13 @@ impl BurstScheduler {
     /// Starts or widens a burst because a rule has begun to report a fault of this target.
     pub(crate) fn on_rule_raised(&mut self, target: ProbeTarget, now: MonotonicTime) {
         if let Some(burst) = self.active.get_mut(&target) {
-            burst.probes_related_targets = true;
+            burst.scope = BurstScope::Wide;
         } else {
-            self.start_burst(target, None, true, now);
+            self.start_burst(target, None, BurstScope::Wide, now);
         }
     }
 
-    fn start_burst(&mut self, target: ProbeTarget, trigger: Option<ProbeKind>, wide: bool, now: MonotonicTime) {
+    fn start_burst(&mut self, target: ProbeTarget, trigger: Option<ProbeKind>, scope: BurstScope, now: MonotonicTime) {
         if self.active.contains_key(&target) {
             return;
         }
@@ -138,21 +145,13 @@ impl BurstScheduler {
             return;
         };
         *slot = Some(now);
-        self.active.insert(
-            target,
-            ProbeBurst {
-                trigger,
-                started_at: now,
-                next_round: 0,
-                probes_related_targets: wide,
-                hypervisor_probed: false,
-            },
-        );
+        self.active
+            .insert(target, ProbeBurst { trigger, started_at: now, next_round: 0, scope, hypervisor_probed: false });
     }
 
     /// Whether any wide burst is active.
     pub(crate) fn has_burst_after_failure(&self) -> bool {
-        self.active.values().any(|burst| burst.probes_related_targets)
+        self.active.values().any(|burst| burst.scope == BurstScope::Wide)
     }
 
     /// Returns when the next round is due.
@@ -205,7 +204,7 @@ impl BurstScheduler {
             while burst.next_due().is_some_and(|due| due <= now) {
                 burst.next_round += 1;
             }
-            if !burst.probes_related_targets
+            if burst.scope == BurstScope::Narrow
                 && let Some(kind) = burst.trigger
             {
                 requests.insert((target.clone(), kind));
@@ -270,7 +269,7 @@ fn is_liveness_probe(kind: ProbeKind) -> bool {
     kind == ProbeKind::Vip || LIVENESS_PROBES.contains(&kind)
 }
 
-/// Whether the target responded, with facts or by rejecting defib's credentials.
+/// Whether the target responded, with data or by rejecting defib's credentials.
 fn is_success(outcome: &ProbeOutcome) -> bool {
     matches!(outcome, ProbeOutcome::Healthy(_) | ProbeOutcome::Unknown(UnknownStateCause::Unauthorized(_)))
 }
@@ -330,13 +329,13 @@ mod tests {
         ProbeTarget::Node(cluster(), name.to_owned())
     }
 
-    fn observation_at(target: ProbeTarget, kind: ProbeKind, sent: u64, outcome: ProbeOutcome) -> Observation {
+    fn observation_at(target: ProbeTarget, kind: ProbeKind, sent_at_ms: u64, outcome: ProbeOutcome) -> Observation {
         Observation {
             target,
             path: ProbeAccessRoute::NodeAddress,
             kind,
-            sent_at: MonotonicTime(sent),
-            finished_at: MonotonicTime(sent),
+            sent_at: MonotonicTime(sent_at_ms),
+            finished_at: MonotonicTime(sent_at_ms),
             outcome,
         }
     }
@@ -356,7 +355,7 @@ mod tests {
     }
 
     impl BurstFixture {
-        /// Creates a fixture in which every probe succeeded at tick 0.
+        /// Creates a fixture in which every probe succeeded at time 0.
         fn new() -> BurstFixture {
             let mut store = ObservationStore::default();
             for (target, kind) in related_probes(&cluster(), &settings()) {
@@ -365,14 +364,14 @@ mod tests {
             BurstFixture { bursts: BurstScheduler::default(), store, rate_limiter: ProbeRateLimiter::default() }
         }
 
-        fn observe(&mut self, target: &ProbeTarget, kind: ProbeKind, at: u64, outcome: ProbeOutcome) {
-            let observation = observation_at(target.clone(), kind, at, outcome);
-            self.bursts.on_observation(&observation, self.store.latest_observation(target, kind), MonotonicTime(at));
+        fn observe(&mut self, target: &ProbeTarget, kind: ProbeKind, at_ms: u64, outcome: ProbeOutcome) {
+            let observation = observation_at(target.clone(), kind, at_ms, outcome);
+            self.bursts.on_observation(&observation, self.store.latest_observation(target, kind), MonotonicTime(at_ms));
             self.store.observe(observation);
         }
 
-        fn due_probes(&mut self, at: u64) -> Vec<(ProbeTarget, ProbeKind)> {
-            self.bursts.due_probes(&cluster(), &self.store, &settings(), &mut self.rate_limiter, MonotonicTime(at))
+        fn due_probes(&mut self, at_ms: u64) -> Vec<(ProbeTarget, ProbeKind)> {
+            self.bursts.due_probes(&cluster(), &self.store, &settings(), &mut self.rate_limiter, MonotonicTime(at_ms))
         }
     }
 
@@ -393,31 +392,32 @@ mod tests {
         fixture.due_probes(9_000);
         fixture.observe(&node("cp1"), ProbeKind::EtcdStatus, 9_001, refused());
         let probes = fixture.due_probes(9_002);
-        assert_eq!(probes.len(), 10, "three kinds of three nodes, and the address: {probes:?}");
+        assert_eq!(probes.len(), 10, "expected three probes for each of three nodes, and the VIP: {probes:?}");
         for (target, kind) in probes {
             let outcome = if target == node("cp1") && kind == ProbeKind::EtcdStatus { refused() } else { healthy() };
             fixture.observe(&target, kind, 9_003, outcome);
         }
-        let later: Vec<_> = [9_050, 9_100, 9_200, 9_400].into_iter().map(|at| (at, fixture.due_probes(at))).collect();
-        for (at, probes) in later {
+        let later: Vec<_> =
+            [9_050, 9_100, 9_200, 9_400].into_iter().map(|at_ms| (at_ms, fixture.due_probes(at_ms))).collect();
+        for (at_ms, probes) in later {
             let again = [ProbeKind::NodeServices, ProbeKind::EtcdStatus].map(|kind| (node("cp1"), kind));
-            assert_eq!(probes, again, "only what is bad, and its machine's word for it, is asked again at {at}");
+            assert_eq!(probes, again, "only the failed probe and the service list are repeated at {at_ms}");
         }
         assert_eq!(fixture.bursts.next_round_at(), None);
         fixture.observe(&node("cp1"), ProbeKind::EtcdStatus, 10_000, refused());
-        assert_eq!(fixture.bursts.next_round_at(), None, "an outage that lasts is no change");
+        assert_eq!(fixture.bursts.next_round_at(), None, "a continuing outage must not start another burst");
     }
 
     #[test]
     fn flapping_target_gets_a_limited_number_of_bursts() {
         let mut fixture = BurstFixture::new();
-        let mut begun = 0;
-        for turn in 1..=20_u64 {
-            fixture.observe(&node("cp1"), ProbeKind::Apiserver, turn * 400, refused());
-            begun += usize::from(fixture.bursts.next_round_at().is_some());
-            fixture.observe(&node("cp1"), ProbeKind::Apiserver, turn * 400 + 1, healthy());
+        let mut burst_count = 0;
+        for cycle in 1..=20_u64 {
+            fixture.observe(&node("cp1"), ProbeKind::Apiserver, cycle * 400, refused());
+            burst_count += usize::from(fixture.bursts.next_round_at().is_some());
+            fixture.observe(&node("cp1"), ProbeKind::Apiserver, cycle * 400 + 1, healthy());
         }
-        assert_eq!(begun, MAX_BURSTS);
+        assert_eq!(burst_count, MAX_BURSTS);
         fixture.bursts.on_connection_lost(node("cp1"), ProbeKind::Apiserver, MonotonicTime(30_000));
         assert_eq!(fixture.due_probes(30_000).len(), 1);
     }
@@ -443,8 +443,8 @@ mod tests {
     #[test]
     fn rate_limiter_caps_probes_and_refills() {
         let mut rate_limiter = ProbeRateLimiter::default();
-        let granted = |rate_limiter: &mut ProbeRateLimiter, at| {
-            (0..1_000).filter(|_| rate_limiter.try_acquire(MonotonicTime(at))).count() as u64
+        let granted = |rate_limiter: &mut ProbeRateLimiter, at_ms| {
+            (0..1_000).filter(|_| rate_limiter.try_acquire(MonotonicTime(at_ms))).count() as u64
         };
         assert_eq!(granted(&mut rate_limiter, 50_000), MAX_PROBES_PER_SEC);
         assert_eq!(granted(&mut rate_limiter, 50_000), 0);

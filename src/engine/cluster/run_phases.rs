@@ -1,5 +1,5 @@
-//! Advances the current run through its phases: waiting, reserving and dispatching steps. `run_verification` determines
-//! the result.
+//! Advances the current playbook run through its phases: waiting for fresh probes (the *preflight*), reserving the step
+//! against the rate limits, and dispatching it. `run_verification` determines the result.
 
 use super::active_run::{
     ActiveRun, INFREQUENT_PROBE_INTERVAL, PREFLIGHT_TTL, RunPhase, STEP_REPORT_GRACE_PERIOD, preflight_timeout,
@@ -9,7 +9,7 @@ use super::playbook_selection::PlaybookEvaluation;
 use super::{ClusterEngine, PollContext};
 use crate::action::{Action, ActionRiskLevel, VmLocation};
 use crate::diagnosis::machine::{frozen, unreachable};
-use crate::diagnosis::vip::lost;
+use crate::diagnosis::vip;
 use crate::finding::{FindingKey, FindingSubject, StackLayer};
 use crate::interface::event::StepExecutionPermit;
 use crate::interface::record::{JournalRecord, PlaybookStepId, RunOutcome, StepIntent, StepOutcome};
@@ -23,7 +23,7 @@ use crate::safety_check::another_voter_can_lead::choose_next_etcd_leader;
 use crate::time::{ClockReading, HumanDuration, MonotonicTime};
 
 /// After a preflight that did not pass, nothing is chosen for this long.
-const RETRY_AFTER: std::time::Duration = std::time::Duration::from_secs(2);
+const PREFLIGHT_RETRY_DELAY: std::time::Duration = std::time::Duration::from_secs(2);
 
 impl ClusterEngine {
     /// Whether a run is in progress or anything was reserved. If not, this cluster is not taking and has not taken a
@@ -47,22 +47,22 @@ impl ClusterEngine {
         self.past_runs.action_ledger.disruptive_run_ages(now)
     }
 
-    pub(super) fn on_step_ended(&mut self, step: PlaybookStepId, outcome: StepOutcome, now: ClockReading) {
-        let Some(action) = self.run_state.in_flight_steps.remove(&step) else { return };
-        let run_id = step.0.split('/').nth(1).unwrap_or_default().to_owned();
+    pub(super) fn on_step_ended(&mut self, step_id: PlaybookStepId, outcome: StepOutcome, now: ClockReading) {
+        let Some(action_description) = self.run_state.in_flight_steps.remove(&step_id) else { return };
+        let run_id = step_id.0.split('/').nth(1).unwrap_or_default().to_owned();
         self.journal_outbox.pending_records.push(JournalRecord::StepEnded {
             run_id,
-            step_id: step.clone(),
-            action_description: action,
+            step_id: step_id.clone(),
+            action_description,
             outcome: outcome.clone(),
         });
         if let Some(run) = &mut self.run_state.active_run
             && matches!(run.phase, RunPhase::StepRunning { .. })
-            && run.step_id(&self.id, run.step_index) == step
+            && run.step_id(&self.id, run.step_index) == step_id
         {
-            self.journal_outbox.pending_step_outcomes.push((step, outcome.clone()));
+            self.journal_outbox.pending_step_outcomes.push((step_id, outcome.clone()));
             self.past_runs.action_ledger.record_step_outcome(&run.id, &outcome);
-            let (state, text) = match &outcome {
+            let (run_outcome, text) = match &outcome {
                 StepOutcome::Failed(reason) | StepOutcome::CancelledBeforeStart(reason) => {
                     (RunOutcome::Failed, format!("the action failed ({reason})"))
                 }
@@ -77,7 +77,7 @@ impl ClusterEngine {
             };
             self.journal_outbox.pending_records.push(JournalRecord::RunEnded {
                 run_id: run.id.clone(),
-                outcome: state,
+                outcome: run_outcome,
                 text,
                 unresolved_findings: None,
             });
@@ -106,8 +106,8 @@ impl ClusterEngine {
         };
         let next = match &run.phase {
             RunPhase::AwaitingReservationWrite { .. } => Some(run),
-            RunPhase::InVetoWindow { veto_deadline: until, .. } => match (&blocker, evaluation) {
-                (None, Some(_)) if now.monotonic < *until => Some(run),
+            RunPhase::InVetoWindow { veto_deadline, .. } => match (&blocker, evaluation) {
+                (None, Some(_)) if now.monotonic < *veto_deadline => Some(run),
                 (None, Some(evaluation)) => {
                     run.start_preflight(&evaluation.required_probes, now.monotonic, &mut poll.output);
                     Some(run)
@@ -133,15 +133,15 @@ impl ClusterEngine {
                 },
             },
             RunPhase::ReservationDurable => self.start_reserved_step(run, blocker.as_ref(), poll),
-            RunPhase::StepRunning { started_at: started } => {
-                let deadline =
+            RunPhase::StepRunning { started_at } => {
+                let timeout =
                     run.current_action().map(Action::response_timeout).unwrap_or_default() + STEP_REPORT_GRACE_PERIOD;
-                if now.monotonic.duration_since(*started) > deadline {
-                    self.end_unreported_step(&mut run, deadline, poll);
+                if now.monotonic.duration_since(*started_at) > timeout {
+                    self.end_unreported_step(&mut run, timeout, poll);
                 }
                 Some(run)
             }
-            RunPhase::StepEnded { ended_at: at } => Some(self.begin_verification(run.clone(), *at, poll)),
+            RunPhase::StepEnded { ended_at } => Some(self.begin_verification(run.clone(), *ended_at, poll)),
             RunPhase::Verifying { .. } => self.verify_run(run, poll),
         };
         self.run_state.active_run = next;
@@ -172,7 +172,7 @@ impl ClusterEngine {
         let machine = self.cluster_view(poll).node_probe_data::<MachineMetrics>(&run.target_node);
         run.pre_step_boot_time_s = machine.ok().map(|machine| machine.boot_time_s);
         let action = self.resolve_action(action, &run.target_node, poll);
-        self.watch_for_harm(&run, &action, poll);
+        self.watch_for_regression(&run, &action, poll);
         self.dispatch_step(&run, run.step_index, action, poll);
         run.phase = RunPhase::StepRunning { started_at: now.monotonic };
         Some(run)
@@ -192,20 +192,20 @@ impl ClusterEngine {
         });
     }
 
-    /// Ends a step whose end was not reported within `deadline`. Its outcome is unknown.
-    fn end_unreported_step(&mut self, run: &mut ActiveRun, deadline: std::time::Duration, poll: &mut PollContext) {
-        let step = run.step_id(&self.id, run.step_index);
-        let reason = format!("the action reported no result within {}", HumanDuration(deadline));
-        let action = self.run_state.in_flight_steps.remove(&step).unwrap_or_default();
+    /// Ends a step whose end was not reported within `timeout`. Its outcome is unknown.
+    fn end_unreported_step(&mut self, run: &mut ActiveRun, timeout: std::time::Duration, poll: &mut PollContext) {
+        let step_id = run.step_id(&self.id, run.step_index);
+        let reason = format!("the action reported no result within {}", HumanDuration(timeout));
+        let action_description = self.run_state.in_flight_steps.remove(&step_id).unwrap_or_default();
         let outcome = StepOutcome::Unknown(reason);
         poll.journal_batch.records.push(JournalRecord::StepEnded {
             run_id: run.id.clone(),
-            step_id: step.clone(),
-            action_description: action,
+            step_id: step_id.clone(),
+            action_description,
             outcome: outcome.clone(),
         });
         self.past_runs.action_ledger.record_step_outcome(&run.id, &outcome);
-        poll.journal_batch.step_outcomes.push((step, outcome));
+        poll.journal_batch.step_outcomes.push((step_id, outcome));
         run.phase = RunPhase::StepEnded { ended_at: poll.now.monotonic };
     }
 
@@ -221,9 +221,9 @@ impl ClusterEngine {
             return Ok(());
         }
         let await_all = run.playbook.action_class() > ActionRiskLevel::AffectsOneService;
-        let about_vip = run.playbook.trigger.rule.layer() == StackLayer::Vip;
+        let repairs_vip = run.playbook.trigger.rule.layer() == StackLayer::Vip;
         let is_affected = |target: &ProbeTarget| match target {
-            ProbeTarget::Vip(_) => about_vip,
+            ProbeTarget::Vip(_) => repairs_vip,
             target => target.node() == Some(&run.target_node),
         };
         let awaited =
@@ -239,7 +239,9 @@ impl ClusterEngine {
     fn is_unresponsive(&self, target: &ProbeTarget) -> bool {
         let findings = match target {
             ProbeTarget::Node(_, node) => vec![frozen::RULE.finding_key(node), unreachable::RULE.finding_key(node)],
-            ProbeTarget::Vip(_) => vec![FindingKey { rule_name: lost::RULE.name, subject: FindingSubject::Cluster }],
+            ProbeTarget::Vip(_) => {
+                vec![FindingKey { rule_name: vip::lost::RULE.name, subject: FindingSubject::Cluster }]
+            }
             ProbeTarget::WholeCluster(_) | ProbeTarget::NetworkCheck(_) => Vec::new(),
         };
         findings.iter().filter_map(|key| self.tracked_findings.get(key)).any(|tracked| {
@@ -251,7 +253,7 @@ impl ClusterEngine {
 
     /// Ends a run that has reserved nothing. Records that only if the run was announced or requested.
     fn abandon_run(&mut self, run: &ActiveRun, reason: String, poll: &mut PollContext) -> Option<ActiveRun> {
-        self.run_state.next_run_not_before = poll.now.monotonic + RETRY_AFTER;
+        self.run_state.next_run_not_before = poll.now.monotonic + PREFLIGHT_RETRY_DELAY;
         if run.is_requested_or_announced() {
             let text = format!("not started; {reason}");
             poll.journal_batch.records.push(JournalRecord::RunEnded {
@@ -264,7 +266,7 @@ impl ClusterEngine {
         None
     }
 
-    /// Starts the harmless steps and reserves the mutating one, after the checks passed on fresh probes. Without a
+    /// Starts the read-only steps and reserves the mutating one, after the checks passed on fresh probes. Without a
     /// mutating step, the run ends.
     fn reserve_step(
         &mut self,
@@ -277,7 +279,7 @@ impl ClusterEngine {
             run.incident_id = self.incidents.mark_for_immediate_write(&run.trigger_key());
         }
         let mutating_index = run.mutating_step_index();
-        self.start_read_only_steps(&run, 0, mutating_index.unwrap_or(run.playbook.steps.len()), poll);
+        self.start_read_only_steps(&run, 0..mutating_index.unwrap_or(run.playbook.steps.len()), poll);
         poll.journal_batch.records.push(JournalRecord::RunSelected {
             run_id: run.id.clone(),
             incident_id: run.incident_id.clone(),
@@ -288,13 +290,14 @@ impl ClusterEngine {
             is_only_tested_in_simulation: !run.playbook.test_evidence.is_tested_or_harmless(),
         });
         let Some(index) = mutating_index else {
-            let unresolved = Some(self.past_runs.escalations.record_read_only_run(&run.playbook, &run.target_node));
+            let unresolved_findings =
+                Some(self.past_runs.escalations.record_read_only_run(&run.playbook, &run.target_node));
             let text = "collects logs and makes no changes".to_owned();
             poll.journal_batch.records.push(JournalRecord::RunEnded {
                 run_id: run.id,
                 outcome: RunOutcome::ReadOnlyStepsDispatched,
                 text,
-                unresolved_findings: unresolved,
+                unresolved_findings,
             });
             return None;
         };
@@ -330,9 +333,9 @@ impl ClusterEngine {
         Some(run)
     }
 
-    /// Dispatches the harmless steps in `from..to`, which need no reservation.
-    fn start_read_only_steps(&mut self, run: &ActiveRun, from: usize, to: usize, poll: &mut PollContext) {
-        for index in from..to {
+    /// Dispatches the read-only steps among `indices`, which need no reservation.
+    fn start_read_only_steps(&mut self, run: &ActiveRun, indices: std::ops::Range<usize>, poll: &mut PollContext) {
+        for index in indices {
             if let Some(action) = run.playbook.steps.get(index)
                 && action.risk_level() == ActionRiskLevel::ReadOnly
             {
@@ -356,23 +359,23 @@ impl ClusterEngine {
     /// Fills in the parameters that are only known at dispatch: the next leader, or the VM's host and ID.
     fn resolve_action(&self, action: Action, target_node: &NodeName, poll: &PollContext) -> Action {
         match action {
-            Action::MoveEtcdLeader { new_leader: None, timeout: deadline } => {
-                let to = choose_next_etcd_leader(&self.cluster_view(poll), target_node).ok().cloned();
-                Action::MoveEtcdLeader { new_leader: to, timeout: deadline }
+            Action::MoveEtcdLeader { new_leader: None, timeout } => {
+                let new_leader = choose_next_etcd_leader(&self.cluster_view(poll), target_node).ok().cloned();
+                Action::MoveEtcdLeader { new_leader, timeout }
             }
-            Action::OperateVm { operation, location: None, timeout: deadline } => {
+            Action::OperateVm { operation, location: None, timeout } => {
                 let view = self.cluster_view(poll);
                 let vm = view.node_probe_data::<VirtualMachine>(target_node).ok();
                 let location = vm.map(|vm| VmLocation { host: vm.host.clone(), vm_id: vm.id });
-                Action::OperateVm { operation, location, timeout: deadline }
+                Action::OperateVm { operation, location, timeout }
             }
             resolved => resolved,
         }
     }
 
-    /// Arms the breaker with what is working now. Raising a VM's CPU weight harms nothing else, so such a step is not
-    /// watched.
-    fn watch_for_harm(&mut self, run: &ActiveRun, action: &Action, poll: &PollContext) {
+    /// Records in the circuit breaker what is working now. Raising a VM's CPU weight harms nothing else, so such a step
+    /// is not watched.
+    fn watch_for_regression(&mut self, run: &ActiveRun, action: &Action, poll: &PollContext) {
         if run.playbook.only_raises_cpu_weight() {
             return;
         }
@@ -387,14 +390,19 @@ impl ClusterEngine {
         self.past_runs.circuit_breaker = breaker;
     }
 
-    /// Dispatches the remaining harmless steps and starts verification.
-    fn begin_verification(&mut self, mut run: ActiveRun, ended: MonotonicTime, poll: &mut PollContext) -> ActiveRun {
-        self.start_read_only_steps(&run, run.step_index + 1, run.playbook.steps.len(), poll);
+    /// Dispatches the remaining read-only steps and starts verification.
+    fn begin_verification(
+        &mut self,
+        mut run: ActiveRun,
+        step_ended_at: MonotonicTime,
+        poll: &mut PollContext,
+    ) -> ActiveRun {
+        self.start_read_only_steps(&run, run.step_index + 1..run.playbook.steps.len(), poll);
         let is_infrequent =
             |kind: ProbeKind| kind.max_age_with_talos_watch().unwrap_or(kind.interval()) >= INFREQUENT_PROBE_INTERVAL;
         let infrequent = self.verification_probes(&run, poll).into_iter().filter(|(_, kind)| is_infrequent(*kind));
         poll.output.probes_to_send.extend(infrequent);
-        run.phase = RunPhase::Verifying { step_ended_at: ended, findings_clear_since: None };
+        run.phase = RunPhase::Verifying { step_ended_at, findings_clear_since: None };
         run
     }
 }

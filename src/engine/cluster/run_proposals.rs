@@ -3,9 +3,9 @@
 //!
 //! A cluster has one proposal at a time: the first run in the order in which defib would choose. A proposal reserves
 //! and blocks nothing. Another recovery that is started meanwhile runs; if it is the same one, the proposal ends. An
-//! approval is valid once, for the run that it names, while that is pending. Every guard and limit is then evaluated
-//! again on fresh probes, as for any run. A pause that began after the proposal blocks it. Operators learn of a
-//! proposal through the journal and the status.
+//! approval is valid once, for the run that it names, while that is pending. Every safety check and rate limit is then
+//! evaluated again on fresh probes, as for any run. A pause that began after the proposal blocks it. Operators learn of
+//! a proposal through the journal and the status.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -53,15 +53,16 @@ impl ClusterEngine {
                 evaluation.playbook.name == proposal.playbook && evaluation.node == proposal.node
             };
             let is_eligible = |evaluation: &PlaybookEvaluation| self.may_be_proposed(evaluation, now);
-            let reason = match (evaluations.iter().position(is_proposed), evaluations.iter().position(is_eligible)) {
-                (None, _) => "the finding that triggered it is resolved".to_owned(),
-                _ if now.monotonic >= proposal.expires_at => {
-                    format!("it was not approved within {}", HumanDuration(PROPOSAL_TTL))
-                }
-                (Some(position), Some(first)) if first < position => {
-                    "a more urgent repair was proposed instead".to_owned()
-                }
-                _ => return,
+            let proposed_rank = evaluations.iter().position(is_proposed);
+            let best_rank = evaluations.iter().position(is_eligible);
+            let reason = if proposed_rank.is_none() {
+                "the finding that triggered it is resolved".to_owned()
+            } else if now.monotonic >= proposal.expires_at {
+                format!("it was not approved within {}", HumanDuration(PROPOSAL_TTL))
+            } else if best_rank.is_some() && best_rank < proposed_rank {
+                "a more urgent repair was proposed instead".to_owned()
+            } else {
+                return;
             };
             let key = (proposal.playbook.clone(), proposal.node.clone());
             let text = format!("not started because {reason}");
@@ -80,19 +81,22 @@ impl ClusterEngine {
         let Some(chosen) = evaluations.iter().find(|evaluation| self.may_be_proposed(evaluation, now)) else { return };
         let playbook = chosen.playbook.name.clone();
         let node = chosen.node.clone();
-        let run = self.allocate_run_id();
+        let run_id = self.allocate_run_id();
         let ttl = HumanDuration(PROPOSAL_TTL);
         let warning = chosen.playbook.test_evidence.untested_playbook_warning();
         // Operators read the rows of all clusters together, so the command names its cluster.
-        let command = format!("defib approve {run} --cluster {}", self.id);
+        let command = format!("defib approve {run_id} --cluster {}", self.id);
         let text = format!("waiting up to {ttl} for approval{warning}. To approve, run `{command}`");
-        let announced =
-            JournalRecord::RunAnnounced { run_id: run.clone(), playbook: playbook.clone(), node: node.clone(), text };
+        let announced = JournalRecord::RunAnnounced {
+            run_id: run_id.clone(),
+            playbook: playbook.clone(),
+            node: node.clone(),
+            text,
+        };
         poll.journal_batch.records.push(announced);
-        let since = now.monotonic;
-        let until = now.monotonic + PROPOSAL_TTL;
-        self.run_state.proposals.current =
-            Some(PendingProposal { run_id: run, playbook, node, proposed_at: since, expires_at: until });
+        let proposed_at = now.monotonic;
+        let expires_at = now.monotonic + PROPOSAL_TTL;
+        self.run_state.proposals.current = Some(PendingProposal { run_id, playbook, node, proposed_at, expires_at });
     }
 
     /// Withdraws a proposal that the settings no longer allow, because it cannot be approved.
@@ -156,24 +160,23 @@ impl ClusterEngine {
     /// Approves a proposal. Returns `None` if the reply is deferred until the batch is durable.
     pub(super) fn approve_proposal(
         &mut self,
-        id: u64,
-        run: &str,
-        by: String,
+        request_id: u64,
+        run_id: &str,
+        approved_by: String,
         poll: &mut PollContext,
     ) -> Option<CommandReply> {
         // A repeated approval gets the same run.
-        if self.run_state.active_run.as_ref().is_some_and(|current| current.id == run) {
-            return Some(CommandReply::RunStarted { run_id: run.to_owned() });
+        if self.run_state.active_run.as_ref().is_some_and(|current| current.id == run_id) {
+            return Some(CommandReply::RunStarted { run_id: run_id.to_owned() });
         }
-        let proposal = match &self.run_state.proposals.current {
-            Some(proposal) if proposal.run_id == run && poll.now.monotonic < proposal.expires_at => proposal.clone(),
-            _ => {
-                let text = format!("{run} is not waiting for approval (the proposal has ended or never existed)");
-                return Some(CommandReply::Refused(text));
-            }
+        let is_pending =
+            |proposal: &PendingProposal| proposal.run_id == run_id && poll.now.monotonic < proposal.expires_at;
+        let Some(proposal) = self.run_state.proposals.current.clone().filter(is_pending) else {
+            let text = format!("{run_id} is not waiting for approval (the proposal has ended or never existed)");
+            return Some(CommandReply::Refused(text));
         };
-        let operator = ManualRunOptions {
-            requested_by: by.clone(),
+        let run_options = ManualRunOptions {
+            requested_by: approved_by.clone(),
             requested_at: proposal.proposed_at,
             skip_trigger_wait: false,
             ignore_limits: false,
@@ -185,22 +188,22 @@ impl ClusterEngine {
             node: Some(proposal.node.clone()),
             ..RecoveryRequest::default()
         };
-        let candidates = self.recovery_candidates(&request, &operator, poll);
+        let candidates = self.recovery_candidates(&request, &run_options, poll);
         let Some(chosen) = candidates.first().filter(|candidate| candidate.plan.has_no_blockers()) else {
             let plans = candidates.into_iter().map(|candidate| candidate.plan).collect();
             return Some(CommandReply::Blocked(RecoveryPreview { cluster: self.id.clone(), plans }));
         };
         self.run_state.proposals.current = None;
-        let run = self.begin_run(proposal.run_id, &chosen.evaluation, Some(operator), poll);
+        let run_id = self.begin_run(proposal.run_id, &chosen.evaluation, Some(run_options), poll);
         let command = RecordedCommand::Recover {
-            run_id: run.clone(),
+            run_id: run_id.clone(),
             playbook: proposal.playbook,
             node: proposal.node,
             skip_trigger_wait: false,
             ignore_limits: false,
         };
-        poll.journal_batch.records.push(JournalRecord::OperatorCommand { operator: by, command });
-        self.reply_when_stored(poll.journal_batch.id, id, CommandReply::RunStarted { run_id: run });
+        poll.journal_batch.records.push(JournalRecord::OperatorCommand { operator: approved_by, command });
+        self.reply_when_stored(poll.journal_batch.id, request_id, CommandReply::RunStarted { run_id });
         None
     }
 }

@@ -27,7 +27,8 @@ impl ClusterEngine {
     /// verify then, and starting the service is a separate run.
     fn describe_interrupted_restart(&self, run: &ActiveRun, now: ClockReading) -> Option<String> {
         let left_stopped = kubelet_left_stopped::RULE.finding_key(&run.target_node);
-        let open = self.tracked_findings.get(&left_stopped).is_some_and(|entry| entry.debouncer.open_since().is_some());
+        let open =
+            self.tracked_findings.get(&left_stopped).is_some_and(|finding| finding.debouncer.open_since().is_some());
         let restart = self.past_runs.action_ledger.interrupted_restart(&self.id, &run.target_node, now)?;
         if !open || restart.run_id != run.id {
             return None;
@@ -73,13 +74,13 @@ impl ClusterEngine {
 
     /// A pending or unknown finding does not count as cleared.
     fn is_cleared(&self, key: &FindingKey) -> bool {
-        self.tracked_findings.get(key).is_some_and(|entry| !entry.may_be_active())
+        self.tracked_findings.get(key).is_some_and(|finding| !finding.may_be_active())
     }
 
     /// Waits until the run's findings have cleared and stay clear. Returns the run while it is still being verified.
     pub(super) fn verify_run(&mut self, mut run: ActiveRun, poll: &mut PollContext) -> Option<ActiveRun> {
         let now = poll.now;
-        let RunPhase::Verifying { step_ended_at: ended, findings_clear_since: mut clear_since } = run.phase else {
+        let RunPhase::Verifying { step_ended_at, mut findings_clear_since } = run.phase else {
             return Some(run);
         };
         if let Some(text) = self.describe_interrupted_restart(&run, now) {
@@ -92,12 +93,12 @@ impl ClusterEngine {
             });
             return None;
         }
-        let spec = &run.playbook.verification;
+        let verification = &run.playbook.verification;
         let view = self.cluster_view(poll);
         let probes = self.verification_probes(&run, poll);
-        let cleared = spec.finding_keys(&run.target_node).all(|key| self.is_cleared(&key))
-            && require_probe_results_since(&self.observation_state.store, probes.iter(), ended).is_ok();
-        let booted = has_booted(view, &run, ended);
+        let cleared = verification.finding_keys(&run.target_node).all(|key| self.is_cleared(&key))
+            && require_probe_results_since(&self.observation_state.store, probes.iter(), step_ended_at).is_ok();
+        let booted = has_booted(view, &run, step_ended_at);
         if booted && let Some((holder, since)) = self.unhealthy_vip_holder(&run, &view) {
             self.past_runs.partly_repaired_vip_fault_since = Some(since);
             if run.playbook.trigger.rule.layer() != StackLayer::Vip {
@@ -120,21 +121,21 @@ impl ClusterEngine {
             });
             return None;
         }
-        let shortfall = if booted { remaining_problem(&view, &run) } else { Some("has still not booted") };
-        if !cleared || shortfall.is_some() {
-            if now.monotonic.duration_since(ended) <= spec.clear_timeout {
-                run.phase = RunPhase::Verifying { step_ended_at: ended, findings_clear_since: None };
+        let node_problem = if booted { remaining_problem(&view, &run) } else { Some("has still not booted") };
+        if !cleared || node_problem.is_some() {
+            if now.monotonic.duration_since(step_ended_at) <= verification.clear_timeout {
+                run.phase = RunPhase::Verifying { step_ended_at, findings_clear_since: None };
                 return Some(run);
             }
-            self.record_failed_run(&run, if cleared { shortfall } else { None }, poll);
+            self.record_failed_run(&run, if cleared { node_problem } else { None }, poll);
             return None;
         }
-        let since = *clear_since.get_or_insert(now.monotonic);
-        if now.monotonic.duration_since(since) < spec.stay_clear_duration {
-            run.phase = RunPhase::Verifying { step_ended_at: ended, findings_clear_since: clear_since };
+        let since = *findings_clear_since.get_or_insert(now.monotonic);
+        if now.monotonic.duration_since(since) < verification.stay_clear_duration {
+            run.phase = RunPhase::Verifying { step_ended_at, findings_clear_since };
             return Some(run);
         }
-        let text = self.describe_recovery(&run, since.duration_since(ended));
+        let text = self.describe_recovery(&run, since.duration_since(step_ended_at));
         self.past_runs.recent_repairs.record_successful_run(&run.id, &run.playbook, &run.target_node, now.monotonic);
         poll.journal_batch.records.push(JournalRecord::RunEnded {
             run_id: run.id.clone(),
@@ -145,38 +146,40 @@ impl ClusterEngine {
         None
     }
 
-    /// Records a run that did not help. `shortfall` is why the node is not serving although the findings have cleared.
-    fn record_failed_run(&mut self, run: &ActiveRun, shortfall: Option<&str>, poll: &mut PollContext) {
+    /// Records a run that did not help. `node_problem` is why the node is not serving although the findings have
+    /// cleared.
+    fn record_failed_run(&mut self, run: &ActiveRun, node_problem: Option<&str>, poll: &mut PollContext) {
         let within = HumanDuration(run.playbook.verification.clear_timeout);
-        let mut text = match shortfall {
-            Some(shortfall) => format!("{} {shortfall} after {within}", run.target_node),
+        let mut text = match node_problem {
+            Some(node_problem) => format!("{} {node_problem} after {within}", run.target_node),
             None => self.describe_failure(run),
         };
         if let Some(next) = &run.playbook.next_playbook_on_failure {
             text.push_str(&format!("; the next playbook is {next}"));
         }
-        let unresolved = Some(self.past_runs.escalations.record_failure(&run.playbook, &run.target_node));
+        let unresolved_findings = Some(self.past_runs.escalations.record_failure(&run.playbook, &run.target_node));
         self.past_runs.action_ledger.record_run_effect(&run.id, RunEffectOnFinding::Ineffective);
         poll.journal_batch.records.push(JournalRecord::RunEnded {
             run_id: run.id.clone(),
             outcome: RunOutcome::Failed,
             text,
-            unresolved_findings: unresolved,
+            unresolved_findings,
         });
     }
 
     /// Names the findings that persist. If none is known to persist, names what defib could not confirm.
     fn describe_failure(&self, run: &ActiveRun) -> String {
-        let (spec, node) = (&run.playbook.verification, &run.target_node);
-        let within = HumanDuration(spec.clear_timeout);
+        let verification = &run.playbook.verification;
+        let node = &run.target_node;
+        let within = HumanDuration(verification.clear_timeout);
         let persists = |rule: &&DiagnosisRule| {
             self.tracked_findings
                 .get(&rule.finding_key(node))
-                .is_some_and(|entry| entry.is_present_in_last_evaluation())
+                .is_some_and(|finding| finding.is_present_in_last_evaluation())
         };
-        let persisting: Vec<&DiagnosisRule> = spec.rules_to_clear.iter().copied().filter(persists).collect();
+        let persisting: Vec<&DiagnosisRule> = verification.rules_to_clear.iter().copied().filter(persists).collect();
         if persisting.is_empty() {
-            format!("defib could not confirm within {within} that {}", spec.describe_resolved_state(node))
+            format!("defib could not confirm within {within} that {}", verification.describe_resolved_state(node))
         } else {
             format!("{} after {within}", verification_wording::describe_unresolved(&persisting, node))
         }
@@ -184,14 +187,19 @@ impl ClusterEngine {
 
     /// Describes a successful run whose findings cleared `elapsed` after its step.
     fn describe_recovery(&self, run: &ActiveRun, elapsed: Duration) -> String {
-        let spec = &run.playbook.verification;
-        let mut text = spec.describe_resolved_state(&run.target_node);
+        let verification = &run.playbook.verification;
+        let mut text = verification.describe_resolved_state(&run.target_node);
         if elapsed >= MIN_REPORTED_RECOVERY_TIME {
-            let (elapsed, steady_for) = (HumanDuration(elapsed), HumanDuration(spec.stay_clear_duration));
+            let elapsed = HumanDuration(elapsed);
+            let steady_for = HumanDuration(verification.stay_clear_duration);
             text.push_str(&format!(" ({elapsed} after the action, stable for {steady_for})"));
         }
-        let close_delay =
-            spec.rules_to_clear.iter().map(|rule| self.debounce_timing(rule).close_after).max().unwrap_or_default();
+        let close_delay = verification
+            .rules_to_clear
+            .iter()
+            .map(|rule| self.debounce_timing(rule).close_after)
+            .max()
+            .unwrap_or_default();
         if let Some(settle_time) = run.current_action().map(Action::min_time_to_effect)
             && elapsed > settle_time + close_delay + INFREQUENT_PROBE_INTERVAL
         {
@@ -227,7 +235,7 @@ fn remaining_problem(view: &ClusterView<'_>, run: &ActiveRun) -> Option<&'static
 
 /// Whether a requested reboot has happened: a boot time read after the step must be later by more than clock
 /// corrections explain. Always `true` for other steps and for machines that do not report their boot time.
-fn has_booted(view: ClusterView<'_>, run: &ActiveRun, ended: MonotonicTime) -> bool {
+fn has_booted(view: ClusterView<'_>, run: &ActiveRun, step_ended_at: MonotonicTime) -> bool {
     if !run.current_action().is_some_and(Action::boots_machine) {
         return true;
     }
@@ -236,5 +244,5 @@ fn has_booted(view: ClusterView<'_>, run: &ActiveRun, ended: MonotonicTime) -> b
         return false;
     };
     let is_later = |machine: &MachineMetrics| machine.boot_time_s > previous_boot.saturating_add(BOOT_TIME_TOLERANCE_S);
-    observation.sent_at >= ended && view.node_probe_data::<MachineMetrics>(&run.target_node).is_ok_and(is_later)
+    observation.sent_at >= step_ended_at && view.node_probe_data::<MachineMetrics>(&run.target_node).is_ok_and(is_later)
 }

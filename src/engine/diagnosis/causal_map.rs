@@ -62,6 +62,7 @@ macro_rules! components {
     };
 }
 
+// Each entry: variant, display name, `StackLayer`, `FaultScope`, then the dependencies by `DependencyKind`.
 components! {
     DefibNetwork "defib's network", Defib, AnyNode;
     DefibHost "defib's host and files", Defib, AnyNode;
@@ -78,9 +79,11 @@ components! {
     Kernel "the kernel", Machine, AnyNode, Direct [HostTask, Cpu, Memory, Disk];
     Network "the network", Machine, AnyNode;
     Clock "the clock", Machine, AnyNode;
-    Machine "the node", Machine, AnyNode, Transitive [Vm, VmNetwork], Direct [Host, HostTask, Cpu, Memory, Disk, Kernel, Network];
+    Machine "the node", Machine, AnyNode, Transitive [Vm, VmNetwork],
+        Direct [Host, HostTask, Cpu, Memory, Disk, Kernel, Network];
     TalosApi "the Talos API", Machine, AnyNode, Transitive [Machine], Direct [Cpu, Memory, Disk, Kernel, Network];
-    ContainerRuntime "the container runtime", Machine, AnyNode, Transitive [Machine], Direct [Cpu, Memory, Disk, Kernel];
+    ContainerRuntime "the container runtime", Machine, AnyNode, Transitive [Machine],
+        Direct [Cpu, Memory, Disk, Kernel];
     Kubelet "the kubelet", Machine, AnyNode, Transitive [Machine, ContainerRuntime], Direct [Cpu, Memory, Disk, Kernel];
     EtcdMemory "etcd memory usage", Etcd, AnyNode, Direct [Memory];
     EtcdWal "etcd disk writes", Etcd, AnyNode, Direct [HostTask, Cpu, Memory, Disk, Kernel];
@@ -90,18 +93,22 @@ components! {
         ExplainsOnlyExit [ContainerRuntime, EtcdMemory];
     EtcdPeers "the etcd member list", Etcd, AnyNode;
     EtcdData "the etcd database", Etcd, AnyNode;
-    EtcdQuorum "etcd quorum", Etcd, AnyNode, Transitive [Machine, EtcdData, EtcdMember], Direct [HostTask, Cpu, Network, EtcdWal, EtcdPeers];
+    EtcdQuorum "etcd quorum", Etcd, AnyNode, Transitive [Machine, EtcdData, EtcdMember],
+        Direct [HostTask, Cpu, Network, EtcdWal, EtcdPeers];
     EtcdMembership "etcd membership", Etcd, AnyNode, Transitive [EtcdMember, EtcdQuorum], Direct [Cpu, Disk, EtcdPeers];
     EtcdRedundancy "etcd failure tolerance", Etcd, AnyNode, Transitive [EtcdMembership], Direct [EtcdPeers];
-    ApiserverEtcdAccess "API server connectivity to etcd", Apiserver, AnyNode, Direct [Cpu, EtcdWal, EtcdCerts, EtcdData, EtcdQuorum];
+    ApiserverEtcdAccess "API server connectivity to etcd", Apiserver, AnyNode,
+        Direct [Cpu, EtcdWal, EtcdCerts, EtcdData, EtcdQuorum];
     ApiserverCerts "the API server certificates", Apiserver, AnyNode;
     ApiserverMemory "API server memory usage", Apiserver, AnyNode, Direct [Memory];
-    Apiserver "the API server", Apiserver, AnyNode, Transitive [Machine, EtcdQuorum, EtcdMembership, ApiserverEtcdAccess, ApiserverCerts],
+    Apiserver "the API server", Apiserver, AnyNode,
+        Transitive [Machine, EtcdQuorum, EtcdMembership, ApiserverEtcdAccess, ApiserverCerts],
         Direct [Cpu, Memory, Disk, Kernel, Network, Clock, EtcdWal],
         ExplainsOnlyExit [ContainerRuntime, Kubelet, ApiserverMemory];
     ControllerManager "kube-controller-manager", Apiserver, Majority, Transitive [EtcdQuorum, Apiserver],
         Direct [Cpu, Memory, EtcdWal], ExplainsOnlyExit [ContainerRuntime, Kubelet];
-    Scheduler "kube-scheduler", Apiserver, Majority, Transitive [EtcdQuorum, Apiserver], Direct [Cpu, Memory, EtcdWal], ExplainsOnlyExit [ContainerRuntime, Kubelet];
+    Scheduler "kube-scheduler", Apiserver, Majority, Transitive [EtcdQuorum, Apiserver],
+        Direct [Cpu, Memory, EtcdWal], ExplainsOnlyExit [ContainerRuntime, Kubelet];
     NodeLeases "the node leases", Apiserver, Majority, Transitive [Kubelet, Apiserver], Direct [Vip];
     Vip "the VIP", Vip, VipHolder, Transitive [Machine, EtcdQuorum, Apiserver], Direct [Cpu, Network, NodeLeases];
 }
@@ -293,10 +300,10 @@ pub static CAUSAL_LINK_OVERRIDES: &[LinkOverride] = &[
 pub fn causal_link(cause: &DiagnosisRule, effect: &DiagnosisRule) -> Option<CausalLink> {
     let contains =
         |rules: &[&DiagnosisRule], rule: &DiagnosisRule| rules.iter().any(|candidate| std::ptr::eq(*candidate, rule));
-    if let Some(row) =
-        CAUSAL_LINK_OVERRIDES.iter().find(|row| contains(row.causes, cause) && contains(row.effects, effect))
+    if let Some(entry) =
+        CAUSAL_LINK_OVERRIDES.iter().find(|entry| contains(entry.causes, cause) && contains(entry.effects, effect))
     {
-        return row.replacement_link;
+        return entry.replacement_link;
     }
     if effect.failure_mode == FailureMode::UnrelatedToOtherFindings
         || effect.severity == Severity::Advice
@@ -315,23 +322,26 @@ pub fn causal_link(cause: &DiagnosisRule, effect: &DiagnosisRule) -> Option<Caus
             .find(|candidate| contains(&[cause, effect], candidate))
             .is_some_and(|first| first.name == cause.name)
     };
-    let direct = match effect.component.dependency_on(cause.component) {
+    let is_direct_dependency = match effect.component.dependency_on(cause.component) {
         Some(DependencyKind::ExplainsOnlyExit) => effect.failure_mode == FailureMode::Exited,
         Some(DependencyKind::Transitive | DependencyKind::Direct) => true,
         None => cause.component == effect.component && cause_is_first(),
     };
-    let likely = match (cause.failure_mode, effect.failure_mode) {
-        (_, FailureMode::ExpiredCorruptOrRemoved)
-        | (FailureMode::SymptomOnly | FailureMode::UnrelatedToOtherFindings, _)
-        | (FailureMode::ExhaustedOrErroring | FailureMode::Slow, FailureMode::Unavailable) => false,
+    if effect.failure_mode == FailureMode::ExpiredCorruptOrRemoved {
+        return None;
+    }
+    if cause.failure_mode.stops_dependents() {
+        let depends =
+            is_direct_dependency || TRANSITIVE_DEPENDENCIES[effect.component as usize][cause.component as usize];
+        return if depends { Some(CausalLink::RegardlessOfOrder) } else { None };
+    }
+    let makes_effect_likely = match (cause.failure_mode, effect.failure_mode) {
+        (_, FailureMode::Unavailable) => false,
         (FailureMode::Slow, FailureMode::Exited) => effect.layer() >= StackLayer::Apiserver,
         (FailureMode::ExhaustedOrErroring | FailureMode::Slow, _) => true,
-        _ => {
-            let depends = direct || TRANSITIVE_DEPENDENCIES[effect.component as usize][cause.component as usize];
-            return if depends { Some(CausalLink::RegardlessOfOrder) } else { None };
-        }
+        _ => false,
     };
-    if direct && likely { Some(CausalLink::IfCauseRecentOrSevere) } else { None }
+    if is_direct_dependency && makes_effect_likely { Some(CausalLink::IfCauseRecentOrSevere) } else { None }
 }
 
 /// Returns the rules that can explain `effect`, from the lowest layer up.
@@ -364,18 +374,18 @@ mod tests {
 
     #[test]
     fn components_depend_only_on_lower_ones_and_each_has_a_rule() {
-        for row in COMPONENTS {
-            let higher = row
+        for spec in COMPONENTS {
+            let higher = spec
                 .dependencies
                 .iter()
                 .flat_map(|(_, components)| *components)
-                .filter(|dependency| **dependency >= row.component);
+                .filter(|dependency| **dependency >= spec.component);
             // Kubelets renew their leases at the VIP, and kube-vip writes as they do. The earlier one is the cause.
-            let allowed: &[&Component] = if row.component == Component::NodeLeases { &[&Component::Vip] } else { &[] };
-            assert_eq!(Vec::from_iter(higher), allowed, "{}", row.name);
-            assert!(ALL_RULES.iter().any(|rule| rule.component == row.component), "{}", row.name);
+            let allowed: &[&Component] = if spec.component == Component::NodeLeases { &[&Component::Vip] } else { &[] };
+            assert_eq!(Vec::from_iter(higher), allowed, "{}", spec.name);
+            assert!(ALL_RULES.iter().any(|rule| rule.component == spec.component), "{}", spec.name);
         }
-        assert!(COMPONENTS.is_sorted_by_key(|row| row.layer));
+        assert!(COMPONENTS.is_sorted_by_key(|spec| spec.layer));
     }
 
     #[test]
@@ -401,7 +411,11 @@ mod tests {
         assert_eq!(link("etcd-slow-disk", "etcd-member-down"), None);
         assert_eq!(link("kubelet-down", "apiserver-down"), Some(CausalLink::RegardlessOfOrder));
         assert_eq!(link("kubelet-down", "apiserver-hung"), None);
-        assert_eq!(link("host-unreachable", "apiserver-down"), None, "the machine itself answers");
+        assert_eq!(
+            link("host-unreachable", "apiserver-down"),
+            None,
+            "`apiserver-down` means that the node is reachable"
+        );
         assert_eq!(link("machine-unreachable", "etcd-corrupt"), None);
     }
 }

@@ -1,6 +1,8 @@
 //! Steps that several rules give for kubeadm. `platform_steps` replaces them on other distributions.
 //!
 //! defib repairs nothing on such machines. Steps that take more than three lines are in `docs/kubeadm.md`.
+//!
+//! In the steps, `{ready}` is the address of a ready API server.
 
 /// `etcdctl` runs in etcd's own container, with the files where kubeadm keeps them.
 pub(super) const DEFINE_ETCDCTL_FUNCTION: &str = "On a control plane node, as root, define an etcdctl shell \
@@ -11,15 +13,15 @@ pub(super) const READ_ETCD_LOG_STEP: &str = "Check the etcd logs on {node}, as r
     ps -l -q --name '^etcd$')`. \"ID cannot be empty\" means that there is no container.";
 pub(super) const READ_APISERVER_LOG_STEP: &str = "Check the API server logs on {node}, as root: `crictl logs --tail 50 \
     $(crictl ps -l -q --name '^kube-apiserver$')`. \"ID cannot be empty\" means that there is no container.";
-pub(super) const READ_KUBELET_LOG: &str = "If there is no container or the logs show no cause, check that the kubelet \
-    and containerd are running: `systemctl is-active kubelet containerd`. Then check their logs: `journalctl -u \
-    kubelet -u containerd -n 100 --no-pager`.";
+pub(super) const READ_KUBELET_LOG: &str = "If there is no container or the logs show no cause, check that the \
+    kubelet and containerd are running: `systemctl is-active kubelet containerd`. Then check their logs: `journalctl \
+    -u kubelet -u containerd -n 100 --no-pager`.";
 pub(super) const END_CRASH_LOOP_BACK_OFF: &str = "If the pod stays in CrashLoopBackOff after you fix the cause, \
     restart the kubelet to reset the backoff: `systemctl restart kubelet`.";
 pub(super) const RENEW_CERTS_ON_ALL_NODES: &str =
     "If the CAs at the end of that output are still valid, run `kubeadm certs renew all` on every control plane node.";
-pub(super) const RENEW_NODE_CERTS: &str = "Renew the certificates on {node}, as root: `kubeadm certs renew all`. If \
-    the CA has also expired, replace the CA first.";
+pub(super) const RENEW_NODE_CERTS: &str = "Renew the certificates on {node}, as root: `kubeadm certs renew all`. \
+    If the CA has also expired, replace the CA first.";
 pub(super) const RESTART_STATIC_PODS_STEP: &str = "After renewing certificates, restart the control plane static \
     pods on the same nodes, one node at a time: `crictl stop --timeout 30 $(crictl ps -q --name \
     '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.";
@@ -28,8 +30,8 @@ pub(super) const USE_NODE_ADDRESS_STEP: &str =
     "As a workaround, connect directly to a control plane node: `kubectl -s https://{ready}:{port} get nodes`.";
 pub(super) const FIND_VIP_HOLDER: &str =
     "Check each control plane node to find which one holds the VIP: `ip address | grep -F ' {vip-address}/'`.";
-pub(super) const RENEW_KUBERNETES_CREDENTIAL: &str = "Renew the Kubernetes certificate on defib's host, with an admin \
-    kubeconfig: `defib credentials renew`.";
+pub(super) const RENEW_KUBERNETES_CREDENTIAL: &str = "Renew the Kubernetes certificate on defib's host, with an \
+    admin kubeconfig: `defib credentials renew`.";
 pub(super) const ISSUE_CREDENTIALS: &str = "For the etcd certificate, or if the API is down, issue new files on a \
     control plane node, as root: `cd /etc/kubernetes/pki && defib credentials issue --kubernetes ca.crt ca.key --etcd \
     etcd/ca.crt etcd/ca.key --out ~/pki --force`. Then replace the files on defib's host.";

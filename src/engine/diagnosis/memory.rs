@@ -1,7 +1,8 @@
 //! Shared logic of the memory rules: why a machine ran out of memory, and how much it needs.
 //!
-//! Source: incident B of 2025-04. The kernel killed an API server of 1.5 GiB on a machine of 3 GiB. With 5 GiB it kept
-//! running. So defib proposes 5/3 of what a machine has, or more if the killed process could not double in that.
+//! Source: incident B (see `docs/incidents`). The kernel killed an API server of 1.5 GiB on a machine of 3 GiB. With 5
+//! GiB it kept running. So defib proposes 5/3 of what a machine has, or more if the killed process could not double
+//! within that size.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -40,11 +41,12 @@ impl<'a> MemoryAdvice<'a> {
     pub fn new(kill: Option<&'a OomKill>, total_bytes: u64) -> MemoryAdvice<'a> {
         let current_bytes = nominal_size(total_bytes);
         let victim_bytes = kill.map_or(0, |kill| kill.rss_bytes);
-        let used = kill.and_then(|kill| kill.kernel_report.as_ref()).map_or(0, |report| report.used_bytes);
+        let used_bytes = kill.and_then(|kill| kill.kernel_report.as_ref()).map_or(0, |report| report.used_bytes);
         // The OOM process table counts shared pages once per process.
-        let doubled = used.max(victim_bytes).min(current_bytes).saturating_add(victim_bytes.min(current_bytes));
+        let used_if_victim_doubles =
+            used_bytes.max(victim_bytes).min(current_bytes).saturating_add(victim_bytes.min(current_bytes));
         let minimum = (current_bytes.saturating_mul(5) / 3)
-            .max(doubled.saturating_mul(100) / (100 - SHORTAGE_OPEN_AVAILABLE_PERCENT));
+            .max(used_if_victim_doubles.saturating_mul(100) / (100 - SHORTAGE_OPEN_AVAILABLE_PERCENT));
         let step =
             if current_bytes < GIB_DISPLAY_MIN { 128 * MIB } else { GIB.max(1 << minimum.ilog2().saturating_sub(2)) };
         MemoryAdvice { current_bytes, recommended_bytes: round_up(minimum, step), last_oom_kill: kill }
@@ -91,11 +93,11 @@ impl<'a> MemoryAdvice<'a> {
                 .kernel_report
                 .iter()
                 .flat_map(|report| &report.top_consumers)
-                .find(|user| user.name == APISERVER_POD_NAME);
+                .find(|consumer| consumer.name == APISERVER_POD_NAME);
             if kill.process_name == APISERVER_POD_NAME {
                 kill.rss_bytes
             } else {
-                listed.map_or(0, |user| user.resident_bytes)
+                listed.map_or(0, |consumer| consumer.resident_bytes)
             }
         });
         let minimum = (used.min(self.current_bytes) / 4 * 5).max((self.recommended_bytes / 5 * 2).min(2 * GIB));
@@ -156,15 +158,15 @@ pub(crate) fn is_apiserver_or_etcd_kill(kill: &OomKill) -> bool {
     [APISERVER_POD_NAME, ETCD_PROCESS_NAME].contains(&kill.process_name.as_str())
 }
 
-/// Returns the placeholder values for the steps about a node's memory. Ignores kills older than `within`.
+/// Returns the placeholder values for the steps about a node's memory. Ignores kills older than `window`.
 pub(crate) fn memory_placeholder_values(
     view: &ClusterView<'_>,
     node: &NodeName,
-    within: Duration,
+    window: Duration,
 ) -> PlaceholderValues {
     let history = view.observations.memory_histories.get(node);
     let kills = oom_kills_since_memory_increase(view, node).unwrap_or_default();
-    let recent_kills = || kills.iter().rev().filter(|(_, age)| *age < within).map(|(kill, _)| *kill);
+    let recent_kills = || kills.iter().rev().filter(|(_, age)| *age < window).map(|(kill, _)| *kill);
     let critical_kill = recent_kills().find(|kill| is_apiserver_or_etcd_kill(kill));
     let Some(total) =
         history.and_then(|history| history.total_bytes()).or_else(|| reported_machine_size(critical_kill?))
@@ -186,11 +188,11 @@ pub(crate) fn memory_placeholder_values(
         view.node_probe_data::<MachineMetrics>(node).is_ok_and(|machine| machine.memory_available_bytes < spare);
     let was_enlarged =
         critical_kill.is_none() && history.is_some_and(|history| history.was_recently_enlarged(view.now));
-    let suffices = !is_short && (was_enlarged || limit.is_some());
-    let empty_if = |needless: bool, value: String| if needless { String::new() } else { value };
+    let has_enough_memory = !is_short && (was_enlarged || limit.is_some());
+    let empty_if = |omit_step: bool, value: String| if omit_step { String::new() } else { value };
     let mut entries = vec![
         (placeholders::MEMORY_SUMMARY, advice.step_details()),
-        (placeholders::NEEDED_MEMORY_MIB, empty_if(suffices, (advice.recommended_bytes / MIB).to_string())),
+        (placeholders::NEEDED_MEMORY_MIB, empty_if(has_enough_memory, (advice.recommended_bytes / MIB).to_string())),
         (
             placeholders::APISERVER_MEMORY_REQUEST,
             empty_if(limit.is_some(), format_quantity(advice.apiserver_memory_request_bytes())),
@@ -237,7 +239,7 @@ pub fn describe_oom_victim_choice(kill: &OomKill) -> String {
     }
     let kill_order = kill.kernel_report.iter().flat_map(|report| &report.kill_order);
     let kill_order: Vec<String> = kill_order
-        .map(|user| format!("{} (oom_score_adj {})", process_display_name(&user.name), user.oom_score_adj))
+        .map(|consumer| format!("{} (oom_score_adj {})", process_display_name(&consumer.name), consumer.oom_score_adj))
         .collect();
     if kill_order.len() < 2 {
         return String::new();
@@ -272,7 +274,7 @@ fn round_up(bytes: u64, step: u64) -> u64 {
     bytes.div_ceil(step).saturating_mul(step)
 }
 
-/// `1.5` or `1536`.
+/// Formats a size without its unit, such as `1.5` (GiB) or `1536` (MiB).
 fn format_number(bytes: u64, in_gib: bool) -> String {
     let tenths = (bytes / MIB * 10 + 512) / 1_024;
     if in_gib { format!("{}.{}", tenths / 10, tenths % 10) } else { (bytes / MIB).to_string() }
@@ -292,19 +294,23 @@ fn format_quantity(bytes: u64) -> String {
 mod tests {
     use super::*;
 
-    /// The first process is killed.
-    fn oom_kill(users_mib: &[(&str, u64)], used_mib: u64) -> OomKill {
-        let user = |(name, mib): &(&str, u64)| MemoryConsumer {
+    /// Builds an OOM kill whose victim is the first of `consumers_mib`.
+    fn oom_kill(consumers_mib: &[(&str, u64)], used_mib: u64) -> OomKill {
+        let consumer = |(name, mib): &(&str, u64)| MemoryConsumer {
             name: (*name).to_owned(),
             resident_bytes: mib * MIB,
             oom_score_adj: 0,
         };
-        let users: Vec<MemoryConsumer> = users_mib.iter().map(user).collect();
+        let consumers: Vec<MemoryConsumer> = consumers_mib.iter().map(consumer).collect();
         OomKill {
-            process_name: users[0].name.clone(),
-            rss_bytes: users[0].resident_bytes,
+            process_name: consumers[0].name.clone(),
+            rss_bytes: consumers[0].resident_bytes,
             age: Duration::ZERO,
-            kernel_report: Some(OomReport { used_bytes: used_mib * MIB, top_consumers: users, ..OomReport::default() }),
+            kernel_report: Some(OomReport {
+                used_bytes: used_mib * MIB,
+                top_consumers: consumers,
+                ..OomReport::default()
+            }),
         }
     }
 

@@ -54,17 +54,17 @@ pub(crate) const MEMORY_SUMMARY: Placeholder = Placeholder { token: "{memory-fig
 /// The text before the command that lists memory consumers; empty if the kernel has already named them.
 pub(crate) const LIST_CONSUMERS_COMMAND_INTRO: Placeholder =
     Placeholder { token: "{see-users}", fallback: "List the processes that use the most memory" };
-/// The memory that a machine needs, in MiB; empty: it has enough.
+/// The memory that a machine needs, in MiB; empty if it has enough.
 pub(crate) const NEEDED_MEMORY_MIB: Placeholder = Placeholder { token: "{mib}", fallback: "MIB" };
-/// The API server's memory request; empty: it needs a higher limit first.
+/// The API server's memory request; empty if it needs a higher limit first.
 pub(crate) const APISERVER_MEMORY_REQUEST: Placeholder = Placeholder { token: "{request}", fallback: "SIZE" };
-/// The API server's new memory limit; empty: it has reached none.
+/// The API server's new memory limit; empty if it did not reach its limit.
 pub(crate) const APISERVER_MEMORY_LIMIT: Placeholder = Placeholder { token: "{limit}", fallback: "SIZE" };
 /// The host of the node's virtual machine.
 pub(crate) const NODE_HYPERVISOR_HOST: Placeholder = Placeholder { token: "{own-host}", fallback: "the Proxmox host" };
-/// The limit for `{neighbour}`: half of the CPUs that it uses; empty: the host has no such guest.
+/// The limit for `{neighbour}`: half of the CPUs that it uses; empty if the host has no such guest.
 pub(crate) const NOISY_NEIGHBOUR_CPU_LIMIT: Placeholder = Placeholder { token: "{cores}", fallback: "CORES" };
-/// A virtual machine on that host that is no node: `{neighbour}`, if there is one.
+/// A virtual machine on that host that is not a cluster node: `{neighbour}`, if there is one.
 pub(crate) const NON_NODE_GUEST_ID: Placeholder = Placeholder { token: "{guest}", fallback: "VMID" };
 /// The migration target for such a guest: the other host with the most free memory, preferably one without a node.
 pub(crate) const MIGRATION_TARGET_HOST: Placeholder = Placeholder { token: "{host}", fallback: "HOST" };
@@ -135,7 +135,7 @@ fn is_ip_address(host: &str) -> bool {
     host.contains(':') || host.chars().all(|character| character.is_ascii_digit() || character == '.')
 }
 
-/// The value of a placeholder; `None`: unknown.
+/// The value of a placeholder, or `None` if it is unknown.
 enum TemplateValue<'a> {
     /// An IP address or a host name. In a URL, an IPv6 address has brackets.
     Address(Option<&'a str>),

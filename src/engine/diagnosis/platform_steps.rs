@@ -8,6 +8,7 @@ mod generic;
 mod k0s;
 mod k3s;
 mod missing_access;
+mod rancher;
 mod rke2;
 #[cfg(test)]
 mod tests;
@@ -25,7 +26,7 @@ use crate::platform::Platform;
 pub struct ClusterEnvironment {
     pub platform: Platform,
     pub datastore_location: DatastoreLocation,
-    /// Repairs need it. A Talos cluster that defib knows from a kubeconfig has none.
+    /// Required for repairs. A Talos cluster that defib knows from a kubeconfig has none.
     pub has_talos_credential: bool,
     /// defib uses the operator's kubeconfig, and has no credential of its own.
     pub uses_kubectl_credential: bool,
@@ -78,13 +79,14 @@ impl ClusterEnvironment {
     /// Returns the environment of a cluster without a Talos credential or a hypervisor.
     pub fn new(platform: Platform, topology: &ControlPlaneTopology) -> ClusterEnvironment {
         let has_separate_roles = topology.node_roles.values().any(|roles| *roles != NodeRoles::Stacked);
-        let datastore_location = match (topology.datastore, platform) {
-            (Some(Datastore::Sql), _) => DatastoreLocation::Sql,
-            (_, Platform::Talos) => DatastoreLocation::Stacked,
-            // The etcd of k0s is unmonitored because it listens only on the loopback interface.
-            (_, Platform::K0s) if !has_separate_roles => DatastoreLocation::Stacked,
-            _ if topology.is_stacked() => DatastoreLocation::Stacked,
-            _ => DatastoreLocation::External,
+        // The etcd of k0s is unmonitored because it listens only on the loopback interface.
+        let is_stacked_k0s = platform == Platform::K0s && !has_separate_roles;
+        let datastore_location = if topology.datastore == Some(Datastore::Sql) {
+            DatastoreLocation::Sql
+        } else if platform == Platform::Talos || is_stacked_k0s || topology.is_stacked() {
+            DatastoreLocation::Stacked
+        } else {
+            DatastoreLocation::External
         };
         ClusterEnvironment { platform, datastore_location, ..ClusterEnvironment::default() }
     }
@@ -106,8 +108,9 @@ impl ClusterEnvironment {
             for platform in Platform::ALL {
                 let locations = if platform == Platform::Talos { &locations[..1] } else { &locations[..] };
                 for &datastore_location in locations {
-                    let own = ClusterEnvironment { platform, datastore_location, has_proxmox, ..Default::default() };
-                    all.extend([own, ClusterEnvironment { uses_kubectl_credential: true, ..own }]);
+                    let environment =
+                        ClusterEnvironment { platform, datastore_location, has_proxmox, ..Default::default() };
+                    all.extend([environment, ClusterEnvironment { uses_kubectl_credential: true, ..environment }]);
                 }
             }
         }
@@ -149,8 +152,8 @@ impl ClusterEnvironment {
 /// Returns `None` if the rules have the platform's steps, or if only the generic steps apply.
 fn distribution_steps(platform: Platform) -> Option<&'static DistributionSteps> {
     match platform {
-        Platform::K3s => Some(&k3s::STEPS),
-        Platform::Rke2 => Some(&rke2::STEPS),
+        Platform::K3s => Some(&*k3s::STEPS),
+        Platform::Rke2 => Some(&*rke2::STEPS),
         Platform::K0s => Some(&k0s::STEPS),
         Platform::Talos | Platform::Kubeadm | Platform::Other => None,
     }
@@ -174,13 +177,13 @@ impl DiagnosisRule {
             return vec![CHECK_SQL_DATASTORE];
         }
         let platform = if is_etcd_rule { environment.etcd_platform() } else { environment.platform };
-        let written = if platform == Platform::Talos || self.kubeadm_next_steps.is_empty() {
+        let templates = if platform == Platform::Talos || self.kubeadm_next_steps.is_empty() {
             self.troubleshooting_steps
         } else {
             self.kubeadm_next_steps
         };
         let mut steps = Vec::new();
-        for step in written.iter().filter(|step| vars.is_step_needed(step)) {
+        for step in templates.iter().filter(|step| vars.is_step_needed(step)) {
             if let Some(step) = environment.adapt_step(platform, step)
                 && !steps.contains(&step)
             {

@@ -28,7 +28,6 @@ pub struct DiagnosisRule {
     pub kubeadm_next_steps: &'static [&'static str],
     pub component: Component,
     pub failure_mode: FailureMode,
-    /// The severity.
     pub severity: Severity,
     pub tags: &'static [RuleTag],
     /// Whether the rule is evaluated per node or per cluster.
@@ -54,7 +53,7 @@ pub enum RuleTag {
     RoutesAroundVip,
     /// The node is not an etcd member, so no fault there affects the quorum.
     NotEtcdMember,
-    /// The rule reads more than Talos, but cannot open without it, so it needs no steps for other machines.
+    /// The finding cannot open without Talos, although not all of its probes use Talos.
     RequiresTalos,
     /// The title for several nodes. Every rule whose title starts with the node or its VM has this tag.
     PluralTitle(&'static str),
@@ -141,7 +140,8 @@ impl DiagnosisRule {
             RuleScope::Node => std::slice::from_ref(node),
             RuleScope::Cluster => view.nodes(),
         };
-        // Network check addresses belong to no cluster, and have no target here. `not-isolated` evaluates them.
+        // Network check addresses belong to no cluster, and have no target here. The `not-isolated` safety check
+        // evaluates them.
         let probes_of =
             |&kind: &ProbeKind| kind.targets(view.cluster, nodes).into_iter().map(move |target| (target, kind));
         self.probe_kinds.iter().flat_map(probes_of).collect()

@@ -1,7 +1,7 @@
 //! One machine was lost, and every other API server failed right afterwards although etcd kept working.
 //!
-//! Either they use only the first address in `--etcd-servers` (kubernetes/kubernetes 72102), or they cannot carry its
-//! clients. Two API servers failing so soon by chance is unlikely; one is not.
+//! Either they use only the first address in `--etcd-servers` (kubernetes/kubernetes 72102), or they cannot handle the
+//! lost node's clients. Two API servers failing so soon by chance is unlikely; one is not.
 
 use std::time::Duration;
 

@@ -43,20 +43,20 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let failed_etcd_check =
         view.observations.apiserver_failures.get(node).is_some_and(ApiserverFailure::failed_etcd_check);
-    match view.observations.etcd_access_failures.last_failure_age(node, view.now) {
-        Some(_) if !view.runs_etcd(node) => {
-            RuleVerdict::raised("the /readyz etcd check failed while etcd served reads to defib".to_owned())
-                .with_time_since_onset(MIN_ETCD_ACCESS_FAILURE_DURATION)
-        }
-        Some(_) => RuleVerdict::raised(format!("the /readyz etcd check failed while defib could reach etcd on {node}"))
-            .with_time_since_onset(MIN_ETCD_ACCESS_FAILURE_DURATION),
-        None if failed_etcd_check && !view.settings.enabled_probes.contains(&ProbeKind::EtcdReadLinearizable) => {
-            RuleVerdict::Unknown(UnknownVerdictReason::NotConfigured(ProbeKind::EtcdReadLinearizable))
-        }
-        // Without a credential, defib has never seen which checks failed.
-        None if !view.settings.enabled_probes.contains(&ProbeKind::Apiserver) => {
-            RuleVerdict::Unknown(UnknownVerdictReason::NotConfigured(ProbeKind::Apiserver))
-        }
-        None => RuleVerdict::ConditionAbsent,
+    if view.observations.etcd_access_failures.last_failure_age(node, view.now).is_some() {
+        let evidence = if view.runs_etcd(node) {
+            format!("the /readyz etcd check failed while defib could reach etcd on {node}")
+        } else {
+            "the /readyz etcd check failed while etcd served reads to defib".to_owned()
+        };
+        return RuleVerdict::raised(evidence).with_time_since_onset(MIN_ETCD_ACCESS_FAILURE_DURATION);
     }
+    if failed_etcd_check && !view.settings.enabled_probes.contains(&ProbeKind::EtcdReadLinearizable) {
+        return RuleVerdict::Unknown(UnknownVerdictReason::NotConfigured(ProbeKind::EtcdReadLinearizable));
+    }
+    // Without a credential, defib has never seen which checks failed.
+    if !view.settings.enabled_probes.contains(&ProbeKind::Apiserver) {
+        return RuleVerdict::Unknown(UnknownVerdictReason::NotConfigured(ProbeKind::Apiserver));
+    }
+    RuleVerdict::ConditionAbsent
 }

@@ -58,20 +58,20 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
             tls_endpoints::ETCD.expiry_date_suffix(view, node)
         ));
     }
-    let within = view.threshold_duration(&EXPIRY_WARNING_PERIOD);
-    let served = view.node_probe_data::<Vec<ServerCertificate>>(node);
+    let warning_period = view.threshold_duration(&EXPIRY_WARNING_PERIOD);
+    let served_certificates = view.node_probe_data::<Vec<ServerCertificate>>(node);
     // The API server is probed every second, so a renewed certificate is seen immediately.
-    let newest = view.node_probe_data::<ApiserverStatus>(node).map(|facts| facts.certificate_not_after);
-    let certificates: &[ServerCertificate] = match &served {
+    let apiserver_not_after = view.node_probe_data::<ApiserverStatus>(node).map(|status| status.certificate_not_after);
+    let certificates: &[ServerCertificate] = match &served_certificates {
         Ok(certificates) => certificates.as_slice(),
         Err(_) => &[],
     };
     let mut expiries: Vec<(TlsServer, UnixMs)> = Vec::new();
-    if let Ok(Some(not_after)) = &newest {
+    if let Ok(Some(not_after)) = &apiserver_not_after {
         expiries.push((TlsServer::Apiserver, *not_after));
     }
     for certificate in certificates {
-        let is_superseded = certificate.server == TlsServer::Apiserver && matches!(newest, Ok(Some(_)));
+        let is_superseded = certificate.server == TlsServer::Apiserver && matches!(apiserver_not_after, Ok(Some(_)));
         if certificate.server != TlsServer::Talos && !is_superseded {
             expiries.push((certificate.server, certificate.not_after));
         }
@@ -84,14 +84,16 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         }
         let certificate = certificates.iter().find(|certificate| certificate.server == server);
         let margin =
-            certificate_renewal_margin(within, certificate.and_then(|certificate| certificate.validity_period));
+            certificate_renewal_margin(warning_period, certificate.and_then(|certificate| certificate.validity_period));
         if let Some(expiry) = describe_upcoming_expiry(not_after, view.wall_clock_now, margin) {
             expiring.push(format!("the {} certificate {}", server.name(), expiry));
         }
     }
+    if !expiring.is_empty() {
+        return RuleVerdict::raised(expiring.join("; "));
+    }
     let knows_apiserver = expiries.iter().any(|(server, _)| *server == TlsServer::Apiserver);
-    match (newest, served) {
-        _ if !expiring.is_empty() => RuleVerdict::raised(expiring.join("; ")),
+    match (apiserver_not_after, served_certificates) {
         // What the missing probe reported before may still be true.
         (_, Err(reason)) if finding_was_open || expiries.is_empty() => RuleVerdict::Unknown(reason),
         (Err(reason), _) if finding_was_open && !knows_apiserver => RuleVerdict::Unknown(reason),

@@ -66,13 +66,13 @@ pub(super) fn assess_crash_loop(
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     let starts = || view.observations.sample_windows.static_pod_starts_since(node, name, view.now - START_WINDOW);
-    let Some(last) = starts().next_back() else { return RuleVerdict::ConditionAbsent };
-    // At its longest back-off, a loop has fewer starts than it needed to open.
+    let Some(last_start) = starts().next_back() else { return RuleVerdict::ConditionAbsent };
+    // An open finding needs no minimum, because few starts fit into the window at the longest backoff.
     if !finding_was_open && starts().count() < MIN_STARTS {
         return RuleVerdict::ConditionAbsent;
     }
     let is_running = containers.iter().any(|container| container.name == name && container.is_running);
-    if is_running && view.now.duration_since(last) >= STABLE_AFTER {
+    if is_running && view.now.duration_since(last_start) >= STABLE_AFTER {
         return RuleVerdict::ConditionAbsent;
     }
     let count = match starts().count() {

@@ -1,7 +1,7 @@
 //! No controller manager is running: the API servers store changes, but nothing acts on them.
 //!
 //! Only one controller manager is active at a time, so all of them must be gone for a minute. A lease expires after 15
-//! s, and a controller manager that died with its API server returns after the next back-off. Modelled on
+//! s, and a controller manager that died with its API server returns after the next back-off. Modeled on
 //! kubernetes-mixin's `KubeControllerManagerDown`, which takes 15 minutes. If no machine lists such a container,
 //! running or exited, the cluster runs it elsewhere and this rule reports nothing. The lease shows whether any
 //! controller manager works when Talos lists no containers, or when one runs but does nothing. It comes from
@@ -98,14 +98,14 @@ fn assess_lease(view: &ClusterView<'_>, name: &str, finding_was_open: bool) -> O
     let lease_duration = if may_be_taken_over { ONE_SHOT_LEASE_DURATION } else { LEASE_DURATION };
     let is_expected_to_run = finding_was_open || matches!(pods, ComponentPods::Stopped(..));
     Some(match reports.iter().filter_map(|leaders| leaders.renewal_age(name)).min() {
-        Some(ago) if ago >= ABANDONED_LEASE_AGE && !is_expected_to_run => return None,
-        Some(ago) if ago >= lease_duration => {
+        Some(renewal_age) if renewal_age >= ABANDONED_LEASE_AGE && !is_expected_to_run => return None,
+        Some(renewal_age) if renewal_age >= lease_duration => {
             let detail = match pods {
                 ComponentPods::MayBeRunning => String::new(),
                 ComponentPods::Missing => ". No control plane node has its static pod".to_owned(),
                 ComponentPods::Stopped(node, pod) => format!(". On {node}, {}", describe_pod(pod)),
             };
-            let age = HumanDuration(ago);
+            let age = HumanDuration(renewal_age);
             RuleVerdict::raised(format!(
                 "{name} has not renewed its leader lease for {age}, so no instance is active{detail}"
             ))

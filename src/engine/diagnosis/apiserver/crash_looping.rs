@@ -77,9 +77,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     if lookup.failure().is_none_or(|failure| !failure.proves_machine_up()) {
         return RuleVerdict::Unknown(reason!("defib cannot reach the API server").into());
     }
-    let within = view.threshold_duration(&START_COUNT_WINDOW);
-    let starts =
-        view.observations.sample_windows.static_pod_starts_since(node, APISERVER_POD_NAME, view.now - within).count()
+    let window = view.threshold_duration(&START_COUNT_WINDOW);
+    let start_count =
+        view.observations.sample_windows.static_pod_starts_since(node, APISERVER_POD_NAME, view.now - window).count()
             as u64;
     let verdict = match (view.is_apiserver_running(node), view.apiserver_back_off(node)) {
         (Some(false), Some(back_off)) if !back_off.remaining.is_zero() => RuleVerdict::raised(format!(
@@ -94,11 +94,13 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
             HumanDuration(back_off.total_duration),
             describe_exit_cause(view, node)
         )),
-        (Some(_), _) if starts >= view.threshold_as_integer(&START_COUNT_THRESHOLD) => RuleVerdict::raised(format!(
-            "the API server started {starts} times in the last {} and is not responding{}",
-            HumanDuration(within),
-            describe_exit_cause(view, node)
-        )),
+        (Some(_), _) if start_count >= view.threshold_as_integer(&START_COUNT_THRESHOLD) => {
+            RuleVerdict::raised(format!(
+                "the API server started {start_count} times in the last {} and is not responding{}",
+                HumanDuration(window),
+                describe_exit_cause(view, node)
+            ))
+        }
         (None, _) => RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::NodeContainers)),
         _ => RuleVerdict::ConditionAbsent,
     };

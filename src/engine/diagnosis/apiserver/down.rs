@@ -47,7 +47,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     let verdict = match lookup.failure() {
         Some(failure) if failure.proves_process_down() => RuleVerdict::raised(match is_running {
             Some(false) => format!("no container is running and the port is closed{details}"),
-            _ => format!("the port is closed{}", last_failed_checks(view, node)),
+            _ => format!("the port is closed{}", describe_last_failed_checks(view, node)),
         }),
         // A server presented a certificate, so one is running.
         Some(ProbeFailure::Tls { .. }) if finding_was_open && is_running.is_none() => RuleVerdict::ConditionAbsent,
@@ -68,12 +68,12 @@ pub(super) fn reports_cause_besides_cpu_memory(view: &ClusterView<'_>, node: &No
     matches!(problem, Some(PodStartFailureKind::ImageUnavailable | PodStartFailureKind::AdmissionRejected))
         || view.last_apiserver_exit(node).is_some_and(|(exit, _)| exit.cause.recurs_after_restart())
         // A CPU-starved API server is also stuck at its checks.
-        || !last_failed_checks(view, node).is_empty()
+        || !describe_last_failed_checks(view, node).is_empty()
             && !cpu_starvation(view, node).is_ok_and(|starvation| starvation.is_severe(view))
 }
 
 /// Describes the `/readyz` checks that were failing before the exit. Empty if there were none.
-fn last_failed_checks(view: &ClusterView<'_>, node: &NodeName) -> String {
+fn describe_last_failed_checks(view: &ClusterView<'_>, node: &NodeName) -> String {
     let checks =
         view.observations.apiserver_failures.get(node).and_then(ApiserverFailure::stuck_non_etcd_readyz_checks);
     match checks {
@@ -95,5 +95,5 @@ pub(super) fn describe_exit_cause(view: &ClusterView<'_>, node: &NodeName) -> St
         Some((exit, _)) if !exit.log_line.is_empty() => format!(". The API server exited ({})", exit.log_line),
         _ => String::new(),
     };
-    cause + &last_failed_checks(view, node)
+    cause + &describe_last_failed_checks(view, node)
 }

@@ -1,6 +1,6 @@
 //! An API server that is running but does not respond, not even to `/livez?exclude=etcd`.
 //!
-//! That request excludes etcd, so a hung etcd is not the cause; that case is `apiserver-not-ready`. Modelled on
+//! That request excludes etcd, so a hung etcd is not the cause; that case is `apiserver-not-ready`. Modeled on
 //! kubernetes-mixin's `KubeAPIDown`, which takes 15 minutes.
 
 use std::time::Duration;

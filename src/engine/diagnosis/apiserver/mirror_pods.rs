@@ -22,7 +22,7 @@ const MIN_RESTARTS: u64 = 2;
 const THIRD_BACK_OFF: Duration = Duration::from_secs(20);
 
 pub(crate) fn lookup_objects<'a>(view: &ClusterView<'a>) -> ProbeLookup<'a> {
-    // Rules ask often, and building the target allocates.
+    // Rules call this often, and building the target allocates.
     if !view.settings.enabled_probes.contains(&ProbeKind::ControlPlaneObjects) {
         return ProbeLookup::NotConfigured;
     }
@@ -61,10 +61,14 @@ pub(super) fn is_crash_looping(pod: &MirrorPod, finding_was_open: bool) -> bool 
     if pod.restart_count < MIN_RESTARTS {
         return false;
     }
+    if pod.running_for.is_some_and(|running_for| running_for >= STABLE_AFTER) {
+        return false;
+    }
+    if finding_was_open {
+        return true;
+    }
     let exited_early = exit.run_duration < STABLE_AFTER;
     match pod.running_for {
-        Some(running_for) if running_for >= STABLE_AFTER => false,
-        _ if finding_was_open => true,
         Some(running_for) => exited_early && exit.age.saturating_sub(running_for) >= THIRD_BACK_OFF,
         None => exited_early || pod.waiting_reason.as_deref() == Some(CRASH_LOOP_BACK_OFF),
     }

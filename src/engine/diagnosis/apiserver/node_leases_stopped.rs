@@ -1,7 +1,7 @@
 //! API servers report that they are ready, but the kubelets' writes fail.
 //!
 //! `/readyz` only reads. The kubelets' writes can still fail: their certificates have expired, a webhook refuses every
-//! write, requests wait in a queue for ever, or the address that they use leads nowhere. After 40 to 50 s Kubernetes
+//! write, requests wait in a queue forever, or their endpoint is unreachable. After 40 to 50 s Kubernetes
 //! marks all of these nodes NotReady, and takes their pods out of Services. If one lease alone stops, only that kubelet
 //! has a fault, and this rule does not report it.
 
@@ -65,26 +65,25 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: b
     }
     match leases_if_most_stopped(view) {
         Ok(None) => RuleVerdict::ConditionAbsent,
-        Ok(Some(leases)) => raise_stopped(leases),
+        Ok(Some(leases)) => stopped_leases_verdict(leases),
         Err(reason) => RuleVerdict::Unknown(reason),
     }
 }
 
-/// Builds the verdict for these stopped leases.
-fn raise_stopped(leases: &NodeLeases) -> RuleVerdict {
+fn stopped_leases_verdict(leases: &NodeLeases) -> RuleVerdict {
     let NodeLeases {
-        stale_lease_count: stopped,
+        stale_lease_count,
         renewing_or_stopped_count: total_leases,
-        time_since_renewals_stopped: stopped_for,
-        nodes_with_stale_lease: names,
+        time_since_renewals_stopped,
+        nodes_with_stale_lease,
     } = leases;
-    let time = HumanDuration(*stopped_for);
-    let ellipsis = if *stopped > names.len() as u64 { ", …" } else { "" };
+    let time = HumanDuration(*time_since_renewals_stopped);
+    let ellipsis = if *stale_lease_count > nodes_with_stale_lease.len() as u64 { ", …" } else { "" };
     let text = format!(
-        "{stopped} of {total_leases} nodes have not renewed their leases for {time} ({}{ellipsis})",
-        names.join(", ")
+        "{stale_lease_count} of {total_leases} nodes have not renewed their leases for {time} ({}{ellipsis})",
+        nodes_with_stale_lease.join(", ")
     );
-    RuleVerdict::raised(text).with_time_since_onset(stopped_for.saturating_sub(MEAN_LEASE_AGE))
+    RuleVerdict::raised(text).with_time_since_onset(time_since_renewals_stopped.saturating_sub(MEAN_LEASE_AGE))
 }
 
 /// Returns how much longer the kubelets get to renew their leases, if most have stopped and an API server just became
@@ -111,21 +110,21 @@ pub(crate) fn leases_if_most_stopped<'a>(
     view: &ClusterView<'a>,
 ) -> Result<Option<&'a NodeLeases>, UnknownVerdictReason> {
     // If the API servers were down a moment ago, the kubelets have not caught up yet.
-    let ready = |node: &NodeName| match view.observations.sample_windows.apiserver_ready_since(node) {
+    let is_ready_long_enough = |node: &NodeName| match view.observations.sample_windows.apiserver_ready_since(node) {
         Some(since) => {
             view.node_probe_data::<ApiserverStatus>(node).is_ok()
                 && view.now.duration_since(since) >= LEASE_RECOVERY_TIME
         }
         None => false,
     };
-    if !view.nodes().iter().any(ready) {
+    if !view.nodes().iter().any(is_ready_long_enough) {
         // Some API servers just became ready. Give the kubelets time, also in a one-shot check.
         if view.nodes().iter().any(|node| view.is_apiserver_ready(node)) {
             return Ok(None);
         }
-        let unknown =
+        let unknown_reason =
             |node: &NodeName| view.lookup_node_probe(node, ProbeKind::Apiserver).unknown_reason(ProbeKind::Apiserver);
-        return view.apiserver_nodes().find_map(unknown).map_or(Ok(None), Err);
+        return view.apiserver_nodes().find_map(unknown_reason).map_or(Ok(None), Err);
     }
     match report_with_most_lease_renewals(view)? {
         Some(leases) if most_stopped_despite_working_apiserver(view, leases) => Ok(Some(leases)),

@@ -79,15 +79,14 @@ fn apiserver_state(view: &ClusterView<'_>, node: &NodeName) -> ApiserverState {
         }
     };
     let is_etcd_serving = || view.etcd_nodes_used_by(node).any(|member| view.etcd_serves_linearizable_reads(member));
+    let recently_failed_etcd_check = view.observations.etcd_access_failures.last_failure_age(node, view.now).is_some();
     match view.node_probe_data::<ApiserverStatus>(node) {
         Ok(server) if server.is_ready => ApiserverState::Ready,
         Ok(server) if has_failing_etcd_check(server) && is_etcd_serving() => ApiserverState::CannotUseEtcd,
         Ok(server) if has_failing_etcd_check(server) && view.runs_etcd(node) => {
             failed_or_unknown(ProbeKind::EtcdReadLinearizable)
         }
-        _ if view.observations.etcd_access_failures.last_failure_age(node, view.now).is_some() => {
-            ApiserverState::CannotUseEtcd
-        }
+        Ok(_) | Err(_) if recently_failed_etcd_check => ApiserverState::CannotUseEtcd,
         Ok(_) => ApiserverState::OtherFailure,
         Err(_) => failed_or_unknown(ProbeKind::Apiserver),
     }

@@ -42,20 +42,20 @@ fn is_only_sign_of_local_etcd(view: &ClusterView<'_>, node: &NodeName) -> bool {
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     match view.node_probe_data::<ApiserverStatus>(node) {
-        Ok(facts) if facts.is_ready => RuleVerdict::ConditionAbsent,
-        Ok(facts) if facts.failing_checks.is_empty() => RuleVerdict::raised("/readyz is failing".to_owned()),
+        Ok(status) if status.is_ready => RuleVerdict::ConditionAbsent,
+        Ok(status) if status.failing_checks.is_empty() => RuleVerdict::raised("/readyz is failing".to_owned()),
         // The check has this name with every datastore.
-        Ok(facts) if has_failing_etcd_check(facts) && view.datastore() != Datastore::Etcd => {
-            let checks = facts.failing_checks.join(", ");
+        Ok(status) if has_failing_etcd_check(status) && view.datastore() != Datastore::Etcd => {
+            let checks = status.failing_checks.join(", ");
             RuleVerdict::raised(format!("/readyz is failing ({checks}), so the API server cannot use its datastore"))
         }
-        Ok(facts) if has_failing_etcd_check(facts) && is_only_sign_of_local_etcd(view, node) => {
-            let checks = facts.failing_checks.join(", ");
+        Ok(status) if has_failing_etcd_check(status) && is_only_sign_of_local_etcd(view, node) => {
+            let checks = status.failing_checks.join(", ");
             RuleVerdict::raised(format!(
                 "/readyz is failing ({checks}), so etcd on {node} is not serving the API server"
             ))
         }
-        Ok(facts) => RuleVerdict::raised(format!("/readyz is failing ({})", facts.failing_checks.join(", ")))
+        Ok(status) => RuleVerdict::raised(format!("/readyz is failing ({})", status.failing_checks.join(", ")))
             .mark_cause_known_if(reports_cause_besides_cpu_memory(view, node)),
         Err(UnknownVerdictReason::TargetFailed { failure, .. }) if failure.proves_process_down() => {
             RuleVerdict::ConditionAbsent

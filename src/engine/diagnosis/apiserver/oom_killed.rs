@@ -1,9 +1,13 @@
 //! An API server that was killed for lack of memory, as its machine reports.
 //!
 //! defib reads the kernel log, so it need not probe at the right moment: a kill is reported for [`OOM_KILL_WINDOW`], or
-//! until the machine has more memory. Source: incident B of 2025-04. The kernel repeatedly killed the API server on a 3
-//! GiB machine, each start used 1.5 GiB within a minute, and nobody checked the log. Ages use the machine's clock. A
-//! clock that is off by minutes has its own finding. Without Talos, the mirror pod shows the last exit only.
+//! until the machine has more memory. Source: incident B (see `docs/incidents`). The kernel repeatedly killed the API
+//! server on a 3 GiB machine, each start used 1.5 GiB within a minute, and nobody checked the log. Ages use the
+//! machine's clock. A clock that is off by minutes has its own finding. Without Talos, the mirror pod shows the last
+//! exit only.
+//!
+//! In the steps, `{own-host}` is the node's Proxmox host and `{memory-figures}` is the current and recommended memory
+//! size.
 
 use std::time::Duration;
 
@@ -26,7 +30,7 @@ pub(crate) const ADD_MEMORY_ADVICE: &str = "Give {node} more memory{memory-figur
     check` shows `✓ ok`.";
 /// The same for a node whose memory defib cannot see.
 pub(crate) const ADD_NODE_MEMORY_STEP: &str = "Give {node} more memory. Resize one node at a time, failed nodes first.";
-/// Talos requests 512 MiB for it. That gave it an `oom_score_adj` of 827 in incident B.
+/// Talos requests 512 MiB for the API server, which gave it an `oom_score_adj` of 827 in incident B.
 pub(crate) const RAISE_MEMORY_REQUEST_ADVICE: &str = "Next, raise the API server's memory request on {node}, which \
     restarts it: `talosctl -n {address} patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: \
     {request}}}}}}'`. Keep it below the limit. For Talos 1.14+, see `KubeAPIServerConfig`.";
@@ -77,17 +81,17 @@ pub(crate) fn longest_oom_kill_window(view: &ClusterView<'_>) -> Duration {
     view.threshold_duration(&OOM_KILL_WINDOW).max(view.threshold_duration(&etcd::oom_killed::OOM_KILL_WINDOW))
 }
 
-/// Raises if this process was OOM-killed on the node within `within`.
+/// Raises if this process was OOM-killed on the node within `window`.
 pub(crate) fn assess_oom_kills(
     view: &ClusterView<'_>,
     subject: &FindingSubject,
     process: &str,
-    within: Duration,
+    window: Duration,
 ) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     if let Some(pods) = current_mirror_pods(view, node) {
         let last_exit = pods.iter().find(|pod| pod.name == process).and_then(|pod| pod.last_exit.as_ref());
-        return match last_exit.filter(|exit| exit.reason == OOM_KILLED_REASON && exit.age < within) {
+        return match last_exit.filter(|exit| exit.reason == OOM_KILLED_REASON && exit.age < window) {
             Some(exit) => {
                 RuleVerdict::raised(format!("the container exited as OOMKilled {} ago", HumanDuration(exit.age)))
                     .with_last_occurrence_age(exit.age)
@@ -98,18 +102,22 @@ pub(crate) fn assess_oom_kills(
     let Some(kills) = memory::oom_kills_since_memory_increase(view, node) else {
         return RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::KernelLog));
     };
-    let recent: Vec<_> = kills.iter().filter(|(kill, ago)| kill.process_name == process && *ago < within).collect();
-    let Some((last, ago)) = recent.last() else { return RuleVerdict::ConditionAbsent };
-    let size = if last.rss_bytes == 0 { String::new() } else { format!(", while using {} MiB", last.rss_bytes / MIB) };
+    let recent: Vec<_> = kills.iter().filter(|(kill, age)| kill.process_name == process && *age < window).collect();
+    let Some((last_kill, age)) = recent.last() else { return RuleVerdict::ConditionAbsent };
+    let size = if last_kill.rss_bytes == 0 {
+        String::new()
+    } else {
+        format!(", while using {} MiB", last_kill.rss_bytes / MIB)
+    };
     let (times, latest) = match recent.len() {
         1 => ("once".to_owned(), ""),
         count => (format!("{count} times"), "most recently "),
     };
-    let details = memory::describe_memory_growth(view, node, *ago) + &memory::describe_oom_victim_choice(last);
+    let details = memory::describe_memory_growth(view, node, *age) + &memory::describe_oom_victim_choice(last_kill);
     let text = format!(
         "the process was killed {times} in the last {} ({latest}{} ago{size}){details}",
-        HumanDuration(within),
-        HumanDuration(*ago)
+        HumanDuration(window),
+        HumanDuration(*age)
     );
-    RuleVerdict::raised(text).with_last_occurrence_age(*ago)
+    RuleVerdict::raised(text).with_last_occurrence_age(*age)
 }

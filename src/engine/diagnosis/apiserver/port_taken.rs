@@ -36,14 +36,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
-    let log = match view.node_probe_data::<Vec<PodContainer>>(node) {
-        Ok(containers) if apiserver_runs_without_port_conflict(containers) => return RuleVerdict::ConditionAbsent,
-        Ok(_) => view.node_probe_data::<KubeletLog>(node),
-        Err(reason) => Err(reason),
-    };
+    let containers = view.node_probe_data::<Vec<PodContainer>>(node);
+    if containers.as_ref().is_ok_and(|containers| apiserver_runs_without_port_conflict(containers)) {
+        return RuleVerdict::ConditionAbsent;
+    }
+    let log = containers.and_then(|_| view.node_probe_data::<KubeletLog>(node));
     match log.map(|log| &log.last_container_exit) {
-        Ok(Some(ContainerExit { cause: ExitCause::PortInUse, log_line: message, .. })) => {
-            RuleVerdict::raised(format!("the API server exited with \"{message}\""))
+        Ok(Some(ContainerExit { cause: ExitCause::PortInUse, log_line, .. })) => {
+            RuleVerdict::raised(format!("the API server exited with \"{log_line}\""))
         }
         Ok(_) => RuleVerdict::ConditionAbsent,
         Err(reason) => RuleVerdict::Unknown(reason),

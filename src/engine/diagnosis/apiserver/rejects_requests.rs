@@ -1,5 +1,5 @@
-//! An API server, or a proxy in front of it, that answers with an error: it is overloaded, it has no backend, or the
-//! request timed out. It does answer, so a restart would take away what still works.
+//! An API server, or a proxy in front of it, that responds with an error: it is overloaded, it has no backend, or the
+//! request timed out. The server is still responding, so a restart would only interrupt what still works.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
@@ -40,8 +40,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
 pub(crate) fn assess_readyz(lookup: ProbeLookup<'_>, kind: ProbeKind) -> RuleVerdict {
     match lookup.failure() {
         Some(ProbeFailure::ErrorStatus { code, detail }) => {
-            let status = status_text(*code);
-            let repeats_status = !status.is_empty() && detail.to_lowercase().starts_with(&status.trim().to_lowercase());
+            let phrase = reason_phrase(*code);
+            let repeats_status = phrase.is_some_and(|phrase| detail.to_lowercase().starts_with(&phrase.to_lowercase()));
+            let status = phrase.map(|phrase| format!(" {phrase}")).unwrap_or_default();
             let detail = if detail.is_empty() || repeats_status { String::new() } else { format!(" ({detail})") };
             RuleVerdict::raised(format!("/readyz returns {code}{status}{detail}"))
         }
@@ -51,13 +52,13 @@ pub(crate) fn assess_readyz(lookup: ProbeLookup<'_>, kind: ProbeKind) -> RuleVer
     }
 }
 
-fn status_text(code: u16) -> &'static str {
+fn reason_phrase(code: u16) -> Option<&'static str> {
     match code {
-        404 => " Not Found",
-        429 => " Too Many Requests",
-        502 => " Bad Gateway",
-        503 => " Service Unavailable",
-        504 => " Gateway Timeout",
-        _ => "",
+        404 => Some("Not Found"),
+        429 => Some("Too Many Requests"),
+        502 => Some("Bad Gateway"),
+        503 => Some("Service Unavailable"),
+        504 => Some("Gateway Timeout"),
+        _ => None,
     }
 }

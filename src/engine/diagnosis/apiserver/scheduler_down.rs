@@ -1,6 +1,6 @@
 //! No scheduler runs: running pods continue, but no new pod gets a node.
 //!
-//! As with the controller manager, only one is active at a time. Modelled on kubernetes-mixin's `KubeSchedulerDown`,
+//! As with the controller manager, only one is active at a time. Modeled on kubernetes-mixin's `KubeSchedulerDown`,
 //! which takes 15 minutes.
 
 use super::controller_manager_down::{DEBOUNCE_TIMING, assess_component_down};

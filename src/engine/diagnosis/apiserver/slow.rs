@@ -1,7 +1,7 @@
-//! An API server that is ready, but takes long to answer `/readyz`.
+//! An API server that is ready, but responds slowly to `/readyz`.
 //!
-//! Raised from [`READYZ_LATENCY_THRESHOLD`], clear below [`READYZ_LATENCY_CLEAR_THRESHOLD`]. A second is the limit that
-//! Kubernetes sets itself for a request of one object (SIG Scalability, API call latency). A healthy server answers
+//! Raised at [`READYZ_LATENCY_THRESHOLD`], clears below [`READYZ_LATENCY_CLEAR_THRESHOLD`]. One second is the
+//! Kubernetes SLO for a single-object request (SIG Scalability, API call latency). A healthy server answers
 //! `/readyz` within milliseconds.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
@@ -55,20 +55,14 @@ pub(crate) static READYZ_LATENCY_CLEAR_THRESHOLD: Threshold = Threshold {
     default_value_source: "half of the threshold that opens the finding",
 };
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_finding_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let apiserver_status = match view.node_probe_data::<ApiserverStatus>(node) {
         Ok(apiserver_status) => apiserver_status,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    if !apiserver_status.is_ready
-        || apiserver_status.readyz_latency
-            < view.threshold_duration(if was_finding_open {
-                &READYZ_LATENCY_CLEAR_THRESHOLD
-            } else {
-                &READYZ_LATENCY_THRESHOLD
-            })
-    {
+    let threshold = if finding_was_open { &READYZ_LATENCY_CLEAR_THRESHOLD } else { &READYZ_LATENCY_THRESHOLD };
+    if !apiserver_status.is_ready || apiserver_status.readyz_latency < view.threshold_duration(threshold) {
         return RuleVerdict::ConditionAbsent;
     }
     let limit = view.threshold_duration(&READYZ_LATENCY_THRESHOLD);

@@ -50,23 +50,26 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
             Err(reason) => RuleVerdict::Unknown(reason),
         };
     }
-    let (first, (old, detected_at)) = &rolled_back[0];
+    let (first_member, (before_rollback, detected_at)) = &rolled_back[0];
     let port_closed_since_report = view
         .observations
         .apiserver_failures
         .get(node)
-        .is_some_and(|failure| failure.port_closed_at >= Some(old.values_unchanged_since));
+        .is_some_and(|failure| failure.port_closed_at >= Some(before_rollback.values_unchanged_since));
     if port_closed_since_report
-        || windows.static_pod_starts_since(node, APISERVER_POD_NAME, old.values_unchanged_since).next().is_some()
+        || windows
+            .static_pod_starts_since(node, APISERVER_POD_NAME, before_rollback.values_unchanged_since)
+            .next()
+            .is_some()
     {
         return RuleVerdict::ConditionAbsent;
     }
-    let ago = view.now.duration_since(*detected_at);
-    let index = membership.last_report(first).map_or(0, |status| status.raft_index);
+    let rollback_age = view.now.duration_since(*detected_at);
+    let index = membership.last_report(first_member).map_or(0, |status| status.raft_index);
     RuleVerdict::raised(format!(
         "defib detected an etcd rollback {} ago (the raft index dropped from {} to {index})",
-        HumanDuration(ago),
-        old.raft_index
+        HumanDuration(rollback_age),
+        before_rollback.raft_index
     ))
-    .with_time_since_onset(ago)
+    .with_time_since_onset(rollback_age)
 }

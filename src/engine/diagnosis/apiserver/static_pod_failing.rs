@@ -1,7 +1,7 @@
 //! A control plane pod that fails in a way that no other rule reports, according to its mirror pod.
 //!
 //! Between two crashes, etcd and the API server respond normally. A controller manager or scheduler that cannot start
-//! has no effect while another instance is the leader. Modelled on kubernetes-mixin's `KubePodCrashLooping`,
+//! has no effect while another instance is the leader. Modeled on kubernetes-mixin's `KubePodCrashLooping`,
 //! `KubeContainerWaiting` and `KubePodNotReady`.
 
 use super::mirror_pods::{CRASH_LOOP_BACK_OFF, STABLE_AFTER, current_mirror_pods, describe_pod, is_crash_looping};
@@ -53,7 +53,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
 
 fn is_failing(pod: &MirrorPod) -> bool {
     if ![CONTROLLER_MANAGER_POD_NAME, SCHEDULER_POD_NAME].contains(&pod.name.as_str()) {
-        return is_crash_looping(pod, false);
+        let finding_was_open = false;
+        return is_crash_looping(pod, finding_was_open);
     }
     let cannot_start = pod.waiting_reason.as_deref().is_some_and(|reason| !IGNORED_WAITING_REASONS.contains(&reason));
     cannot_start || !pod.is_ready && pod.running_for.is_some_and(|time| time >= STABLE_AFTER)

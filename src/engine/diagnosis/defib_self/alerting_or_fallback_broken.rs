@@ -1,4 +1,5 @@
-//! A configured subsystem that is only needed in an outage does not work. Nobody would notice before the outage.
+//! One of defib's subsystems is broken: notifications, the metrics listener, the log receiver or the API fallback (a
+//! local proxy to a ready API server). They matter only in an outage, so nobody would notice earlier.
 //!
 //! The receivers and `metrics-listen` serve all clusters, so the finding opens in each. Does not cover snapshots, which
 //! have their own findings.

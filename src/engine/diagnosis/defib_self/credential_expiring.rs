@@ -41,11 +41,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Credentials],
     debounce_timing: DebounceTiming::from_millis(0, 0),
-    thresholds: &[&WARN_BEFORE],
+    thresholds: &[&EXPIRY_WARNING_PERIOD],
     assess,
 };
 
-pub(crate) static WARN_BEFORE: Threshold = Threshold {
+pub(crate) static EXPIRY_WARNING_PERIOD: Threshold = Threshold {
     finding_name: "credential-expiring",
     name: "within",
     default_value: 604_800.0,
@@ -95,30 +95,33 @@ fn describe_client_problem(view: &ClusterView<'_>, credential: &CredentialInfo) 
     if let Some(problem) = &credential.unusable_reason {
         return Some(format!("{system} is unusable ({problem})"));
     }
-    let warn_before = certificate_renewal_margin(view.threshold_duration(&WARN_BEFORE), credential.validity_period);
+    let warn_before =
+        certificate_renewal_margin(view.threshold_duration(&EXPIRY_WARNING_PERIOD), credential.validity_period);
     let expiry_text = describe_upcoming_expiry(credential.not_after?, view.wall_clock_now, warn_before)?;
     Some(format!("{system} {expiry_text}"))
 }
 
 /// Describes a server CA that expires soon.
 fn describe_ca_expiry(view: &ClusterView<'_>, credential: &CredentialInfo) -> Option<String> {
-    let expiry_text =
-        describe_upcoming_expiry(credential.ca_not_after?, view.wall_clock_now, view.threshold_duration(&WARN_BEFORE))?;
+    let expiry_text = describe_upcoming_expiry(
+        credential.ca_not_after?,
+        view.wall_clock_now,
+        view.threshold_duration(&EXPIRY_WARNING_PERIOD),
+    )?;
     Some(format!("the {} server CA {expiry_text}", credential.target_service))
 }
 
 /// Describes when a certificate expires, or returns `None` if that is later than `warn_before`.
 pub(crate) fn describe_upcoming_expiry(not_after: UnixMs, now: UnixMs, warn_before: Duration) -> Option<String> {
-    let left_ms = not_after.0.saturating_sub(now.0);
-    let span = HumanDuration(Duration::from_millis(left_ms.unsigned_abs()));
-    let days = Duration::from_millis(left_ms.unsigned_abs()).as_secs() / (24 * 3_600);
-    match left_ms {
-        ..=0 if days > 1 => Some(format!("expired {days} days ago")),
-        ..=0 => Some(format!("expired {span} ago")),
-        _ if Duration::from_millis(left_ms.unsigned_abs()) >= warn_before => None,
-        _ if days > 1 => Some(format!("expires in {days} days (threshold {})", format_days(warn_before))),
-        _ => Some(format!("expires in {span} (threshold {})", format_days(warn_before))),
+    let remaining_ms = not_after.0.saturating_sub(now.0);
+    let span = Duration::from_millis(remaining_ms.unsigned_abs());
+    if remaining_ms <= 0 {
+        return Some(format!("expired {} ago", format_days(span)));
     }
+    if span >= warn_before {
+        return None;
+    }
+    Some(format!("expires in {} (threshold {})", format_days(span), format_days(warn_before)))
 }
 
 fn format_days(span: Duration) -> String {

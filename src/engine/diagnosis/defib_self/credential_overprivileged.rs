@@ -2,8 +2,7 @@
 //!
 //! For automatic repairs, defib needs at most `os:operator` in Talos. Only `os:admin` may reset a machine, read its
 //! secrets and upgrade it; an operator supplies such a certificate to replace a member. In Kubernetes defib needs no
-//! permissions, because `/readyz` and `/livez` are public. Leaving permissions unused protects nobody; a certificate
-//! without them does.
+//! permissions, because `/readyz` and `/livez` are public.
 
 use super::credential_expiring::has_unread_certificate;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};

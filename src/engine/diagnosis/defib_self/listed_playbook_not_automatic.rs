@@ -1,5 +1,5 @@
-//! The configuration lists a playbook that defib will not run by itself. The operator relies on a repair that does not
-//! come, and would learn that only in the outage.
+//! The configuration lists a playbook as automatic (under `arm` or `arm-unproven`), but defib will not run it
+//! automatically. Without this finding, the operator would learn that only during an outage.
 //!
 //! An older version may have accepted the same file, so defib starts with it.
 

@@ -1,7 +1,7 @@
 //! Nothing responds at all: defib is cut off, not the cluster.
 //!
-//! Any response disproves that: from a network check address, or from a target of any cluster. An error response
-//! counts, too.
+//! Any response disproves that, including an error: from a target of any cluster, or from a network check address
+//! (a configured address outside the clusters).
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
@@ -32,10 +32,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    if view.fleet.has_response_outside_cluster {
-        return RuleVerdict::ConditionAbsent;
-    }
-    if count_recent_probe_responses(view) > 0 {
+    if view.fleet.has_response_outside_cluster || count_recent_probe_responses(view) > 0 {
         return RuleVerdict::ConditionAbsent;
     }
     let is_local_failure = |observation: &&Observation| {
@@ -59,8 +56,8 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
             "defib got no response to any probe ({unanswered} sent), and no network check addresses (`canaries`) are \
              configured"
         ),
-        canaries => format!(
-            "defib got no response to any probe ({unanswered} sent) or from any network check address ({canaries} \
+        count => format!(
+            "defib got no response to any probe ({unanswered} sent) or from any network check address ({count} \
              configured)"
         ),
     })

@@ -1,6 +1,6 @@
 //! defib itself runs late: it measures its own delay instead of a server's, and reports timeouts that no server caused.
 //!
-//! Raised when defib's timers lag by [`RAISE_AT_TIMER_LAG`], clear below [`CLEAR_BELOW_TIMER_LAG`]. The limit is a
+//! Raised when defib's timers lag by [`RAISE_AT_TIMER_LAG`], clears below [`CLEAR_BELOW_TIMER_LAG`]. The limit is a
 //! third of the shortest deadline, 1.5 s. This finding explains no other.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};

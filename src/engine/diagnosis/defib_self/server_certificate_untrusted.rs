@@ -1,4 +1,4 @@
-//! Servers whose certificate defib does not trust. Which servers are concerned shows the cause:
+//! Servers whose certificate defib does not trust. The set of affected servers indicates the cause:
 //!
 //! - One node alone: another machine may answer at its address.
 //! - Several nodes with the same CA: that CA was changed.
@@ -57,24 +57,24 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
 }
 
 fn describe_mismatches(view: &ClusterView<'_>, server: &TlsEndpoint) -> Vec<String> {
-    let mut by_fault: BTreeMap<String, (Vec<&str>, &TlsFault)> = BTreeMap::new();
+    let mut nodes_by_error: BTreeMap<String, (Vec<&str>, &TlsFault)> = BTreeMap::new();
     for node in view.nodes() {
         let Some((fault, detail)) = server.tls_fault(view, node) else { continue };
         if !matches!(fault, TlsFault::Expired(_)) {
-            by_fault.entry(detail.to_owned()).or_insert((Vec::new(), fault)).0.push(node);
+            nodes_by_error.entry(detail.to_owned()).or_insert((Vec::new(), fault)).0.push(node);
         }
     }
     let others_trusted = view.nodes().iter().any(|node| is_trusted(view, server, node));
-    let file = server.client_credential(view).and_then(|credential| credential.ca_file.as_deref());
+    let ca_file = server.client_credential(view).and_then(|credential| credential.ca_file.as_deref());
     let describe = |(detail, (nodes, fault)): (String, (Vec<&str>, &TlsFault))| {
-        let hint = match (fault, nodes.as_slice(), file) {
+        let hint = match (fault, nodes.as_slice(), ca_file) {
             (TlsFault::UnknownAuthority(_) | TlsFault::NameMismatch, [only_node], _) if others_trusted => {
                 format!(
                     ". The other nodes pass verification, so another machine may have taken the address of {only_node}"
                 )
             }
-            (TlsFault::UnknownAuthority(_), _, Some(file)) => {
-                format!(". The CA has probably changed; add the new CA to {file}")
+            (TlsFault::UnknownAuthority(_), _, Some(ca_file)) => {
+                format!(". The CA has probably changed; add the new CA to {ca_file}")
             }
             (TlsFault::UnknownAuthority(_), _, None) => ". The CA has probably changed".to_owned(),
             _ => String::new(),
@@ -86,7 +86,7 @@ fn describe_mismatches(view: &ClusterView<'_>, server: &TlsEndpoint) -> Vec<Stri
             join_with_and(&nodes)
         )
     };
-    by_fault.into_iter().map(describe).collect()
+    nodes_by_error.into_iter().map(describe).collect()
 }
 
 fn is_trusted(view: &ClusterView<'_>, server: &TlsEndpoint, node: &NodeName) -> bool {

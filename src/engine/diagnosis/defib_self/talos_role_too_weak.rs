@@ -37,8 +37,8 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
         Ok(credentials) => credentials,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    let allowed = view.settings.allowed_playbooks.len();
-    if allowed == 0 {
+    let playbook_count = view.settings.allowed_playbooks.len();
+    if playbook_count == 0 {
         return RuleVerdict::ConditionAbsent;
     }
     let Some(talos) = credentials.iter().find(|credential| credential.target_service == "talos") else {
@@ -55,6 +55,6 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
     }
     let roles = if talos.groups.is_empty() { "no role".to_owned() } else { talos.groups.join(", ") };
     RuleVerdict::raised(format!(
-        "defib's Talos certificate has {roles}, but the allowed playbooks ({allowed}) require os:operator"
+        "defib's Talos certificate has {roles}, but the allowed playbooks ({playbook_count}) require os:operator"
     ))
 }

@@ -48,11 +48,11 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
     if !view.apiserver_nodes().any(is_failing_client) || view.node_probe_data::<EtcdStatus>(node).is_ok() {
         return RuleVerdict::ConditionAbsent;
     }
+    if tls_endpoints::ETCD.has_expired_certificate(view, node) {
+        let date = tls_endpoints::ETCD.expiry_date_suffix(view, node);
+        return RuleVerdict::raised(format!("the etcd certificate expired{date}"));
+    }
     match tls_endpoints::ETCD.tls_fault(view, node) {
-        _ if tls_endpoints::ETCD.has_expired_certificate(view, node) => RuleVerdict::raised(format!(
-            "the etcd certificate expired{}",
-            tls_endpoints::ETCD.expiry_date_suffix(view, node)
-        )),
         Some((TlsFault::UnknownAuthority(_) | TlsFault::NotYetValid(_), detail)) => {
             RuleVerdict::raised(format!("the TLS handshake with etcd fails because {detail}"))
         }

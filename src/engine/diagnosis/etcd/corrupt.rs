@@ -1,6 +1,6 @@
-//! The alarm CORRUPT: the data of etcd's members differs, and etcd serves nothing from data that it does not trust.
+//! The CORRUPT alarm: the data of etcd's members differs, and etcd serves nothing from data that it does not trust.
 //!
-//! defib reads the alarm from the members' own `Status`. It never acts on it by itself, because an operator must say
+//! defib reads the alarm from the members' own `Status`. There is no automatic repair, because an operator must decide
 //! which data is right.
 
 use crate::diagnosis::kubeadm_steps::REPLACE_ETCD_MEMBER;

@@ -1,9 +1,10 @@
 //! An etcd leader that sends its heartbeats late although its messages arrive. It gets too little CPU time, or its disk
 //! hangs; the network works.
 //!
-//! Raised from [`LATE_HEARTBEATS`] late heartbeats (`etcd_server_heartbeat_send_failures_total`) over the window while
-//! `etcd_network_peer_sent_failures_total` stays flat. etcd's own log says of the same: "leader failed to send out
-//! heartbeat on time; took too long, leader is overloaded likely from slow disk". Source: incident A of 2026-02.
+//! Raised at [`LATE_HEARTBEATS`] late heartbeats (`etcd_server_heartbeat_send_failures_total`) over the window while
+//! `etcd_network_peer_sent_failures_total` stays flat. etcd logs this as: "leader failed to send out
+//! heartbeat on time; took too long, leader is overloaded likely from slow disk". Source: incident A (see
+//! `docs/incidents`).
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
@@ -52,7 +53,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         Ok(window) => window,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    let (Some(late), Some(failed)) = (window.late_heartbeat_count(), window.peer_send_failure_count()) else {
+    let (Some(late_count), Some(send_failures)) = (window.late_heartbeat_count(), window.peer_send_failure_count())
+    else {
         return RuleVerdict::Unknown(UnknownVerdictReason::MissingData(
             ProbeKind::EtcdMetrics,
             reason!("etcd does not report heartbeat or peer metrics"),
@@ -60,13 +62,13 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     };
     let limit = view.threshold_value(&LATE_HEARTBEATS);
     let current_limit = if finding_was_open { 1.0 } else { limit };
-    if late < current_limit || failed > 0.0 {
+    if late_count < current_limit || send_failures > 0.0 {
         return RuleVerdict::ConditionAbsent;
     }
-    let plural = if late == 1.0 { "" } else { "s" };
-    let threshold = if late >= limit { format!(" (threshold {limit})") } else { String::new() };
+    let plural = if late_count == 1.0 { "" } else { "s" };
+    let threshold = if late_count >= limit { format!(" (threshold {limit})") } else { String::new() };
     RuleVerdict::raised(format!(
-        "etcd sent {late} heartbeat{plural} late in the last {}{threshold} and reported no network errors \
+        "etcd sent {late_count} heartbeat{plural} late in the last {}{threshold} and reported no network errors \
          to its peers",
         HumanDuration(window.duration)
     ))

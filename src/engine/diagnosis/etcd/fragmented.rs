@@ -71,7 +71,7 @@ pub(crate) static MIN_DB_SIZE_MIB: Threshold = Threshold {
 
 const MIB: u64 = 1024 * 1024;
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_finding_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let status = match view.node_probe_data::<EtcdStatus>(node) {
         Ok(status) => status,
@@ -84,13 +84,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_finding_open: bo
         return RuleVerdict::ConditionAbsent;
     }
     let percent = used.saturating_mul(100) / size;
-    if percent
-        >= view.threshold_as_integer(if was_finding_open {
-            &IN_USE_PERCENT_CLEAR_THRESHOLD
-        } else {
-            &IN_USE_PERCENT_OPEN_THRESHOLD
-        })
-    {
+    let threshold = if finding_was_open { &IN_USE_PERCENT_CLEAR_THRESHOLD } else { &IN_USE_PERCENT_OPEN_THRESHOLD };
+    if percent >= view.threshold_as_integer(threshold) {
         return RuleVerdict::ConditionAbsent;
     }
     RuleVerdict::raised(format!("only {} MiB of the {} MiB file is in use ({percent}%)", used / MIB, size / MIB))

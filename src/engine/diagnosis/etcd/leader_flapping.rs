@@ -1,8 +1,8 @@
 //! etcd changes its leader repeatedly. Each election stalls all writes for a second or more.
 //!
-//! Raised from [`ELECTIONS`] within 15 minutes, as etcd's mixin (`etcdHighNumberOfLeaderChanges`); clear below
-//! [`CLEAR_BELOW`]. defib counts by the raft term, which every election raises. (With pre-vote, the default, a member
-//! that is only cut off does not raise it.)
+//! Raised at [`ELECTIONS_OPEN_THRESHOLD`] within 15 minutes, as etcd's mixin (`etcdHighNumberOfLeaderChanges`); clear
+//! below [`ELECTIONS_CLEAR_THRESHOLD`]. defib counts by the raft term, which every election raises. (With pre-vote, the
+//! default, a member that is only cut off does not raise it.)
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_limit};
@@ -28,11 +28,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdStatus],
     debounce_timing: DebounceTiming::from_millis(0, 0),
-    thresholds: &[&ELECTIONS, &CLEAR_BELOW],
+    thresholds: &[&ELECTIONS_OPEN_THRESHOLD, &ELECTIONS_CLEAR_THRESHOLD],
     assess,
 };
 
-pub(crate) static ELECTIONS: Threshold = Threshold {
+pub(crate) static ELECTIONS_OPEN_THRESHOLD: Threshold = Threshold {
     finding_name: "etcd-leader-flapping",
     name: "elections",
     default_value: 4.0,
@@ -43,21 +43,21 @@ pub(crate) static ELECTIONS: Threshold = Threshold {
     default_value_source: "the etcd mixin alert etcdHighNumberOfLeaderChanges fires at 4 in 15 minutes",
 };
 
-pub(crate) static CLEAR_BELOW: Threshold = Threshold {
+pub(crate) static ELECTIONS_CLEAR_THRESHOLD: Threshold = Threshold {
     finding_name: "etcd-leader-flapping",
     name: "clear-below",
     default_value: 2.0,
     unit: ThresholdUnit::Count,
     min: 1.0,
     max: 64.0,
-    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&ELECTIONS)),
+    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&ELECTIONS_OPEN_THRESHOLD)),
     default_value_source: "half of the threshold that opens the finding",
 };
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let elections = view.observations.sample_windows.election_count_since(view.now - ETCD_ELECTION_WINDOW);
-    let limit = view.threshold_as_integer(&ELECTIONS);
-    let current_limit = if finding_was_open { view.threshold_as_integer(&CLEAR_BELOW) } else { limit };
+    let limit = view.threshold_as_integer(&ELECTIONS_OPEN_THRESHOLD);
+    let current_limit = if finding_was_open { view.threshold_as_integer(&ELECTIONS_CLEAR_THRESHOLD) } else { limit };
     if elections >= current_limit {
         let plural = if elections == 1 { "" } else { "s" };
         return RuleVerdict::raised(format!(

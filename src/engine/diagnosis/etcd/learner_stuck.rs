@@ -2,6 +2,8 @@
 //!
 //! Talos adds members as learners and promotes them within a minute or two. After ten minutes a learner is stuck.
 //! A learner serves no client, so the API server beside it cannot work.
+//!
+//! In the steps, `{other}` is another node's address.
 
 use super::voter_state::proof_etcd_is_not_running;
 use crate::diagnosis::kubeadm_steps::{DEFINE_ETCDCTL_FUNCTION, READ_ETCD_LOG_STEP};
@@ -56,8 +58,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
             reason!("the member is a learner, but a one-time check cannot tell whether it is stuck").into(),
         ),
         Ok(status) if status.is_learner => {
-            let behind = leader_index(view).saturating_sub(status.raft_applied_index);
-            RuleVerdict::raised(format!("the learner's raft index lag is {behind}"))
+            let lag = highest_raft_index(view).saturating_sub(status.raft_applied_index);
+            RuleVerdict::raised(format!("the learner's raft index lag is {lag}"))
         }
         Ok(_) => RuleVerdict::ConditionAbsent,
     }
@@ -76,7 +78,7 @@ fn stale_learner_blocks_join(view: &ClusterView<'_>, node: &NodeName) -> bool {
         && peers().any(lists_learner)
 }
 
-fn leader_index(view: &ClusterView<'_>) -> u64 {
+fn highest_raft_index(view: &ClusterView<'_>) -> u64 {
     view.etcd_nodes()
         .filter_map(|node| view.node_probe_data::<EtcdStatus>(node).ok())
         .map(|status| status.raft_index)

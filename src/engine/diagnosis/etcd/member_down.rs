@@ -52,6 +52,10 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     if let Some(reason) = indirect_evidence_etcd_is_down(view, node) {
         return RuleVerdict::raised(reason);
     }
+    // Without a credential, an open port is the only sign of recovery.
+    if finding_was_open && lookup.is_port_open_without_credential() {
+        return RuleVerdict::ConditionAbsent;
+    }
     match lookup.failure() {
         // A restarting member replays its log before it listens.
         Some(failure) if failure.proves_process_down() && finding_was_open => {
@@ -62,8 +66,6 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         Some(ProbeFailure::ConnectionReset) if finding_was_open => {
             RuleVerdict::raised("etcd is resetting connections".to_owned())
         }
-        // Without a credential, an open port is the only sign of recovery.
-        _ if finding_was_open && lookup.is_port_open_without_credential() => RuleVerdict::ConditionAbsent,
         Some(failure) if failure.is_process_unresponsive() && lookup.is_via_talos() && service.is_none() => {
             RuleVerdict::Unknown(reason!("etcd is not responding to Talos and may be stopped or hung").into())
         }

@@ -60,14 +60,15 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
 
 /// Evaluates a member that did not respond to Talos. It is hung if Talos reported it as running afterwards.
 fn assess_via_talos(view: &ClusterView<'_>, node: &NodeName) -> RuleVerdict {
-    let listed_at = view
+    let services_listed_at = view
         .observations
         .latest_observation(&view.node_probe_target(node), ProbeKind::NodeServices)
         .map(|observation| observation.sent_at);
-    let listed_since = listed_at >= view.observations.etcd_member_liveness.get(node).unresponsive_since;
+    let is_service_list_current =
+        services_listed_at >= view.observations.etcd_member_liveness.get(node).unresponsive_since;
     match view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::etcd) {
         Some(etcd) if !etcd.is_running() => RuleVerdict::ConditionAbsent,
-        Some(_) if listed_since => {
+        Some(_) if is_service_list_current => {
             RuleVerdict::raised("Talos reports the etcd service as running but gets no response from it".to_owned())
         }
         _ => RuleVerdict::Unknown(reason!("etcd is not responding to Talos and may be stopped or hung").into()),

@@ -6,6 +6,8 @@
 //! only the member's own port 2380 is closed, its status names the right leader indefinitely without any error, and
 //! linearizable reads through it time out (measured with etcd 3.6.16). No playbook handles this finding, because no
 //! restart opens a port.
+//!
+//! In the steps, `{other}` is another node's address.
 
 use super::voter_state::{EtcdVoterState, voter_state};
 use crate::diagnosis::kubeadm_steps::READ_ETCD_LOG_STEP;

@@ -40,11 +40,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+    if is_awaiting_first_response(view, node) {
+        return RuleVerdict::raised("etcd is running, but defib has seen no response since it started".to_owned());
+    }
     let lookup = view.lookup_node_probe(node, ProbeKind::EtcdStatus);
     match lookup.failure() {
-        _ if is_awaiting_first_response(view, node) => {
-            RuleVerdict::raised("etcd is running, but defib has seen no response since it started".to_owned())
-        }
         Some(failure)
             if failure.is_process_unresponsive()
                 || failure.proves_process_down()

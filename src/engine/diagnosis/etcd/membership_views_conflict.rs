@@ -2,8 +2,8 @@
 //!
 //! Two leaders in *different* terms are a stale view, not a fault. Two in one term are impossible within one raft
 //! group. Lists may differ briefly while a member is added, so the finding opens after 30 s ([`RULE`]). No playbook
-//! handles it. The `quorum` guard blocks repairs while cluster IDs differ, and those that take a member down while
-//! lists differ.
+//! handles it. The `quorum` safety check blocks repairs while cluster IDs differ, and those that take a member down
+//! while lists differ.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,38 +46,41 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
         .etcd_nodes()
         .filter_map(|node| Some((node.as_str(), view.node_probe_data::<EtcdStatus>(node).ok()?)))
         .collect();
-    let mut clusters: BTreeMap<u64, Vec<&str>> = BTreeMap::new();
-    let mut leaders: BTreeMap<u64, BTreeSet<u64>> = BTreeMap::new();
+    let mut nodes_by_cluster_id: BTreeMap<u64, Vec<&str>> = BTreeMap::new();
+    let mut leaders_by_term: BTreeMap<u64, BTreeSet<u64>> = BTreeMap::new();
     for (node, status) in &statuses {
         // Through Talos, a member does not report which cluster it is in.
         if status.cluster_id != 0 {
-            clusters.entry(status.cluster_id).or_default().push(node);
+            nodes_by_cluster_id.entry(status.cluster_id).or_default().push(node);
         }
         if status.leader_id != 0 {
-            leaders.entry(status.raft_term).or_default().insert(status.leader_id);
+            leaders_by_term.entry(status.raft_term).or_default().insert(status.leader_id);
         }
     }
-    if clusters.len() > 1 {
-        let groups: Vec<_> = clusters.iter().map(|(id, nodes)| format!("{id:x} on {}", join_with_and(nodes))).collect();
+    if nodes_by_cluster_id.len() > 1 {
+        let groups: Vec<_> =
+            nodes_by_cluster_id.iter().map(|(id, nodes)| format!("{id:x} on {}", join_with_and(nodes))).collect();
         return RuleVerdict::raised(format!("the etcd cluster IDs differ ({})", groups.join("; ")));
     }
-    if let Some((term, term_leaders)) = leaders.iter().find(|(_, leaders)| leaders.len() > 1) {
+    if let Some((term, term_leaders)) = leaders_by_term.iter().find(|(_, leaders)| leaders.len() > 1) {
         return RuleVerdict::raised(format!(
             "the etcd members report {} different leaders in term {term}",
             term_leaders.len()
         ));
     }
-    let mut lists: BTreeMap<Vec<u64>, Vec<&str>> = BTreeMap::new();
+    let mut nodes_by_member_list: BTreeMap<Vec<u64>, Vec<&str>> = BTreeMap::new();
     for node in view.etcd_nodes() {
         if let Ok(members) = view.node_probe_data::<EtcdMembers>(node) {
             let mut ids: Vec<_> = members.members.iter().map(|member| member.id).collect();
             ids.sort_unstable();
-            lists.entry(ids).or_default().push(node);
+            nodes_by_member_list.entry(ids).or_default().push(node);
         }
     }
-    if lists.len() > 1 {
-        let groups: Vec<_> =
-            lists.iter().map(|(ids, nodes)| format!("{} on {}", ids.len(), join_with_and(nodes))).collect();
+    if nodes_by_member_list.len() > 1 {
+        let groups: Vec<_> = nodes_by_member_list
+            .iter()
+            .map(|(ids, nodes)| format!("{} on {}", ids.len(), join_with_and(nodes)))
+            .collect();
         return RuleVerdict::raised(format!(
             "the etcd member lists differ in size or content (the member count is {})",
             groups.join("; ")

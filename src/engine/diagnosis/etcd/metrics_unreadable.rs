@@ -1,8 +1,8 @@
-//! A member that answers, but whose metrics cannot be read: defib cannot see its disk, its heartbeats and its free
+//! A member that responds, but whose metrics cannot be read: defib cannot see its disk, its heartbeats and its free
 //! space.
 //!
-//! Up to 1.13 Talos shows them on etcd's client port, from 1.14 on a port of their own, which `etcd-metrics` names in
-//! the configuration. If the configuration does not ask for metrics, this rule reports nothing.
+//! Talos 1.13 and earlier serve the metrics on etcd's client port. Later versions use a separate port, which
+//! `etcd-metrics` names in the configuration. If the configuration does not ask for metrics, this rule reports nothing.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};

@@ -1,6 +1,6 @@
 //! A database that is nearly as large as its quota. At the quota etcd refuses every write.
 //!
-//! Raised from [`QUOTA_USAGE_OPEN_THRESHOLD`] % of the quota, clear below [`QUOTA_USAGE_CLEAR_THRESHOLD`] %. etcd's
+//! Raised at [`QUOTA_USAGE_OPEN_THRESHOLD`] % of the quota, clears below [`QUOTA_USAGE_CLEAR_THRESHOLD`] %. etcd's
 //! mixin (`etcdDatabaseQuotaLowSpace`) is critical at 95 %, when there is little time left to compact and defragment.
 
 use super::slow_disk::FSYNC_LATENCY_THRESHOLD;
@@ -71,14 +71,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         Ok(metrics) => metrics,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    let (size, quota) = match (metrics.db_size_bytes, metrics.quota_bytes) {
-        (Some(size), Some(quota)) if quota > 0.0 => (size, quota),
-        _ => {
-            return RuleVerdict::Unknown(UnknownVerdictReason::MissingData(
-                ProbeKind::EtcdMetrics,
-                reason!("etcd does not report its database size or space quota"),
-            ));
-        }
+    let (Some(size), Some(quota)) = (metrics.db_size_bytes, metrics.quota_bytes.filter(|quota| *quota > 0.0)) else {
+        let reason = reason!("etcd does not report its database size or space quota");
+        return RuleVerdict::Unknown(UnknownVerdictReason::MissingData(ProbeKind::EtcdMetrics, reason));
     };
     let percent = 100.0 * size / quota;
     let limit = view.threshold_value(&QUOTA_USAGE_OPEN_THRESHOLD);
@@ -88,11 +83,11 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     }
     let size = size / MIB;
     let quota = quota / MIB;
-    let fsync = view.etcd_metrics_window(node).ok().and_then(|window| window.wal_fsync_quantile(0.99));
+    let fsync_p99 = view.etcd_metrics_window(node).ok().and_then(|window| window.wal_fsync_quantile(0.99));
     RuleVerdict::raised(format!(
         "the database uses {size:.0} MiB of its {quota:.0} MiB quota ({percent:.0}%, {})",
         describe_percent_limit(percent, limit, current_limit)
     ))
     // The size does not slow the WAL down. If its fsyncs are slow, the disk itself is.
-    .mark_not_a_cause_if(fsync.is_none_or(|took| took >= view.threshold_duration(&FSYNC_LATENCY_THRESHOLD)))
+    .mark_not_a_cause_if(fsync_p99.is_none_or(|p99| p99 >= view.threshold_duration(&FSYNC_LATENCY_THRESHOLD)))
 }

@@ -4,7 +4,7 @@
 //! unresponsive, reports no leader or is not running. It is unknown if defib cannot read its response. A voter that has
 //! lost contact with its peers still reports a leader for seconds, and indefinitely if only inbound traffic is blocked.
 //! So it is also missing if reads through it time out while reads through another voter succeed. A cluster of one or
-//! two voters can never spare one, so this rule reports nothing there. Modelled on etcd's mixin `etcdMembersDown`,
+//! two voters can never spare one, so this rule reports nothing there. Modeled on etcd's mixin `etcdMembersDown`,
 //! which takes 20 minutes.
 
 use super::voter_state::{EtcdVoterState, voter_state};
@@ -45,10 +45,11 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
     }
     let is_learner = |node: &&NodeName| view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.is_learner);
     let any_serving = view.etcd_nodes().any(|node| view.etcd_serves_linearizable_reads(node));
-    let cut_off = |node: &NodeName| any_serving && voter_state(view, node).is_out_of_quorum();
+    let is_partitioned = |node: &NodeName| any_serving && voter_state(view, node).is_out_of_quorum();
     let has_leader =
         |node: &NodeName| view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.leader_id != 0);
-    let serves = |node: &NodeName| view.etcd_serves_linearizable_reads(node) || has_leader(node) && !cut_off(node);
+    let serves =
+        |node: &NodeName| view.etcd_serves_linearizable_reads(node) || has_leader(node) && !is_partitioned(node);
     // If Talos itself does not answer, that says nothing about etcd.
     let talos_unresponsive = |node: &NodeName| {
         view.lookup_node_probe(node, ProbeKind::EtcdStatus).is_via_talos()

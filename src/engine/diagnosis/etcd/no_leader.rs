@@ -1,5 +1,7 @@
-//! Every voter that answers reports that it has no leader. A voter whose answer defib cannot read may still have one,
-//! or lead.
+//! Every responding etcd voter reports that it has no leader. A voter whose response defib cannot read may still have a
+//! leader, or be the leader.
+//!
+//! In the steps, `{any}` is any node's address and `{other}` is another node's address.
 
 use super::voter_state;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};

@@ -1,8 +1,8 @@
-//! The alarm NOSPACE: the database has reached its quota, and etcd refuses every write until somebody makes room.
+//! The NOSPACE alarm: the database has reached its quota, and etcd refuses every write until space is freed.
 //!
-//! defib reads the alarm from the members' own `Status`, which needs no quorum; a request for the alarms does. The way
-//! out: take a snapshot, compact, defragment each member, and disarm the alarm (etcd's maintenance guide). The playbook
-//! `reclaim-space` does that.
+//! defib reads the alarm from the members' own `Status`, which needs no quorum; a request for the alarms does. To
+//! recover, take a snapshot, compact, defragment each member, and disarm the alarm (etcd's maintenance guide). The
+//! playbook `reclaim-space` does that.
 
 use crate::diagnosis::kubeadm_steps::DEFINE_ETCDCTL_FUNCTION;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};

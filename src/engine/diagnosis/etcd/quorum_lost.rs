@@ -37,9 +37,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
-    let Some(VoterTally { responding_voters: responding, unknown_reason, has_too_few_for_quorum: too_few, .. }) =
-        tally_voters(view)
-    else {
+    let Some(VoterTally { responding_voters, unknown_reason, has_too_few_for_quorum, .. }) = tally_voters(view) else {
         return RuleVerdict::ConditionAbsent;
     };
     let is_listening =
@@ -47,19 +45,23 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: b
     let is_ready_with_listening_member = |node: &NodeName| {
         view.is_apiserver_ready(node) && view.etcd_nodes_used_by(node).any(|member| is_listening(&member))
     };
-    match unknown_reason {
+    if has_too_few_for_quorum {
         // Without a credential defib has no member list. A ready API server shows that fewer members are enough.
-        _ if too_few && view.apiserver_nodes().any(is_ready_with_listening_member) => RuleVerdict::ConditionAbsent,
-        _ if too_few => RuleVerdict::raised(describe_missing(view, responding)),
-        _ if is_majority_gone(view) => {
-            RuleVerdict::raised(describe_missing(view, view.etcd_nodes().filter(is_listening).count()))
+        if view.apiserver_nodes().any(is_ready_with_listening_member) {
+            return RuleVerdict::ConditionAbsent;
         }
+        return RuleVerdict::raised(describe_missing(view, responding_voters));
+    }
+    if is_majority_gone(view) {
+        return RuleVerdict::raised(describe_missing(view, view.etcd_nodes().filter(is_listening).count()));
+    }
+    match unknown_reason {
         // Without a credential, closed ports opened the finding, so only open ports can close it.
         Some(_) if finding_was_open && view.etcd_nodes().filter(is_listening).count() >= view.quorum_size() => {
             RuleVerdict::ConditionAbsent
         }
         Some(reason) => RuleVerdict::Unknown(reason),
-        None if responding > 0 => RuleVerdict::raised(describe_missing(view, responding)),
+        None if responding_voters > 0 => RuleVerdict::raised(describe_missing(view, responding_voters)),
         None => RuleVerdict::Unknown(reason!("no etcd member has reported its leader status").into()),
     }
 }
@@ -78,14 +80,14 @@ fn is_majority_gone(view: &ClusterView<'_>) -> bool {
         && view.apiserver_nodes().any(failed_etcd_check)
 }
 
-/// Describes how many members are missing. `responding` counts the voters that respond but cannot work without the
-/// others.
-fn describe_missing(view: &ClusterView<'_>, responding: usize) -> String {
+/// Describes how many members are missing. `responding_voters` counts the voters that respond but cannot work without
+/// the others.
+fn describe_missing(view: &ClusterView<'_>, responding_voters: usize) -> String {
     let voters = view.voter_count();
     let quorum = view.quorum_size();
-    let verb = if responding == 1 { "is" } else { "are" };
-    match quorum.saturating_sub(responding) {
-        0 => format!("{responding} of {voters} etcd members {verb} up, but all reads fail"),
-        _ => format!("{responding} of {voters} etcd members {verb} up; quorum requires {quorum}"),
+    let verb = if responding_voters == 1 { "is" } else { "are" };
+    match quorum.saturating_sub(responding_voters) {
+        0 => format!("{responding_voters} of {voters} etcd members {verb} up, but all reads fail"),
+        _ => format!("{responding_voters} of {voters} etcd members {verb} up; quorum requires {quorum}"),
     }
 }

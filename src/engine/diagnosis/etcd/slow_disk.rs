@@ -61,7 +61,7 @@ pub(crate) static COMMIT_LATENCY_THRESHOLD: Threshold = Threshold {
 
 /// At five times the usual limit etcd's mixin alerts, and one more sync costs the leader its election timeout.
 const SEVERE_FACTOR: u32 = 5;
-/// In percent. Less is normal on a machine that writes.
+/// Lower I/O wait is normal on a node that writes, and is not reported.
 const MIN_IOWAIT_PERCENT: f64 = 20.0;
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
@@ -70,11 +70,11 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         Ok(window) => window,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    let fsync = window.wal_fsync_quantile(0.99);
-    let commit = window.backend_commit_quantile(0.99);
+    let fsync_p99 = window.wal_fsync_quantile(0.99);
+    let commit_p99 = window.backend_commit_quantile(0.99);
     let mut slow: Vec<String> = Vec::new();
     for (operation, p99, threshold) in
-        [("WAL fsync", fsync, &FSYNC_LATENCY_THRESHOLD), ("backend commit", commit, &COMMIT_LATENCY_THRESHOLD)]
+        [("WAL fsync", fsync_p99, &FSYNC_LATENCY_THRESHOLD), ("backend commit", commit_p99, &COMMIT_LATENCY_THRESHOLD)]
     {
         let limit = view.threshold_duration(threshold);
         let current_limit = if finding_was_open { limit / 2 } else { limit };
@@ -95,7 +95,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
             }
             _ => String::new(),
         };
-        let longest = fsync.max(commit).unwrap_or_default();
+        let longest = fsync_p99.max(commit_p99).unwrap_or_default();
         RuleVerdict::raised(format!(
             "etcd's {} over the last {}{}",
             slow.join(" and "),
@@ -104,11 +104,13 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         ))
         // A write is counted when it ends.
         .with_time_since_onset(view.lookup_node_probe(node, ProbeKind::EtcdMetrics).request_age(view.now) + longest)
-        .mark_explains_new_faults_if(fsync >= Some(view.threshold_duration(&FSYNC_LATENCY_THRESHOLD) * SEVERE_FACTOR))
+        .mark_explains_new_faults_if(
+            fsync_p99 >= Some(view.threshold_duration(&FSYNC_LATENCY_THRESHOLD) * SEVERE_FACTOR),
+        )
         .mark_etcd_leader_fault_if(
             view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.leader_id == status.member_id),
         )
-    } else if fsync.is_none() && commit.is_none() {
+    } else if fsync_p99.is_none() && commit_p99.is_none() {
         RuleVerdict::Unknown(UnknownVerdictReason::MissingData(
             ProbeKind::EtcdMetrics,
             reason!("etcd had no disk writes in the last {window}", window = window.duration),

@@ -1,4 +1,4 @@
-//! A voter that was added and never started. It counts for quorum from the moment in which it is added.
+//! A voter that was added and never started. It counts toward quorum as soon as it is added.
 //!
 //! A cluster of one member stops at that moment, for example if the new node names a wrong address (kubernetes/kubeadm
 //! 2275). A member gets its name when it first starts. So one without a name has no data.

@@ -71,10 +71,11 @@ pub(crate) fn voter_state(view: &ClusterView<'_>, node: &NodeName) -> EtcdVoterS
     {
         return EtcdVoterState::ProcessAbsent(evidence);
     }
+    if is_member_starting(view, node) && !view.apiserver_nodes().any(|peer| view.is_apiserver_ready(peer)) {
+        return EtcdVoterState::Starting;
+    }
     let lookup = view.lookup_node_probe(node, status_probe);
-    let is_ready = |node: &NodeName| view.is_apiserver_ready(node);
     match lookup.failure() {
-        _ if is_member_starting(view, node) && !view.apiserver_nodes().any(is_ready) => EtcdVoterState::Starting,
         Some(ProbeFailure::ConnectionRefused) if refuses_all_ports(view, node) => EtcdVoterState::Unresponsive,
         Some(ProbeFailure::ConnectionRefused) => EtcdVoterState::Unknown(port_refused_reason(view, node)),
         Some(failure) if failure.is_process_unresponsive() => EtcdVoterState::Unresponsive,
@@ -98,7 +99,7 @@ pub(crate) fn is_awaiting_first_response(view: &ClusterView<'_>, node: &NodeName
         return false;
     }
     let etcd = view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::etcd);
-    let answered = view.observations.etcd_member_liveness.get(node).has_current_process_responded
+    let has_responded = view.observations.etcd_member_liveness.get(node).has_current_process_responded
         || etcd.is_some_and(|etcd| etcd.was_healthy_since_start);
     // The metrics port responds from the start. A hung member stops responding there too.
     let scraped_at = view
@@ -108,7 +109,7 @@ pub(crate) fn is_awaiting_first_response(view: &ClusterView<'_>, node: &NodeName
     let leaderless = view.node_probe_data::<EtcdMetrics>(node).is_ok_and(|metrics| metrics.has_leader == Some(false))
         && scraped_at >= view.observations.etcd_member_liveness.get(node).unresponsive_since;
     // An unresponsive Talos says nothing about etcd.
-    (leaderless || !answered) && (etcd.is_some() || !lookup.is_via_talos())
+    (leaderless || !has_responded) && (etcd.is_some() || !lookup.is_via_talos())
 }
 
 /// Like [`is_awaiting_first_response`], but only on a machine that is not frozen.

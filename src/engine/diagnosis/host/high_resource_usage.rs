@@ -1,9 +1,12 @@
 //! A host that is using nearly all of its CPU or memory. The next guest that needs more takes it from the others.
 //!
-//! CPU counts above [`CPU_RAISED_ABOVE_PERCENT`] %, as the operators of incident A of 2026-02 asked for. Memory counts
-//! only above [`MEMORY_RAISED_ABOVE_PERCENT`] %: Proxmox VE's ballooning fills a host up to 80 % on purpose, and the
-//! ZFS cache counts as used. Only memory explains other findings; `host-starved` shows which node suffers from a busy
-//! CPU. `host-headroom-low` and `host-overcommitted` evaluate what is *allocated* to guests.
+//! CPU counts above [`CPU_RAISED_ABOVE_PERCENT`] %, as the operators of incident A (see `docs/incidents`) asked for.
+//! Memory counts only above [`MEMORY_RAISED_ABOVE_PERCENT`] %: Proxmox VE's ballooning fills a host up to 80 % on
+//! purpose, and the ZFS cache counts as used. Only memory explains other findings; `host-starved` shows which node
+//! suffers from a busy CPU. `host-headroom-low` and `host-overcommitted` evaluate what is *allocated* to guests.
+//!
+//! In the steps, `{own-host}` is the node's Proxmox host, `{neighbour}` is the ID of the busiest other VM, `{cores}` is
+//! its suggested CPU limit and `{host}` is the migration target.
 
 use super::assess_hypervisor_report;
 use super::resource_consumers::{describe_cpu_consumers, describe_swap_and_ksm};
@@ -88,20 +91,20 @@ pub(crate) static MEMORY_CLEAR_BELOW_PERCENT: Threshold = Threshold {
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     assess_hypervisor_report(view, subject, |host: &HypervisorHost| {
-        let exceeds = |percent: f64, raised: &Threshold, clear: &Threshold| {
+        let exceeds = |percent: f64, open_threshold: &Threshold, clear_threshold: &Threshold| {
             if finding_was_open {
-                percent >= view.threshold_value(clear)
+                percent >= view.threshold_value(clear_threshold)
             } else {
-                percent > view.threshold_value(raised)
+                percent > view.threshold_value(open_threshold)
             }
         };
         let name = &host.name;
-        let mut high = Vec::new();
+        let mut evidence = Vec::new();
         if let Some(percent) = host.cpu_percent
             && exceeds(percent, &CPU_RAISED_ABOVE_PERCENT, &CPU_CLEAR_BELOW_PERCENT)
         {
             let consumers = describe_cpu_consumers(view, host);
-            high.push(format!(
+            evidence.push(format!(
                 "{name} is at {percent:.0}% CPU ({}){consumers}",
                 describe_percent_limit(
                     percent,
@@ -116,7 +119,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         {
             short_of_memory = true;
             let details = describe_swap_and_ksm(host);
-            high.push(format!(
+            evidence.push(format!(
                 "{name} is at {percent:.0}% memory ({}){details}",
                 describe_percent_limit(
                     percent,
@@ -125,8 +128,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
                 )
             ));
         }
-        if !high.is_empty() {
-            return RuleVerdict::raised(high.join("; "))
+        if !evidence.is_empty() {
+            return RuleVerdict::raised(evidence.join("; "))
                 .mark_not_a_cause_if(!short_of_memory)
                 .mark_explains_new_faults_if(true);
         }

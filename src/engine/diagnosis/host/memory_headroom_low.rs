@@ -1,8 +1,11 @@
 //! A host that has allocated nearly all of its memory to guests. It needs some for itself, its file system cache and
 //! each QEMU process.
 //!
-//! Allocated memory counts, not used memory, because a guest may need all of it later. The operators of incident A of
-//! 2026-02 asked for 15 to 20 % headroom on each host.
+//! Allocated memory counts, not used memory, because a guest may need all of it later. The operators of incident A (see
+//! `docs/incidents`) asked for 15 to 20 % headroom on each host.
+//!
+//! In the steps, `{own-host}` is the node's Proxmox host, `{guest}` is the ID of a VM that is not a node and `{host}`
+//! is the migration target.
 
 use super::assess_hypervisor_report;
 use super::resource_consumers::describe_swap_and_ksm;
@@ -63,9 +66,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         let Some(allocated) = host.memory_allocated_percent() else {
             return RuleVerdict::Unknown(incomplete_guest_list_reason(host));
         };
-        let raised = view.threshold_value(&ALLOCATED_PERCENT_OPEN_THRESHOLD);
-        let clear = view.threshold_value(&ALLOCATED_PERCENT_CLEAR_THRESHOLD);
-        let has_headroom = if finding_was_open { allocated < clear } else { allocated <= raised };
+        let open_threshold = view.threshold_value(&ALLOCATED_PERCENT_OPEN_THRESHOLD);
+        let clear_threshold = view.threshold_value(&ALLOCATED_PERCENT_CLEAR_THRESHOLD);
+        let has_headroom = if finding_was_open { allocated < clear_threshold } else { allocated <= open_threshold };
         if has_headroom {
             return RuleVerdict::ConditionAbsent;
         }
@@ -73,7 +76,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         let details = describe_swap_and_ksm(host);
         RuleVerdict::raised(format!(
             "{allocated:.0}% of the memory on {name} is allocated to VMs ({}){details}",
-            describe_percent_limit(allocated, raised, clear)
+            describe_percent_limit(allocated, open_threshold, clear_threshold)
         ))
     })
 }

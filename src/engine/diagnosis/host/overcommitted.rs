@@ -1,8 +1,11 @@
 //! A host that has allocated more to its guests than it has. That works as long as they do not all need it.
 //!
-//! Memory counts above 100 %, because a guest without the memory that it needs dies or crawls. CPUs are time-shared and
-//! count above [`CPU_OVERCOMMIT_OPEN_THRESHOLD`] per hardware thread. This was the underlying cause of incident A of
-//! 2026-02.
+//! Memory counts above 100 %, because a guest without the memory that it needs crashes or swaps heavily. CPUs are
+//! time-shared and count above [`CPU_OVERCOMMIT_OPEN_THRESHOLD`] per hardware thread. This was the underlying cause of
+//! incident A (see `docs/incidents`).
+//!
+//! In the steps, `{own-host}` is the node's Proxmox host, `{guest}` is the ID of a VM that is not a node and `{host}`
+//! is the migration target.
 
 use super::assess_hypervisor_report;
 use super::memory_headroom_low::incomplete_guest_list_reason;
@@ -86,8 +89,12 @@ pub(crate) static CPU_OVERCOMMIT_CLEAR_THRESHOLD: Threshold = Threshold {
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     assess_hypervisor_report(view, subject, |host: &HypervisorHost| {
-        let exceeds = |value: f64, raised: &Threshold, clear: &Threshold| {
-            if finding_was_open { value >= view.threshold_value(clear) } else { value > view.threshold_value(raised) }
+        let exceeds = |value: f64, open_threshold: &Threshold, clear_threshold: &Threshold| {
+            if finding_was_open {
+                value >= view.threshold_value(clear_threshold)
+            } else {
+                value > view.threshold_value(open_threshold)
+            }
         };
         let memory = host.memory_allocated_percent();
         let cpus = host.cpu_overcommit_ratio();

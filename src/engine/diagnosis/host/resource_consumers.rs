@@ -9,7 +9,7 @@ use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
 
 /// The maximum number of guests named for their usage, and of tasks. One more guest is named for its CPU pressure.
-const MAX_NAMED: usize = 2;
+const MAX_LISTED_CONSUMERS: usize = 2;
 /// A guest that uses less than this fraction of a hardware thread is named only if it is under CPU pressure.
 const MIN_CPUS_USED: f64 = 0.5;
 /// A guest that waits for a CPU less often than this gets nearly all that it needs.
@@ -19,12 +19,12 @@ const GIB: f64 = (1_u64 << 30) as f64;
 /// Describes the host's CPU consumers as a sentence suffix. Empty if there are no other guests or they are unknown.
 pub(crate) fn describe_cpu_consumers(view: &ClusterView<'_>, host: &HypervisorHost) -> String {
     let mut guests = significant_guests(view, host);
-    let mut named: Vec<String> = guests.by_ref().take(MAX_NAMED).map(describe_guest).collect();
+    let mut named: Vec<String> = guests.by_ref().take(MAX_LISTED_CONSUMERS).map(describe_guest).collect();
     let waiting = guests.filter_map(|guest| Some((cpu_pressure(guest)?, guest)));
     if let Some((_, guest)) = waiting.max_by(|(a, _), (b, _)| a.total_cmp(b)) {
         named.push(describe_guest(guest));
     }
-    named.extend(host.running_tasks.iter().take(MAX_NAMED).map(describe_task));
+    named.extend(host.running_tasks.iter().take(MAX_LISTED_CONSUMERS).map(describe_task));
     if named.is_empty() { String::new() } else { format!("; {}", join_with_and(&named)) }
 }
 

@@ -1,7 +1,9 @@
-//! defib runs on a host that it watches, as in a homelab with one host: in a guest of that host, or beside its guests.
+//! defib runs on a host that it monitors, as in a homelab with one host: in a guest of that host, or beside its guests.
 //!
 //! This is advice, and is reported once for the cluster, because the machines are healthy. But defib fails together
 //! with the host, and runs late while other guests use the host's CPU time.
+//!
+//! In the steps, `{prioritise-defib}` is the command that raises defib's CPU weight.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
@@ -33,21 +35,21 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    let mut found = None;
+    let mut host_and_location = None;
     let mut colocated = Vec::new();
     let mut unknown = None;
     for node in view.nodes() {
         match view.node_probe_data::<HypervisorHost>(node) {
             Ok(host) => {
                 if let Some(location) = &host.defib_location_on_host {
-                    found = Some((&host.name, location));
+                    host_and_location = Some((&host.name, location));
                     colocated.push(node.as_str());
                 }
             }
             Err(reason) => unknown = unknown.or(Some(reason.on_node(node))),
         }
     }
-    let Some((host, location)) = found else {
+    let Some((host, location)) = host_and_location else {
         return unknown.map_or(RuleVerdict::ConditionAbsent, RuleVerdict::Unknown);
     };
     let location = match location {

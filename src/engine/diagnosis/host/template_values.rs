@@ -21,36 +21,40 @@ pub(crate) fn noisy_neighbour<'a>(view: &ClusterView<'a>, node: &NodeName) -> Op
 
 /// Returns the placeholder values for a node's host and for the hosts of the whole cluster.
 pub(crate) fn host_placeholder_values(view: &ClusterView<'_>, node: &NodeName) -> PlaceholderValues {
-    let names = &view.observations.host_history.host_name_by_node;
-    if names.is_empty() {
+    let host_name_by_node = &view.observations.host_history.host_name_by_node;
+    if host_name_by_node.is_empty() {
         return PlaceholderValues::new();
     }
     let host_of = |node: &NodeName| view.node_probe_data::<HypervisorHost>(node).ok();
     let host = host_of(node);
     let neighbour = noisy_neighbour(view, node);
     let guest = neighbour.or_else(|| host?.busiest_guests.iter().find(|guest| guest.can_be_cpu_limited));
-    let cores = neighbour.map(|guest| format!("{:.0}", (guest.cpus_used / 2.0).floor().max(1.0)));
-    let crowded_node = node_on_shared_host(view);
-    let free_host = |host: &HypervisorHost| {
-        let runs_node = |other_host: &String| view.nodes().iter().any(|node| names.get(node) == Some(other_host));
+    let cpu_limit = neighbour.map(|guest| format!("{:.0}", (guest.cpus_used / 2.0).floor().max(1.0)));
+    let colocated_node = node_on_shared_host(view);
+    let host_without_node = |host: &HypervisorHost| {
+        let runs_node =
+            |other_host: &String| view.nodes().iter().any(|node| host_name_by_node.get(node) == Some(other_host));
         host.other_online_hosts.iter().find(|other_host| !runs_node(other_host)).and_then(shell_safe)
     };
     let host_running_defib = view.nodes().iter().filter_map(host_of).find(|host| host.defib_location_on_host.is_some());
     let entries = [
-        (placeholders::NODE_HYPERVISOR_HOST, names.get(node).and_then(shell_safe)),
-        (placeholders::NOISY_NEIGHBOUR_CPU_LIMIT, cores.or(host.map(|_| String::new()))),
+        (placeholders::NODE_HYPERVISOR_HOST, host_name_by_node.get(node).and_then(shell_safe)),
+        (placeholders::NOISY_NEIGHBOUR_CPU_LIMIT, cpu_limit.or(host.map(|_| String::new()))),
         (placeholders::NON_NODE_GUEST_ID, guest.map(|guest| guest.id.to_string())),
         (
             placeholders::MIGRATION_TARGET_HOST,
-            host.and_then(|host| free_host(host).or_else(|| shell_safe(host.other_online_hosts.first()?))),
+            host.and_then(|host| host_without_node(host).or_else(|| shell_safe(host.other_online_hosts.first()?))),
         ),
         (placeholders::PAUSE_SCRUB_ADVICE, host.and_then(pause_scrub_advice)),
         (
             placeholders::COLOCATED_VOTER_VM_ID,
-            crowded_node.and_then(|node| view.observations.vm_ids.get(node)).map(u64::to_string),
+            colocated_node.and_then(|node| view.observations.vm_ids.get(node)).map(u64::to_string),
         ),
-        (placeholders::COLOCATED_VOTER_HOST, crowded_node.and_then(|node| names.get(node)).and_then(shell_safe)),
-        (placeholders::HOST_WITHOUT_NODE, crowded_node.and_then(host_of).and_then(free_host)),
+        (
+            placeholders::COLOCATED_VOTER_HOST,
+            colocated_node.and_then(|node| host_name_by_node.get(node)).and_then(shell_safe),
+        ),
+        (placeholders::HOST_WITHOUT_NODE, colocated_node.and_then(host_of).and_then(host_without_node)),
         (placeholders::DEFIB_HOST, host_running_defib.and_then(|host| shell_safe(&host.name))),
     ];
     placeholders::collect_placeholder_values(

@@ -12,7 +12,7 @@ use crate::observation::{
 };
 use crate::time::{ClockReading, MonotonicTime, UnixMs};
 
-fn now(at_ms: u64) -> ClockReading {
+fn clock_at(at_ms: u64) -> ClockReading {
     ClockReading { monotonic: MonotonicTime(at_ms), wall: UnixMs(i64::try_from(at_ms).unwrap()) }
 }
 
@@ -33,7 +33,7 @@ fn settings(clusters: &[&str]) -> FleetSettings {
 fn busy_host_is_reported_only_in_clusters_that_run_on_it() {
     let clusters = ["blue", "green", "red"];
     let kind = ProbeKind::HypervisorHost;
-    let mut fleet = FleetEngine::restore(&settings(&clusters), &SavedState::default(), now(0));
+    let mut fleet = FleetEngine::restore(&settings(&clusters), &SavedState::default(), clock_at(0));
     for at_ms in (0..=60_000).step_by(1_000) {
         for cluster in clusters {
             for (number, node) in ["cp1", "cp2"].into_iter().enumerate() {
@@ -57,10 +57,10 @@ fn busy_host_is_reported_only_in_clusters_that_run_on_it() {
                     finished_at: at,
                     outcome,
                 };
-                fleet.handle_event(EngineEvent::ProbeCompleted(observation), now(at_ms));
+                fleet.handle_event(EngineEvent::ProbeCompleted(observation), clock_at(at_ms));
             }
         }
-        while fleet.poll(now(at_ms)).is_some() {}
+        while fleet.poll(clock_at(at_ms)).is_some() {}
     }
     let findings = |cluster: &str| -> Vec<String> {
         let status = fleet.cluster_status(&cluster.to_owned()).unwrap();
@@ -75,7 +75,7 @@ fn busy_host_is_reported_only_in_clusters_that_run_on_it() {
 /// Renders the next steps of these rules for the first node, after both nodes saw their host in each state for a
 /// minute.
 fn render_steps(states: &[HypervisorHost], rules: &[&str]) -> String {
-    let mut fleet = FleetEngine::restore(&settings(&["blue"]), &SavedState::default(), now(0));
+    let mut fleet = FleetEngine::restore(&settings(&["blue"]), &SavedState::default(), clock_at(0));
     for (host, at_ms) in states.iter().zip((0..).step_by(60_000)) {
         for (node, id) in [("blue-cp1", 101), ("blue-cp2", 102)] {
             let vm = VirtualMachine { id, host: host.name.clone(), ..VirtualMachine::default() };
@@ -83,7 +83,7 @@ fn render_steps(states: &[HypervisorHost], rules: &[&str]) -> String {
                 (ProbeKind::HypervisorHost, ProbeData::HypervisorHost(Box::new(host.clone()))),
                 (ProbeKind::HypervisorVm, ProbeData::HypervisorVm(Box::new(vm))),
             ];
-            for (kind, facts) in reports {
+            for (kind, probe_data) in reports {
                 let target = ProbeTarget::Node("blue".to_owned(), node.to_owned());
                 let at = MonotonicTime(at_ms);
                 let observation = Observation {
@@ -92,45 +92,50 @@ fn render_steps(states: &[HypervisorHost], rules: &[&str]) -> String {
                     kind,
                     sent_at: at,
                     finished_at: at,
-                    outcome: ProbeOutcome::Healthy(facts),
+                    outcome: ProbeOutcome::Healthy(probe_data),
                 };
-                fleet.handle_event(EngineEvent::ProbeCompleted(observation), now(at_ms));
+                fleet.handle_event(EngineEvent::ProbeCompleted(observation), clock_at(at_ms));
             }
         }
-        while fleet.poll(now(at_ms)).is_some() {}
+        while fleet.poll(clock_at(at_ms)).is_some() {}
     }
     let metrics = &fleet.cluster_status(&"blue".to_owned()).unwrap().node_metrics["blue-cp1"];
-    let vm = metrics.vm_id;
-    let neighbour = metrics.busiest_guest_id;
-    let values = Some(&metrics.next_step_placeholder_values);
+    let vm_id = metrics.vm_id;
+    let busiest_guest_id = metrics.busiest_guest_id;
+    let extra_placeholder_values = Some(&metrics.next_step_placeholder_values);
     let vars = TemplateVars {
         node: Some("blue-cp1"),
-        vm_id: vm,
-        busiest_guest_id: neighbour,
-        extra_placeholder_values: values,
+        vm_id,
+        busiest_guest_id,
+        extra_placeholder_values,
         ..TemplateVars::default()
     };
     let steps = rules.iter().flat_map(|name| diagnosis::find_rule(name).unwrap().troubleshooting_steps);
     steps.map(|step| vars.render(step) + "\n").collect()
 }
 
-fn host(cpu_percent: f64, guest: u64, cpus_used: f64) -> HypervisorHost {
+fn host_with_guest(cpu_percent: f64, guest: GuestUsage) -> HypervisorHost {
     HypervisorHost {
         name: "pve1".to_owned(),
         cpu_percent: Some(cpu_percent),
-        busiest_guests: vec![GuestUsage { id: guest, cpus_used, can_be_cpu_limited: true, ..GuestUsage::default() }],
+        busiest_guests: vec![GuestUsage { can_be_cpu_limited: true, ..guest }],
         other_online_hosts: vec!["pve3".to_owned(), "pve2".to_owned()],
         ..HypervisorHost::default()
     }
 }
 
+fn busy_host() -> HypervisorHost {
+    host_with_guest(99.0, GuestUsage { id: 201, cpus_used: 9.5, ..GuestUsage::default() })
+}
+
 #[test]
 fn steps_name_vm_ids_and_host_even_after_the_load_ends() {
-    let busy = HypervisorHost { scrubbing_pool: Some("tank".to_owned()), ..host(99.0, 201, 9.5) };
+    let busy = HypervisorHost { scrubbing_pool: Some("tank".to_owned()), ..busy_host() };
     let rules = ["host-starved", "host-busy", "voters-share-host"];
     let while_busy = render_steps(std::slice::from_ref(&busy), &rules);
     assert!(while_busy.contains("Pause the ZFS scrub on pve1: `zpool scrub -p tank`."), "{while_busy}");
-    let after_busy = render_steps(&[busy, host(20.0, 202, 0.8)], &rules);
+    let idle = host_with_guest(20.0, GuestUsage { id: 202, cpus_used: 0.8, ..GuestUsage::default() });
+    let after_busy = render_steps(&[busy, idle], &rules);
     assert!(after_busy.contains("or reschedule it.\n"), "{after_busy}");
     for text in [while_busy, after_busy] {
         for command in
@@ -147,7 +152,7 @@ fn shell_metacharacters_stay_out_of_commands() {
     let host = HypervisorHost {
         other_online_hosts: Vec::from_iter(unsafe_name.clone()),
         scrubbing_pool: unsafe_name,
-        ..host(99.0, 201, 9.5)
+        ..busy_host()
     };
     let text = render_steps(&[host], &["host-starved", "host-busy"]);
     assert!(text.contains("-p POOL`") && text.contains(" 201 HOST ") && !text.contains("reboot"), "{text}");

@@ -2,6 +2,8 @@
 //!
 //! If only the hypervisor API fails or rejects defib, the host's kernel still responds. The host is then not
 //! unreachable, but what the hypervisor would report is unknown.
+//!
+//! In the steps, `{own-host}` is the node's Proxmox host.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};

@@ -1,8 +1,10 @@
 //! A control-plane machine from which its host may take memory back (ballooning), whether or not it has done so yet.
 //!
-//! The host does so when it is short of memory itself. That is in an outage, when an API server needs most. After
-//! incident A of 2026-02 its operators pinned the memory of these machines. A `balloon` as large as the memory lets the
-//! host take nothing.
+//! The host does so when it is short of memory itself, typically during an outage, when the API server needs the most
+//! memory. After incident A (see `docs/incidents`) its operators pinned the memory of these machines. A `balloon` as
+//! large as the memory lets the host take nothing.
+//!
+//! In the steps, `{own-host}` is the node's Proxmox host.
 
 use super::{MIB, assess_hypervisor_report};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
@@ -36,11 +38,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     assess_hypervisor_report(view, subject, |vm: &VirtualMachine| match (vm.balloon_min_bytes, vm.memory_bytes) {
-        (Some(least), Some(memory)) if least < memory => {
+        (Some(balloon_min), Some(memory)) if balloon_min < memory => {
             let host = &vm.host;
-            let taken = (memory - least) / MIB;
+            let reclaimable = (memory - balloon_min) / MIB;
             let memory = memory / MIB;
-            RuleVerdict::raised(format!("{host} can reclaim up to {taken} MiB of the VM's {memory} MiB"))
+            RuleVerdict::raised(format!("{host} can reclaim up to {reclaimable} MiB of the VM's {memory} MiB"))
         }
         _ => RuleVerdict::ConditionAbsent,
     })

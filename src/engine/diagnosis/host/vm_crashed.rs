@@ -3,6 +3,8 @@
 //!
 //! A resume would continue from the crash, so only a restart helps. That is left to an operator, who may want to read
 //! the console first.
+//!
+//! In the steps, `{own-host}` is the node's Proxmox host.
 
 use super::{assess_hypervisor_report, clear_if_vm_state_known};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};

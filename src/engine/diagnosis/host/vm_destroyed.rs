@@ -35,14 +35,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
-        let by = match &vm.stopped_by {
-            Some(stopper @ VmStopInitiator::User(_)) => format!("; the VM had been stopped by {stopper}"),
+        let stop_note = match &vm.stopped_by {
+            Some(initiator @ VmStopInitiator::User(_)) => format!("; the VM had been stopped by {initiator}"),
             _ => String::new(),
         };
         if view.observations.nodes_with_destroyed_vm.contains(node) {
-            RuleVerdict::raised(format!("a Proxmox task (qmdestroy) destroyed VM {} on {}{by}", vm.id, vm.host))
+            RuleVerdict::raised(format!("a Proxmox task (qmdestroy) destroyed VM {} on {}{stop_note}", vm.id, vm.host))
         } else if vm.state == VmState::NoLongerListed {
-            RuleVerdict::raised(format!("{} no longer lists VM {}{by}", vm.host, vm.id))
+            RuleVerdict::raised(format!("{} no longer lists VM {}{stop_note}", vm.host, vm.id))
         } else {
             RuleVerdict::ConditionAbsent
         }

@@ -2,6 +2,8 @@
 //!
 //! Usually the host's storage hangs. The guest may stall with it and look frozen, but no reset reaches it, because a
 //! reset goes through the same QEMU. Only an operator should kill the process, after checking the storage.
+//!
+//! In the steps, `{own-host}` is the node's Proxmox host.
 
 use super::assess_hypervisor_report;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
@@ -35,15 +37,19 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    assess_hypervisor_report(view, subject, |vm: &VirtualMachine| match vm.qmp_responds {
-        _ if vm.state != VmState::Running => RuleVerdict::ConditionAbsent,
-        Some(true) => RuleVerdict::ConditionAbsent,
-        Some(false) => {
-            RuleVerdict::raised(format!("VM {} is running on {}, but QEMU is not responding", vm.id, vm.host))
+    assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
+        if vm.state != VmState::Running {
+            return RuleVerdict::ConditionAbsent;
         }
-        None => {
-            let reason = reason!("{host} does not report whether QEMU is responding", host = &vm.host);
-            RuleVerdict::Unknown(UnknownVerdictReason::MissingData(ProbeKind::HypervisorVm, reason))
+        match vm.qmp_responds {
+            Some(true) => RuleVerdict::ConditionAbsent,
+            Some(false) => {
+                RuleVerdict::raised(format!("VM {} is running on {}, but QEMU is not responding", vm.id, vm.host))
+            }
+            None => {
+                let reason = reason!("{host} does not report whether QEMU is responding", host = &vm.host);
+                RuleVerdict::Unknown(UnknownVerdictReason::MissingData(ProbeKind::HypervisorVm, reason))
+            }
         }
     })
 }

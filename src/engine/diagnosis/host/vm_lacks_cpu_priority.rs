@@ -2,8 +2,10 @@
 //!
 //! A share (`cpuunits`) counts only against the shares of other guests on the same host. 1024 is no priority if every
 //! guest has 1024, as Terraform's provider wrote it for years. If the other guests' shares are unknown, the default
-//! counts (100, or 1024 under cgroup v1). In incident A of 2026-02 the control planes had 100 like all others. They
-//! were given 1024, and the workers kept 100.
+//! counts (100, or 1024 under cgroup v1). In incident A (see `docs/incidents`) the control planes had 100 like all
+//! others. They were given 1024, and the workers kept 100.
+//!
+//! In the steps, `{own-host}` is the node's Proxmox host and `{guest}` is the ID of a VM that is not a node.
 
 use super::assess_hypervisor_report;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};

@@ -1,7 +1,9 @@
 //! A host that has taken memory back from a control-plane machine, to give it to other guests (ballooning).
 //!
-//! The rest may be too little for an API server, which grows within a minute. After incident A of 2026-02 its operators
-//! pinned the memory of these machines.
+//! The rest may be too little for an API server, which grows within a minute. After incident A (see `docs/incidents`)
+//! its operators pinned the memory of these machines.
+//!
+//! In the steps, `{own-host}` is the node's Proxmox host.
 
 use super::assess_hypervisor_report;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};

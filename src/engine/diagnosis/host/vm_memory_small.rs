@@ -1,7 +1,9 @@
-//! A virtual machine with less memory than a control plane needs. It works on a quiet day, but the kernel kills the API
-//! server when every client connects again.
+//! A virtual machine with less memory than a control plane needs. It works under normal load, but the kernel kills the
+//! API server when every client connects again.
 //!
 //! This rule evaluates how much memory the VM was given. `machine-memory-short` evaluates how much of it is left.
+//!
+//! In the steps, `{own-host}` is the node's Proxmox host.
 
 use super::{MIB, assess_hypervisor_report};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};

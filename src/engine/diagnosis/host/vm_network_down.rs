@@ -2,6 +2,8 @@
 //!
 //! A network plugin can break its node's network, and a rollout then does so on one node after another (cilium/cilium
 //! 46010). A crashed guest uses either no CPU or all of it.
+//!
+//! In the steps, `{own-host}` is the node's Proxmox host.
 
 use super::assess_hypervisor_report;
 use crate::diagnosis::machine::cpu_starved_by_host::cpu_starvation;
@@ -44,18 +46,18 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         .apiserver_failures
         .get(node)
         .is_some_and(|failure| failure.port_closed_at > failure.last_ready_at);
+    let was_running =
+        view.last_known_boot_stage(node).map_or(!port_closed_after_last_ready, |stage| *stage == BootStage::Running);
     match (unreachable::RULE.assess)(view, subject, finding_was_open) {
-        RuleVerdict::Raised(_)
-            if view
-                .last_known_boot_stage(node)
-                .map_or(!port_closed_after_last_ready, |stage| *stage == BootStage::Running) => {}
+        RuleVerdict::Raised(_) if was_running => {}
         RuleVerdict::Unknown(reason) if finding_was_open => return RuleVerdict::Unknown(reason),
         _ => return RuleVerdict::ConditionAbsent,
     }
     assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
-        let works = vm.state == VmState::Running && vm.describe_problem().is_none() && vm.qmp_responds != Some(false);
-        let Some(cpu) = vm.nonzero_cpu_percent() else { return RuleVerdict::ConditionAbsent };
-        if !works || vm.active_operations().next().is_some() || is_starved(view, node) {
+        let is_vm_healthy =
+            vm.state == VmState::Running && vm.describe_problem().is_none() && vm.qmp_responds != Some(false);
+        let Some(cpu_percent) = vm.nonzero_cpu_percent() else { return RuleVerdict::ConditionAbsent };
+        if !is_vm_healthy || vm.active_operations().next().is_some() || is_starved(view, node) {
             return RuleVerdict::ConditionAbsent;
         }
         if view.is_one_shot_check {
@@ -63,7 +65,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
                 reason!("the VM is running; a one-time check cannot tell whether it is rebooting").into(),
             );
         }
-        RuleVerdict::raised(format!("VM {} is running on {} at {cpu:.0}% CPU", vm.id, vm.host))
+        RuleVerdict::raised(format!("VM {} is running on {} at {cpu_percent:.0}% CPU", vm.id, vm.host))
     })
 }
 

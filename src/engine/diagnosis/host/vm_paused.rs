@@ -2,6 +2,8 @@
 //!
 //! A VM that was reset while halted does not start by itself and must be resumed. A disk error (`io-error`: no space,
 //! no storage) has its own state, because a resume fixes nothing then.
+//!
+//! In the steps, `{own-host}` is the node's Proxmox host.
 
 use super::{assess_hypervisor_report, clear_if_vm_state_known};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};

@@ -2,6 +2,8 @@
 //!
 //! The finding says who stopped it, if the host's tasks show that. A VM that an operator stopped is left to that
 //! operator. A VM that was shut down during a backup keeps its process but counts as off.
+//!
+//! In the steps, `{own-host}` is the node's Proxmox host.
 
 use super::{assess_hypervisor_report, clear_if_vm_state_known};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
@@ -35,18 +37,23 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
         if !vm.state.is_off() {
             return clear_if_vm_state_known(vm);
         }
-        let details = match &vm.stopped_by {
-            _ if vm.ha_state.as_deref().is_some_and(|state| HA_STARTING_STATES.contains(&state)) => {
-                "; Proxmox HA is expected to restart the VM".to_owned()
-            }
-            Some(VmStopInitiator::Guest) => {
-                ", but Proxmox has no stop task for it. The VM crashed, was killed or was shut down from the guest OS"
-                    .to_owned()
-            }
-            Some(stopper) => format!("; {stopper} stopped it"),
-            None => String::new(),
-        };
+        let details = describe_stop(vm);
         RuleVerdict::raised(format!("VM {} on {} is {}{details}", vm.id, vm.host, vm.state))
-            .mark_cause_known_if(vm.stopped_by.as_ref().is_some_and(|stopper| *stopper != VmStopInitiator::Guest))
+            .mark_cause_known_if(vm.stopped_by.as_ref().is_some_and(|initiator| *initiator != VmStopInitiator::Guest))
     })
+}
+
+/// Returns a sentence suffix that says who stopped the VM, or that HA will restart it.
+fn describe_stop(vm: &VirtualMachine) -> String {
+    if vm.ha_state.as_deref().is_some_and(|state| HA_STARTING_STATES.contains(&state)) {
+        return "; Proxmox HA is expected to restart the VM".to_owned();
+    }
+    match &vm.stopped_by {
+        Some(VmStopInitiator::Guest) => {
+            ", but Proxmox has no stop task for it. The VM crashed, was killed or was shut down from the guest OS"
+                .to_owned()
+        }
+        Some(initiator) => format!("; {initiator} stopped it"),
+        None => String::new(),
+    }
 }

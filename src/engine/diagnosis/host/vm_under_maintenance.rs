@@ -1,6 +1,8 @@
 //! A node's VM is under maintenance: a backup, a migration, a snapshot or an HA manager operation.
 //!
 //! The task may stall the guest (a backup freezes its filesystems). defib does not touch the VM meanwhile.
+//!
+//! In the steps, `{own-host}` is the node's Proxmox host.
 
 use std::time::Duration;
 

@@ -1,6 +1,9 @@
 //! So many etcd voters run on one host that etcd loses quorum if this host fails.
 //!
 //! A cluster of one voter cannot spread its voters, so this rule reports nothing there.
+//!
+//! In the steps, `{voter}` is the ID of the VM to migrate, `{voter-host}` is its current host and `{free-host}` is a
+//! host without a node.
 
 use std::collections::BTreeMap;
 

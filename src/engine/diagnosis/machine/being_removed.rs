@@ -1,4 +1,4 @@
-//! A node that Cluster API takes out of the cluster. What stops there is maintenance, and nothing to repair.
+//! A node that Cluster API is removing from the cluster. Failures on that node are planned and need no repair.
 //!
 //! The control plane's controller drains the node, removes its member from etcd, and deletes its machine
 //! (kubernetes-sigs/cluster-api, `controlplane/kubeadm`).

@@ -1,6 +1,6 @@
 //! A machine whose clock differs from defib's clock by more than etcd tolerates.
 //!
-//! Raised from [`SKEW_OPEN_THRESHOLD`] beyond the measurement error, clear below [`SKEW_CLEAR_THRESHOLD`]. One second
+//! Raised at [`SKEW_OPEN_THRESHOLD`] beyond the measurement error, clears below [`SKEW_CLEAR_THRESHOLD`]. One second
 //! is where etcd itself begins to warn of the clock of a peer (`rafthttp: the clock difference … is too high`). If
 //! every node differs by the same time, the finding says whose clock jumped.
 
@@ -63,38 +63,38 @@ const CERTIFICATE_SKEW_LIMIT: Duration = Duration::from_secs(3_600);
 /// defib reads a node's clock every 30 s.
 const JUMP_DETECTION_WINDOW: Duration = Duration::from_secs(60);
 
-fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_finding_open: bool) -> RuleVerdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let machine = match view.node_probe_data::<MachineMetrics>(node) {
         Ok(machine) => machine,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    let Some(offset) = machine.clock_offset_ms else {
+    let Some(offset_ms) = machine.clock_offset_ms else {
         return RuleVerdict::Unknown(UnknownVerdictReason::MissingData(
             ProbeKind::MachineMetrics,
             reason!("Talos did not report the node's time"),
         ));
     };
-    let min_skew_ms = offset.unsigned_abs().saturating_sub(machine.clock_uncertainty_ms);
+    let min_skew_ms = offset_ms.unsigned_abs().saturating_sub(machine.clock_uncertainty_ms);
     let threshold_ms =
         |threshold: &Threshold| u64::try_from(view.threshold_duration(threshold).as_millis()).unwrap_or(u64::MAX);
     let limit_ms = threshold_ms(&SKEW_OPEN_THRESHOLD);
-    let active_limit_ms = if was_finding_open { threshold_ms(&SKEW_CLEAR_THRESHOLD) } else { limit_ms };
+    let active_limit_ms = if finding_was_open { threshold_ms(&SKEW_CLEAR_THRESHOLD) } else { limit_ms };
     if min_skew_ms < active_limit_ms {
         return RuleVerdict::ConditionAbsent;
     }
     let peers = || view.nodes().iter().filter(|peer| *peer != node);
     let peer_offset =
         |peer| view.node_probe_data::<MachineMetrics>(peer).ok().and_then(|machine| machine.clock_offset_ms);
-    let has_same_offset = |peer| peer_offset(peer).is_some_and(|peer_ms| peer_ms.abs_diff(offset) < limit_ms);
+    let has_same_offset = |peer| peer_offset(peer).is_some_and(|peer_ms| peer_ms.abs_diff(offset_ms) < limit_ms);
     let all_agree = peers().count() > 0 && peers().all(has_same_offset);
     let (is_defib_clock_wrong, explanation) = if all_agree { attribute_skew(view, node) } else { (false, "") };
-    let direction = if offset < 0 { "behind" } else { "ahead of" };
-    let skew = HumanDuration(Duration::from_millis(offset.unsigned_abs()));
+    let direction = if offset_ms < 0 { "behind" } else { "ahead of" };
+    let skew = HumanDuration(Duration::from_millis(offset_ms.unsigned_abs()));
     RuleVerdict::raised(format!(
         "the node's clock is {skew} {direction} defib's clock ({}){explanation}",
         describe_limit(
-            offset.unsigned_abs() >= limit_ms,
+            offset_ms.unsigned_abs() >= limit_ms,
             HumanDuration(view.threshold_duration(&SKEW_OPEN_THRESHOLD)),
             HumanDuration(view.threshold_duration(&SKEW_CLEAR_THRESHOLD))
         )

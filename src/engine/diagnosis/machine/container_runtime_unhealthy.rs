@@ -1,7 +1,7 @@
 //! The container runtime does not run, or its health check fails: no pod can start or stop.
 //!
 //! Talos calls it `cri`; `containerd` is the runtime of its own services. A fault of either is enough. Source: incident
-//! A, in which the containerd of starved machines failed its health checks.
+//! A (see `docs/incidents`), in which the containerd of starved machines failed its health checks.
 //!
 //! Talos checks a runtime every 5 s with a timeout of 500 ms. It marks the runtime unhealthy at the first failure, and
 //! healthy at the next success (siderolabs/talos, internal/app/machined/pkg/system/health). A busy machine occasionally

@@ -2,12 +2,16 @@
 //!
 //! defib reads the guest's steal counter over half a minute. If the guest counts no steal, or is too starved to
 //! respond, defib uses the VM's CPU pressure as reported by the hypervisor host. Once the guest has reported steal for
-//! longer, only steal counts, because other QEMU threads may also wait. Raised from [`CPU_STEAL_OPEN_THRESHOLD`] % of
-//! steal or [`CPU_PRESSURE_OPEN_THRESHOLD`] % of pressure. This was the root cause of incident A of 2026-02: an
-//! overcommitted host, and control planes at standard priority.
+//! longer, only steal counts, because other QEMU threads may also wait. Raised at [`CPU_STEAL_OPEN_THRESHOLD`] % of
+//! steal or [`CPU_PRESSURE_OPEN_THRESHOLD`] % of pressure. This was the root cause of incident A (see
+//! `docs/incidents`): an overcommitted host, and control planes at standard priority.
 //!
 //! The host's metrics show which guests and tasks use its CPU time. Overcommitment of the host is a separate finding.
 //! It does not explain this one, because an operator should first read which node is starved.
+//!
+//! In the steps, `{own-host}` is the node's Proxmox host, `{neighbour}` is the ID of the busiest other VM, `{cores}` is
+//! its suggested CPU limit, `{pause-scrub}` is optional advice to pause a ZFS scrub and `{prioritise}` is the command
+//! that raises the VM's CPU weight.
 
 use std::time::Duration;
 
@@ -183,7 +187,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     if percent < active_limit {
         return RuleVerdict::ConditionAbsent;
     }
-    let host = describe_host_load(view, node).unwrap_or_default();
+    let host_load = describe_host_load(view, node).unwrap_or_default();
     let limit_hint = describe_cpu_limit(view, node).unwrap_or_default();
     let onset_age = match starvation {
         CpuStarvation::Steal(_) => view
@@ -194,7 +198,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         CpuStarvation::Pressure(_) => PRESSURE_WINDOW,
     };
     RuleVerdict::raised(format!(
-        "{} is {percent:.0}% ({}){host}{limit_hint}",
+        "{} is {percent:.0}% ({}){host_load}{limit_hint}",
         starvation.metric_name(),
         describe_percent_limit(percent, limit, clear_limit)
     ))

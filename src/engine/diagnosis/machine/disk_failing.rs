@@ -1,8 +1,8 @@
 //! Disk or filesystem errors reported by the kernel.
 //!
-//! Based on the kernel log, whose lines defib classifies. A filesystem that was shut down and a disk that the
-//! kernel took offline count until they are repaired. Any other error counts for an hour. Meanwhile, `check/curable`
-//! blocks service restarts and reboots on the machine.
+//! Based on the kernel log. A filesystem that was shut down and a disk that the kernel took offline count until they
+//! are repaired. Any other error counts for an hour. Meanwhile, the `curable` safety check blocks service restarts and
+//! reboots on the machine.
 
 use std::time::Duration;
 
@@ -51,6 +51,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
         .with_time_since_onset(age + if error.log_line.contains("timeout") { DISK_TIMEOUT } else { LOG_DELAY })
         .with_last_occurrence_age(age)
         .mark_explains_new_faults_if(error.is_persistent),
+        // `oom_kills` is `None` if the kernel log is unavailable.
         None if view.oom_kills(node).is_none() => {
             RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::KernelLog))
         }

@@ -1,9 +1,9 @@
 //! A disk of the machine that is full: etcd stops when a write fails, and containers cannot start.
 //!
-//! Raised below [`RAISE_BELOW_FREE_MB`], if that is also a small share of the disk; clear from four times as much. The
-//! limit is four segments of etcd's WAL (64 MB each, preallocated: `wal.SegmentSizeBytes`). A percentage alone is not
-//! enough: one percent of a large disk is plenty. etcd's quota is a separate finding, because etcd can also reach it on
-//! an empty disk.
+//! Raised below [`RAISE_BELOW_FREE_MB`], if that is also a small share of the disk; clears at [`CLEAR_FROM_FREE_MB`].
+//! The limit is four segments of etcd's WAL (64 MB each, preallocated: `wal.SegmentSizeBytes`). A percentage alone is
+//! not enough: one percent of a large disk is plenty. etcd's quota is a separate finding, because etcd can also reach
+//! it on an empty disk.
 
 use super::disk_space_low;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
@@ -62,13 +62,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         Ok(filesystems) => filesystems,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    let lacks_space = |fs: &&FilesystemUsage| {
-        if finding_was_open {
-            is_free_space_below(view, fs, &CLEAR_FROM_FREE_MB, true)
-        } else {
-            is_filesystem_full(view, fs)
-        }
-    };
+    let lacks_space = |fs: &&FilesystemUsage| is_free_space_below_limit(view, fs, finding_was_open);
     match filesystems.iter().filter(lacks_space).min_by_key(|fs| fs.available_bytes) {
         Some(full) => RuleVerdict::raised(format!(
             "{} ({} MB)",
@@ -87,15 +81,12 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
 
 /// Whether the filesystem has almost no free space.
 pub(crate) fn is_filesystem_full(view: &ClusterView<'_>, fs: &FilesystemUsage) -> bool {
-    is_free_space_below(view, fs, &RAISE_BELOW_FREE_MB, false)
+    let finding_was_open = false;
+    is_free_space_below_limit(view, fs, finding_was_open)
 }
 
-fn is_free_space_below(
-    view: &ClusterView<'_>,
-    fs: &FilesystemUsage,
-    limit: &Threshold,
-    finding_was_open: bool,
-) -> bool {
+fn is_free_space_below_limit(view: &ClusterView<'_>, fs: &FilesystemUsage, finding_was_open: bool) -> bool {
+    let limit = if finding_was_open { &CLEAR_FROM_FREE_MB } else { &RAISE_BELOW_FREE_MB };
     disk_space_low::is_free_space_low(view, fs, finding_was_open)
         && fs.available_bytes < view.threshold_as_integer(limit).saturating_mul(1_000_000)
 }

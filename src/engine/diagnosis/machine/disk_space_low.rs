@@ -1,7 +1,7 @@
 //! A disk of the machine that fills up: the kubelet evicts pods, but not those of the control plane.
 //!
 //! Raised below [`OPEN_BELOW_FREE_PERCENT`] % of a filesystem on the machine's own disks, where the kubelet starts
-//! evicting (`nodefs.available`). Clear from [`CLOSE_AT_FREE_PERCENT`] %, where it stops image garbage collection
+//! evicting (`nodefs.available`). Clears at [`CLOSE_AT_FREE_PERCENT`] %, where it stops image garbage collection
 //! (`imagefs.available`). Ignores pod volumes. This finding explains no other, because processes on the node can still
 //! write (see `machine-disk-full`).
 
@@ -61,16 +61,16 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
     match filesystems.iter().min_by_key(|fs| free_percent(fs)) {
-        Some(low) if is_free_space_low(view, low, finding_was_open) => RuleVerdict::raised(format!(
-            "{} ({}%, {}%)",
-            describe_free_space(low),
-            free_percent(low),
-            if is_free_space_low(view, low, false) {
-                format!("threshold {}", view.threshold_as_integer(&OPEN_BELOW_FREE_PERCENT))
+        Some(fullest) if is_free_space_low(view, fullest, finding_was_open) => {
+            let percent = free_percent(fullest);
+            let limit = view.threshold_as_integer(&OPEN_BELOW_FREE_PERCENT);
+            let bound = if percent < limit {
+                format!("threshold {limit}")
             } else {
                 format!("clears at {}", view.threshold_as_integer(&CLOSE_AT_FREE_PERCENT))
-            }
-        )),
+            };
+            RuleVerdict::raised(format!("{} ({percent}%, {bound}%)", describe_free_space(fullest)))
+        }
         _ => RuleVerdict::ConditionAbsent,
     }
 }

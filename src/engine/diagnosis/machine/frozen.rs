@@ -1,9 +1,12 @@
-//! A machine whose kernel accepts connections while no process on it answers.
+//! A machine whose kernel accepts connections while no process on it responds.
 //!
 //! Only the hypervisor can see the cause: from outside, a guest that lacks CPU time, waits for its disk, or is out of
 //! memory looks the same. So every probed process, at least [`MIN_UNRESPONSIVE`], must be unresponsive at the same
-//! time. If the kernel does not respond either, the finding is `machine-unreachable`. Source: incident A of 2026-02, in
-//! which one node froze completely while its address still responded.
+//! time. If the kernel does not respond either, the finding is `machine-unreachable`. Source: incident A (see
+//! `docs/incidents`), in which one node froze completely while its address still responded.
+//!
+//! In the steps, `{own-host}` is the node's Proxmox host, `{neighbour}` is the ID of the busiest other VM and `{cores}`
+//! is its suggested CPU limit.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
@@ -59,18 +62,22 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
     let mut unknown = None;
     for &kind in PROCESS_PROBES {
         let lookup = view.lookup_node_probe(node, kind);
-        match (lookup, lookup.failure()) {
-            (ProbeLookup::NotConfigured, _) => {}
-            // An open port shows only that the kernel works.
-            _ if lookup.is_port_open_without_credential() => {}
-            // An etcd probe proxied through a hung Talos also times out: that is one hung process, not two.
-            (_, Some(failure))
-                if failure.is_process_unresponsive() && kind == ProbeKind::EtcdStatus && lookup.is_via_talos() => {}
-            (_, Some(failure)) if failure.is_process_unresponsive() => unresponsive.push(process_name(kind)),
+        // An open port shows only that the kernel works.
+        if matches!(lookup, ProbeLookup::NotConfigured) || lookup.is_port_open_without_credential() {
+            continue;
+        }
+        match lookup.failure() {
+            Some(failure) if failure.is_process_unresponsive() => {
+                // An etcd probe proxied through a hung Talos also times out: that is one hung process, not two.
+                let is_proxied = kind == ProbeKind::EtcdStatus && lookup.is_via_talos();
+                if !is_proxied {
+                    unresponsive.push(process_name(kind));
+                }
+            }
             // A process responds, or the kernel is unreachable too, which is a separate finding.
-            (_, Some(_)) => return RuleVerdict::ConditionAbsent,
-            _ if lookup.has_target_process_responded() => return RuleVerdict::ConditionAbsent,
-            _ => unknown = unknown.or(lookup.unknown_reason(kind)),
+            Some(_) => return RuleVerdict::ConditionAbsent,
+            None if lookup.has_target_process_responded() => return RuleVerdict::ConditionAbsent,
+            None => unknown = unknown.or(lookup.unknown_reason(kind)),
         }
     }
     match unknown {

@@ -47,14 +47,14 @@ pub(super) fn assess_kernel_log(
     window: Duration,
 ) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
-    let Some(stalls) = view.kernel_log_faults(node) else {
+    let Some(faults) = view.kernel_log_faults(node) else {
         return RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::KernelLog));
     };
-    let recent = stalls.into_iter().filter(|(stall, age)| kinds.contains(&stall.kind) && *age < window);
+    let recent = faults.into_iter().filter(|(fault, age)| kinds.contains(&fault.kind) && *age < window);
     match recent.min_by_key(|(_, age)| *age) {
-        Some((stall, age)) => {
-            RuleVerdict::raised(format!("the kernel logged \"{}\" {} ago", stall.log_line, HumanDuration(age)))
-                .with_time_since_onset(age + stall.duration())
+        Some((fault, age)) => {
+            RuleVerdict::raised(format!("the kernel logged \"{}\" {} ago", fault.log_line, HumanDuration(age)))
+                .with_time_since_onset(age + fault.duration())
                 .with_last_occurrence_age(age)
         }
         None => RuleVerdict::ConditionAbsent,

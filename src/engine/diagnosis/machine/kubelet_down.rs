@@ -39,8 +39,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
     };
     match services.kubelet() {
         Some(kubelet) if kubelet.is_running() => RuleVerdict::ConditionAbsent,
-        Some(kubelet @ NodeService { state_name, last_event_message: last_event, .. }) => {
-            let detail = if last_event.is_empty() { String::new() } else { format!(" ({last_event})") };
+        Some(kubelet @ NodeService { state_name, last_event_message, .. }) => {
+            let detail = if last_event_message.is_empty() { String::new() } else { format!(" ({last_event_message})") };
             RuleVerdict::raised(format!("Talos reports the kubelet as {state_name}{detail}"))
                 .mark_cause_known_if(!kubelet.has_failed())
         }

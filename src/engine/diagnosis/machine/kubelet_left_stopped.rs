@@ -16,7 +16,7 @@ use crate::time::debounce::DebounceTiming;
 
 /// Maximum delay between reserving a restart and the service stopping: defib writes the reservation and dials the
 /// machine, and their clocks may differ slightly. After a longer delay, the service is left to the operator.
-const STOPPED_WITHIN: Duration = Duration::from_secs(5);
+const MAX_STOP_DELAY: Duration = Duration::from_secs(5);
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "kubelet-left-stopped",
@@ -77,13 +77,13 @@ pub(crate) fn find_interrupted_restart<'a>(
     if !status.is_stopped() {
         return Ok(None);
     }
-    let clock =
+    let node_time =
         view.time_on_node_clock(node).ok_or_else(|| view.missing_data_reason(node, ProbeKind::MachineMetrics))?;
-    let ran_at = status.started_or_exited_at.ok_or_else(|| {
+    let stopped_at = status.started_or_exited_at.ok_or_else(|| {
         reason!("Talos does not report when {service} last ran", service = service.talos_service_id())
     })?;
     // The restart stops the service just after its reservation. A stop at any other time was not caused by defib.
-    let stopped_for = clock.duration_since(ran_at);
-    let stopped_by_defib = stopped_for <= restart.age + STOPPED_WITHIN && restart.age <= stopped_for + STOPPED_WITHIN;
+    let stopped_for = node_time.duration_since(stopped_at);
+    let stopped_by_defib = stopped_for <= restart.age + MAX_STOP_DELAY && restart.age <= stopped_for + MAX_STOP_DELAY;
     if stopped_by_defib { Ok(Some((restart, status.state_name.as_str()))) } else { Ok(None) }
 }

@@ -1,4 +1,5 @@
-//! The kubelet runs, but fails its health check. Uses the timing of `runtime-unhealthy`, for the same reason.
+//! The kubelet runs, but fails its health check. A busy node occasionally fails one check, so the finding opens only
+//! after four consecutive failures.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};

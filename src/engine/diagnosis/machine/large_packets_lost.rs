@@ -51,22 +51,22 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
     };
     let holds_vip = view.observations.sample_windows.last_vip_holder_by_certificate() == Some(node);
     let vip_lookup = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
-    let mut lost = Vec::new();
+    let mut timed_out_requests = Vec::new();
     if timed_out(view.lookup_node_probe(node, ProbeKind::EtcdMetrics)) {
-        lost.push("etcd metrics requests");
+        timed_out_requests.push("etcd metrics requests");
     }
     if timed_out(view.lookup_node_probe(node, ProbeKind::NodeServices)) {
-        lost.push("Talos service list requests");
+        timed_out_requests.push("Talos service list requests");
     }
     if holds_vip
         && timed_out(vip_lookup)
         && vip_lookup.failure() == Some(&ProbeFailure::Timeout(TimeoutStage::Handshake))
     {
-        lost.push("new connections to the VIP");
+        timed_out_requests.push("new connections to the VIP");
     }
-    if !is_fast || lost.len() < 2 {
+    if !is_fast || timed_out_requests.len() < 2 {
         return RuleVerdict::ConditionAbsent;
     }
-    RuleVerdict::raised(format!("small requests succeed quickly, but {} time out", lost.join(" and ")))
+    RuleVerdict::raised(format!("small requests succeed quickly, but {} time out", timed_out_requests.join(" and ")))
         .mark_explains_new_faults_if(true)
 }

@@ -1,6 +1,6 @@
 //! A machine that does not ship its logs: when it dies, its last logs are lost.
 //!
-//! Source: incident B of 2025-04, which central logging would have revealed sooner. Talos sends logs to the
+//! Source: incident B (see `docs/incidents`), which central logging would have revealed sooner. Talos sends logs to the
 //! destinations in `machine.logging`. defib cannot read that setting, because the machine configuration contains
 //! secrets, so it listens for the log lines instead.
 

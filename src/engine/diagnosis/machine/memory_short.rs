@@ -1,8 +1,10 @@
 //! A machine that is low on memory: the kernel will soon OOM-kill a process.
 //!
-//! Raised below [`RAISE_BELOW_AVAILABLE_PERCENT`] % of `MemAvailable`, clear from [`CLEAR_AT_AVAILABLE_PERCENT`] %.
-//! Source: incident B of 2025-04. The kernel kept killing the API server on a machine of 3 GiB, and nobody saw that it
-//! was short of memory.
+//! Raised below [`RAISE_BELOW_AVAILABLE_PERCENT`] % of `MemAvailable`, clears at [`CLEAR_AT_AVAILABLE_PERCENT`] %.
+//! Source: incident B (see `docs/incidents`). The kernel kept killing the API server on a machine of 3 GiB, and nobody
+//! saw that it was short of memory.
+//!
+//! In the steps, `{see-users}` is the phrase that introduces the process listing.
 
 use std::time::Duration;
 

@@ -34,7 +34,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 /// Long enough for an operator to see the finding after the node is back.
-const SHOWN_FOR: Duration = Duration::from_secs(30 * 60);
+const REPORTING_WINDOW: Duration = Duration::from_secs(30 * 60);
 /// A boot counts as expected for this long after an intentional shutdown.
 const PLANNED_SHUTDOWN_WINDOW: Duration = Duration::from_secs(24 * 3_600);
 /// A machine that defib has rebooted is back within this time.
@@ -42,19 +42,17 @@ const MAX_REBOOT_TIME: Duration = Duration::from_secs(15 * 60);
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
-    let boot = match view.observations.sample_windows.last_boot_at(node) {
-        Some(at) if view.now.duration_since(at) < SHOWN_FOR => at,
-        _ => {
-            return match view.node_probe_data::<MachineMetrics>(node) {
-                Ok(_) => RuleVerdict::ConditionAbsent,
-                Err(reason) => RuleVerdict::Unknown(reason),
-            };
-        }
+    let last_boot_at = view.observations.sample_windows.last_boot_at(node);
+    let Some(booted_at) = last_boot_at.filter(|at| view.now.duration_since(*at) < REPORTING_WINDOW) else {
+        return match view.node_probe_data::<MachineMetrics>(node) {
+            Ok(_) => RuleVerdict::ConditionAbsent,
+            Err(reason) => RuleVerdict::Unknown(reason),
+        };
     };
-    let boot_age = view.now.duration_since(boot);
+    let boot_age = view.now.duration_since(booted_at);
     // One shutdown explains one boot.
     let explains_boot = |at: &MonotonicTime| {
-        boot.duration_since(*at) <= PLANNED_SHUTDOWN_WINDOW
+        booted_at.duration_since(*at) <= PLANNED_SHUTDOWN_WINDOW
             && view.observations.sample_windows.boot_count_since(node, *at) <= 1
     };
     let rebooted_by_defib =

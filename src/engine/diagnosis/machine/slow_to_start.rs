@@ -1,7 +1,8 @@
-//! A machine that has been starting, rebooting or upgrading for long: its services wait for something, or were stopped.
+//! A machine that has been starting, rebooting or upgrading for too long: its services wait for something, or were
+//! stopped.
 //!
-//! Their own logs are empty then, and starting them does nothing. The service's last event says what it waits for, such
-//! as the right time. A service that has failed during the boot has a finding of its own.
+//! Such a service has an empty log, and starting it has no effect. The service's last event says what it waits for,
+//! such as time synchronization. A service that has failed during the boot has a finding of its own.
 
 use crate::diagnosis::etcd::voter_state::refuses_all_ports;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};

@@ -70,8 +70,8 @@ fn find_controller_failure<'a>(
     if has_pod {
         return None;
     }
-    let is_recent_failure = |(stall, age): &(&KernelLogFault, Duration)| {
-        stall.kind == KernelLogFaultKind::StaticPodController && *age < window
+    let is_recent_failure = |(fault, age): &(&KernelLogFault, Duration)| {
+        fault.kind == KernelLogFaultKind::StaticPodController && *age < window
     };
     view.kernel_log_faults(node)?.into_iter().find(is_recent_failure)
 }

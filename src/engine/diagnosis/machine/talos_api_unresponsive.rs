@@ -1,5 +1,7 @@
-//! A machine whose Talos API no longer responds, while its other servers do. The cluster loses nothing, but defib
+//! A machine whose Talos API no longer responds, while its other servers do. The cluster is not affected, but defib
 //! cannot repair the node through Talos.
+//!
+//! In the steps, `{other}` is another node's address.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};

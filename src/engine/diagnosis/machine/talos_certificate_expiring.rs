@@ -1,7 +1,7 @@
 //! Talos does not renew the certificate of its own API.
 //!
 //! That certificate is valid for 24 hours, and Talos renews it after 12 (Talos 1.13, `secrets/api.go`), so the limit is
-//! relative to its lifetime. No restart is advised: the cluster loses nothing, and a reboot would hide the reason.
+//! relative to its lifetime. No restart is advised: the cluster is not affected, and a reboot would hide the reason.
 
 use crate::diagnosis::defib_self::credential_expiring::describe_upcoming_expiry;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};

@@ -1,4 +1,4 @@
-//! A Talos that runs without the cluster's configuration: it waits in maintenance mode.
+//! A Talos node that runs without the cluster's configuration: it waits in maintenance mode.
 //!
 //! It generates a new CA at each boot, and runs neither etcd nor an API server. A machine enters this mode after a
 //! reset, or if it finds its disk too late (siderolabs/talos 9927). defib does not query an untrusted server, so the

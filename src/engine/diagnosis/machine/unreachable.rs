@@ -1,4 +1,6 @@
 //! A machine that does not respond on any port, not even at the kernel level.
+//!
+//! In the steps, `{own-host}` is the node's Proxmox host.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};

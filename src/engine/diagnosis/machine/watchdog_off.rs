@@ -1,8 +1,11 @@
 //! A machine without a watchdog: if it freezes, it stays frozen until somebody resets it.
 //!
 //! Talos feeds a hardware watchdog if that is configured (`WatchdogTimerConfig`, 1 m by default). The hardware resets a
-//! machine whose Talos has stopped. In incident A of 2026-02 a node was frozen for hours, and nobody could reach it.
-//! defib reads the resource `WatchdogTimerStatuses.runtime.talos.dev`, which exists only while Talos feeds a watchdog.
+//! machine whose Talos has stopped. In incident A (see `docs/incidents`) a node was frozen for hours, and nobody could
+//! reach it. defib reads the resource `WatchdogTimerStatuses.runtime.talos.dev`, which exists only while Talos feeds a
+//! watchdog.
+//!
+//! In the steps, `{own-host}` is the node's Proxmox host.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};

@@ -1,7 +1,7 @@
 //! The steps for k0s, where one service runs etcd and the control plane as child processes, and logs for all of them.
 //!
-//! Read, not run. Sources: `troubleshooting/logs.md`, `backup.md`, `remove_controller.md`, `configuration.md`,
-//! `pkg/certificate`, `pkg/component` and `pkg/supervisor` in k0sproject/k0s.
+//! The commands are untested. Sources: `troubleshooting/logs.md`, `backup.md`, `remove_controller.md`,
+//! `configuration.md`, `pkg/certificate`, `pkg/component` and `pkg/supervisor` in k0sproject/k0s.
 
 use super::topic::StepTopic;
 use super::{DistributionSteps, RestoreStep};

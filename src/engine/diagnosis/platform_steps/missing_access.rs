@@ -1,4 +1,8 @@
 //! Replaces the steps that need something that the configuration lacks: Proxmox VE, or a credential of defib's own.
+//!
+//! In the steps, `{any}` is any node's address, `{other}` is another node's address, `{neighbour}` is the ID of the
+//! busiest other VM, `{cores}` is its suggested CPU limit, `{memory-figures}` is the current and recommended memory
+//! size and `{prioritise}` is the command that raises the VM's CPU weight.
 
 use super::ClusterEnvironment;
 use crate::diagnosis::kubeadm_steps::RENEW_KUBERNETES_CREDENTIAL;

@@ -126,11 +126,12 @@ fn only_a_credential_of_defib_is_renewed_by_defib() {
 
 #[test]
 fn no_step_looks_for_a_local_etcd_that_does_not_exist() {
-    let local = ["'^etcd$'", "kube-system_etcd", "component=etcd", "/etcd/", "etcd/ca", "etcd.yaml", "/var/lib/etcd"];
+    let local_etcd_terms =
+        ["'^etcd$'", "kube-system_etcd", "component=etcd", "/etcd/", "etcd/ca", "etcd.yaml", "/var/lib/etcd"];
     assert_no_step(|environment, _, step| match environment.datastore_location {
         DatastoreLocation::Stacked => false,
-        DatastoreLocation::External => local.iter().any(|term| step.contains(term)),
-        DatastoreLocation::Sql => step.contains("etcdctl") || local.iter().any(|term| step.contains(term)),
+        DatastoreLocation::External => local_etcd_terms.iter().any(|term| step.contains(term)),
+        DatastoreLocation::Sql => step.contains("etcdctl") || local_etcd_terms.iter().any(|term| step.contains(term)),
     });
 }
 
@@ -167,14 +168,14 @@ fn a_step_about_one_node_replaces_only_a_step_about_one_node() {
 
 #[test]
 fn every_marker_matches_a_step_and_every_topic_has_a_generic_step() {
-    let written = ALL_RULES.iter().flat_map(|rule| rule.troubleshooting_steps.iter().chain(rule.kubeadm_next_steps));
-    let written: Vec<&str> = written.copied().collect();
+    let templates = ALL_RULES.iter().flat_map(|rule| rule.troubleshooting_steps.iter().chain(rule.kubeadm_next_steps));
+    let templates: Vec<&str> = templates.copied().collect();
     for (marker, topic) in TOPIC_MARKERS {
-        assert!(written.iter().any(|step| StepTopic::of_step(step) == Some(*topic)), "{marker}");
+        assert!(templates.iter().any(|step| StepTopic::of_step(step) == Some(*topic)), "{marker}");
         assert!(generic::STEPS.iter().any(|(candidate, _)| candidate == topic), "{topic:?}");
     }
     for (marker, _) in [WITHOUT_PROXMOX, WITHOUT_TALOS_CREDENTIAL, WITH_KUBECTL_CREDENTIAL].concat() {
-        assert!(written.iter().any(|step| step.contains(marker)), "{marker}");
+        assert!(templates.iter().any(|step| step.contains(marker)), "{marker}");
     }
 }
 
