@@ -37,7 +37,14 @@ fn probe_round(model: &mut ClusterModel, at: MonotonicTime) -> Vec<Observation> 
     probes
         .map(|(target, kind)| {
             let outcome = model.probe(&target, kind).1;
-            Observation { target, path: ProbeAccessRoute::NodeAddress, kind, sent_at: at, finished_at: at, outcome }
+            Observation {
+                target,
+                access_route: ProbeAccessRoute::NodeAddress,
+                kind,
+                sent_at: at,
+                finished_at: at,
+                outcome,
+            }
         })
         .collect()
 }

@@ -145,7 +145,7 @@ impl FleetFixture {
                 self.worlds.values_mut().flat_map(|world| world.advance_to(at, is_daemon_running)).collect();
             self.next_iteration_at =
                 self.driver.run_iteration(events, clock_at(at)).map(|wake| wake.max(MonotonicTime(at.0 + 1)));
-            let output = std::mem::take(&mut self.driver.ports);
+            let output = std::mem::take(&mut self.driver.io);
             self.dispatch(output);
         }
     }
@@ -253,7 +253,7 @@ fn disruptive_run_counts_after_its_cluster_is_removed() {
         node: "cp1".to_owned(),
         playbook: "reboot".to_owned(),
         run_id: "R-1".to_owned(),
-        action_class: ActionRiskLevel::InterruptsMachine,
+        risk_level: ActionRiskLevel::InterruptsMachine,
         reserved_at: SIMULATION_START_TIME,
         age_at_journal_load: Some(Duration::ZERO),
         run_effect: RunEffectOnFinding::EndedWithoutEscalation,

@@ -19,7 +19,7 @@ fn observe(windows: &mut SampleWindows, at: u64, target: ProbeTarget, kind: Prob
     let at = MonotonicTime(at);
     windows.observe(&Observation {
         target,
-        path: ProbeAccessRoute::NodeAddress,
+        access_route: ProbeAccessRoute::NodeAddress,
         kind,
         sent_at: at,
         finished_at: at,

@@ -108,19 +108,19 @@ pub struct IssuedCertificate {
 }
 
 /// A new key and a PKCS#10 request for its certificate (RFC 2986).
-pub struct KeyAndRequest {
+pub struct KeyAndCsr {
     /// In PEM, PKCS#8.
     pub key_pem: String,
     /// In PEM.
     pub request_pem: String,
 }
 
-impl KeyAndRequest {
+impl KeyAndCsr {
     /// Generates a key, and a request for a certificate with this name and group.
     ///
     /// # Errors
     /// [`CaError::Cryptography`].
-    pub fn generate(name: &str, group: Option<&str>) -> Result<KeyAndRequest, CaError> {
+    pub fn generate(name: &str, group: Option<&str>) -> Result<KeyAndCsr, CaError> {
         let (key, key_pem) = generate_key()?;
         let public_key = key.public_key().ok_or(CaError::Cryptography)?;
         let version = encode_der(DER_INTEGER, &[&[0]]);
@@ -129,7 +129,7 @@ impl KeyAndRequest {
             encode_der(DER_SEQUENCE, &[&version, &encode_subject(name, group), public_key.as_ref(), &no_attributes]);
         let (signer, algorithm) = choose_signer(key.as_ref())?;
         let request = append_signature(&info, signer.as_ref(), algorithm)?;
-        Ok(KeyAndRequest { key_pem, request_pem: encode_pem("CERTIFICATE REQUEST", &request) })
+        Ok(KeyAndCsr { key_pem, request_pem: encode_pem("CERTIFICATE REQUEST", &request) })
     }
 }
 

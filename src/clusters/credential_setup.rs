@@ -11,7 +11,7 @@ pub mod verification;
 use std::time::Duration;
 
 use defib_formats::sanitize::replace_backticks;
-use defib_system::stall_free_time::StallExcludingInstant;
+use defib_system::timeout_clock::TimeoutInstant;
 use defib_transport::ProbeError;
 use hyper::Method;
 use serde_json::Value;
@@ -43,7 +43,7 @@ pub enum SetupError {
     InvalidResponse { action: String },
     /// An object with defib's name exists with different content, and defib did not create it.
     #[error("{0} already exists and was not created by defib")]
-    ForeignObject(String),
+    ObjectNotOwnedByDefib(String),
     /// An approver denied the request, or the signer refused it.
     #[error("the CertificateSigningRequest {name} has the condition {condition} ({message})")]
     RequestRefused { name: String, condition: String, message: String },
@@ -71,7 +71,7 @@ async fn request_object(
     action: &str,
 ) -> Result<Value, SetupError> {
     let action = action.to_owned();
-    let response = match client.request(method, path, body, StallExcludingInstant::now() + REQUEST_TIMEOUT).await {
+    let response = match client.request(method, path, body, TimeoutInstant::now() + REQUEST_TIMEOUT).await {
         Ok(response) => response,
         Err(source) => return Err(SetupError::NoResponse { action, source }),
     };

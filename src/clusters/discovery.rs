@@ -21,7 +21,7 @@ use std::time::Duration;
 use api_objects::ClusterObjects;
 pub use config_entry::{ENDPOINT_NODE_NAME, render_cluster_entry};
 use defib_engine::platform::Platform;
-use defib_system::stall_free_time::StallExcludingInstant;
+use defib_system::timeout_clock::TimeoutInstant;
 use defib_transport::ProbeError;
 pub use endpoint::{DiscoveredEndpoint, EndpointKind, ManagedProvider, ProxyKind, detect_indirect_access};
 use serde::{Deserialize, Serialize};
@@ -129,7 +129,7 @@ pub enum NodeSource {
 
 /// A control plane node that the operator named.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct GivenNode {
+pub struct UserSpecifiedNode {
     pub host_name: Option<String>,
     pub address: IpAddr,
     pub apiserver_port: Option<u16>,
@@ -138,7 +138,7 @@ pub struct GivenNode {
 /// Discovers the control plane. `remembered` is the result of an earlier run. A failure is part of the result.
 pub async fn discover(
     client: &KubectlClient,
-    given: &[GivenNode],
+    given: &[UserSpecifiedNode],
     remembered: Option<&DiscoveredCluster>,
     now_ms: i64,
 ) -> DiscoveredCluster {
@@ -195,7 +195,7 @@ impl DiscoveredCluster {
     }
 
     /// Replaces the known nodes with the operator's, and records those that are then missing.
-    fn limit_to_given_nodes(&mut self, given: &[GivenNode]) {
+    fn limit_to_given_nodes(&mut self, given: &[UserSpecifiedNode]) {
         let known_count = self.nodes.len();
         self.add_given_nodes(given);
         let added_count = self.nodes.len() - known_count;
@@ -210,8 +210,8 @@ impl DiscoveredCluster {
     }
 
     /// Adds the operator's nodes. A known node is probed at the given address.
-    fn add_given_nodes(&mut self, given: &[GivenNode]) {
-        for GivenNode { host_name, address, apiserver_port } in given {
+    fn add_given_nodes(&mut self, given: &[UserSpecifiedNode]) {
+        for UserSpecifiedNode { host_name, address, apiserver_port } in given {
             if self.node_source == NodeSource::Caller && self.endpoint.addresses.contains(address) {
                 self.apiserver_port = self.endpoint.port;
             }
@@ -248,7 +248,7 @@ impl DiscoveredNode {
 /// The inputs of [`discover`].
 struct DiscoveryRun<'a> {
     client: &'a KubectlClient,
-    given: &'a [GivenNode],
+    given: &'a [UserSpecifiedNode],
     remembered: Option<&'a DiscoveredCluster>,
     /// What the kubeconfig alone shows.
     blank: DiscoveredCluster,
@@ -331,7 +331,7 @@ impl DiscoveryRun<'_> {
 
     /// Returns the first API server that responds with a certificate of this cluster.
     async fn find_responding_node(&self, cluster: &DiscoveredCluster) -> Option<SocketAddr> {
-        let deadline = StallExcludingInstant::now() + REQUEST_TIMEOUT;
+        let deadline = TimeoutInstant::now() + REQUEST_TIMEOUT;
         let mut requests = JoinSet::new();
         for address in cluster.apiserver_addresses() {
             let client = self.client.clone();
@@ -377,7 +377,7 @@ impl DiscoveryRun<'_> {
 
     /// Returns whether any etcd member accepts a connection.
     async fn accepts_etcd_connection(&self, cluster: &DiscoveredCluster) -> bool {
-        let deadline = StallExcludingInstant::now() + ETCD_CONNECT_TIMEOUT;
+        let deadline = TimeoutInstant::now() + ETCD_CONNECT_TIMEOUT;
         let members = cluster.nodes.iter().filter(|node| node.runs_etcd).take(control_plane::MAX_NODES);
         let dials = members.map(|node| {
             let (client, address) = (self.client.clone(), SocketAddr::new(node.address, cluster.etcd_port));

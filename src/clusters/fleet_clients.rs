@@ -153,7 +153,7 @@ impl ClusterClients {
         let talos_credential = cluster
             .talos_credential
             .as_ref()
-            .map(|credential| Arc::new(CredentialCache::new(ConfigFileCredential::new(credential))));
+            .map(|credential| Arc::new(CredentialCache::new(ConfigFileCredential::from_talosconfig(credential))));
         let control_plane_endpoint = ControlPlaneEndpoint::new(cluster, kubernetes_credential.clone()).map(Arc::new);
         let mut clients = ClusterClients {
             config: cluster.clone(),

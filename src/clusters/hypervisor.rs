@@ -13,7 +13,7 @@ use std::time::Duration;
 use defib_engine::action::{VmLocation, VmOperation};
 use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::{HypervisorHost, ProbeData, ProbeKind, ProbeOutcome, VirtualMachine, WorkerVm};
-use defib_system::stall_free_time::StallExcludingInstant;
+use defib_system::timeout_clock::TimeoutInstant;
 use defib_transport::ProbeError;
 
 use crate::client::etcd::EtcdMemberClient;
@@ -34,7 +34,7 @@ pub trait HypervisorDriver: Debug + Send + Sync {
         name: &'a str,
         uuid: Option<&'a str>,
         bypass_cache: bool,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> DriverFuture<'a, Option<WorkerVm>>;
 
     /// Forgets which VMs are the nodes of this cluster.
@@ -54,14 +54,14 @@ pub trait VmHandle: Debug + Send + Sync {
     fn probe_vm(
         &self,
         bypass_cache: bool,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> DriverFuture<'_, Result<VirtualMachine, ProbeError>>;
 
     /// Returns the state of the VM's hypervisor host.
     fn probe_host(
         &self,
         bypass_cache: bool,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> DriverFuture<'_, Result<HypervisorHost, ProbeError>>;
 
     /// Sends a request at most once. Without a response, the outcome is unknown.
@@ -106,7 +106,7 @@ pub async fn run_hypervisor_probe(
     bypass_cache: bool,
     timeout: Duration,
 ) -> ProbeOutcome {
-    let deadline = StallExcludingInstant::now() + timeout;
+    let deadline = TimeoutInstant::now() + timeout;
     let result = match kind {
         ProbeKind::HypervisorHost => {
             vm.probe_host(bypass_cache, deadline).await.map(Box::new).map(ProbeData::HypervisorHost)

@@ -34,9 +34,9 @@ use defib_engine::observation::{
     ProbeScope, ProbeSpec, ProbeTarget, TimeoutStage, UnknownStateCause,
 };
 use defib_system::clock::Clock;
-use defib_system::stall_free_time::StallExcludingInstant;
-use defib_system::{stall_free_time, subsystem_health};
-use defib_transport::server_route::ServerRoute;
+use defib_system::timeout_clock::TimeoutInstant;
+use defib_system::{subsystem_health, timeout_clock};
+use defib_transport::server_route::KubeconfigRoute;
 use protocol_probes::client_credentials::ClusterCredentials;
 use protocol_probes::serving_certificates::NodeTlsEndpoints;
 use tokio::sync::{Mutex, mpsc};
@@ -112,7 +112,7 @@ enum ProbeClient {
     ClusterApi(Arc<ClusterApiClient>, String, IpAddr),
     Workloads(Box<WorkloadTracker>),
     /// Checks only that the port accepts connections. Used if there is no credential for the server.
-    TcpPortCheck(SocketAddr, Option<Arc<ServerRoute>>),
+    TcpPortCheck(SocketAddr, Option<Arc<KubeconfigRoute>>),
 }
 
 impl ClusterObserver {
@@ -138,7 +138,7 @@ impl ClusterObserver {
             probes.insert((target, kind), probe);
         };
         for address in network_check_addresses {
-            let kind = ProbeKind::Canary;
+            let kind = ProbeKind::NetworkCheck;
             add(
                 ProbeTarget::NetworkCheck(address.to_string()),
                 kind,
@@ -235,7 +235,7 @@ impl ClusterObserver {
     async fn run_probe(&self, target: &ProbeTarget, kind: ProbeKind, bypass_cache: bool) -> Observation {
         let make_observation = |path, sent_at, outcome| Observation {
             target: target.clone(),
-            path,
+            access_route: path,
             kind,
             sent_at,
             finished_at: self.clock.monotonic_now(),
@@ -251,7 +251,7 @@ impl ClusterObserver {
         };
         let mut startup = probe.apiserver_startup_tracker.lock().await;
         let sent_at = self.clock.monotonic_now();
-        let started = StallExcludingInstant::now();
+        let started = TimeoutInstant::now();
         let timeouts = match (&probe.client, kind) {
             (ProbeClient::Node(_), ProbeKind::EtcdReadLinearizable) => {
                 ProbeTimeouts::from_total(crate::node_driver::talos::QUORUM_READ_TIMEOUT)
@@ -260,7 +260,7 @@ impl ClusterObserver {
             (ProbeClient::Hypervisor(_), kind) => ProbeTimeouts::from_total(kind.timeout()),
             _ => probe.lock_timeout().next_timeouts(kind),
         };
-        let outcome = stall_free_time::timeout(
+        let outcome = timeout_clock::timeout(
             timeouts.total + DEADLINE_GRACE_PERIOD,
             probe.client.probe(kind, timeouts, bypass_cache),
         )
@@ -269,7 +269,7 @@ impl ClusterObserver {
         let elapsed = started.elapsed();
         probe.record_outcome(&outcome, elapsed);
         let path =
-            if let ProbeClient::Vip(endpoint) = &probe.client { endpoint.probe_path() } else { probe.access_route };
+            if let ProbeClient::Vip(endpoint) = &probe.client { endpoint.access_route() } else { probe.access_route };
         let observation = make_observation(path, sent_at, startup.reclassify_startup_403(kind, outcome, sent_at));
         if let Some(watch) = self.talos_watch_caches.get(target) {
             watch.record_observation(&observation);
@@ -309,7 +309,7 @@ fn build_cluster_clients(cluster: &ClusterClients) -> Vec<(ProbeTarget, &'static
 
 /// Returns the server and proxy of the operator's kubeconfig, if that is the credential. Unauthenticated probes use
 /// this route too.
-fn kubeconfig_route(cluster: &ClusterClients) -> Option<Arc<ServerRoute>> {
+fn kubeconfig_route(cluster: &ClusterClients) -> Option<Arc<KubeconfigRoute>> {
     cluster.kubernetes_credential.as_ref()?.route()
 }
 
@@ -321,7 +321,7 @@ fn build_client(cluster: &ClusterClients, target: &ProbeTarget, spec: &ProbeSpec
     let etcd = || Some(ProbeClient::Etcd(Arc::clone(node?.etcd_member.as_ref()?)));
     match spec.config_requirement {
         ProbeConfigPrerequisite::TalosCredential => talos(),
-        ProbeConfigPrerequisite::EtcdCredential if spec.kind == ProbeKind::EtcdWorkloads => {
+        ProbeConfigPrerequisite::EtcdCredential if spec.kind == ProbeKind::NewWorkloads => {
             let members = cluster.nodes.values().filter_map(|node| node.etcd_member.clone()).collect();
             Some(ProbeClient::Workloads(Box::new(WorkloadTracker::new(members))))
         }
@@ -442,9 +442,9 @@ impl ProbeClient {
             ProbeClient::ReceivedNodeLogs(received) => {
                 protocol_probes::received_node_logs::probe_received_logs(received, kind, timeout).await
             }
-            ProbeClient::SubsystemHealth(cluster) => {
-                ProbeOutcome::Healthy(ProbeData::SafetyNets(subsystem_health::failed_subsystems_for_cluster(cluster)))
-            }
+            ProbeClient::SubsystemHealth(cluster) => ProbeOutcome::Healthy(ProbeData::DefibSubsystems(
+                subsystem_health::failed_subsystems_for_cluster(cluster),
+            )),
             ProbeClient::OwnNetworkCheck(address) => {
                 protocol_probes::own_connectivity::probe_own_network(address, kind, timeout).await
             }
@@ -463,7 +463,7 @@ impl ProbeClient {
             ProbeClient::Workloads(client) => client
                 .poll_new_workloads(timeout)
                 .await
-                .map(ProbeData::EtcdWorkloads)
+                .map(ProbeData::NewWorkloads)
                 .map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy),
             ProbeClient::TcpPortCheck(address, route) => {
                 protocol_probes::tcp_port::probe_tcp_port(address, route.as_deref(), kind, timeout).await

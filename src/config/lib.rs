@@ -51,7 +51,7 @@ pub use notify::{
 };
 pub use parse::{
     AllowedPlaybook, UnvalidatedConfig, load_config, load_config_lenient, load_config_without_clusters,
-    override_disruptive_run_limit, read_config_text,
+    override_disruption_limit, read_config_text,
 };
 pub use schema::config_schema;
 pub use snapshots::SnapshotSchedule;
@@ -195,12 +195,12 @@ pub enum KubernetesCredential {
     /// The certificate of a kubeconfig's user.
     Kubeconfig(KubeconfigUser),
     /// Any credential that `kubectl` would use. No key of `defib.yaml` selects it.
-    Kubectl(KubectlSelection),
+    Kubectl(KubeconfigSelection),
 }
 
 /// The kubeconfig files and the context that `kubectl` would use.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KubectlSelection {
+pub struct KubeconfigSelection {
     /// In order of precedence, as in `$KUBECONFIG`.
     pub files: Vec<PathBuf>,
     /// The context to use; `None` for the current context.

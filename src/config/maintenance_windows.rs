@@ -43,7 +43,7 @@ fn parse_window(reader: &YamlReader<'_>, node: &YamlNode) -> Option<MaintenanceW
         WEEKDAY_NAMES.into_iter().zip(start_weekdays).filter(|(_, enabled)| *enabled).map(|(day, _)| day).collect();
     Some(MaintenanceWindow {
         start_weekdays,
-        min_blocked_action_class: min_blocked_risk?,
+        min_blocked_risk_level: min_blocked_risk?,
         description: format!("{} {}", day_names.join(", "), daily_window.description),
         ..daily_window
     })
@@ -81,7 +81,7 @@ fn parse_time_range(reader: &YamlReader<'_>, map: &YamlMap<'_>) -> Option<Mainte
         duration: Duration::from_secs(u64::from(minutes) * 60),
         utc_offset_minutes: zone.initial_offset_minutes,
         utc_offset_transitions: zone.transitions,
-        min_blocked_action_class: ActionRiskLevel::AffectsOneService,
+        min_blocked_risk_level: ActionRiskLevel::AffectsOneService,
         description: format!("{} to {} {name}", format_time(from), format_time(to)),
     })
 }

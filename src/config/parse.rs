@@ -23,7 +23,7 @@ use super::{ClusterConfig, Config, hypervisors, log_receiver, metrics, notify, t
 const MAX_FILE_BYTES: u64 = 1024 * 1024;
 pub(super) const MAX_CLUSTERS: usize = 500;
 /// Network check addresses (`canaries`) test defib's own connectivity. Each is probed continuously.
-pub(super) const MAX_CONNECTIVITY_CHECK_ADDRESSES: usize = 16;
+pub(super) const MAX_NETWORK_CHECK_ADDRESSES: usize = 16;
 pub(super) const MAX_DASHBOARD_HOST_NAMES: usize = 16;
 pub(super) const OPERATING_MODE_KEYWORDS: [(&str, OperatingMode); 3] =
     [("observe", OperatingMode::Observe), ("ask", OperatingMode::Ask), ("act", OperatingMode::Act)];
@@ -243,7 +243,7 @@ fn parse_disruptive_limits(reader: &YamlReader<'_>, node: &YamlNode) -> Disrupti
 ///
 /// # Errors
 /// The key or the value is invalid.
-pub fn override_disruptive_run_limit(limits: &mut DisruptionLimits, key: &str, value: &str) -> Result<(), YamlErrors> {
+pub fn override_disruption_limit(limits: &mut DisruptionLimits, key: &str, value: &str) -> Result<(), YamlErrors> {
     let file = format!("disruptive.{key}");
     let reader = YamlReader::new(Path::new(&file), value);
     let result = yaml::parse_yaml(&reader).and_then(|node| {
@@ -295,7 +295,7 @@ fn parse_host_names(reader: &YamlReader<'_>, node: &YamlNode) -> Vec<String> {
 }
 
 fn parse_network_checks(reader: &YamlReader<'_>, node: &YamlNode) -> Vec<(SocketAddr, SourcePosition)> {
-    let items = reader.read_bounded_list(node, "canaries", MAX_CONNECTIVITY_CHECK_ADDRESSES).unwrap_or_default();
+    let items = reader.read_bounded_list(node, "canaries", MAX_NETWORK_CHECK_ADDRESSES).unwrap_or_default();
     let parse_item =
         |node| parse_socket_addr(reader, node, "network check address", None).map(|address| (address, node.position));
     let network_check_addresses: Vec<_> = items.iter().filter_map(parse_item).collect();

@@ -215,7 +215,7 @@ fn priority_key(playbook: &Playbook) -> (bool, ActionRiskLevel, u8, StackLayer) 
         Severity::Risk => 1,
         Severity::Advice => 2,
     };
-    (playbook.is_read_only(), playbook.action_class(), severity_rank, rule.layer())
+    (playbook.is_read_only(), playbook.risk_level(), severity_rank, rule.layer())
 }
 
 /// Returns a warning about directory entries that are not loaded as playbooks, or `None` if there are none.

@@ -488,7 +488,7 @@ fn maintenance_windows_are_read() {
     let lengths: Vec<_> = windows.iter().map(|window| window.duration.as_secs() / 60).collect();
     assert_eq!(lengths, [150, 180, 1_440]);
     assert_eq!((windows[0].utc_offset_minutes, windows[1].utc_offset_minutes), (60, 0));
-    assert!(windows[0].min_blocked_action_class < windows[1].min_blocked_action_class);
+    assert!(windows[0].min_blocked_risk_level < windows[1].min_blocked_risk_level);
 }
 
 #[test]
@@ -604,7 +604,7 @@ fn parses_notification_receivers() {
     assert!(phone.url_file.as_ref().is_some_and(|url| url.ends_with("ntfy-url") && url.is_absolute()), "{phone:?}");
     assert_eq!(alive.url_file.as_deref(), Some(Path::new("/run/heartbeat")));
     let quiet = |hour: i64| {
-        phone.quiet_hours.as_ref().unwrap().remaining_duration(defib_engine::time::UnixMs(hour * 3_600_000)).is_some()
+        phone.quiet_hours.as_ref().unwrap().time_left_if_active(defib_engine::time::UnixMs(hour * 3_600_000)).is_some()
     };
     assert_eq!([21, 22, 30, 31].map(quiet), [false, true, true, false]);
 }

@@ -92,7 +92,7 @@ mod tests {
         let config = UnvalidatedConfig::new(Path::new("defib.yaml"), &text).into_validated().unwrap();
         let since = humantime::parse_rfc3339(&format!("{at}:00Z")).unwrap().duration_since(std::time::UNIX_EPOCH);
         let at = defib_engine::time::UnixMs(0).later_by(since.unwrap());
-        config.clusters[0].maintenance_windows[0].remaining_duration(at).map(|remaining| remaining.as_secs() / 60)
+        config.clusters[0].maintenance_windows[0].time_left_if_active(at).map(|remaining| remaining.as_secs() / 60)
     }
 
     #[test]

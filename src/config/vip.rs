@@ -21,7 +21,7 @@ pub(super) const VIP_PROVIDER_KEYWORDS: [(&str, VipProvider); 4] = [
 pub struct VipConfig {
     pub address: VipAddress,
     /// Whether the configuration omits the port.
-    pub has_default_port: bool,
+    pub is_port_omitted: bool,
     /// What provides the endpoint; `None` to detect it.
     pub provider: Option<VipProvider>,
 }
@@ -67,7 +67,7 @@ impl VipConfig {
 
 impl From<SocketAddr> for VipConfig {
     fn from(address: SocketAddr) -> VipConfig {
-        VipConfig { address: VipAddress::Socket(address), has_default_port: false, provider: None }
+        VipConfig { address: VipAddress::Socket(address), is_port_omitted: false, provider: None }
     }
 }
 
@@ -90,14 +90,14 @@ pub(super) fn parse_vip(reader: &YamlReader<'_>, cluster: &YamlMap<'_>, default_
     });
     let node = cluster.get("vip")?;
     let text = reader.read_text(node, "vip")?;
-    let (address, has_default_port) = match parse_dns_name(text) {
+    let (address, is_port_omitted) = match parse_dns_name(text) {
         Some((name, port)) => (VipAddress::DnsName(name, port.unwrap_or(default_port)), port.is_none()),
         None => (
             VipAddress::Socket(parse_socket_addr(reader, node, "vip", Some(default_port))?),
             text.parse::<IpAddr>().is_ok(),
         ),
     };
-    Some(VipConfig { address, has_default_port, provider })
+    Some(VipConfig { address, is_port_omitted, provider })
 }
 
 /// Parses `NAME` or `NAME:PORT`. The last label begins with a letter, so a mistyped IP address is not a name.
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn the_endpoint_is_an_ip_address_or_a_dns_name_with_an_optional_port() {
-        for (written, endpoint, has_default_port) in [
+        for (written, endpoint, is_port_omitted) in [
             ("192.0.2.100", "192.0.2.100:6443", true),
             ("192.0.2.100:8443", "192.0.2.100:8443", false),
             ("fd00::100", "[fd00::100]:6443", true),
@@ -144,7 +144,7 @@ mod tests {
             ("k8s:443", "k8s:443", false),
         ] {
             let vip = parse_keys(&format!("vip: \"{written}\"")).unwrap();
-            assert_eq!((vip.to_string().as_str(), vip.has_default_port), (endpoint, has_default_port));
+            assert_eq!((vip.to_string().as_str(), vip.is_port_omitted), (endpoint, is_port_omitted));
         }
         for invalid in ["192.0.2.300", "192.0.2", "192.0.2.1oo", "https://api.example.org", "a..org", "-a.org", "a:0"] {
             assert!(parse_keys(&format!("vip: \"{invalid}\"")).unwrap_err().contains("defib.yaml:2:"), "{invalid}");

@@ -402,7 +402,7 @@ fn run_with_config_and_warnings(file: &Path, command: impl FnOnce(Config, Vec<Pl
 }
 
 /// Prints the lines of a screen. Continuation lines are indented.
-fn print_wrapped(lines: impl Iterator<Item = String>) {
+fn print_wrapped_lines(lines: impl Iterator<Item = String>) {
     for line in lines {
         let indent = line.len() - line.trim_start().len() + 4;
         wrap_words(&line, indent, TERMINAL_COLUMNS).iter().for_each(|line| print_styled_line(line));

@@ -259,7 +259,7 @@ fn check_credentials(cluster: &ClusterConfig) -> Vec<(&'static str, PathBuf, Cre
     let talos = cluster
         .talos_credential
         .as_ref()
-        .map(|talos| (talos.talosconfig_file.clone(), ConfigFileCredential::new(talos).errors()));
+        .map(|talos| (talos.talosconfig_file.clone(), ConfigFileCredential::from_talosconfig(talos).errors()));
     let sources = [("kubernetes", kubernetes), ("etcd", cluster.etcd_credential.as_ref().map(pem)), ("talos", talos)];
     let mut all_errors = Vec::new();
     for (purpose, source) in sources {

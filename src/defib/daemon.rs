@@ -225,10 +225,10 @@ async fn run_loop(
         started_at,
         _servers,
     } = AssembledDaemon::new(daemon_inputs, make_backend)?;
-    driver.ports.append_to_journal(startup.configured_machines_batch);
+    driver.io.append_to_journal(startup.configured_machines_batch);
     log_receiver::move_renamed_log_dirs(&ReceivedLogsRoot::in_journal_dir(&config.journal_dir), &startup.renames);
     spawn_heartbeat_task(&config, no_journal_reason.is_none());
-    driver.ports.systemd_notifier = if is_daemon { SystemdNotifier::from_env() } else { SystemdNotifier::default() };
+    driver.io.systemd_notifier = if is_daemon { SystemdNotifier::from_env() } else { SystemdNotifier::default() };
     let notifier = NotifierThread::new(&status_hub, weak_journal, is_daemon);
     let loaded = ConfigWithPlaybooks { config, playbooks };
     let mut config_manager = ConfigManager::start(loaded, (saved, started_at), no_journal_reason, notifier)?;
@@ -274,11 +274,10 @@ async fn finish_pending_steps(
     reason: &'static str,
     clock: Clock,
 ) {
-    let in_flight = driver.ports.cluster_backend.pending_talos_calls().clone();
-    let announce =
-        |text: String| driver.ports.write_lifecycle_record(RecordBody::ShuttingDown(TextBody { text }), clock);
+    let in_flight = driver.io.cluster_backend.pending_talos_calls().clone();
+    let announce = |text: String| driver.io.write_lifecycle_record(RecordBody::ShuttingDown(TextBody { text }), clock);
     let final_outcomes = drain_pending_talos_calls(&in_flight, incoming, signals, announce).await;
-    driver.ports.write_shutdown_records(reason, final_outcomes, clock);
+    driver.io.write_shutdown_records(reason, final_outcomes, clock);
 }
 
 /// Builds the journal record that describes this start and what the previous process left.
@@ -288,7 +287,8 @@ fn build_start_record(
     startup: &DaemonStartupState,
     no_journal_reason: Option<String>,
 ) -> ProcessStartBody {
-    let simulation_only = settings.playbooks.iter().filter(|playbook| !playbook.test_evidence.is_tested_or_harmless());
+    let simulation_only =
+        settings.playbooks.iter().filter(|playbook| !playbook.test_evidence.is_lab_tested_or_read_only());
     ProcessStartBody {
         cluster_descriptions: config.clusters.iter().map(describe_cluster).collect(),
         journal_dir: Some(config.journal_dir.display().to_string()),
@@ -337,7 +337,7 @@ async fn run_until_exit(
 ) -> (&'static str, DaemonExit) {
     let LoopInputs { signals, reloads, journal_acks, commands, observations_and_outcomes: incoming } = inputs;
     let terminal = ControllingTerminal::detect();
-    let journal_replaced = Arc::clone(&driver.ports.journal_replaced_signal);
+    let journal_replaced = Arc::clone(&driver.io.journal_replaced_signal);
     let mut pending: VecDeque<EngineEvent> = VecDeque::new();
     let mut last_journal_check = clock.monotonic_now();
     loop {
@@ -345,20 +345,20 @@ async fn run_until_exit(
         if clock.monotonic_now().duration_since(last_journal_check) >= JOURNAL_CHECK_INTERVAL {
             // The batch is usually empty, and writes nothing. It fails if the journal was removed or replaced.
             last_journal_check = clock.monotonic_now();
-            let unsaved = driver.ports.action_constraints.take_unsaved_machines();
+            let unsaved = driver.io.pauses_and_limits.take_unsaved_machines();
             driver
-                .ports
-                .append_to_journal(WriteBatch { start_time_and_watched_machines: unsaved, ..WriteBatch::default() });
+                .io
+                .append_to_journal(WriteBatch { timestamp_and_configured_nodes: unsaved, ..WriteBatch::default() });
         }
         let wake_at = clock.to_instant(wake_at.unwrap_or_else(|| clock.monotonic_now()).max(clock.monotonic_now()));
         tokio::select! {
             biased;
             reason = next_signal(signals) => {
                 if !is_daemon || reason != RELOAD_SIGNAL || terminal.has_closed() {
-                    driver.ports.systemd_notifier.notify_stopping();
+                    driver.io.systemd_notifier.notify_stopping();
                     break (reason, DaemonExit::Signal);
                 }
-                let hub = Arc::clone(&driver.ports.status_hub);
+                let hub = Arc::clone(&driver.io.status_hub);
                 tokio::spawn(async move { hub.request_reload(reason.to_owned()).await });
             }
             () = &mut journal_restored => break ("the journal is usable again", DaemonExit::JournalMustBeReopened),
@@ -367,7 +367,7 @@ async fn run_until_exit(
             }
             Some(reloaded) = reloads.recv() => config_manager.finish_reload(reloaded, driver, clock),
             Some(ack) = journal_acks.recv() => pending.push_back(ack),
-            Some(command) = commands.recv() => pending.push_back(driver.ports.register_operator_command(command)),
+            Some(command) = commands.recv() => pending.push_back(driver.io.register_operator_command(command)),
             Some(event) = incoming.recv() => pending.push_back(event),
             () = tokio::time::sleep_until(wake_at.into()) => {}
         }
@@ -389,12 +389,12 @@ fn run_loop_iteration<B: ClusterBackend>(
     now: ClockReading,
 ) -> Option<MonotonicTime> {
     let wake_at = driver.run_iteration(events, now);
-    let DaemonEngineIo { status_hub: hub, systemd_notifier: systemd, .. } = &mut driver.ports;
+    let DaemonEngineIo { status_hub: hub, systemd_notifier: systemd, .. } = &mut driver.io;
     hub.record_loop_iteration();
     systemd.notify_after_loop_iteration(now.monotonic, || hub.all_states_known(), || hub.worst_state_line());
-    driver.ports.write_changed_cluster_states(now);
-    driver.ports.write_changed_layer_states(now);
-    driver.ports.flush_uptime_if_due(now);
+    driver.io.write_changed_cluster_states(now);
+    driver.io.write_changed_layer_states(now);
+    driver.io.flush_uptime_if_due(now);
     metrics::record_loop_heartbeat(now.wall.0);
     wake_at
 }

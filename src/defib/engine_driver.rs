@@ -45,13 +45,13 @@ pub trait EngineIo {
 pub struct EngineDriver<Io> {
     fleet: FleetEngine,
     /// The engine's I/O interface.
-    pub ports: Io,
+    pub io: Io,
 }
 
 impl<Io: EngineIo> EngineDriver<Io> {
     /// Starts from the settings and from the state that an earlier process left.
-    pub fn new(settings: &FleetSettings, saved: &SavedState, now: ClockReading, ports: Io) -> EngineDriver<Io> {
-        EngineDriver { fleet: FleetEngine::restore(settings, saved, now), ports }
+    pub fn new(settings: &FleetSettings, saved: &SavedState, now: ClockReading, io: Io) -> EngineDriver<Io> {
+        EngineDriver { fleet: FleetEngine::restore(settings, saved, now), io }
     }
 
     /// Applies new settings: see [`FleetEngine::reconfigure`] for `readdressed_clusters`, and
@@ -75,10 +75,10 @@ impl<Io: EngineIo> EngineDriver<Io> {
         now: ClockReading,
     ) -> Option<MonotonicTime> {
         for event in events {
-            self.ports.before_event(&event);
+            self.io.before_event(&event);
             self.fleet.handle_event(event, now);
         }
-        self.ports.before_evaluation(now, self.fleet.due_clusters(now));
+        self.io.before_evaluation(now, self.fleet.due_clusters(now));
         while let Some(output) = self.fleet.poll(now) {
             self.dispatch(output);
         }
@@ -96,22 +96,22 @@ impl<Io: EngineIo> EngineDriver<Io> {
             has_status_changed,
         } = output;
         if let Some(journal_batch) = journal_batch {
-            self.ports.write_journal_batch(journal_batch);
+            self.io.write_journal_batch(journal_batch);
         }
         for (target, kind) in probes_to_send {
-            self.ports.request_probe(target, kind);
+            self.io.request_probe(target, kind);
         }
         for step in steps_to_start {
-            self.ports.start_step(step);
+            self.io.start_step(step);
         }
         if let Some(route) = changed_api_route {
-            self.ports.set_api_route(&cluster, route);
+            self.io.set_api_route(&cluster, route);
         }
         if has_status_changed && let Some(status) = self.fleet.cluster_status(&cluster) {
-            self.ports.publish_status(&cluster, status);
+            self.io.publish_status(&cluster, status);
         }
         for (request_id, reply) in command_replies {
-            self.ports.reply_to_command(request_id, reply);
+            self.io.reply_to_command(request_id, reply);
         }
     }
 

@@ -241,7 +241,7 @@ fn allowlist_correction(cluster: &ClusterConfig, playbooks: &[Playbook]) -> Opti
 }
 
 /// Describes a configured cluster, without its playbooks.
-pub(crate) fn to_watched_cluster(cluster: &ClusterConfig, has_other_clusters: bool) -> MonitoredClusterInfo {
+pub(crate) fn to_monitored_cluster_info(cluster: &ClusterConfig, has_other_clusters: bool) -> MonitoredClusterInfo {
     MonitoredClusterInfo {
         name: cluster.name.clone(),
         nodes: cluster.nodes.iter().map(|node| node.name.clone()).collect(),

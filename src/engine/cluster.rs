@@ -416,7 +416,7 @@ impl ClusterEngine {
 
     fn debounce_timing(&self, rule: &DiagnosisRule) -> DebounceTiming {
         if self.action_policy.is_one_shot_check {
-            DebounceTiming::from_millis(0, 0)
+            DebounceTiming::IMMEDIATE
         } else {
             self.settings.threshold_overrides.debounce_timing(rule.name, rule.debounce_timing)
         }
@@ -433,7 +433,7 @@ impl ClusterEngine {
             wall_clock_now: poll.now.wall,
             is_one_shot_check: self.action_policy.is_one_shot_check,
             enforce_freshness: self.action_policy.guards.requires_fresh_data(),
-            unauthenticated_kernel_log: None,
+            unverified_kernel_log: None,
         }
     }
 

@@ -57,7 +57,7 @@ impl FleetEngine {
         let disruptive = saved
             .rate_limit_reservations
             .iter()
-            .filter(|reservation| reservation.action_class >= ActionRiskLevel::InterruptsMachine);
+            .filter(|reservation| reservation.risk_level >= ActionRiskLevel::InterruptsMachine);
         let removed_clusters: BTreeSet<_> = disruptive
             .map(|reservation| &reservation.cluster)
             .filter(|id| !settings.clusters.contains_key(*id))
@@ -244,7 +244,7 @@ impl FleetEngine {
         for (address, latest) in &self.latest_network_checks {
             let last_sent_at = latest.as_ref().map(|observation| observation.sent_at);
             if self.probe_budget.try_acquire_if_stale(last_sent_at, now.monotonic) {
-                due.push((ProbeTarget::NetworkCheck(address.clone()), ProbeKind::Canary));
+                due.push((ProbeTarget::NetworkCheck(address.clone()), ProbeKind::NetworkCheck));
             }
         }
         due
@@ -252,7 +252,7 @@ impl FleetEngine {
 
     /// Returns what the evaluation of one cluster needs to know about all the others.
     fn fleet_context(&self, index: usize, now: ClockReading) -> CrossClusterContext {
-        let max_age = ProbeKind::Canary.max_age();
+        let max_age = ProbeKind::NetworkCheck.max_age();
         let is_fresh = |time: MonotonicTime| now.monotonic.duration_since(time) <= max_age;
         let recent_checks =
             || self.latest_network_checks.values().flatten().filter(|check| is_fresh(check.finished_at));

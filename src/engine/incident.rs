@@ -33,7 +33,7 @@ use std::time::Duration;
 
 pub use self::graph::FindingGraph;
 pub(crate) use self::graph::{CausalGraphNode, ClusterTopology};
-use self::messages::{UNVERIFIABLE_MESSAGE, describe_changes, incident_record};
+use self::messages::{RESOLUTION_UNKNOWN_MESSAGE, describe_changes, incident_record};
 use crate::diagnosis::{self, Component, causal_map};
 use crate::finding::{FindingKey, Severity, StackLayer};
 use crate::interface::record::{IncidentState, JournalRecord};
@@ -396,7 +396,7 @@ impl IncidentTracker {
                     state: IncidentState::ResolutionUnknown,
                     root_cause: Some(open.root_cause.clone()),
                     open_findings: open.findings.iter().cloned().collect(),
-                    text: UNVERIFIABLE_MESSAGE.to_owned(),
+                    text: RESOLUTION_UNKNOWN_MESSAGE.to_owned(),
                 });
             }
             persists

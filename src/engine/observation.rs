@@ -124,7 +124,7 @@ pub enum ProbeAccessRoute {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Observation {
     pub target: ProbeTarget,
-    pub path: ProbeAccessRoute,
+    pub access_route: ProbeAccessRoute,
     pub kind: ProbeKind,
     /// When the request was sent.
     pub sent_at: MonotonicTime,
@@ -152,7 +152,7 @@ impl ProbeOutcome {
             | ProbeOutcome::Unknown(
                 UnknownStateCause::Unauthorized(_)
                 | UnknownStateCause::NoCredential
-                | UnknownStateCause::UnreadableData(_),
+                | UnknownStateCause::UnsupportedStorage(_),
             ) => true,
             ProbeOutcome::Unhealthy(failure) => failure.proves_machine_up(),
             ProbeOutcome::Unknown(UnknownStateCause::LocalError(_)) => false,
@@ -170,7 +170,7 @@ pub enum UnknownStateCause {
     /// The target accepts connections, and defib has no credential to query it.
     NoCredential,
     /// The target responded, but stores the data in a place or format that defib cannot read. Counts as not configured.
-    UnreadableData(String),
+    UnsupportedStorage(String),
 }
 
 impl fmt::Display for UnknownStateCause {
@@ -179,7 +179,7 @@ impl fmt::Display for UnknownStateCause {
             UnknownStateCause::Unauthorized(detail) => write!(f, "defib's credential was rejected with \"{detail}\""),
             UnknownStateCause::LocalError(detail) => write!(f, "the probe failed on defib's host with \"{detail}\""),
             UnknownStateCause::NoCredential => f.write_str("the port is open but no credential is configured"),
-            UnknownStateCause::UnreadableData(detail) => f.write_str(detail),
+            UnknownStateCause::UnsupportedStorage(detail) => f.write_str(detail),
         }
     }
 }

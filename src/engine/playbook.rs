@@ -44,7 +44,7 @@ pub struct Playbook {
 
 impl Playbook {
     /// Returns the risk class of the riskiest step.
-    pub fn action_class(&self) -> ActionRiskLevel {
+    pub fn risk_level(&self) -> ActionRiskLevel {
         self.steps.iter().map(Action::risk_level).max().unwrap_or(ActionRiskLevel::ReadOnly)
     }
 
@@ -56,7 +56,7 @@ impl Playbook {
     /// Whether no step changes anything. Such a playbook has no limits or verification, and runs once per node while
     /// its finding is open.
     pub fn is_read_only(&self) -> bool {
-        self.action_class() == ActionRiskLevel::ReadOnly
+        self.risk_level() == ActionRiskLevel::ReadOnly
     }
 
     /// Whether it changes a virtual machine through the hypervisor.
@@ -77,7 +77,7 @@ impl Playbook {
     /// Whether the playbook erases a machine's data. Only an operator can start such a playbook, by naming it and the
     /// node. It is never part of an escalation.
     pub fn is_manual_only(&self) -> bool {
-        self.action_class() >= ActionRiskLevel::ErasesMachine
+        self.risk_level() >= ActionRiskLevel::ErasesMachine
     }
 }
 

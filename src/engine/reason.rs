@@ -56,7 +56,7 @@ impl UnknownVerdictReason {
     pub fn unconfigured_probe(&self) -> Option<ProbeKind> {
         match self {
             UnknownVerdictReason::NotConfigured(probe)
-            | UnknownVerdictReason::DefibSideFailure { probe, cause: UnknownStateCause::UnreadableData(_) } => {
+            | UnknownVerdictReason::DefibSideFailure { probe, cause: UnknownStateCause::UnsupportedStorage(_) } => {
                 Some(*probe)
             }
             UnknownVerdictReason::OnNode(_, cause) => cause.unconfigured_probe(),
@@ -338,9 +338,13 @@ mod tests {
             Some(ProbeKind::Vip)
         );
         let unconfigured_for = |cause| {
-            UnknownVerdictReason::DefibSideFailure { probe: ProbeKind::EtcdLeaders, cause }.unconfigured_probe()
+            UnknownVerdictReason::DefibSideFailure { probe: ProbeKind::LeaderLeasesFromEtcd, cause }
+                .unconfigured_probe()
         };
-        assert_eq!(unconfigured_for(UnknownStateCause::UnreadableData(String::new())), Some(ProbeKind::EtcdLeaders));
+        assert_eq!(
+            unconfigured_for(UnknownStateCause::UnsupportedStorage(String::new())),
+            Some(ProbeKind::LeaderLeasesFromEtcd)
+        );
         assert_eq!(unconfigured_for(UnknownStateCause::LocalError(String::new())), None);
         assert_eq!(UnknownVerdictReason::from(reason!("it was not asked")).on_node(&node).unconfigured_probe(), None);
     }

@@ -190,7 +190,7 @@ pub struct SafetyCheckContext<'a> {
     /// Whether the journal responds. Nothing can be reserved without it.
     pub is_journal_available: bool,
     /// A regression after an earlier step that no operator has acknowledged yet.
-    pub unacknowledged_harmful_repair: Option<&'a PostRepairRegression>,
+    pub unacknowledged_regression: Option<&'a PostRepairRegression>,
     /// Another run that is still in progress.
     pub other_active_run: Option<OtherActiveRun<'a>>,
     pub now: ClockReading,

@@ -17,7 +17,7 @@ use super::row::{StepIntentOutcome, StepIntentRow, StepOutcomeRow, UnsavedRecord
 /// Converts the engine's batch to rows that are written in one transaction. `uptime` is the machine's current uptime.
 pub fn to_write_batch(batch: &JournalBatch, uptime: Option<&BootRelativeTime>) -> WriteBatch {
     WriteBatch {
-        action_intents: batch.step_intents.iter().map(|intent| intent_row(intent, uptime)).collect(),
+        step_intents: batch.step_intents.iter().map(|intent| intent_row(intent, uptime)).collect(),
         outcomes: batch
             .step_outcomes
             .iter()
@@ -49,7 +49,7 @@ fn intent_row(intent: &StepIntent, uptime: Option<&BootRelativeTime>) -> StepInt
         playbook: intent.playbook.clone(),
         action: intent.action.to_string(),
         node: intent.node.clone(),
-        action_class: intent.action_class.to_string(),
+        risk_level: intent.risk_level.to_string(),
         reserved_at_ms: intent.rate_limit_reserved_at.0,
         reserved_at_uptime: uptime.cloned(),
         outcome: None,
@@ -96,7 +96,7 @@ fn record_body(record: &JournalRecord, cluster: &str, uptime: Option<&BootRelati
             unblock_condition,
             is_not_applicable: not_applicable,
             lacks_operator_permission,
-        } => RecordBody::Blocker(record_body::BlockerRecordBody {
+        } => RecordBody::PlaybookBlocker(record_body::BlockerRecordBody {
             playbook: playbook.clone(),
             node: node.clone(),
             check: (*check).to_owned(),
@@ -106,8 +106,8 @@ fn record_body(record: &JournalRecord, cluster: &str, uptime: Option<&BootRelati
             not_applicable: *not_applicable,
             is_missing_config_permission: *lacks_operator_permission,
         }),
-        JournalRecord::RunAnnounced { run_id: run, playbook, node, text } => announced_body(run, playbook, node, text),
-        JournalRecord::RunSelected {
+        JournalRecord::RunScheduled { run_id: run, playbook, node, text } => announced_body(run, playbook, node, text),
+        JournalRecord::RunStarting {
             run_id: run,
             incident_id: incident,
             playbook,
@@ -115,8 +115,8 @@ fn record_body(record: &JournalRecord, cluster: &str, uptime: Option<&BootRelati
             operator,
             passed_checks,
             is_only_tested_in_simulation,
-        } => RecordBody::RunSelected(record_body::RunSelectedBody {
-            run: run.clone(),
+        } => RecordBody::RunStarting(record_body::RunStartingBody {
+            run_id: run.clone(),
             incident: incident.clone(),
             playbook: playbook.clone(),
             node: node.clone(),
@@ -177,7 +177,7 @@ fn run_end_body(
     unresolved: Option<&FindingsLeftOpenByPlaybook>,
 ) -> RecordBody {
     RecordBody::RunEnd(record_body::RunEndBody {
-        run: run.to_owned(),
+        run_id: run.to_owned(),
         outcome_name: outcome.to_string(),
         text: text.to_owned(),
         unresolved_findings: unresolved.map(unresolved_entry),
@@ -185,8 +185,8 @@ fn run_end_body(
 }
 
 fn announced_body(run: &str, playbook: &str, node: &str, text: &str) -> RecordBody {
-    RecordBody::RunAnnounced(record_body::RunAnnouncedBody {
-        run: run.to_owned(),
+    RecordBody::RunScheduled(record_body::RunScheduledBody {
+        run_id: run.to_owned(),
         playbook: playbook.to_owned(),
         node: node.to_owned(),
         text: text.to_owned(),
@@ -195,7 +195,7 @@ fn announced_body(run: &str, playbook: &str, node: &str, text: &str) -> RecordBo
 
 fn outcome_body(run: &str, step: &PlaybookStepId, action: &str, outcome: &StepOutcome) -> RecordBody {
     RecordBody::StepOutcome(record_body::StepOutcomeBody {
-        run: run.to_owned(),
+        run_id: run.to_owned(),
         step: step.0.clone(),
         action: action.to_owned(),
         outcome_name: outcome.name().to_owned(),
@@ -241,7 +241,7 @@ fn regression_body(regression: &PostRepairRegression, cluster: &str) -> record_b
         RegressionKind::ApiAvailabilityLost => ("service", None, None),
     };
     record_body::PostStepRegressionBody {
-        run: regression.run_id.clone(),
+        run_id: regression.run_id.clone(),
         playbook: regression.playbook.clone(),
         node: regression.node.clone(),
         regression_kind: regression_kind.to_owned(),

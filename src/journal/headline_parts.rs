@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub struct SentenceParts {
     /// The first sentence, without its period.
     #[serde(rename = "first")]
-    pub first: String,
+    pub full_sentence: String,
     /// The first sentence without its problem or reason.
     pub statement: String,
     /// The problem that qualifies the statement.
@@ -26,11 +26,15 @@ pub struct SentenceParts {
 impl SentenceParts {
     /// Returns a statement that has no problem, reason or notes.
     pub fn of_statement(statement: &str) -> SentenceParts {
-        SentenceParts { first: statement.to_owned(), statement: statement.to_owned(), ..SentenceParts::default() }
+        SentenceParts {
+            full_sentence: statement.to_owned(),
+            statement: statement.to_owned(),
+            ..SentenceParts::default()
+        }
     }
 
     pub fn sentences(&self) -> Vec<String> {
-        [format!("{}.", self.first)].into_iter().chain(self.notes.iter().cloned()).collect()
+        [format!("{}.", self.full_sentence)].into_iter().chain(self.notes.iter().cloned()).collect()
     }
 }
 

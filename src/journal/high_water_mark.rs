@@ -52,7 +52,7 @@ impl JournalIdAndWriteCount {
         connection.execute("UPDATE stand SET journal = lower(hex(randomblob(16)))", []).map(drop)
     }
 
-    pub(super) fn increment_restricting_write_count(connection: &Connection) -> rusqlite::Result<()> {
+    pub(super) fn increment_safety_entry_count(connection: &Connection) -> rusqlite::Result<()> {
         connection.execute("UPDATE stand SET writes = writes + 1", []).map(drop)
     }
 }

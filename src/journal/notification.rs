@@ -216,7 +216,7 @@ impl NotificationBody {
     }
 
     /// Whether the outage is over, or this was a test.
-    pub fn is_final_notice(&self) -> bool {
+    pub fn is_recovery_or_test(&self) -> bool {
         matches!(self.event, NotificationEvent::Recovered | NotificationEvent::Test)
     }
 

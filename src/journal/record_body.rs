@@ -59,13 +59,13 @@ pub enum RecordBody {
     Incident(IncidentRecordBody),
     /// A check started or stopped blocking a playbook.
     #[serde(rename = "hold")]
-    Blocker(BlockerRecordBody),
+    PlaybookBlocker(BlockerRecordBody),
     /// A run was announced. It starts after a delay unless an operator pauses it.
     #[serde(rename = "announced")]
-    RunAnnounced(RunAnnouncedBody),
+    RunScheduled(RunScheduledBody),
     /// A run was selected and its step is being reserved.
     #[serde(rename = "decision")]
-    RunSelected(RunSelectedBody),
+    RunStarting(RunStartingBody),
     /// A step finished.
     #[serde(rename = "outcome")]
     StepOutcome(StepOutcomeBody),
@@ -397,9 +397,10 @@ pub struct BlockerRecordBody {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "JournalAnnounced")]
-pub struct RunAnnouncedBody {
+pub struct RunScheduledBody {
     /// The run ID, such as `R-3`.
-    pub run: String,
+    #[serde(rename = "run")]
+    pub run_id: String,
     /// The playbook.
     pub playbook: String,
     /// The node.
@@ -412,9 +413,10 @@ pub struct RunAnnouncedBody {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "JournalDecision")]
-pub struct RunSelectedBody {
+pub struct RunStartingBody {
     /// The run ID.
-    pub run: String,
+    #[serde(rename = "run")]
+    pub run_id: String,
     /// The incident that the run addresses.
     pub incident: Option<String>,
     /// The playbook.
@@ -449,7 +451,8 @@ pub struct PassedCheckEntry {
 #[schemars(rename = "JournalActed")]
 pub struct StepOutcomeBody {
     /// The run ID.
-    pub run: String,
+    #[serde(rename = "run")]
+    pub run_id: String,
     /// The step ID.
     pub step: String,
     /// The action and its node.
@@ -467,7 +470,8 @@ pub struct StepOutcomeBody {
 #[schemars(rename = "JournalRun")]
 pub struct RunEndBody {
     /// The run ID.
-    pub run: String,
+    #[serde(rename = "run")]
+    pub run_id: String,
     /// The name of the result.
     #[serde(rename = "state")]
     pub outcome_name: String,
@@ -497,7 +501,8 @@ pub struct UnresolvedFindingsEntry {
 #[schemars(rename = "JournalHarm")]
 pub struct PostStepRegressionBody {
     /// The step's run.
-    pub run: String,
+    #[serde(rename = "run")]
+    pub run_id: String,
     /// The playbook.
     pub playbook: String,
     /// The node.
@@ -564,11 +569,11 @@ impl RecordBody {
     /// The run that the row is about.
     pub fn run_id(&self) -> Option<&str> {
         match self {
-            RecordBody::RunAnnounced(body) => Some(&body.run),
-            RecordBody::RunSelected(body) => Some(&body.run),
-            RecordBody::StepOutcome(body) => Some(&body.run),
-            RecordBody::RunEnd(body) => Some(&body.run),
-            RecordBody::PostStepRegression(body) => Some(&body.run),
+            RecordBody::RunScheduled(body) => Some(&body.run_id),
+            RecordBody::RunStarting(body) => Some(&body.run_id),
+            RecordBody::StepOutcome(body) => Some(&body.run_id),
+            RecordBody::RunEnd(body) => Some(&body.run_id),
+            RecordBody::PostStepRegression(body) => Some(&body.run_id),
             RecordBody::OperatorCommand(body) => body.started_run_id.as_deref(),
             _ => None,
         }

@@ -44,7 +44,7 @@ pub fn load_saved_state(opened: &OpenedJournal, current_uptime: Option<&BootRela
     let still_counts = |intent: &&StepIntentRow| {
         let age = age_between(intent.reserved_at_uptime.as_ref(), current_uptime);
         let is_recent = age.map_or(UnixMs(intent.reserved_at_ms) >= window_start, |age| age <= MAX_RATE_LIMIT_WINDOW);
-        intent.action_class != "harmless" && (is_recent || action_ledger::is_reservation_never_pruned(&intent.action))
+        intent.risk_level != "harmless" && (is_recent || action_ledger::is_reservation_never_pruned(&intent.action))
     };
     let restore = |intent: &StepIntentRow| {
         let run_finished = startup_state.finished_runs.contains(&(intent.cluster.clone(), intent.run_id.clone()));
@@ -83,7 +83,7 @@ fn restore_reservation(
         playbook: intent.playbook.clone(),
         run_id: intent.run_id.clone(),
         // An unknown class counts as the most severe one.
-        action_class: ActionRiskLevel::from_name(&intent.action_class).unwrap_or(ActionRiskLevel::InterruptsMachine),
+        risk_level: ActionRiskLevel::from_name(&intent.risk_level).unwrap_or(ActionRiskLevel::InterruptsMachine),
         reserved_at: UnixMs(intent.reserved_at_ms),
         age_at_journal_load: age_between(intent.reserved_at_uptime.as_ref(), current_uptime),
         run_effect: if run_finished {
@@ -107,7 +107,7 @@ pub fn to_reservation(intent: &StepIntent, age: Option<Duration>) -> StepReserva
         node: intent.node.clone(),
         playbook: intent.playbook.clone(),
         run_id: intent.run_id.clone(),
-        action_class: intent.action_class,
+        risk_level: intent.risk_level,
         reserved_at: intent.rate_limit_reserved_at,
         age_at_journal_load: age,
         run_effect: RunEffectOnFinding::Unverified,
@@ -141,15 +141,15 @@ pub fn apply_batch(saved: &mut SavedState, batch: &JournalBatch, elapsed: Durati
             JournalRecord::IncidentChanged { incident_id, .. } => {
                 track_highest_number(&mut saved.last_incident_number, incident_id)
             }
-            JournalRecord::RunAnnounced { run_id, .. }
-            | JournalRecord::RunSelected { run_id, .. }
+            JournalRecord::RunScheduled { run_id, .. }
+            | JournalRecord::RunStarting { run_id, .. }
             | JournalRecord::RunEnded { run_id, .. } => {
                 track_highest_number(&mut saved.last_run_number, run_id);
             }
             _ => {}
         }
     }
-    for intent in batch.step_intents.iter().filter(|intent| intent.action_class > ActionRiskLevel::ReadOnly) {
+    for intent in batch.step_intents.iter().filter(|intent| intent.risk_level > ActionRiskLevel::ReadOnly) {
         track_highest_number(&mut saved.last_run_number, &intent.run_id);
         saved.rate_limit_reservations.push(to_reservation(intent, Some(Duration::ZERO)));
     }
@@ -246,7 +246,7 @@ fn parse_open_incident(incident: &record_body::IncidentRecordBody) -> Option<Ope
 
 fn apply_run_end(saved: &mut SavedState, cluster: &str, run_end: &record_body::RunEndBody) {
     let belongs_to_run =
-        |reservation: &&mut StepReservation| reservation.cluster == cluster && reservation.run_id == run_end.run;
+        |reservation: &&mut StepReservation| reservation.cluster == cluster && reservation.run_id == run_end.run_id;
     for reservation in saved.rate_limit_reservations.iter_mut().filter(belongs_to_run) {
         reservation.run_effect = match run_end.outcome() {
             Some(outcome) => RunEffectOnFinding::from_run_end(outcome, run_end.unresolved_findings.is_some()),
@@ -284,7 +284,7 @@ fn apply_command(
                 reason: command.reason.clone().unwrap_or_default(),
                 started_at: written_at,
                 expires_at: command.pause_until_ms.map(UnixMs),
-                min_blocked_action_class: ActionRiskLevel::ReadOnly,
+                min_blocked_risk_level: ActionRiskLevel::ReadOnly,
             };
             let pause = TimestampedRow { value, written_at, age };
             if command.applies_to_all_clusters != Some(false) {
@@ -361,7 +361,7 @@ fn parse_finding_keys(list: &[FindingRef]) -> BTreeSet<FindingKey> {
 
 /// Parses a regression record. An unknown kind counts as a loss of API availability.
 fn parse_regression(body: &record_body::PostStepRegressionBody) -> Option<PostRepairRegression> {
-    let record_body::PostStepRegressionBody { run, playbook, node, .. } = body;
+    let record_body::PostStepRegressionBody { run_id: run, playbook, node, .. } = body;
     let kind = match (body.voters_before, body.voters_after) {
         (Some(serving_before), Some(serving_now)) => RegressionKind::EtcdVotersLost { serving_before, serving_now },
         _ => RegressionKind::ApiAvailabilityLost,

@@ -69,7 +69,7 @@ pub struct StepIntentRow {
     pub action: String,
     pub node: String,
     /// The name of the action's risk level.
-    pub action_class: String,
+    pub risk_level: String,
     /// When the step was counted against the rate limits, in Unix milliseconds.
     pub reserved_at_ms: i64,
     /// The uptime of defib's host at that time, if known.
@@ -138,12 +138,12 @@ impl RecordRow {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct WriteBatch {
     /// Steps that are reserved. A batch with an intent is committed at once.
-    pub action_intents: Vec<StepIntentRow>,
+    pub step_intents: Vec<StepIntentRow>,
     /// Outcomes of open intents.
     pub outcomes: Vec<StepOutcomeRow>,
     pub records: Vec<UnsavedRecord>,
     /// The machines monitored from this time on (Unix milliseconds). The journal records any renames that it detects.
-    pub start_time_and_watched_machines: Option<(i64, Vec<EverMonitoredNode>)>,
+    pub timestamp_and_configured_nodes: Option<(i64, Vec<EverMonitoredNode>)>,
     /// Monitored and outage minutes to add to each day's totals.
     pub cluster_availability_increments: Vec<DailyClusterAvailability>,
 }
@@ -152,7 +152,7 @@ impl WriteBatch {
     /// Whether the batch has an entry that still applies after a restart: an intent, an operator command or a
     /// regression.
     pub fn restricts_later_actions(&self) -> bool {
-        !self.action_intents.is_empty()
+        !self.step_intents.is_empty()
             || self
                 .records
                 .iter()
@@ -196,7 +196,7 @@ pub(super) fn read_intent(row: &Row<'_>) -> rusqlite::Result<(StepIntentRow, boo
         playbook: column_text(row, 4)?,
         action: column_text(row, 5)?,
         node: column_text(row, 6)?,
-        action_class: column_text(row, 7)?,
+        risk_level: column_text(row, 7)?,
         reserved_at_ms: row.get(8)?,
         reserved_at_uptime: parse_uptime(row.get(12)?, row.get(13)?),
         outcome: outcome.map(|outcome| outcome.unwrap_or(StepIntentOutcome::Unknown)),

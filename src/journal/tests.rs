@@ -33,14 +33,14 @@ fn step_intent_row(step: &str, reserved_at_ms: i64) -> StepIntentRow {
         playbook: "restart-kubelet".to_owned(),
         action: "restart-service kubelet".to_owned(),
         node: "cp1".to_owned(),
-        action_class: "service".to_owned(),
+        risk_level: "service".to_owned(),
         reserved_at_ms,
         ..StepIntentRow::default()
     }
 }
 
 fn step_intent_batch(rows: Vec<StepIntentRow>) -> WriteBatch {
-    WriteBatch { action_intents: rows, ..WriteBatch::default() }
+    WriteBatch { step_intents: rows, ..WriteBatch::default() }
 }
 
 fn step_outcome_batch(step: &str) -> WriteBatch {

@@ -23,11 +23,11 @@ pub fn vm_metrics_by_node<'a>(rows: impl Iterator<Item = &'a RecordBody>) -> BTr
                 entry.busiest_guest_id = finding.busiest_guest_id.or(entry.busiest_guest_id);
                 entry.next_step_placeholder_values.extend(finding.template_vars.clone());
             }
-            RecordBody::RunSelected(decision) => {
-                node_by_run_id.insert(&decision.run, &decision.node);
+            RecordBody::RunStarting(decision) => {
+                node_by_run_id.insert(&decision.run_id, &decision.node);
             }
             RecordBody::StepOutcome(step) if step.has_raised_vm_priority() => {
-                if let Some(&node) = node_by_run_id.get(step.run.as_str()) {
+                if let Some(&node) = node_by_run_id.get(step.run_id.as_str()) {
                     metrics.entry(node.clone()).or_default().has_cpu_priority = true;
                 }
             }

@@ -78,8 +78,7 @@ impl JournalWriter {
     /// Returns `first` and the batches queued behind it. An intent ends the group, so that nothing delays it further.
     fn collect_group(&self, first: WriteJob) -> Vec<WriteJob> {
         let mut group = vec![first];
-        while group.len() < MAX_BATCHES_PER_COMMIT
-            && group.last().is_some_and(|job| job.batch.action_intents.is_empty())
+        while group.len() < MAX_BATCHES_PER_COMMIT && group.last().is_some_and(|job| job.batch.step_intents.is_empty())
         {
             match self.jobs.try_recv() {
                 Ok(job) => group.push(job),
@@ -151,7 +150,7 @@ impl JournalWriter {
             insert_batch(&transaction, batch, &to_error)?;
         }
         let write_count = if batches.iter().any(|batch| batch.restricts_later_actions()) {
-            JournalIdAndWriteCount::increment_restricting_write_count(&transaction).map_err(&to_error)?;
+            JournalIdAndWriteCount::increment_safety_entry_count(&transaction).map_err(&to_error)?;
             Some(JournalIdAndWriteCount::load(&transaction).map_err(&to_error)?)
         } else {
             None
@@ -205,7 +204,7 @@ fn insert_batch(
     batch: &WriteBatch,
     to_error: &SqliteErrorMapper<'_>,
 ) -> Result<(), JournalError> {
-    if let Some((at_ms, configured_nodes)) = &batch.start_time_and_watched_machines {
+    if let Some((at_ms, configured_nodes)) = &batch.timestamp_and_configured_nodes {
         for renames in
             state_transfer_on_rename::machine_table::update_machines(transaction, configured_nodes).map_err(to_error)?
         {
@@ -217,8 +216,8 @@ fn insert_batch(
             insert_records(transaction, &[record], to_error)?;
         }
     }
-    if !batch.action_intents.is_empty() {
-        insert_intents(transaction, &batch.action_intents).map_err(to_error)?;
+    if !batch.step_intents.is_empty() {
+        insert_intents(transaction, &batch.step_intents).map_err(to_error)?;
     }
     if !batch.outcomes.is_empty() {
         let mut checksums = ChecksumWriter::for_intent_table(transaction).map_err(to_error)?;
@@ -247,7 +246,7 @@ fn insert_intents(transaction: &Transaction<'_>, intents: &[StepIntentRow]) -> r
             intent.playbook,
             intent.action,
             intent.node,
-            intent.action_class,
+            intent.risk_level,
             intent.reserved_at_ms,
             intent.outcome.map(|outcome| outcome.name()),
             intent.outcome_detail.as_deref().map(truncate_detail),

@@ -42,7 +42,7 @@ pub use headline::{
     next_steps_for_finding,
 };
 pub(crate) use headline::{
-    UNKNOWN_IMPACT_TEXT, cause_heading_and_detail, is_within_debounce_delay, only_restates_cluster_state,
+    UNKNOWN_IMPACT_TEXT, cause_heading_and_detail, is_symptom_only_finding, is_within_debounce_delay,
 };
 pub use health_level::HealthLevel;
 pub use missing_credentials::{MissingCredential, describe_missing_access, missing_credentials};
@@ -53,7 +53,7 @@ pub(crate) use restore_plan::build_restore_plan;
 pub use restore_plan::{EtcdDataCopyJson, RestoreCommand, RestorePlanJson};
 pub use state::{
     ActiveRunJson, ApiRouteJson, ClusterStateContext, ClusterStateJson, ClusterStateSource, EventRecordJson,
-    HarmfulRepairJson, IncidentJson, OpenFindingJson, ProposedRunJson, RunLimitJson, build_cluster_state,
+    IncidentJson, OpenFindingJson, ProposedRunJson, RepairRegressionJson, RunLimitJson, build_cluster_state,
     record_to_json,
 };
 pub(crate) use status_cell::{StatusCell, is_finding_in_layer};
@@ -214,7 +214,7 @@ impl From<&UnblockCondition> for UnblockCategory {
             | UnblockCondition::RunEnds
             | UnblockCondition::JournalWritable
             | UnblockCondition::TargetNodeStateChange
-            | UnblockCondition::NeverOnThisNode => UnblockCategory::StateChanges,
+            | UnblockCondition::NotApplicableToNode => UnblockCategory::StateChanges,
             UnblockCondition::OperatorIntervention
             | UnblockCondition::ObserveModeDisabled
             | UnblockCondition::OperatorApproval
@@ -242,7 +242,7 @@ fn decision_to_json(decision: &PlaybookDecision, now: MonotonicTime) -> Playbook
         node: decision.node.clone(),
         lacks_only_operator_permission: decision.would_run_if_permitted(),
         is_inapplicable_or_read_only: false,
-        is_only_tested_in_simulation: !decision.test_evidence.is_tested_or_harmless(),
+        is_only_tested_in_simulation: !decision.test_evidence.is_lab_tested_or_read_only(),
         passed_checks: passed.map(passed_check_to_json).collect(),
         blockers: decision.check_results.blockers.iter().map(|blocker| blocker_to_json(blocker, now)).collect(),
     }

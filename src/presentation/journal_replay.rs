@@ -13,7 +13,7 @@ use defib_engine::finding::FindingKey;
 use defib_engine::interface::record::{IncidentState, RunOutcome};
 use defib_journal::record_body::{
     self, ApiRouteRecordBody, BlockerRecordBody, ConditionChange, FindingBody, IncidentRecordBody, OperatorCommandKind,
-    OperatorCommandRecordBody, PostStepRegressionBody, RunSelectedBody, StepOutcomeBody,
+    OperatorCommandRecordBody, PostStepRegressionBody, RunStartingBody, StepOutcomeBody,
 };
 use defib_journal::state_transfer_on_rename::ClusterRenameMapping;
 use defib_journal::{RecordBody, RecordRow, StepIntentOutcome, restore};
@@ -89,7 +89,7 @@ pub struct ClusterHistory {
     /// The route while it bypasses the VIP.
     pub vip_bypass_route: Option<WithSeqAndTime<ApiRouteRecordBody>>,
     /// Unacknowledged regressions after an action, by the current names of playbook and node.
-    pub unacknowledged_harmful_repairs: BTreeMap<[String; 2], WithSeqAndTime<PostStepRegressionBody>>,
+    pub unacknowledged_regressions: BTreeMap<[String; 2], WithSeqAndTime<PostStepRegressionBody>>,
     /// The latest pause that was not resumed. It may have expired.
     pub(crate) latest_pause: Option<WithSeqAndTime<OperatorCommandRecordBody>>,
     /// All rows of each incident so far, by id.
@@ -103,12 +103,12 @@ pub struct ClusterHistory {
 /// A run, from its decision to its end.
 #[derive(Debug)]
 pub struct RunHistory {
-    pub decision: WithSeqAndTime<RunSelectedBody>,
+    pub decision: WithSeqAndTime<RunStartingBody>,
     /// Its actions and their outcomes.
     pub step_outcomes: Vec<WithSeqAndTime<StepOutcomeBody>>,
     /// `None` if the run is in progress or was interrupted.
     pub result: Option<WithSeqAndTime<record_body::RunEndBody>>,
-    pub(crate) harmful_repair: Option<WithSeqAndTime<PostStepRegressionBody>>,
+    pub(crate) repair_regression: Option<WithSeqAndTime<PostStepRegressionBody>>,
 }
 
 impl JournalHistory {
@@ -190,7 +190,7 @@ impl JournalHistory {
                 {
                     removed.reset(position.at_ms);
                     removed.vip_bypass_route = None;
-                    removed.unacknowledged_harmful_repairs.clear();
+                    removed.unacknowledged_regressions.clear();
                 }
             }
             RecordBody::ClusterOrNodeRenames(record) => {
@@ -231,11 +231,11 @@ impl JournalHistory {
     fn move_state_to_successor_clusters(&mut self, successors: &[ClusterRenameMapping]) {
         let old_clusters = successors.iter().map(|successor| self.cluster(&successor.old_cluster));
         let inherited: Vec<_> = old_clusters
-            .map(|old_cluster| (old_cluster.unacknowledged_harmful_repairs.clone(), old_cluster.latest_pause.clone()))
+            .map(|old_cluster| (old_cluster.unacknowledged_regressions.clone(), old_cluster.latest_pause.clone()))
             .collect();
         for successor in successors.iter().filter(|successor| successor.is_confirmed_rename) {
             if let Some(old_cluster) = self.clusters.get_mut(&successor.old_cluster) {
-                old_cluster.unacknowledged_harmful_repairs.clear();
+                old_cluster.unacknowledged_regressions.clear();
                 old_cluster.latest_pause = None;
             }
         }
@@ -249,7 +249,7 @@ impl JournalHistory {
                     .and_then(|names| names.first())
                     .cloned()
                     .unwrap_or(old_node);
-                new_cluster.unacknowledged_harmful_repairs.entry([playbook, node]).or_insert(regression);
+                new_cluster.unacknowledged_regressions.entry([playbook, node]).or_insert(regression);
             }
         }
     }
@@ -340,7 +340,7 @@ impl ClusterHistory {
                     self.open_incidents.insert(incident.incident.clone(), (position, incident.clone()));
                 }
             }
-            RecordBody::Blocker(blocker) => {
+            RecordBody::PlaybookBlocker(blocker) => {
                 let key = [blocker.playbook.clone(), blocker.node.clone(), blocker.check.clone()];
                 if let Some(cleared) = self.active_blockers.remove(&key) {
                     self.cleared_blockers.push((cleared, position.at_ms));
@@ -353,29 +353,29 @@ impl ClusterHistory {
                 self.vip_bypass_route = if route.bypasses_vip { Some((position, route.clone())) } else { None }
             }
             RecordBody::OperatorCommand(command) => self.apply_command(position, command),
-            RecordBody::RunSelected(decision) => self.runs.push(RunHistory {
+            RecordBody::RunStarting(decision) => self.runs.push(RunHistory {
                 decision: (position, decision.clone()),
                 step_outcomes: Vec::new(),
                 result: None,
-                harmful_repair: None,
+                repair_regression: None,
             }),
             RecordBody::StepOutcome(outcome) => {
-                if let Some(run) = self.run_mut(&outcome.run) {
+                if let Some(run) = self.run_mut(&outcome.run_id) {
                     run.step_outcomes.push((position, outcome.clone()));
                 }
             }
             RecordBody::RunEnd(result) => {
-                if let Some(run) = self.run_mut(&result.run) {
+                if let Some(run) = self.run_mut(&result.run_id) {
                     run.result = Some((position, result.clone()));
                 }
             }
             RecordBody::PostStepRegression(regression) => {
-                self.unacknowledged_harmful_repairs = BTreeMap::from([(
+                self.unacknowledged_regressions = BTreeMap::from([(
                     [regression.playbook.clone(), regression.node.clone()],
                     (position, regression.clone()),
                 )]);
-                if let Some(run) = self.run_mut(&regression.run) {
-                    run.harmful_repair = Some((position, regression.clone()));
+                if let Some(run) = self.run_mut(&regression.run_id) {
+                    run.repair_regression = Some((position, regression.clone()));
                 }
             }
             _ => {}
@@ -387,14 +387,14 @@ impl ClusterHistory {
             (OperatorCommandKind::Pause, ..) => self.latest_pause = Some((position, command.clone())),
             (OperatorCommandKind::Resume, ..) => self.latest_pause = None,
             (OperatorCommandKind::Ack, Some(playbook), Some(node)) => {
-                _ = self.unacknowledged_harmful_repairs.remove(&[playbook.clone(), node.clone()])
+                _ = self.unacknowledged_regressions.remove(&[playbook.clone(), node.clone()])
             }
             _ => {}
         }
     }
 
     fn run_mut(&mut self, id: &str) -> Option<&mut RunHistory> {
-        self.runs.iter_mut().rfind(|run| run.decision.1.run == id)
+        self.runs.iter_mut().rfind(|run| run.decision.1.run_id == id)
     }
 
     /// Returns the open findings whose rules this version knows.
@@ -475,7 +475,7 @@ mod tests {
             history.apply_and_prune_finished(RecordSeqAndTime::default(), "prod", &body);
         }
         let cluster_info = crate::api::MonitoredClusterInfo { nodes: vec!["cp1".to_owned()], ..Default::default() };
-        let context = cluster_info.context_for_output_text(Default::default());
+        let context = cluster_info.with_operating_mode(Default::default());
         let has_network_checks = false;
         let state = history.cluster("prod").state_at(context, has_network_checks, 0);
         assert_eq!((state.topology.distribution.as_str(), state.topology.has_etcd()), ("k3s", false));

@@ -135,7 +135,7 @@ pub fn mark_simulated() {
 pub fn record_engine_event(event: &EngineEvent) {
     match event {
         // This probe only reads defib's own memory, so it has no duration and never fails.
-        EngineEvent::ProbeCompleted(observation) if observation.kind == ProbeKind::SafetyNets => {}
+        EngineEvent::ProbeCompleted(observation) if observation.kind == ProbeKind::DefibSubsystems => {}
         EngineEvent::ProbeCompleted(observation) => record_observation(observation),
         EngineEvent::ConnectionLost { target, probe_kind } => record_lost_connection(target, *probe_kind),
         _ => {}
@@ -170,14 +170,14 @@ fn record_observation(observation: &Observation) {
         }
     }
     let seconds = observation.finished_at.duration_since(observation.sent_at).as_secs_f64();
-    if is_high_cardinality_enabled() && observation.path != ProbeAccessRoute::CachedByTalosWatch {
+    if is_high_cardinality_enabled() && observation.access_route != ProbeAccessRoute::CachedByTalosWatch {
         record_latency(&[("cluster", cluster.clone()), ("target", target.clone()), ("kind", kind.to_owned())], seconds);
     }
     // A refused connection is fast, but not healthy.
     let seconds = if matches!(observation.outcome, ProbeOutcome::Healthy(_)) { seconds } else { f64::NAN };
     // A hypervisor host is probed once for all its nodes, and a cached response has no latency.
     if observation.kind.spec().scope != ProbeScope::AllNodesOnHypervisorHost
-        && observation.path != ProbeAccessRoute::CachedByTalosWatch
+        && observation.access_route != ProbeAccessRoute::CachedByTalosWatch
     {
         gauge!(PROBE_DURATION, "cluster" => cluster.clone(), "target" => target.clone(), "kind" => kind).set(seconds);
     }

@@ -26,7 +26,7 @@ use crate::api::{self, HealthLevel};
 
 /// Formats the root finding's `title` as a cause. A symptom is not a cause.
 fn cause_text(finding: &str, title: String) -> String {
-    if api::only_restates_cluster_state(finding) { format!("not identified (symptom: {title})") } else { title }
+    if api::is_symptom_only_finding(finding) { format!("not identified (symptom: {title})") } else { title }
 }
 
 /// Returns the impact that lasted longest at the worst health level, and the sequence number of its first record.

@@ -331,7 +331,7 @@ impl StatusHub {
         };
         let worst = latest.rev().max_by_key(|(_, status)| level(status).urgency_rank());
         let Some((cluster, status)) = worst else { return String::new() };
-        let headline = api::build_headline(cluster.context_for_output_text(settings.mode), status.as_deref());
+        let headline = api::build_headline(cluster.with_operating_mode(settings.mode), status.as_deref());
         format!("{} ({}): {}", cluster.name, headline.health_level.display_name(), headline.state_description)
     }
 

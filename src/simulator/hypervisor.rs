@@ -476,7 +476,7 @@ fn vm_probe_data(guest: &SimulatedGuest, node: &SimulatedNode) -> VirtualMachine
     let stopped_by = if guest.stopped_by_operator && !guest.stopped_from_guest_os {
         VmStopInitiator::User(OPERATOR_USER.to_owned())
     } else {
-        VmStopInitiator::Guest
+        VmStopInitiator::GuestOrCrash
     };
     let off = state == VmState::Stopped;
     VirtualMachine {

@@ -167,7 +167,7 @@ impl SimulatedNode {
             kubelet: ProcessState::RunningSince(now),
             kubelet_last_ran_at: now,
             apiserver: ProcessState::RunningSince(now),
-            apiserver_exit_cause: ExitCause::NoErrorLogged,
+            apiserver_exit_cause: ExitCause::Undetermined,
             apiserver_container_count: 1,
             vip_agent: ProcessState::RunningSince(now),
             vip_agent_container_count: 1,
@@ -230,7 +230,7 @@ impl SimulatedNode {
             self.apiserver_exit_count = if back_off_reset { 1 } else { self.apiserver_exit_count + 1 };
         }
         self.apiserver = ProcessState::ExitedAt(now);
-        self.apiserver_exit_cause = ExitCause::NoErrorLogged;
+        self.apiserver_exit_cause = ExitCause::Undetermined;
         self.liveness_failing_since = None;
         self.apiserver_back_off = None;
     }
@@ -344,7 +344,7 @@ impl SimulatedNode {
             self.kill_apiserver(now);
             // The other causes take effect after some time, and no log names them.
             self.apiserver_exit_cause =
-                if etcd_timeout && !crashes_on_start { ExitCause::EtcdUnreachable } else { ExitCause::NoErrorLogged };
+                if etcd_timeout && !crashes_on_start { ExitCause::EtcdUnreachable } else { ExitCause::Undetermined };
         }
     }
 

@@ -52,7 +52,7 @@ impl ClusterModel {
             return timeout(TimeoutStage::Connect);
         }
         match target {
-            ProbeTarget::NetworkCheck(_) => (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::Canary)),
+            ProbeTarget::NetworkCheck(_) => (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::NetworkCheck)),
             ProbeTarget::Vip(_) => {
                 match self.vip.holder.as_ref().and_then(|name| Some((name, self.nodes.get(name)?))) {
                     Some((name, _)) if self.unreachable_from_defib.contains(name) => timeout(TimeoutStage::Connect),
@@ -75,8 +75,8 @@ impl ClusterModel {
             ProbeTarget::WholeCluster(_) if kind == ProbeKind::Workers => {
                 (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::Workers(self.worker_pool())))
             }
-            ProbeTarget::WholeCluster(_) if kind == ProbeKind::EtcdWorkloads => {
-                (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::EtcdWorkloads(self.new_workloads())))
+            ProbeTarget::WholeCluster(_) if kind == ProbeKind::NewWorkloads => {
+                (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::NewWorkloads(self.new_workloads())))
             }
             ProbeTarget::WholeCluster(_) => (Duration::ZERO, ProbeOutcome::Healthy(kind.empty_probe_data())),
         }
@@ -120,9 +120,9 @@ impl ClusterModel {
                 }
                 failed => failed,
             },
-            ProbeKind::EtcdLeaders => match self.probe_etcd(name, node, ProbeKind::EtcdReadLinearizable) {
+            ProbeKind::LeaderLeasesFromEtcd => match self.probe_etcd(name, node, ProbeKind::EtcdReadLinearizable) {
                 (_, ProbeOutcome::Healthy(_)) => {
-                    (delay, ProbeOutcome::Healthy(ProbeData::EtcdLeaders(self.leader_election_leases())))
+                    (delay, ProbeOutcome::Healthy(ProbeData::LeaderLeasesFromEtcd(self.leader_election_leases())))
                 }
                 failed => failed,
             },

@@ -31,7 +31,7 @@ impl ClusterModel {
 
     /// Returns incident B's monitoring stack, in the one probe result after it was installed.
     pub(crate) fn new_workloads(&self) -> NewWorkloads {
-        let created_within = ProbeKind::EtcdWorkloads.interval();
+        let created_within = ProbeKind::NewWorkloads.interval();
         let is_new =
             self.memory_undersized_since().is_some_and(|since| self.now.duration_since(since) < created_within);
         let names = if is_new { vec!["Helm release monitoring/stack".to_owned()] } else { Vec::new() };

@@ -105,7 +105,7 @@ enum QueuedEvent {
 /// can run automatically.
 pub fn simulated_fleet_settings(nodes: u64, mode: OperatingMode, playbooks: Vec<Playbook>) -> FleetSettings {
     // Not every model has a hypervisor; see `enable_hypervisor_probes`.
-    let probes = ProbeKind::kinds_enabled_by_default().filter(|kind| *kind != ProbeKind::Canary);
+    let probes = ProbeKind::kinds_enabled_by_default().filter(|kind| *kind != ProbeKind::NetworkCheck);
     let cluster = ClusterSettings {
         platform: Platform::Talos,
         nodes: (1..=nodes).map(|number| format!("cp{number}")).collect(),
@@ -274,7 +274,7 @@ impl SimulatedWorld {
         }
         let path = if relayed { ProbeAccessRoute::TalosApi } else { kind.spec().access_route };
         let finished_at = sent_at + delay;
-        let observation = Observation { target, path, kind, sent_at, finished_at, outcome };
+        let observation = Observation { target, access_route: path, kind, sent_at, finished_at, outcome };
         self.enqueue(finished_at, QueuedEvent::ProbeResult(index, observation));
     }
 
@@ -424,6 +424,6 @@ fn enabled_probes(cluster: &ClusterId, settings: &FleetSettings) -> Vec<(ProbeTa
     let network_checks = settings
         .network_check_addresses
         .iter()
-        .map(|address| (ProbeTarget::NetworkCheck(address.clone()), ProbeKind::Canary));
+        .map(|address| (ProbeTarget::NetworkCheck(address.clone()), ProbeKind::NetworkCheck));
     cluster_settings.enabled_probes.iter().flat_map(with_targets).chain(network_checks).collect()
 }

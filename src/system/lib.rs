@@ -6,6 +6,6 @@ pub mod listener;
 pub mod operator_name;
 pub mod private_files;
 pub mod secret;
-pub mod stall_free_time;
 pub mod subsystem_health;
+pub mod timeout_clock;
 pub mod wall_clock;

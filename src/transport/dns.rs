@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use defib_engine::observation::{ProbeFailure, UnknownStateCause};
-use defib_system::stall_free_time::{StallExcludingInstant, timeout_at};
+use defib_system::timeout_clock::{TimeoutInstant, timeout_at};
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tokio::task::{JoinHandle, JoinSet};
@@ -39,10 +39,7 @@ pub async fn resolve_host(host: &str, port: u16) -> Result<Vec<SocketAddr>, Erro
 ///
 /// # Errors
 /// [`ProbeError`] with the address that failed last.
-pub async fn dial_first_reachable(
-    addresses: &[SocketAddr],
-    deadline: StallExcludingInstant,
-) -> Result<TcpStream, ProbeError> {
+pub async fn dial_first_reachable(addresses: &[SocketAddr], deadline: TimeoutInstant) -> Result<TcpStream, ProbeError> {
     if let [address] = addresses {
         return dial(*address, deadline).await;
     }
@@ -53,11 +50,8 @@ pub async fn dial_first_reachable(
         if let Some(address) = untried.next() {
             attempts.spawn(dial(*address, deadline));
         }
-        let next_at = if untried.len() == 0 {
-            deadline + NEXT_ADDRESS_AFTER
-        } else {
-            StallExcludingInstant::now() + NEXT_ADDRESS_AFTER
-        };
+        let next_at =
+            if untried.len() == 0 { deadline + NEXT_ADDRESS_AFTER } else { TimeoutInstant::now() + NEXT_ADDRESS_AFTER };
         match timeout_at(next_at, attempts.join_next()).await {
             Ok(Some(Ok(Ok(stream)))) => return Ok(stream),
             Ok(Some(Ok(Err(error)))) => last_error = error,
@@ -78,7 +72,7 @@ type LookupResult = Result<Vec<SocketAddr>, ProbeError>;
 struct DnsCacheState {
     pending_lookup: Option<JoinHandle<Result<Vec<SocketAddr>, Error>>>,
     /// The most recent result and its expiry time.
-    cached_result: Option<(LookupResult, StallExcludingInstant)>,
+    cached_result: Option<(LookupResult, TimeoutInstant)>,
 }
 
 impl DnsCache {
@@ -86,7 +80,7 @@ impl DnsCache {
     ///
     /// # Errors
     /// As [`DnsCache::resolve`] and [`dial_first_reachable`].
-    pub async fn dial(&self, host: &str, port: u16, deadline: StallExcludingInstant) -> Result<TcpStream, ProbeError> {
+    pub async fn dial(&self, host: &str, port: u16, deadline: TimeoutInstant) -> Result<TcpStream, ProbeError> {
         let mut addresses = self.resolve(host, deadline).await?;
         for address in &mut addresses {
             address.set_port(port);
@@ -96,13 +90,13 @@ impl DnsCache {
 
     /// Resolves `name`, with port 0. A failed lookup is a local error, because the cluster's clients may use a
     /// different resolver.
-    pub async fn resolve(&self, name: &str, deadline: StallExcludingInstant) -> LookupResult {
+    pub async fn resolve(&self, name: &str, deadline: TimeoutInstant) -> LookupResult {
         let resolve_error = |reason: &dyn Display| {
             ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(format!("cannot resolve {name} ({reason})")))
         };
         let DnsCacheState { pending_lookup, cached_result } = &mut *self.0.lock().await;
         if let Some((result, valid_until)) = cached_result.as_ref()
-            && StallExcludingInstant::now() < *valid_until
+            && TimeoutInstant::now() < *valid_until
         {
             return result.clone();
         }
@@ -122,7 +116,7 @@ impl DnsCache {
         };
         let valid_for = if result.is_ok() { LOOKUP_TTL } else { FAILED_LOOKUP_TTL };
         *pending_lookup = None;
-        *cached_result = Some((result.clone(), StallExcludingInstant::now() + valid_for));
+        *cached_result = Some((result.clone(), TimeoutInstant::now() + valid_for));
         result
     }
 }

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownStateCause};
 use defib_formats::sanitize::sanitize_server_text;
-use defib_system::stall_free_time::{StallExcludingInstant, timeout_at};
+use defib_system::timeout_clock::{TimeoutInstant, timeout_at};
 use tokio::net::TcpStream;
 
 use crate::{CONNECT_TIMEOUT, ProbeError, tls};
@@ -57,8 +57,8 @@ pub fn probe_error_from_io(error: &Error, stage: TimeoutStage) -> ProbeError {
 ///
 /// # Errors
 /// A failure in [`TimeoutStage::Connect`], or a local error.
-pub async fn dial(address: SocketAddr, deadline: StallExcludingInstant) -> Result<TcpStream, ProbeError> {
-    let until = deadline.min(StallExcludingInstant::now() + CONNECT_TIMEOUT);
+pub async fn dial(address: SocketAddr, deadline: TimeoutInstant) -> Result<TcpStream, ProbeError> {
+    let until = deadline.min(TimeoutInstant::now() + CONNECT_TIMEOUT);
     match timeout_at(until, TcpStream::connect(address)).await {
         Err(_) => Err(ProbeFailure::Timeout(TimeoutStage::Connect).into()),
         Ok(Err(error)) => Err(probe_error_from_io(&error, TimeoutStage::Connect)),

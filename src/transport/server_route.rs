@@ -9,7 +9,7 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 
 use defib_engine::observation::UnknownStateCause;
-use defib_system::stall_free_time::StallExcludingInstant;
+use defib_system::timeout_clock::TimeoutInstant;
 use hyper::HeaderMap;
 use hyper::http::uri::PathAndQuery;
 use rustls::ClientConfig;
@@ -84,7 +84,7 @@ pub(crate) fn join_host_port(host: &str, port: u16) -> String {
 
 /// The route to the API servers of one cluster.
 #[derive(Clone, Debug)]
-pub struct ServerRoute {
+pub struct KubeconfigRoute {
     pub server: ServerUrl,
     /// The name for which the server's certificate must be valid: `tls-server-name`, or else the host.
     pub tls_name: ServerName<'static>,
@@ -102,7 +102,7 @@ pub struct ServerRoute {
     dns_cache: Arc<DnsCache>,
 }
 
-impl ServerRoute {
+impl KubeconfigRoute {
     /// `proxy` is the proxy for the server. Without one, the nodes are dialed directly too.
     ///
     /// # Errors
@@ -112,8 +112,8 @@ impl ServerRoute {
         tls_name: ServerName<'static>,
         verifier: Arc<dyn ServerCertVerifier>,
         proxy: Option<ProxyClient>,
-    ) -> Result<ServerRoute, TlsCredentialError> {
-        Ok(ServerRoute {
+    ) -> Result<KubeconfigRoute, TlsCredentialError> {
+        Ok(KubeconfigRoute {
             proxy: proxy.map(Arc::new),
             is_reverse_proxy: !server.path_prefix.is_empty(),
             hosted_service: HostedService::from_host(&server.host),
@@ -136,26 +136,26 @@ impl ServerRoute {
     ///
     /// # Errors
     /// [`ProbeError`]. The failure of a proxy is [`ProbeError::ServerStateUnknown`].
-    pub async fn dial_server(&self, deadline: StallExcludingInstant) -> Result<BoxedStream, ProbeError> {
+    pub async fn dial_server(&self, deadline: TimeoutInstant) -> Result<BoxedStream, ProbeError> {
         let ServerUrl { host, port, .. } = &self.server;
         if let Some(proxy) = &self.proxy {
             return proxy.connect((host, *port), &self.proxy_tls_config, deadline).await;
         }
         match self.dns_cache.dial(host, *port, deadline).await {
             Ok(stream) => Ok(Box::new(stream)),
-            Err(error) => Err(self.attribute_server_error(error)),
+            Err(error) => Err(self.reclassify_proxy_failure(error)),
         }
     }
 
     /// Returns whether the server can fail, or reject this host, while the cluster is healthy.
-    pub fn hides_cluster_state(&self) -> bool {
+    pub fn can_fail_independently(&self) -> bool {
         self.is_reverse_proxy || self.hosted_service.is_some()
     }
 
     /// Converts a failure of the kubeconfig's server, if that leaves the cluster's state unknown.
-    pub fn attribute_server_error(&self, error: ProbeError) -> ProbeError {
+    pub fn reclassify_proxy_failure(&self, error: ProbeError) -> ProbeError {
         match error {
-            ProbeError::ServerFailed(failure) if self.hides_cluster_state() => {
+            ProbeError::ServerFailed(failure) if self.can_fail_independently() => {
                 let server = match self.hosted_service {
                     None | Some(HostedService::Omni) => "proxy",
                     Some(_) => "its provider's endpoint",
@@ -196,11 +196,11 @@ impl ServerRoute {
 /// Connects to a node's address: by `route`, or directly if there is none.
 ///
 /// # Errors
-/// As [`ServerRoute::dial_server`].
+/// As [`KubeconfigRoute::dial_server`].
 pub async fn dial_address(
     address: SocketAddr,
-    route: Option<&ServerRoute>,
-    deadline: StallExcludingInstant,
+    route: Option<&KubeconfigRoute>,
+    deadline: TimeoutInstant,
 ) -> Result<BoxedStream, ProbeError> {
     if let Some(route) = route {
         if route.is_endpoint_only {
@@ -229,8 +229,9 @@ mod tests {
         ] {
             let verifier = custom_verifier::verifier_from_fn(|_, _, _, _| Ok(()));
             let name = ServerName::try_from(SERVICE_NAME).unwrap();
-            let route = ServerRoute::new(ServerUrl::parse(url).unwrap(), name, verifier, None).unwrap();
-            let error = route.attribute_server_error(defib_engine::observation::ProbeFailure::ConnectionRefused.into());
+            let route = KubeconfigRoute::new(ServerUrl::parse(url).unwrap(), name, verifier, None).unwrap();
+            let error =
+                route.reclassify_proxy_failure(defib_engine::observation::ProbeFailure::ConnectionRefused.into());
             assert_eq!(matches!(error, ProbeError::ServerStateUnknown(_)), is_unknown, "{url}");
         }
     }

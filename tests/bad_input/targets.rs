@@ -147,10 +147,7 @@ fn fuzz_scenario(bytes: &[u8]) {
         let runner = defib_scenarios::run_scenario_with_cluster_clauses(&text, "; credentials kubernetes").unwrap();
         assert!(
             runner.status().is_some()
-                && runner
-                    .started_mutating_steps()
-                    .iter()
-                    .all(|action| action.action_class != ActionRiskLevel::ReadOnly)
+                && runner.started_mutating_steps().iter().all(|action| action.risk_level != ActionRiskLevel::ReadOnly)
         );
     }
 }
@@ -330,7 +327,7 @@ fn fuzz_credentials(bytes: &[u8]) {
     // The error must not quote the line, which may hold a key.
     let talos = defib_config::TalosCredential { talosconfig_file: file, context: None };
     if let Err(error @ CredentialError::InvalidContent(_)) =
-        talos::ConfigFileCredential::new(&talos).tls_client_config()
+        talos::ConfigFileCredential::from_talosconfig(&talos).tls_client_config()
     {
         assert!(!error.to_string().contains(" | "), "{error}");
     }

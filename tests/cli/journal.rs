@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::{ChildGuard, CliTestEnv, DEFIB_BIN, has_root_or_skip, read_file, wait_until};
+use crate::{ChildGuard, CliTestEnv, DEFIB_BIN, has_root_or_skip, wait_until};
 
 /// Waits until the daemon reports that it only observes, for this reason.
 fn wait_for_observe_only(env: &CliTestEnv, reason: &str) {

@@ -28,14 +28,14 @@ fn outage_after_kubelet_restart() -> CliTestEnv {
         playbook: "restart-kubelet".to_owned(),
         action: "restart-service kubelet".to_owned(),
         node: "cp1".to_owned(),
-        action_class: "service".to_owned(),
+        risk_level: "service".to_owned(),
         reserved_at_ms: now.0 - 60_000,
         outcome: Some(StepIntentOutcome::Done),
         ..StepIntentRow::default()
     };
     let journal = Journal::open(&env.journal_dir(), UnixMs(now.0)).unwrap().journal;
     let (sender, receiver) = std::sync::mpsc::channel();
-    let batch = WriteBatch { action_intents: vec![intent], ..WriteBatch::default() };
+    let batch = WriteBatch { step_intents: vec![intent], ..WriteBatch::default() };
     journal.append(batch, move |result| sender.send(result).unwrap());
     receiver.recv().unwrap().unwrap();
     env

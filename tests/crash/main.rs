@@ -223,7 +223,7 @@ fn run_driver(config: &ChildConfig) {
     let executed_steps_file =
         std::fs::OpenOptions::new().append(true).create(true).open(config.dir.join("calls")).unwrap();
     let kinds: Vec<_> =
-        ProbeKind::ALL.into_iter().filter(|kind| !matches!(kind, ProbeKind::Vip | ProbeKind::Canary)).collect();
+        ProbeKind::ALL.into_iter().filter(|kind| !matches!(kind, ProbeKind::Vip | ProbeKind::NetworkCheck)).collect();
     let settings = FleetSettings {
         mode: OperatingMode::Act,
         clusters: [(
@@ -239,7 +239,7 @@ fn run_driver(config: &ChildConfig) {
         playbooks: defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None).unwrap(),
         ..FleetSettings::default()
     };
-    let ports = CrashingIo {
+    let io = CrashingIo {
         journal: opened.journal,
         crash_point: config.crash_point,
         dir: config.dir.clone(),
@@ -248,15 +248,15 @@ fn run_driver(config: &ChildConfig) {
         batch_stored_channel: channel(),
         pending_events: Vec::new(),
     };
-    let mut driver = EngineDriver::new(&settings, &saved, now(config.starts_at_s), ports);
+    let mut driver = EngineDriver::new(&settings, &saved, now(config.starts_at_s), io);
     for second in config.starts_at_s..config.starts_at_s + config.run_duration_s {
         let is_fault_active = second - config.starts_at_s > 310;
-        let mut events = std::mem::take(&mut driver.ports.pending_events);
+        let mut events = std::mem::take(&mut driver.io.pending_events);
         for node in NODES {
             for &kind in &kinds {
                 events.push(EngineEvent::ProbeCompleted(Observation {
                     target: ProbeTarget::Node(CLUSTER.to_owned(), node.to_owned()),
-                    path: ProbeAccessRoute::NodeAddress,
+                    access_route: ProbeAccessRoute::NodeAddress,
                     kind,
                     sent_at: now(second).monotonic,
                     finished_at: now(second).monotonic,

@@ -64,7 +64,7 @@ fn as_writer() {
             playbook: "restart-kubelet".to_owned(),
             action: "restart-service kubelet".to_owned(),
             node: "cp1".to_owned(),
-            action_class: "service".to_owned(),
+            risk_level: "service".to_owned(),
             reserved_at_ms: START_UNIX_MS,
             reserved_at_uptime: Some(current_boot()),
             ..StepIntentRow::default()
@@ -82,7 +82,7 @@ fn as_writer() {
             &defib_engine::interface::record::StepOutcome::Done("restarted".to_owned()),
             UnixMs(START_UNIX_MS),
         );
-        append_durably(&opened.journal, WriteBatch { action_intents: vec![intent], ..WriteBatch::default() });
+        append_durably(&opened.journal, WriteBatch { step_intents: vec![intent], ..WriteBatch::default() });
         // A single write: a line that the kill cut off would be mistaken for another run.
         ack_log.write_all(format!("spent {run_id}\n").as_bytes()).unwrap();
         append_durably(&opened.journal, WriteBatch { records: vec![pause], ..WriteBatch::default() });

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use defib_lab::LabNode;
-use defib_lab::layout::FALLBACK_API_PROXY_ADDRESS;
+use defib_lab::layout::API_FALLBACK_ADDRESS;
 use defib_lab::traffic::{ListWatchClientPool, POOL_CONNECTION_COUNT, TrafficFixture};
 
 use crate::daemon::http_get;
@@ -23,7 +23,7 @@ pub(crate) fn works_through_api_fallback(e2e: &E2eContext) {
     e2e.run_on_defib_host(async || {
         let fixtures = TrafficFixture::create(e2e.lab.layout(), LabNode::Cp1.api_server_address()).await.unwrap();
         let mut client_groups = Vec::new();
-        for address in [SocketAddr::from(FALLBACK_API_PROXY_ADDRESS), LabNode::Cp1.api_server_address()] {
+        for address in [SocketAddr::from(API_FALLBACK_ADDRESS), LabNode::Cp1.api_server_address()] {
             client_groups.push(ListWatchClientPool::connect(&fixtures, address).await.unwrap());
         }
         let (_, metrics) = http_get("http://127.0.0.1:9870/metrics").await.unwrap();

@@ -244,7 +244,8 @@ pub(crate) fn initial_talosconfig_suffices(e2e: &E2eContext) {
     e2e.run_on_defib_host(async || {
         let source = defib_config::TalosCredential { talosconfig_file: talosconfig, context: None };
         let address = SocketAddr::from((LabNode::Cp1.address(), TALOS_PORT));
-        let talos = TalosClient::new(Arc::new(CredentialCache::new(ConfigFileCredential::new(&source))), address);
+        let talos =
+            TalosClient::new(Arc::new(CredentialCache::new(ConfigFileCredential::from_talosconfig(&source))), address);
         let message = talos.restart_service("kubelet", talos_call_deadline(), TALOS_CALL_TIMEOUT * 3).await.unwrap();
         assert_eq!(message, "Service \"kubelet\" restarted");
     });

@@ -44,7 +44,7 @@ pub(crate) fn run_without_talos(e2e: &E2eContext) {
         read_only_fragments.iter().any(|fragment| line.starts_with(fragment))
             && !absent.iter().any(|name| line.contains(name))
     };
-    run_commands(e2e, |rule| rule.kubeadm_next_steps, should_run);
+    run_commands(e2e, |rule| rule.kubeadm_steps_override, should_run);
 }
 
 /// Whether a command needs a mirror pod, which this lab's kubelets create late or never. [`crate::kubeadm`] runs those.

@@ -34,7 +34,7 @@ pub(crate) fn talos_client(e2e: &E2eContext, node: LabNode, context: &str) -> Ta
         context: Some(context.to_owned()),
     };
     TalosClient::new(
-        Arc::new(CredentialCache::new(ConfigFileCredential::new(&source))),
+        Arc::new(CredentialCache::new(ConfigFileCredential::from_talosconfig(&source))),
         SocketAddr::from((node.address(), TALOS_PORT)),
     )
 }
@@ -117,10 +117,11 @@ pub(crate) fn rejects_foreign_certificate(e2e: &E2eContext) {
     e2e.run_on_defib_host(async || {
         let source = defib_config::TalosCredential { talosconfig_file: file, context: None };
         let address = SocketAddr::from((LabNode::Cp1.address(), TALOS_PORT));
-        let error = TalosClient::new(Arc::new(CredentialCache::new(ConfigFileCredential::new(&source))), address)
-            .services(TALOS_CALL_TIMEOUT)
-            .await
-            .unwrap_err();
+        let error =
+            TalosClient::new(Arc::new(CredentialCache::new(ConfigFileCredential::from_talosconfig(&source))), address)
+                .services(TALOS_CALL_TIMEOUT)
+                .await
+                .unwrap_err();
         // The connection reset may arrive before the TLS alert.
         let refused = matches!(
             &error,
@@ -278,7 +279,7 @@ pub(crate) fn watch_reports_exited_container(e2e: &E2eContext) {
                     .find(|container| container.name == CONTROLLER_MANAGER_POD_NAME && container.is_running)
                     .cloned();
                 match &killed {
-                    None if observation.path == ProbeAccessRoute::CachedByTalosWatch => {
+                    None if observation.access_route == ProbeAccessRoute::CachedByTalosWatch => {
                         let node = observation.target.node().unwrap().parse().unwrap();
                         e2e.lab.inject_fault(LabFault::Kill(node, LabComponent::KubeControllerManager)).unwrap();
                         killed = Some((observation, running));

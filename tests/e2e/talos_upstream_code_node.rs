@@ -83,7 +83,7 @@ pub(crate) fn probes_node_and_restarts_kubelet(e2e: &E2eContext) {
         context: Some("lab".to_owned()),
     };
     let talos = || {
-        let credential = Arc::new(CredentialCache::new(ConfigFileCredential::new(&source)));
+        let credential = Arc::new(CredentialCache::new(ConfigFileCredential::from_talosconfig(&source)));
         TalosClient::new(credential, SocketAddr::from(([127, 0, 0, 1], PORT)))
     };
     e2e.run_on_defib_host(async || {

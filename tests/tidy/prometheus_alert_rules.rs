@@ -51,8 +51,9 @@ fn write_alert(text: &mut String, rule: &DiagnosisRule) {
     );
     // An alert cannot know the cluster's distribution. The page at the runbook URL does.
     let steps_by_distribution =
-        [&["On Talos:"], rule.troubleshooting_steps, &["On kubeadm:"], rule.kubeadm_next_steps].concat();
-    for step in if rule.kubeadm_next_steps.is_empty() { rule.troubleshooting_steps } else { &steps_by_distribution } {
+        [&["On Talos:"], rule.troubleshooting_steps, &["On kubeadm:"], rule.kubeadm_steps_override].concat();
+    for step in if rule.kubeadm_steps_override.is_empty() { rule.troubleshooting_steps } else { &steps_by_distribution }
+    {
         let _ = writeln!(text, "            {}", TemplateVars::default().render(step));
     }
     let _ = writeln!(text, "          runbook_url: {RUNBOOK_URL}{name}");

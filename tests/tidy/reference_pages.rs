@@ -57,9 +57,9 @@ fn write_findings(page: &mut String) {
         for step in *troubleshooting_steps {
             let _ = writeln!(page, "{}", render(step));
         }
-        if !rule.kubeadm_next_steps.is_empty() {
+        if !rule.kubeadm_steps_override.is_empty() {
             page.push_str("\nOn kubeadm:\n\n");
-            for step in rule.kubeadm_next_steps {
+            for step in rule.kubeadm_steps_override {
                 let _ = writeln!(page, "{}", render(step));
             }
         }
@@ -174,7 +174,7 @@ fn write_playbook(page: &mut String, playbook: &Playbook, builtins: &[Playbook])
     write_header_comment(page, name);
     page.push('\n');
     write_bullet(page, "testing", &test_evidence.to_string());
-    write_bullet(page, "class", &playbook.action_class().to_string());
+    write_bullet(page, "class", &playbook.risk_level().to_string());
     let condition =
         format!("{} has been open for {}", trigger.rule.name, format_duration(trigger.min_finding_open_duration));
     write_bullet(page, "trigger", &condition);

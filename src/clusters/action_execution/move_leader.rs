@@ -9,8 +9,8 @@ use std::time::Duration;
 use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::EtcdStatus;
 use defib_engine::time::HumanDuration;
-use defib_system::stall_free_time;
-use defib_system::stall_free_time::StallExcludingInstant;
+use defib_system::timeout_clock;
+use defib_system::timeout_clock::TimeoutInstant;
 use defib_transport::ProbeError;
 
 use super::step_outcome::StepError;
@@ -24,7 +24,7 @@ pub(super) async fn run(
     to: &str,
     timeout: Duration,
 ) -> StepOutcome {
-    let deadline = StallExcludingInstant::now() + timeout;
+    let deadline = TimeoutInstant::now() + timeout;
     let member = |name: &str| {
         let found = members.iter().find(|(node, _)| node == name).map(|(_, member)| member);
         found.ok_or_else(|| {
@@ -46,7 +46,7 @@ pub(super) async fn run(
             Err(error) => failure_outcome(from, to, &error),
         })
     };
-    match stall_free_time::timeout(timeout, transfer()).await {
+    match timeout_clock::timeout(timeout, transfer()).await {
         Ok(result) => result.unwrap_or_else(|not_started| not_started),
         Err(_) => StepOutcome::Unknown(format!("timed out after {}", HumanDuration(timeout))),
     }

@@ -16,7 +16,7 @@ use defib_engine::interface::event::StepExecutionPermit;
 use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::EtcdStatus;
 use defib_system::private_files;
-use defib_system::stall_free_time::StallExcludingInstant;
+use defib_system::timeout_clock::TimeoutInstant;
 
 use super::NamedMember;
 use super::step_outcome::{self, StepError};
@@ -33,7 +33,7 @@ pub(super) async fn run(
     evidence_dir: &Path,
     timeout: Duration,
 ) -> StepOutcome {
-    let deadline = StallExcludingInstant::now() + timeout;
+    let deadline = TimeoutInstant::now() + timeout;
     step_outcome::run_multi_part_step(timeout, async |completed_parts| {
         reclaim(members, step, evidence_dir, deadline, completed_parts).await
     })
@@ -44,7 +44,7 @@ async fn reclaim(
     members: &[NamedMember],
     step: &StepExecutionPermit,
     evidence_dir: &Path,
-    deadline: StallExcludingInstant,
+    deadline: TimeoutInstant,
     completed_parts: &mut Vec<String>,
 ) -> Result<(), StepError> {
     let before = fetch_statuses(members).await.map_err(StepError::Failed)?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::ProbeFailure;
 use defib_engine::time::HumanDuration;
-use defib_system::stall_free_time;
+use defib_system::timeout_clock;
 use defib_transport::ProbeError;
 
 use crate::client::talos::TalosActionError;
@@ -62,7 +62,7 @@ pub(super) async fn run_multi_part_step(
     parts: impl AsyncFnOnce(&mut Vec<String>) -> Result<(), StepError>,
 ) -> StepOutcome {
     let mut completed = Vec::new();
-    let result = stall_free_time::timeout(timeout, parts(&mut completed)).await;
+    let result = timeout_clock::timeout(timeout, parts(&mut completed)).await;
     let so_far = if completed.is_empty() { "no changes".to_owned() } else { completed.join(", ") };
     match result {
         Ok(Ok(())) => StepOutcome::Done(so_far),

@@ -15,11 +15,11 @@ use std::time::Duration;
 use defib_config::{ClusterConfig, VipAddress, VipConfig};
 use defib_engine::interface::settings::VipProvider;
 use defib_engine::observation::{ProbeAccessRoute, UnknownStateCause};
-use defib_system::stall_free_time::{StallExcludingInstant, timeout_at};
+use defib_system::timeout_clock::{TimeoutInstant, timeout_at};
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::CredentialCache;
 use defib_transport::dns::{DnsCache, dial_first_reachable};
-use defib_transport::server_route::ServerRoute;
+use defib_transport::server_route::KubeconfigRoute;
 use tokio::task::JoinSet;
 
 use super::kubeadm_cluster_info;
@@ -49,7 +49,7 @@ struct EndpointState {
     /// The configured port, or the one that the cluster publishes for its clients.
     port: u16,
     /// When to look that port up; `None`: never.
-    port_lookup_at: Option<StallExcludingInstant>,
+    port_lookup_at: Option<TimeoutInstant>,
     /// The DNS name last resolved to several addresses, or to a node's.
     dns_indicates_load_balancer: bool,
     /// Two connections at the same time have led to different API servers.
@@ -64,10 +64,10 @@ impl ControlPlaneEndpoint {
         let vip = cluster.vip.clone()?;
         // Talos refuses anonymous requests, and has no such ConfigMap. The operator's kubeconfig has the port already.
         let uses_operator_kubeconfig = credential.as_ref().is_some_and(|credential| credential.route().is_some());
-        let looks_up_port = vip.has_default_port && cluster.talos_credential.is_none() && !uses_operator_kubeconfig;
+        let looks_up_port = vip.is_port_omitted && cluster.talos_credential.is_none() && !uses_operator_kubeconfig;
         let state = EndpointState {
             port: vip.port(),
-            port_lookup_at: if looks_up_port { Some(StallExcludingInstant::now()) } else { None },
+            port_lookup_at: if looks_up_port { Some(TimeoutInstant::now()) } else { None },
             dns_indicates_load_balancer: false,
             has_several_backends: false,
             certificate_sha256: String::new(),
@@ -87,7 +87,7 @@ impl ControlPlaneEndpoint {
     }
 
     /// How a request reaches an API server, as far as that is known.
-    pub fn probe_path(&self) -> ProbeAccessRoute {
+    pub fn access_route(&self) -> ProbeAccessRoute {
         let state = self.state();
         if state.port != self.vip.port() {
             return ProbeAccessRoute::LoadBalancer(state.port);
@@ -106,7 +106,7 @@ impl ControlPlaneEndpoint {
     /// # Errors
     /// [`ProbeError`]. Without a credential, a port that accepts the connection gives
     /// [`UnknownStateCause::NoCredential`].
-    pub async fn connect(&self, deadline: StallExcludingInstant) -> Result<ApiServerConnection, ProbeError> {
+    pub async fn connect(&self, deadline: TimeoutInstant) -> Result<ApiServerConnection, ProbeError> {
         if let Some(credential) = &self.credential
             && let Some(route) = credential.route()
         {
@@ -124,8 +124,8 @@ impl ControlPlaneEndpoint {
     /// Returns the endpoint's first address, or `None` if the endpoint is the server of the operator's kubeconfig.
     async fn dial_address_override(
         &self,
-        route: &ServerRoute,
-        deadline: StallExcludingInstant,
+        route: &KubeconfigRoute,
+        deadline: TimeoutInstant,
     ) -> Result<Option<SocketAddr>, ProbeError> {
         if route.server.host.eq_ignore_ascii_case(&self.vip.host()) && route.server.port == self.vip.port() {
             return Ok(None);
@@ -133,7 +133,7 @@ impl ControlPlaneEndpoint {
         Ok(self.addresses(deadline).await?.first().copied())
     }
 
-    async fn addresses(&self, deadline: StallExcludingInstant) -> Result<Vec<SocketAddr>, ProbeError> {
+    async fn addresses(&self, deadline: TimeoutInstant) -> Result<Vec<SocketAddr>, ProbeError> {
         let mut addresses = match &self.vip.address {
             VipAddress::Socket(address) => vec![*address],
             VipAddress::DnsName(name, _) => {
@@ -154,13 +154,13 @@ impl ControlPlaneEndpoint {
 
     /// Resolves the name. If the configuration names no port, also asks the API servers which port their clients use:
     /// with HAProxy on the nodes, port 6443 of the VIP would bypass it.
-    pub async fn resolve_address(&self, deadline: StallExcludingInstant) {
+    pub async fn resolve_address(&self, deadline: TimeoutInstant) {
         let route = self.credential.as_ref().and_then(|credential| credential.route());
         // A proxy resolves the name itself, and this host's resolver may not know it.
         if route.is_some_and(|route| route.proxy().is_some()) {
             return;
         }
-        let now = StallExcludingInstant::now();
+        let now = TimeoutInstant::now();
         let addresses = self.addresses(deadline).await;
         let is_due = self.state().port_lookup_at.is_some_and(|at| at <= now);
         if !is_due {
@@ -198,14 +198,10 @@ impl ControlPlaneEndpoint {
 
     /// Returns whether a second connection reaches a different API server than `connection`. Connects only at the
     /// first probe and when the responding API server has changed.
-    pub async fn reaches_other_backend(
-        &self,
-        connection: &ApiServerConnection,
-        deadline: StallExcludingInstant,
-    ) -> bool {
+    pub async fn reaches_other_backend(&self, connection: &ApiServerConnection, deadline: TimeoutInstant) -> bool {
         let sha256 = &connection.server_certificate.sha256;
         let has_changed = std::mem::replace(&mut self.state().certificate_sha256, sha256.clone()) != *sha256;
-        if !has_changed || self.vip.provider.is_some() || self.probe_path() != ProbeAccessRoute::Vip {
+        if !has_changed || self.vip.provider.is_some() || self.access_route() != ProbeAccessRoute::Vip {
             return false;
         }
         for _ in 0..MAX_TEST_CONNECTIONS {

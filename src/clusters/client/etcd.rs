@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use defib_engine::observation::{EtcdMember, EtcdMembers, EtcdStatus, ProbeFailure, TimeoutStage};
 use defib_formats::sanitize::sanitize_server_text;
-use defib_system::stall_free_time;
+use defib_system::timeout_clock;
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::CredentialCache;
 use etcd_client::{Channel, Client, Error, GetOptions};
@@ -221,7 +221,7 @@ impl EtcdSnapshotStream {
     /// # Errors
     /// [`ProbeError`], also if no chunk arrives within `timeout`.
     pub async fn next_chunk(&mut self, timeout: Duration) -> Result<Option<Vec<u8>>, ProbeError> {
-        match stall_free_time::timeout(timeout, self.stream.message()).await {
+        match timeout_clock::timeout(timeout, self.stream.message()).await {
             Ok(Ok(chunk)) => Ok(chunk.map(|chunk| chunk.blob().to_vec())),
             Ok(Err(error)) => Err(classify_grpc_status(&to_grpc_status(error))),
             Err(_) => Err(ProbeFailure::Timeout(TimeoutStage::Response).into()),

@@ -17,16 +17,16 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use defib_config::KubectlSelection;
+use defib_config::KubeconfigSelection;
 use defib_formats::kubeconfig::merge::{KubeconfigFile, select_context};
 use defib_formats::sanitize::format_error_chain;
 use defib_formats::yaml::YamlErrors;
-use defib_system::stall_free_time::StallExcludingInstant;
+use defib_system::timeout_clock::TimeoutInstant;
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::CredentialCache;
 use defib_transport::hosted_service::HostedService;
 use defib_transport::proxy::{ProxyClient, ProxyUrl};
-use defib_transport::server_route::{ServerRoute, ServerUrl, dial_address};
+use defib_transport::server_route::{KubeconfigRoute, ServerUrl, dial_address};
 use defib_transport::tls::TlsCredentialError;
 use hyper::Method;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -43,7 +43,7 @@ use super::server_certificate::{fetch_certificate_chain, read_certificate_chain}
 const MAX_BODY_BYTES: usize = 16 * 1024 * 1024;
 
 /// The contexts that this process has loaded, with the selection that first asked for each.
-static LOADED_CONTEXTS: Mutex<Vec<(KubectlSelection, Arc<LoadedContext>)>> = Mutex::new(Vec::new());
+static LOADED_CONTEXTS: Mutex<Vec<(KubeconfigSelection, Arc<LoadedContext>)>> = Mutex::new(Vec::new());
 
 /// Why the kubeconfig is unusable. The text is complete and has no secret.
 #[derive(Debug, thiserror::Error)]
@@ -114,12 +114,12 @@ struct LoadedContext {
     name: String,
     cluster: ClusterSettings,
     user_name: Option<String>,
-    route: ServerRoute,
+    route: KubeconfigRoute,
     credential: Arc<UserCredential>,
 }
 
 impl LoadedContext {
-    fn get_or_load(selection: &KubectlSelection) -> Result<Arc<LoadedContext>, KubectlError> {
+    fn get_or_load(selection: &KubeconfigSelection) -> Result<Arc<LoadedContext>, KubectlError> {
         let lock = || LOADED_CONTEXTS.lock().unwrap_or_else(PoisonError::into_inner);
         for (earlier, context) in lock().iter() {
             let is_same_context =
@@ -133,7 +133,7 @@ impl LoadedContext {
         Ok(context)
     }
 
-    fn load(selection: &KubectlSelection) -> Result<LoadedContext, KubectlError> {
+    fn load(selection: &KubeconfigSelection) -> Result<LoadedContext, KubectlError> {
         let mut files = Vec::new();
         // An inaccessible file is not skipped, so that its error is reported.
         for file in selection.files.iter().filter(|file| file.try_exists().unwrap_or(true)) {
@@ -154,7 +154,7 @@ impl LoadedContext {
         };
         let (verifier, ca_not_after) = cluster.verifier()?;
         let mut route =
-            ServerRoute::new(cluster.server.clone(), cluster.tls_name.clone(), Arc::clone(&verifier), proxy)?;
+            KubeconfigRoute::new(cluster.server.clone(), cluster.tls_name.clone(), Arc::clone(&verifier), proxy)?;
         route.headers = user.impersonation_headers.clone();
         let exec_command = user.exec_plugin.as_ref().map(|plugin| plugin.command.display().to_string());
         route.hosted_service = route.hosted_service.or(exec_command.as_deref().and_then(HostedService::from_plugin));
@@ -193,7 +193,7 @@ fn proxy_from_environment(
 }
 
 /// Returns the credential for probes. If the kubeconfig is unusable, every request reports why.
-pub(super) fn credential_cache(selection: &KubectlSelection) -> CredentialCache {
+pub(super) fn credential_cache(selection: &KubeconfigSelection) -> CredentialCache {
     match LoadedContext::get_or_load(selection) {
         Ok(context) => CredentialCache::new(context.routed_credential(selection.is_endpoint_only)),
         Err(error) => CredentialCache::new(FailedCredential(ProbeError::from_local_error(error))),
@@ -204,7 +204,7 @@ pub(super) fn credential_cache(selection: &KubectlSelection) -> CredentialCache 
 #[derive(Clone)]
 pub struct KubectlClient {
     context: Arc<LoadedContext>,
-    route: Arc<ServerRoute>,
+    route: Arc<KubeconfigRoute>,
     credential: Arc<CredentialCache>,
 }
 
@@ -221,7 +221,7 @@ impl KubectlClient {
     /// # Errors
     /// [`KubectlError`]. An expired client certificate is an error only of the requests, because the servers'
     /// certificates, which have probably expired too, can be probed without it.
-    pub fn load(selection: &KubectlSelection) -> Result<KubectlClient, KubectlError> {
+    pub fn load(selection: &KubeconfigSelection) -> Result<KubectlClient, KubectlError> {
         let context = LoadedContext::get_or_load(selection)?;
         let source = context.routed_credential(selection.is_endpoint_only);
         let route = Arc::clone(&source.route);
@@ -276,7 +276,7 @@ impl KubectlClient {
         method: Method,
         path: &str,
         body: Option<&serde_json::Value>,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
         self.send(None, json_request(method, path, body), deadline).await
     }
@@ -291,7 +291,7 @@ impl KubectlClient {
         method: Method,
         path: &str,
         body: Option<&serde_json::Value>,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
         self.send(Some(address), json_request(method, path, body), deadline).await
     }
@@ -304,7 +304,7 @@ impl KubectlClient {
         &self,
         node: Option<SocketAddr>,
         request: ApiRequest<'_>,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
         // The credential may have expired while the operator read a prompt, so wait for its renewal.
         self.credential.reload_and_get_status(deadline).await;
@@ -313,12 +313,12 @@ impl KubectlClient {
     }
 
     /// Returns whether a node's port accepts a connection, through the proxy if one applies.
-    pub async fn accepts_connection(&self, address: SocketAddr, deadline: StallExcludingInstant) -> bool {
+    pub async fn accepts_connection(&self, address: SocketAddr, deadline: TimeoutInstant) -> bool {
         dial_address(address, Some(&self.route), deadline).await.is_ok()
     }
 
     /// Returns whether the server presents a certificate for the host in its URL, whatever `tls-server-name` says.
-    pub async fn has_certificate_for_host(&self, deadline: StallExcludingInstant) -> bool {
+    pub async fn has_certificate_for_host(&self, deadline: TimeoutInstant) -> bool {
         let Ok(name) = ServerName::try_from(self.server().host.clone()) else { return false };
         let Ok(stream) = self.route.dial_server(deadline).await else { return false };
         let chain = read_certificate_chain(stream, name.clone(), deadline).await.unwrap_or_default();
@@ -333,7 +333,7 @@ impl KubectlClient {
     pub async fn certificate_chain(
         &self,
         node: Option<SocketAddr>,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Result<Vec<Vec<u8>>, ProbeError> {
         if let Some(address) = node {
             return fetch_certificate_chain(address, Some(&self.route), deadline).await;

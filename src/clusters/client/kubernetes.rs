@@ -24,7 +24,7 @@ use std::time::Duration;
 use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownStateCause};
 use defib_engine::time::UnixMs;
 use defib_formats::sanitize::sanitize_server_text;
-use defib_system::stall_free_time::{StallExcludingInstant, sleep_until, timeout_at};
+use defib_system::timeout_clock::{TimeoutInstant, sleep_until, timeout_at};
 use defib_transport::certificate::{not_after, to_unix_ms};
 use defib_transport::credential_cache::{CredentialCache, TlsConfigAndAuthHeader};
 use defib_transport::http_request::{RESPONSE_HEAD_BYTES_MAX, classify_hyper_error};
@@ -152,7 +152,7 @@ impl ApiServerClient {
     /// # Errors
     /// [`ProbeError`] with the server's failure, or the reason its state is unknown. 401 and 403 are
     /// [`UnknownStateCause::Unauthorized`].
-    pub async fn get(&self, path: &str, deadline: StallExcludingInstant) -> Result<ApiServerResponse, ProbeError> {
+    pub async fn get(&self, path: &str, deadline: TimeoutInstant) -> Result<ApiServerResponse, ProbeError> {
         let auth = self.credential.client_auth(deadline).await?;
         let cached = self.lock_connection().take().filter(|cached| cached.is_reusable(&auth));
         let mut connection = match cached {
@@ -179,7 +179,7 @@ impl ApiServerClient {
     ///
     /// # Errors
     /// As [`ApiServerClient::get`].
-    pub async fn connect_uncached(&self, deadline: StallExcludingInstant) -> Result<ApiServerConnection, ProbeError> {
+    pub async fn connect_uncached(&self, deadline: TimeoutInstant) -> Result<ApiServerConnection, ProbeError> {
         let auth = self.credential.client_auth(deadline).await?;
         self.open_connection(auth, deadline, DisconnectCallback::default().new_notifier()).await
     }
@@ -193,7 +193,7 @@ impl ApiServerClient {
         &self,
         cached: &mut Option<ApiServerConnection>,
         path: &str,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
         if let Some(mut connection) = cached.take()
             && connection.is_open()
@@ -217,14 +217,14 @@ impl ApiServerClient {
     async fn open_connection(
         &self,
         auth: TlsConfigAndAuthHeader,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
         disconnect_notifier: DisconnectNotifier,
     ) -> Result<ApiServerConnection, ProbeError> {
         if let Some(route) = self.credential.route() {
             let routing = ConnectionRouting::new(&self.credential, route, Some(self.address));
             return routing.connect(auth, deadline, disconnect_notifier).await;
         }
-        let started_at = StallExcludingInstant::now();
+        let started_at = TimeoutInstant::now();
         let stream = Box::new(dial(self.address, deadline).await?);
         let tls_name = ServerName::from(self.address.ip());
         let host = self.address.to_string();
@@ -240,14 +240,14 @@ impl ApiServerClient {
     async fn await_with_redial(
         &self,
         response: impl Future<Output = Result<ApiServerResponse, ProbeError>>,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
         let route = self.credential.route();
         let has_proxy = route.as_ref().is_some_and(|route| route.proxy().is_some());
         let mut dial_error = None;
         let redial = async {
-            let lead_time = MAX_REDIAL_TIME_BEFORE_DEADLINE
-                .min(deadline.saturating_duration_since(StallExcludingInstant::now()) * 2 / 3);
+            let lead_time =
+                MAX_REDIAL_TIME_BEFORE_DEADLINE.min(deadline.saturating_duration_since(TimeoutInstant::now()) * 2 / 3);
             sleep_until(deadline.checked_sub(lead_time).unwrap_or(deadline)).await;
             dial_error = dial_address(self.address, route.as_deref(), deadline).await.err();
             pending::<Infallible>().await
@@ -309,9 +309,9 @@ pub(super) async fn connect_to_host(
     host: &str,
     addresses: &[SocketAddr],
     auth: TlsConfigAndAuthHeader,
-    deadline: StallExcludingInstant,
+    deadline: TimeoutInstant,
 ) -> Result<ApiServerConnection, ProbeError> {
-    let started_at = StallExcludingInstant::now();
+    let started_at = TimeoutInstant::now();
     let tls_name = ServerName::try_from(host.to_owned()).map_err(ProbeError::from_local_error)?;
     let stream = dns::dial_first_reachable(addresses, deadline).await?;
     let address = stream.peer_addr().map_err(|error| classify_io_error(&error, TimeoutStage::Connect))?;
@@ -337,17 +337,16 @@ async fn establish_connection(
     tls_name: ServerName<'static>,
     host: String,
     auth: TlsConfigAndAuthHeader,
-    started_at: StallExcludingInstant,
-    deadline: StallExcludingInstant,
+    started_at: TimeoutInstant,
+    deadline: TimeoutInstant,
     disconnect_notifier: DisconnectNotifier,
 ) -> Result<ApiServerConnection, ProbeError> {
-    let connected_at = StallExcludingInstant::now();
+    let connected_at = TimeoutInstant::now();
     let handshake = TlsConnector::from(Arc::clone(&auth.tls_config)).connect(tls_name, stream);
     let mut handshake_start = connected_at;
     let stream =
-        handshake_queue::run_queued_handshake(deadline, handshake, || handshake_start = StallExcludingInstant::now())
-            .await?;
-    let handshake_end = StallExcludingInstant::now();
+        handshake_queue::run_queued_handshake(deadline, handshake, || handshake_start = TimeoutInstant::now()).await?;
+    let handshake_end = TimeoutInstant::now();
     let expiry =
         ConnectionExpiry::new(stream.get_ref().1.peer_certificates().unwrap_or_default(), Some(CONNECTION_AGE_MAX));
     let certificate =
@@ -406,7 +405,7 @@ impl ApiServerConnection {
     ///
     /// # Errors
     /// As [`ApiServerClient::get`], except that any HTTP status is returned as `Ok`.
-    pub async fn get(&mut self, path: &str, deadline: StallExcludingInstant) -> Result<ApiServerResponse, ProbeError> {
+    pub async fn get(&mut self, path: &str, deadline: TimeoutInstant) -> Result<ApiServerResponse, ProbeError> {
         self.send(ApiRequest::get(path), deadline).await
     }
 
@@ -415,7 +414,7 @@ impl ApiServerConnection {
         &mut self,
         path: &str,
         accept: &'static str,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
         self.send(ApiRequest { accept, ..ApiRequest::get(path) }, deadline).await
     }
@@ -424,7 +423,7 @@ impl ApiServerConnection {
     pub(super) async fn send(
         &mut self,
         request: ApiRequest<'_>,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
         let request = self.build_request(request)?;
         let response = self.exchange(request, deadline).await;
@@ -461,7 +460,7 @@ impl ApiServerConnection {
     async fn exchange(
         &mut self,
         request: hyper::Request<Full<Bytes>>,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Result<ApiServerResponse, ProbeError> {
         self.in_flight.store(true, Ordering::Relaxed);
         let exchange = async {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownStateCause};
 use defib_formats::prometheus_text::{MetricsScanner, PrometheusSample};
 use defib_formats::sanitize::{MAX_SERVER_TEXT_CHARS, sanitize_server_text};
-use defib_system::stall_free_time::{StallExcludingInstant, timeout_at};
+use defib_system::timeout_clock::{TimeoutInstant, timeout_at};
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::CredentialCache;
 use defib_transport::http_request::{classify_hyper_error, send_single_request};
@@ -49,7 +49,7 @@ impl EtcdMetricsClient {
     pub async fn scrape(
         &self,
         metric_names: &[&str],
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
         on_sample: impl FnMut(PrometheusSample<'_>),
     ) -> Result<(), ProbeError> {
         let Some(credential) = &self.credential else {
@@ -67,7 +67,7 @@ impl EtcdMetricsClient {
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin,
         metric_names: &[&str],
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
         on_sample: impl FnMut(PrometheusSample<'_>),
     ) -> Result<(), ProbeError> {
         let request = hyper::Request::get("/metrics")

@@ -8,10 +8,10 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
-use defib_system::stall_free_time::StallExcludingInstant;
+use defib_system::timeout_clock::TimeoutInstant;
 use defib_transport::ProbeError;
 use defib_transport::proxy::BoxedStream;
-use defib_transport::server_route::{ServerRoute, dial_address};
+use defib_transport::server_route::{KubeconfigRoute, dial_address};
 use defib_transport::tls::{anonymous_client_config, custom_verifier};
 use rustls::pki_types::ServerName;
 use tokio_rustls::TlsConnector;
@@ -27,8 +27,8 @@ const CHAIN_LEN_MAX: usize = 8;
 /// [`ProbeError`] if the server presents no certificate.
 pub(crate) async fn fetch_certificate_chain(
     address: SocketAddr,
-    route: Option<&ServerRoute>,
-    deadline: StallExcludingInstant,
+    route: Option<&KubeconfigRoute>,
+    deadline: TimeoutInstant,
 ) -> Result<Vec<Vec<u8>>, ProbeError> {
     let stream = dial_address(address, route, deadline).await?;
     let name = match route {
@@ -42,7 +42,7 @@ pub(crate) async fn fetch_certificate_chain(
 pub(super) async fn read_certificate_chain(
     stream: BoxedStream,
     name: ServerName<'static>,
-    deadline: StallExcludingInstant,
+    deadline: TimeoutInstant,
 ) -> Result<Vec<Vec<u8>>, ProbeError> {
     let captured = Arc::new(Mutex::new(Vec::new()));
     let capture_slot = Arc::clone(&captured);

@@ -38,7 +38,7 @@ use defib_engine::observation::{
 use defib_engine::platform::talos;
 use defib_engine::time::UnixMs;
 use defib_formats::sanitize::sanitize_server_text;
-use defib_system::stall_free_time;
+use defib_system::timeout_clock;
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::CredentialCache;
 use hung_calls::HungCallLimiter;
@@ -394,7 +394,7 @@ impl TalosClient {
     }
 
     /// Returns the roles in defib's client certificate, or none if it cannot be read.
-    pub async fn certificate_roles(&self, deadline: stall_free_time::StallExcludingInstant) -> Vec<String> {
+    pub async fn certificate_roles(&self, deadline: timeout_clock::TimeoutInstant) -> Vec<String> {
         self.credential.reload_and_get_status(deadline).await.metadata.roles_or_groups
     }
 
@@ -405,7 +405,7 @@ impl TalosClient {
         timeout: Duration,
         call: impl FnOnce(MachineServiceClient<TalosTransport>) -> F,
     ) -> Result<T, TalosActionError> {
-        let now = stall_free_time::StallExcludingInstant::now();
+        let now = timeout_clock::TimeoutInstant::now();
         let deadline = now + timeout;
         let connect_by = deadline.min(now + send_before.saturating_duration_since(Instant::now()));
         let config = self.credential.client_config(connect_by).await.map_err(TalosActionError::NotSent)?;
@@ -486,7 +486,7 @@ fn spawn_detached<T: Send + 'static>(
     timeout: Duration,
     call: impl Future<Output = Result<T, Status>> + Send + 'static,
 ) -> impl Future<Output = Result<T, Status>> {
-    let call = tokio::spawn(stall_free_time::timeout(timeout, call));
+    let call = tokio::spawn(timeout_clock::timeout(timeout, call));
     async move {
         match call.await {
             Ok(Ok(result)) => result,

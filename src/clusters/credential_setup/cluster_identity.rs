@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use defib_system::stall_free_time::StallExcludingInstant;
+use defib_system::timeout_clock::TimeoutInstant;
 use defib_transport::certificate::public_key;
 use defib_transport::tls::{PemSource, TlsCredentialError};
 use hyper::Method;
@@ -38,7 +38,7 @@ pub async fn is_other_cluster(client: &KubectlClient, addresses: &[SocketAddr]) 
         Err(error) => return Err(error),
     };
     for &address in addresses {
-        let deadline = StallExcludingInstant::now() + REQUEST_TIMEOUT;
+        let deadline = TimeoutInstant::now() + REQUEST_TIMEOUT;
         let Ok(response) = client.request_node(address, Method::GET, SYSTEM_NAMESPACE_PATH, None, deadline).await
         else {
             continue;

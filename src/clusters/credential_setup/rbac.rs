@@ -130,7 +130,7 @@ pub fn kubectl_delete_arguments() -> String {
 /// Compares the objects with those in the cluster. Only reads.
 ///
 /// # Errors
-/// [`SetupError::ForeignObject`], or a failed request.
+/// [`SetupError::ObjectNotOwnedByDefib`], or a failed request.
 pub async fn plan_changes(client: &KubectlClient) -> Result<Vec<(RbacObject, RbacChange)>, SetupError> {
     let mut changes = Vec::new();
     for object in rbac_objects() {
@@ -151,7 +151,7 @@ fn compare_with_existing(object: &RbacObject, existing: &Value) -> Result<RbacCh
     if existing["metadata"]["labels"][OWNER_LABEL.0] == OWNER_LABEL.1 {
         return Ok(RbacChange::Update(existing["metadata"].clone()));
     }
-    Err(SetupError::ForeignObject(object.to_string()))
+    Err(SetupError::ObjectNotOwnedByDefib(object.to_string()))
 }
 
 /// Applies the changes in order, and stops at the first failure.

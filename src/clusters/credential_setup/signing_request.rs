@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use defib_system::stall_free_time::{StallExcludingInstant, sleep};
+use defib_system::timeout_clock::{TimeoutInstant, sleep};
 use defib_transport::certificate::not_after;
 use defib_transport::tls::{PemSource, load_certified_key};
 use hyper::Method;
 use serde_json::{Value, json};
 
 use super::{OWNER_LABEL, SetupError, USER_NAME, request_object, shorten_message};
-use crate::certificate_authority::{CaError, IssuedCertificate, KeyAndRequest, read_certificates_as_pem};
+use crate::certificate_authority::{CaError, IssuedCertificate, KeyAndCsr, read_certificates_as_pem};
 use crate::client::kubectl::KubectlClient;
 
 /// The built-in signer of certificates that API servers accept from clients.
@@ -44,7 +44,7 @@ pub async fn request_certificate(
     client: &KubectlClient,
     options: CertificateOptions<'_>,
 ) -> Result<IssuedCertificate, SetupError> {
-    let KeyAndRequest { key_pem, request_pem } = KeyAndRequest::generate(USER_NAME, options.group)?;
+    let KeyAndCsr { key_pem, request_pem } = KeyAndCsr::generate(USER_NAME, options.group)?;
     let request = json!({
         "apiVersion": "certificates.k8s.io/v1",
         "kind": "CertificateSigningRequest",
@@ -80,7 +80,7 @@ async fn approve_and_wait(
 ) -> Result<String, SetupError> {
     let path = format!("{COLLECTION_PATH}/{name}");
     let read_action = format!("read the CertificateSigningRequest {name}");
-    let started_at = StallExcludingInstant::now();
+    let started_at = TimeoutInstant::now();
     let mut interval = MIN_POLL_INTERVAL;
     let mut request = created.clone();
     loop {

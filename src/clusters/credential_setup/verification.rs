@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use defib_engine::observation::UnknownStateCause;
-use defib_system::stall_free_time::{StallExcludingInstant, sleep};
+use defib_system::timeout_clock::{TimeoutInstant, sleep};
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::CredentialCache;
 use defib_transport::tls::PemCredentialLoader;
@@ -15,9 +15,9 @@ use crate::certificate_authority::IssuedCertificate;
 use crate::client::kubernetes::{ApiServerClient, FORBIDDEN_REASON};
 
 /// Every authenticated user may read this path, and anonymous users may not.
-pub const AUTHENTICATED_PATH: &str = "/api";
+pub const AUTHENTICATION_ONLY_API_PATH: &str = "/api";
 /// Reading this path needs defib's RBAC objects.
-pub const AUTHORIZED_PATH: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases?limit=1";
+pub const RBAC_PROTECTED_API_PATH: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases?limit=1";
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Each API server learns of a new binding through a watch, so a 403 is retried for this long.
@@ -69,9 +69,9 @@ pub async fn verify_certificate(
 }
 
 async fn read_path(client: &ApiServerClient, path: &str) -> Result<(), ProbeError> {
-    let started_at = StallExcludingInstant::now();
+    let started_at = TimeoutInstant::now();
     loop {
-        match client.get(path, StallExcludingInstant::now() + REQUEST_TIMEOUT).await {
+        match client.get(path, TimeoutInstant::now() + REQUEST_TIMEOUT).await {
             Ok(response) if response.status == 200 => return Ok(()),
             Ok(response) => return Err(response.into_failure().into()),
             Err(ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(reason)))

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use defib_system::stall_free_time::timeout;
+use defib_system::timeout_clock::timeout;
 use defib_transport::dns::resolve_host;
 use defib_transport::hosted_service::HostedService;
 use serde::{Deserialize, Serialize};

@@ -58,9 +58,10 @@ impl AdaptiveTimeout {
             ProbeKind::Apiserver | ProbeKind::Vip => {
                 ProbeTimeouts { first_response: self.first_response_timeout(total), total }
             }
-            ProbeKind::EtcdStatus | ProbeKind::EtcdReadSerializable | ProbeKind::NodeServices | ProbeKind::Canary => {
-                ProbeTimeouts::from_total(self.first_response_timeout(total))
-            }
+            ProbeKind::EtcdStatus
+            | ProbeKind::EtcdReadSerializable
+            | ProbeKind::NodeServices
+            | ProbeKind::NetworkCheck => ProbeTimeouts::from_total(self.first_response_timeout(total)),
             _ => ProbeTimeouts::from_total(total),
         }
     }

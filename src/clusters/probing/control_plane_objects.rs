@@ -18,10 +18,10 @@ use std::time::{Duration, Instant};
 use defib_engine::observation::{
     ControlPlaneObjects, NodeName, Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, TimeoutStage,
 };
-use defib_system::stall_free_time::{StallExcludingInstant, timeout_at};
+use defib_system::timeout_clock::{TimeoutInstant, timeout_at};
 use tokio::sync::{Mutex, watch};
 
-use self::object_source::{ConfiguredNode, ObjectSource};
+use self::object_source::{ConfiguredNode, ObjectPoller};
 use crate::client::kubernetes::ApiServerClient;
 use crate::client::object_reads::ObjectReader;
 use crate::fleet_clients::ClusterClients;
@@ -45,7 +45,7 @@ pub(super) struct ControlPlaneObjectsProbe {
     apiservers: Vec<ApiServerNode>,
     readiness: watch::Sender<ReadinessByNode>,
     /// The source, and the index of the API server to try first.
-    state: Mutex<(ObjectSource, usize)>,
+    state: Mutex<(ObjectPoller, usize)>,
 }
 
 impl ControlPlaneObjectsProbe {
@@ -57,7 +57,7 @@ impl ControlPlaneObjectsProbe {
         ControlPlaneObjectsProbe {
             apiservers: cluster.config.nodes.iter().filter_map(with_client).collect(),
             readiness: watch::Sender::new(BTreeMap::new()),
-            state: Mutex::new((ObjectSource::new(cluster.etcd_credential.is_some()), 0)),
+            state: Mutex::new((ObjectPoller::new(cluster.etcd_credential.is_some()), 0)),
         }
     }
 
@@ -77,7 +77,7 @@ impl ControlPlaneObjectsProbe {
 
     /// Runs the probe once.
     pub(super) async fn probe_objects(&self, timeout: Duration) -> ProbeOutcome {
-        let started = StallExcludingInstant::now();
+        let started = TimeoutInstant::now();
         let (source, first_index) = &mut *self.state.lock().await;
         if source.is_denied(Instant::now()) {
             return ProbeOutcome::Healthy(ProbeData::ControlPlaneObjects(ControlPlaneObjects::default()));
@@ -104,7 +104,7 @@ impl ControlPlaneObjectsProbe {
     }
 
     /// A one-shot check starts all probes at once. Waits briefly for every API server, then for the first ready one.
-    async fn wait_for_readiness(&self, started: StallExcludingInstant, timeout: Duration) -> ReadinessByNode {
+    async fn wait_for_readiness(&self, started: TimeoutInstant, timeout: Duration) -> ReadinessByNode {
         let mut receiver = self.readiness.subscribe();
         let now = Instant::now();
         let are_all_recent = |nodes: &ReadinessByNode| {

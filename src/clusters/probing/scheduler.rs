@@ -22,7 +22,7 @@ use defib_engine::observation::{
     apiserver_runs_without_port_conflict,
 };
 use defib_engine::time::probe_schedule::ProbeSchedule;
-use defib_system::stall_free_time;
+use defib_system::timeout_clock;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -36,12 +36,12 @@ pub async fn run_probe_scheduler(
     events: mpsc::Sender<EngineEvent>,
 ) {
     let mut stall_timer = JoinSet::new();
-    stall_timer.spawn(stall_free_time::run_stall_detection_timer());
+    stall_timer.spawn(timeout_clock::run_stall_detection_timer());
     run_scheduler_on_shared_thread(observer, probe_requests, events, 0).await;
 }
 
 /// Like [`run_probe_scheduler`], for one of several observers on a thread that already runs
-/// [`stall_free_time::run_stall_detection_timer`]. `probes_started_earlier` counts the probes of the other observers,
+/// [`timeout_clock::run_stall_detection_timer`]. `probes_started_earlier` counts the probes of the other observers,
 /// whose first runs are scheduled before those of this one.
 pub async fn run_scheduler_on_shared_thread(
     observer: Arc<ClusterObserver>,
@@ -134,7 +134,7 @@ async fn run_probe_task(
     let finished = FinishedProbe {
         index,
         apiserver_running: is_apiserver_running(&observation),
-        used_cache: observation.path == ProbeAccessRoute::CachedByTalosWatch,
+        used_cache: observation.access_route == ProbeAccessRoute::CachedByTalosWatch,
     };
     // If the receiver is gone, the loop ends, too.
     let _ = events.send(EngineEvent::ProbeCompleted(observation)).await;
@@ -357,8 +357,14 @@ mod tests {
             let (target, kind) = probe(ProbeKind::NodeContainers);
             let outcome = ProbeOutcome::Healthy(ProbeData::NodeContainers(containers));
             let path = ProbeAccessRoute::TalosApi;
-            let mut observation =
-                Observation { target, path, kind, sent_at: MonotonicTime(0), finished_at: MonotonicTime(0), outcome };
+            let mut observation = Observation {
+                target,
+                access_route: path,
+                kind,
+                sent_at: MonotonicTime(0),
+                finished_at: MonotonicTime(0),
+                outcome,
+            };
             assert_eq!(is_apiserver_running(&observation), Some(apiserver_running));
             observation.outcome = ProbeOutcome::Unhealthy(defib_engine::observation::ProbeFailure::ConnectionRefused);
             assert_eq!(is_apiserver_running(&observation), None);

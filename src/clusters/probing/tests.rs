@@ -227,16 +227,16 @@ async fn requested_probe_runs_immediately_despite_unresponsive_target() {
     let target = ProbeTarget::NetworkCheck(network_check_address.to_string());
     let mut running = start_observer(observer);
     // The scheduled probe runs within a fifth of its 5 s interval, before the unresponsive ones time out.
-    let first = running.next_observation(ProbeKind::Canary).await;
-    assert_eq!(first.outcome, ProbeOutcome::Healthy(ProbeData::Canary));
+    let first = running.next_observation(ProbeKind::NetworkCheck).await;
+    assert_eq!(first.outcome, ProbeOutcome::Healthy(ProbeData::NetworkCheck));
     // The schedule alone yields at most one result every 4 s, so more results prove that requests are served.
     let started = Instant::now();
     let mut results = 0;
     while results < 3 + started.elapsed().as_secs() / 4 {
         assert!(results < 10, "requested probes ran only on schedule");
         let requested_at = Instant::now();
-        running.probe_requests.send((target.clone(), ProbeKind::Canary)).await.unwrap();
-        running.next_observation(ProbeKind::Canary).await;
+        running.probe_requests.send((target.clone(), ProbeKind::NetworkCheck)).await.unwrap();
+        running.next_observation(ProbeKind::NetworkCheck).await;
         defib_harness::assert_time_limit_if_enabled(requested_at.elapsed(), Duration::from_secs(1));
         results += 1;
     }

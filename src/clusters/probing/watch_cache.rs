@@ -100,7 +100,7 @@ impl TalosWatchCache {
         let (sent_at, probe_data) = locked(&self.state).valid_response(kind, finished_at)?.clone();
         Some(Observation {
             target: self.target.clone(),
-            path: ProbeAccessRoute::CachedByTalosWatch,
+            access_route: ProbeAccessRoute::CachedByTalosWatch,
             kind,
             sent_at,
             finished_at,
@@ -319,7 +319,7 @@ mod tests {
             let at = MonotonicTime(second * 1_000);
             self.record(&Observation {
                 target,
-                path: ProbeAccessRoute::TalosApi,
+                access_route: ProbeAccessRoute::TalosApi,
                 kind,
                 sent_at: at,
                 finished_at: at,

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use defib_engine::observation::{
     Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, UnknownStateCause, WorkerTalosReport, WorkerVm,
 };
-use defib_system::stall_free_time;
+use defib_system::timeout_clock;
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::CredentialCache;
 
@@ -169,7 +169,7 @@ impl WorkersProbe {
     /// Runs the probe once.
     pub(super) async fn probe_workers(&self, timeout: Duration) -> ProbeOutcome {
         let now = Instant::now();
-        let started = stall_free_time::StallExcludingInstant::now();
+        let started = timeout_clock::TimeoutInstant::now();
         let members = self.control_planes.iter().filter_map(|node| node.etcd_member.as_ref());
         // The member that was watched longest has seen the most lease renewals.
         let leases = members.filter_map(|member| member.node_lease_renewals(ProbeKind::EtcdNodeLeases.max_age()));
@@ -206,12 +206,7 @@ impl WorkersProbe {
         ProbeOutcome::Healthy(ProbeData::Workers(pool))
     }
 
-    async fn list_nodes(
-        &self,
-        via_node: &ControlPlaneClients,
-        now: Instant,
-        deadline: stall_free_time::StallExcludingInstant,
-    ) {
+    async fn list_nodes(&self, via_node: &ControlPlaneClients, now: Instant, deadline: timeout_clock::TimeoutInstant) {
         let too_early = {
             let state = self.lock_state();
             state.next_node_list.is_some_and(|next| {
@@ -257,7 +252,7 @@ impl WorkersProbe {
         &self,
         via_node: &ControlPlaneClients,
         now: Instant,
-        deadline: stall_free_time::StallExcludingInstant,
+        deadline: timeout_clock::TimeoutInstant,
     ) {
         let Some(member) = &via_node.etcd_member else { return };
         if !self.lock_state().registry.needs_ready_conditions(now) {
@@ -266,11 +261,11 @@ impl WorkersProbe {
         let mut conditions = BTreeMap::new();
         for ControlPlaneClients { name, .. } in &self.control_planes {
             match member
-                .is_node_ready(name, deadline.saturating_duration_since(stall_free_time::StallExcludingInstant::now()))
+                .is_node_ready(name, deadline.saturating_duration_since(timeout_clock::TimeoutInstant::now()))
                 .await
             {
                 Ok(is_ready) => conditions.extend(is_ready.map(|is_ready| (name.clone(), is_ready))),
-                Err(ProbeError::ServerStateUnknown(UnknownStateCause::UnreadableData(_))) => break,
+                Err(ProbeError::ServerStateUnknown(UnknownStateCause::UnsupportedStorage(_))) => break,
                 Err(_) => return,
             }
         }
@@ -282,7 +277,7 @@ impl WorkersProbe {
         &self,
         via_node: &ControlPlaneClients,
         now: Instant,
-        deadline: stall_free_time::StallExcludingInstant,
+        deadline: timeout_clock::TimeoutInstant,
     ) {
         let Some(member) = &via_node.etcd_member else { return };
         let names: Vec<String> = {
@@ -298,11 +293,11 @@ impl WorkersProbe {
             names
         };
         for name in names.iter().take(MAX_NODE_READS) {
-            let remaining = deadline.saturating_duration_since(stall_free_time::StallExcludingInstant::now());
+            let remaining = deadline.saturating_duration_since(timeout_clock::TimeoutInstant::now());
             let result = member.read_node_object(name, remaining).await;
             match &result {
                 Ok(_) => self.lock_state().node_object_read_error = None,
-                Err(ProbeError::ServerStateUnknown(cause @ UnknownStateCause::UnreadableData(_))) => {
+                Err(ProbeError::ServerStateUnknown(cause @ UnknownStateCause::UnsupportedStorage(_))) => {
                     self.lock_state().node_object_read_error = Some(cause.clone())
                 }
                 Err(_) => {}
@@ -321,7 +316,7 @@ impl WorkersProbe {
         &self,
         via_node: Option<&ControlPlaneClients>,
         now: Instant,
-        deadline: stall_free_time::StallExcludingInstant,
+        deadline: timeout_clock::TimeoutInstant,
     ) -> Option<()> {
         let via_node = via_node?;
         let credential = self.talos_credential.as_ref()?;
@@ -368,7 +363,7 @@ impl WorkersProbe {
     }
 
     /// Finds the VMs of the unstable workers, and queries the hypervisor about one of them in detail.
-    async fn query_hypervisor(&self, now: Instant, deadline: stall_free_time::StallExcludingInstant) -> Option<()> {
+    async fn query_hypervisor(&self, now: Instant, deadline: timeout_clock::TimeoutInstant) -> Option<()> {
         let hypervisor = self.hypervisor.as_ref()?;
         let mut workers: Vec<_> = {
             let registry = &mut self.lock_state().registry;

@@ -104,15 +104,15 @@ fn escalation_error(playbook: &Playbook, next: &Playbook) -> Option<String> {
             playbook.name, next.name
         ));
     }
-    if next.action_class() >= playbook.action_class() {
+    if next.risk_level() >= playbook.risk_level() {
         return None;
     }
     Some(format!(
         "cannot escalate from {} (class {}) to {} (class {}); the less disruptive playbook must run first",
         playbook.name,
-        playbook.action_class(),
+        playbook.risk_level(),
         next.name,
-        next.action_class()
+        next.risk_level()
     ))
 }
 

@@ -265,7 +265,7 @@ fn accepts_deprecated_key_with_warning() {
     let new = parse_playbook(Path::new("p"), text).unwrap();
     assert_eq!(old.next_playbook_on_failure.as_deref(), Some("reboot-unrevived"));
     assert!(
-        new.test_evidence.is_tested_or_harmless() && old.test_evidence == new.test_evidence,
+        new.test_evidence.is_lab_tested_or_read_only() && old.test_evidence == new.test_evidence,
         "a copy with the deprecated key must keep its test evidence"
     );
     let warning = deprecation_warning(&old).unwrap();

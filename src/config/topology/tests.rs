@@ -7,7 +7,7 @@ use defib_engine::observation::ProbeKind;
 use defib_formats::yaml::YamlErrors;
 
 use super::*;
-use crate::{KubectlSelection, UnvalidatedConfig};
+use crate::{KubeconfigSelection, UnvalidatedConfig};
 
 // Values of `nodes` for stacked etcd, no etcd node and external etcd.
 const STACKED: &str = "[{ name: cp1, address: 192.0.2.1 }]";
@@ -71,7 +71,7 @@ fn each_node_is_probed_only_for_its_roles() {
 
 #[test]
 fn endpoint_only_cluster_has_no_probe_of_another_port() {
-    let selection = KubectlSelection { files: Vec::new(), context: None, is_endpoint_only: true };
+    let selection = KubeconfigSelection { files: Vec::new(), context: None, is_endpoint_only: true };
     let kubernetes_credential = Some(KubernetesCredential::Kubectl(selection));
     let cluster = ClusterConfig { kubernetes_credential, ..parse(STACKED, &["datastore: etcd"]).unwrap() };
     let kinds = probe_kinds(&cluster);

@@ -24,7 +24,7 @@ use defib_presentation::api;
 use defib_presentation::api::{CheckReport, ClusterStateJson, HealthLevel, MonitoredClusterInfo};
 use defib_presentation::report::status_screen;
 use defib_system::clock::Clock;
-use defib_system::stall_free_time;
+use defib_system::timeout_clock;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -281,7 +281,7 @@ impl ClusterChecker<'_> {
             clock,
         ));
         let mut stall_timer = JoinSet::new();
-        stall_timer.spawn(stall_free_time::run_stall_detection_timer());
+        stall_timer.spawn(timeout_clock::run_stall_detection_timer());
         ClusterChecker {
             config,
             multi_cluster,
@@ -317,7 +317,7 @@ impl ClusterChecker<'_> {
         for observation in &mut observations {
             if let (
                 ProbeTarget::WholeCluster(cluster),
-                ProbeOutcome::Healthy(ProbeData::SafetyNets(subsystem_health)),
+                ProbeOutcome::Healthy(ProbeData::DefibSubsystems(subsystem_health)),
             ) = (&observation.target, &mut observation.outcome)
             {
                 subsystem_health.problems.extend(failed_subsystems.remove(cluster));
@@ -347,10 +347,10 @@ impl ClusterChecker<'_> {
             let allowed_playbooks = settings.clusters.get(&cluster.name)?.allowed_playbooks.iter().cloned().collect();
             let cluster_info = MonitoredClusterInfo {
                 allowed_playbooks,
-                ..engine_settings_from_config::to_watched_cluster(cluster, *multi_cluster)
+                ..engine_settings_from_config::to_monitored_cluster_info(cluster, *multi_cluster)
             };
             Some(api::build_check_report(
-                cluster_info.context_for_output_text(config.mode),
+                cluster_info.with_operating_mode(config.mode),
                 status,
                 &cluster_observations,
                 missing_credentials,

@@ -225,7 +225,7 @@ fn current_uid() -> Option<u32> {
 }
 
 /// Returns one line for each configured cluster that the daemon does not monitor.
-pub(super) fn unwatched_cluster_lines<'a>(
+pub(super) fn unmonitored_cluster_lines<'a>(
     config: &Config,
     monitored: impl Iterator<Item = &'a str> + Clone,
 ) -> Vec<String> {

@@ -8,7 +8,7 @@ mod suggested_steps;
 use std::path::Path;
 
 use defib_clusters::discovery::{DiscoveredCluster, ENDPOINT_NODE_NAME, EndpointOnlyReason, render_cluster_entry};
-use defib_config::{Config, KubectlSelection, KubernetesCredential, UnvalidatedConfig};
+use defib_config::{Config, KubeconfigSelection, KubernetesCredential, UnvalidatedConfig};
 use defib_presentation::api::{CheckReport, ClusterStateJson, HealthLevel};
 use suggested_steps::adapt_steps;
 
@@ -89,13 +89,13 @@ impl DiscoveredConfig {
     }
 }
 
-fn build_config(cluster: &DiscoveredCluster, selection: KubectlSelection) -> Result<Config, CliExit> {
+fn build_config(cluster: &DiscoveredCluster, selection: KubeconfigSelection) -> Result<Config, CliExit> {
     let text = format!("{CONFIG_HEADER}{}", render_cluster_entry(cluster));
     let mut config = UnvalidatedConfig::new(Path::new("discovered"), &text).into_validated().map_err(|problems| {
         print_error(&format!("defib: the discovered cluster is not a valid configuration\n{text}{problems}"));
         CliExit::StateUnknown
     })?;
-    let selection = KubectlSelection { is_endpoint_only: cluster.endpoint_only.is_some(), ..selection };
+    let selection = KubeconfigSelection { is_endpoint_only: cluster.endpoint_only.is_some(), ..selection };
     for entry in &mut config.clusters {
         entry.kubernetes_credential = Some(KubernetesCredential::Kubectl(selection.clone()));
         // The YAML has short names, but leases, pods and printed commands need the Node's full name.

@@ -13,11 +13,11 @@ use defib_presentation::api::{
 use defib_presentation::report::blocked_playbooks::{render_lines_by_blocker, render_lines_by_playbook};
 use defib_presentation::report::status_screen;
 
-use super::daemon_client::{DaemonClient, DaemonClientError, report_daemon_unreachable, unwatched_cluster_lines};
+use super::daemon_client::{DaemonClient, DaemonClientError, report_daemon_unreachable, unmonitored_cluster_lines};
 use super::recover::plan_display::{self, PlanFilter};
 use super::{
-    CliExit, OutputFormat, build_tokio_runtime, check, defib_command_prefix, print_error, print_json, print_wrapped,
-    reject_simulation_journal, require_configured_cluster, require_configured_node,
+    CliExit, OutputFormat, build_tokio_runtime, check, defib_command_prefix, print_error, print_json,
+    print_wrapped_lines, reject_simulation_journal, require_configured_cluster, require_configured_node,
 };
 
 #[derive(Debug, clap::Args)]
@@ -97,9 +97,10 @@ pub(super) fn main(args: &ExplainArgs, config: Config, playbooks: Vec<Playbook>)
     };
     let unmonitored = match args.cluster {
         Some(_) => Vec::new(),
-        None => {
-            unwatched_cluster_lines(&config, explanations.iter().map(|explanation| explanation.state.cluster.as_str()))
-        }
+        None => unmonitored_cluster_lines(
+            &config,
+            explanations.iter().map(|explanation| explanation.state.cluster.as_str()),
+        ),
     };
     let exit = CliExit::from_health_levels(
         explanations.iter().map(|explanation| explanation.state.headline.health_level),
@@ -113,7 +114,7 @@ pub(super) fn main(args: &ExplainArgs, config: Config, playbooks: Vec<Playbook>)
         return print_json(&explanations).max(exit);
     }
     let command_prefix = defib_command_prefix(&config);
-    print_wrapped(
+    print_wrapped_lines(
         explanations
             .iter()
             .flat_map(|explanation| render_explanation(explanation, args, &command_prefix))
@@ -277,7 +278,7 @@ fn render_decisions(state: &ClusterStateJson, args: &ExplainArgs) -> Vec<String>
             if pending.is_empty() { "starting now".to_owned() } else { format!("ready, but {}", pending.join("; ")) };
         lines.push(format!("  {} on {}: {pending}", evaluation.playbook, evaluation.node));
         if evaluation.is_only_tested_in_simulation {
-            lines.push(plan_display::UNPROVEN_PLAYBOOK_WARNING.to_owned());
+            lines.push(plan_display::SIMULATION_ONLY_PLAYBOOK_WARNING.to_owned());
         }
     }
     let blocked = evaluations.iter().filter(|evaluation| !evaluation.lacks_only_operator_permission);

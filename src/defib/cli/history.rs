@@ -11,7 +11,7 @@ use defib_system::wall_clock;
 use serde_json::Value;
 
 use super::{
-    CliExit, OutputFormat, print_error, print_json, print_line, print_wrapped, report_journal_error,
+    CliExit, OutputFormat, print_error, print_json, print_line, print_wrapped_lines, report_journal_error,
     resolve_journal_cluster_name,
 };
 
@@ -158,7 +158,7 @@ fn print_rows(rows: &[RecordRow], config: &Config) {
         let cluster = if config.clusters.len() > 1 { format!("{} ", row.cluster) } else { String::new() };
         let line = format!("  {time} {cluster}{line}");
         // Lines are not wrapped in a pipe, so that a search finds whole lines.
-        if is_terminal { print_wrapped([line].into_iter()) } else { print_line(&line) }
+        if is_terminal { print_wrapped_lines([line].into_iter()) } else { print_line(&line) }
     }
 }
 
@@ -208,7 +208,7 @@ fn history_json(records: &[RecordRow], intents: &[Value], is_simulated: bool) ->
 fn intent_json(intent: &StepIntentRow) -> Value {
     serde_json::json!({
         "step": intent.step_id, "run": intent.run_id, "incident": intent.incident_id, "cluster": intent.cluster,
-        "playbook": intent.playbook, "action": intent.action, "node": intent.node, "class": intent.action_class,
+        "playbook": intent.playbook, "action": intent.action, "node": intent.node, "class": intent.risk_level,
         "reserved_at_ms": intent.reserved_at_ms, "outcome": intent.outcome.map(defib_journal::StepIntentOutcome::name),
         "detail": intent.outcome_detail, "ended_at_ms": intent.ended_at_ms,
     })

@@ -43,7 +43,7 @@ impl IncidentSelector {
         let reader = JournalReader::open(&config.journal_dir).map_err(|error| report_journal_error(&error))?;
         let find_configured_cluster = |name: &str| {
             let cluster = config.clusters.iter().find(|entry| entry.name == name)?;
-            Some(crate::engine_settings_from_config::to_watched_cluster(cluster, config.clusters.len() > 1))
+            Some(crate::engine_settings_from_config::to_monitored_cluster_info(cluster, config.clusters.len() > 1))
         };
         let (journaled_incidents, unreadable_rows) =
             incidents::list_incidents(&reader, cluster.as_deref(), find_configured_cluster)

@@ -350,7 +350,7 @@ async fn query_members(
     talos: &TalosCredential,
     deadline: Instant,
 ) -> Result<DiscoveredControlPlane, String> {
-    let credential = Arc::new(CredentialCache::new(ConfigFileCredential::new(talos)));
+    let credential = Arc::new(CredentialCache::new(ConfigFileCredential::from_talosconfig(talos)));
     let mut queries = JoinSet::new();
     for &address in addresses {
         let client = talos::TalosClient::new(Arc::clone(&credential), address);

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use defib_clusters::client::kubectl::{KubectlClient, kubeconfig_files};
 use defib_clusters::discovery::cache::DiscoveryCache;
-use defib_clusters::discovery::{self, DiscoveredCluster, GivenNode};
-use defib_config::KubectlSelection;
+use defib_clusters::discovery::{self, DiscoveredCluster, UserSpecifiedNode};
+use defib_config::KubeconfigSelection;
 use defib_system::clock::Clock;
 use defib_transport::dns::resolve_host;
 
@@ -61,13 +61,13 @@ impl NodeArgument {
         if is_valid { Ok(NodeArgument { host: host.to_ascii_lowercase(), port }) } else { Err(invalid()) }
     }
 
-    async fn resolve(&self) -> Result<GivenNode, String> {
+    async fn resolve(&self) -> Result<UserSpecifiedNode, String> {
         let host = &self.host;
         let lookup = tokio::time::timeout(NODE_LOOKUP_TIMEOUT, resolve_host(host, 0)).await;
         let addresses = lookup.unwrap_or_else(|elapsed| Err(elapsed.into()));
         let addresses = addresses.map_err(|error| format!("cannot resolve --node {host} ({error})"))?;
         let preferred = addresses.iter().map(SocketAddr::ip).min_by_key(IpAddr::is_ipv6);
-        Ok(GivenNode {
+        Ok(UserSpecifiedNode {
             host_name: if host.parse::<IpAddr>().is_ok() { None } else { Some(host.clone()) },
             address: preferred.ok_or_else(|| format!("--node {host} has no address"))?.to_canonical(),
             apiserver_port: self.port,
@@ -90,9 +90,9 @@ impl KubeconfigArgs {
         self.kubeconfig.is_some() || self.context.is_some() || !self.nodes.is_empty()
     }
 
-    pub(super) fn selection(&self) -> KubectlSelection {
+    pub(super) fn selection(&self) -> KubeconfigSelection {
         let files = kubeconfig_files(self.kubeconfig.as_deref());
-        KubectlSelection { files, context: self.context.clone(), is_endpoint_only: false }
+        KubeconfigSelection { files, context: self.context.clone(), is_endpoint_only: false }
     }
 
     /// An inaccessible file counts as existing, so that the error says why it cannot be read.
@@ -144,7 +144,7 @@ impl KubeconfigArgs {
         Ok((client, cluster))
     }
 
-    async fn resolve_nodes(&self) -> Result<Vec<GivenNode>, String> {
+    async fn resolve_nodes(&self) -> Result<Vec<UserSpecifiedNode>, String> {
         if self.nodes.len() > MAX_NODE_FLAGS {
             return Err(format!("too many --node flags ({}, maximum {MAX_NODE_FLAGS})", self.nodes.len()));
         }

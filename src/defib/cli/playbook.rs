@@ -161,13 +161,13 @@ fn list_playbooks(output: OutputFormat, config: Option<&Config>, sources: &[Play
                 "file": source.file,
                 "finding": playbook.trigger.rule.name,
                 "for_ms": u64::try_from(playbook.trigger.min_finding_open_duration.as_millis()).unwrap_or(u64::MAX),
-                "class": playbook.action_class().to_string(),
+                "class": playbook.risk_level().to_string(),
                 "steps": playbook.steps.iter().map(ToString::to_string).collect::<Vec<_>>(),
                 "on_failure": playbook.next_playbook_on_failure,
                 // The old name of `on-failure`, for programs that still read it.
                 "otherwise": playbook.next_playbook_on_failure,
                 "proof": playbook.test_evidence.to_string(),
-                "unproven": !playbook.test_evidence.is_tested_or_harmless(),
+                "unproven": !playbook.test_evidence.is_lab_tested_or_read_only(),
                 "armed": allowed_clusters(playbook),
             })
         };
@@ -178,7 +178,7 @@ fn list_playbooks(output: OutputFormat, config: Option<&Config>, sources: &[Play
         let playbook = &source.playbook;
         let steps: Vec<String> = playbook.steps.iter().map(ToString::to_string).collect();
         let trigger = &playbook.trigger;
-        let risk_class = playbook.action_class();
+        let risk_class = playbook.risk_level();
         print_line(&format!("{} (risk class: {risk_class})", playbook.name));
         print_row(format!(
             "  trigger    {} for {}",

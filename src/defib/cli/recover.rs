@@ -30,7 +30,7 @@ use serde::Serialize;
 use super::daemon_client::{DaemonClient, DaemonClientError, report_daemon_unreachable};
 use super::{
     CliExit, OutputFormat, build_tokio_runtime, defib_command_prefix, print_error, print_error_chain, print_json,
-    print_styled_line, print_wrapped, reject_simulation_journal, require_configured_node, select_cluster,
+    print_styled_line, print_wrapped_lines, reject_simulation_journal, require_configured_node, select_cluster,
 };
 use crate::daemon::{self, DaemonError};
 
@@ -475,7 +475,7 @@ impl<'a> RecoverSession<'a> {
             // The plan follows, so drop next steps that suggest this command.
             state.headline.next_steps.retain(|step| !step.starts_with(api::RECOVER_SUGGESTION_PREFIX));
             // The plan also shows what defib would do or is waiting for.
-            let idle = self.in_process || state.active_run.is_none() && state.harmful_repair.is_none();
+            let idle = self.in_process || state.active_run.is_none() && state.repair_regression.is_none();
             status_screen::render_status_header(
                 &state,
                 &plan_display::inaction_and_proposal_notices(&state),
@@ -491,19 +491,19 @@ impl<'a> RecoverSession<'a> {
             None if has_filter && !self.args.all => diagnosis.plans.iter().collect(),
             None => Vec::new(),
         };
-        print_wrapped(detailed.iter().flat_map(|plan| plan_display::render_plan(plan)));
+        print_wrapped_lines(detailed.iter().flat_map(|plan| plan_display::render_plan(plan)));
         let mut shown = detailed.len();
         if chosen.is_none() && detailed.is_empty() {
             shown = diagnosis.plans.iter().filter(|plan| plan_display::would_help_if_unblocked(plan)).count();
-            print_wrapped(plan_display::render_blocked_plans(&diagnosis.plans).into_iter());
+            print_wrapped_lines(plan_display::render_blocked_plans(&diagnosis.plans).into_iter());
         }
         if self.args.all {
-            print_wrapped(
+            print_wrapped_lines(
                 plan_display::render_plan_summaries(diagnosis.plans.iter().chain(&diagnosis.unmatched_plans))
                     .into_iter(),
             );
         } else if self.args.dry_run {
-            print_wrapped(
+            print_wrapped_lines(
                 plan_display::hidden_plans_note(diagnosis.plans.len() + diagnosis.unmatched_plans.len() - shown)
                     .into_iter(),
             );
@@ -544,7 +544,7 @@ impl<'a> RecoverSession<'a> {
             };
             return print_json(&json).max(outcome.exit_code);
         }
-        print_wrapped(std::iter::once(format!("{}: {}", self.cluster, outcome.message)));
+        print_wrapped_lines(std::iter::once(format!("{}: {}", self.cluster, outcome.message)));
         if let Some(after) = &outcome.state_after_run {
             print_styled_line("");
             status_screen::render_status_header(

@@ -348,13 +348,13 @@ impl RehearsalPrinter {
     /// Handles one event: as a narrative timeline for text output, line by line for JSON and `--all`.
     fn handle_event(&mut self, at: UnixMs, event: RehearsalEvent<'_>) {
         if let RehearsalEvent::RecordWritten(record) = event
-            && let RecordBody::RunAnnounced(announcement) = &record.body
+            && let RecordBody::RunScheduled(announcement) = &record.body
             && self.is_text
-            && self.pending_proposal.take_if(|run| *run == announcement.run).is_some()
+            && self.pending_proposal.take_if(|run| *run == announcement.run_id).is_some()
         {
             return self.prompt_approval(
                 at,
-                &announcement.run,
+                &announcement.run_id,
                 &format!("{} on {}", announcement.playbook, announcement.node),
             );
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use defib_config::{override_disruptive_run_limit, override_threshold, playbook};
+use defib_config::{override_disruption_limit, override_threshold, playbook};
 use defib_engine::diagnosis;
 use defib_engine::finding::threshold::ThresholdOverrides;
 use defib_engine::fleet::FleetSettings;
@@ -228,7 +228,7 @@ fn apply_assignment(
         ));
     };
     if name == DISRUPTION_LIMIT_KEY {
-        override_disruptive_run_limit(disruption_limits, key, value)
+        override_disruption_limit(disruption_limits, key, value)
             .map_err(|problems| format!("defib: --set {problems}"))?;
         return Ok(format!("{name}.{key} is {value}"));
     }

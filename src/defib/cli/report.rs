@@ -41,14 +41,14 @@ pub(super) fn main(args: &ReportArgs, config: &Config, playbooks: &[Playbook]) -
     let cluster = config.clusters.iter().find(|entry| entry.name == incident.cluster);
     let multi_cluster = config.clusters.len() > 1;
     let cluster_info = match cluster {
-        Some(cluster) => engine_settings_from_config::to_watched_cluster(cluster, multi_cluster),
+        Some(cluster) => engine_settings_from_config::to_monitored_cluster_info(cluster, multi_cluster),
         None => MonitoredClusterInfo { name: incident.cluster.clone(), ..MonitoredClusterInfo::default() },
     };
     // The simulated machines run Talos.
     let environment =
         if incident.is_simulated { ClusterEnvironment::TALOS_ON_PROXMOX } else { cluster_info.environment };
     let cluster_info = MonitoredClusterInfo { environment, ..cluster_info };
-    let context = cluster_info.context_for_output_text(config.mode);
+    let context = cluster_info.with_operating_mode(config.mode);
     let read_only_playbooks = playbooks
         .iter()
         .filter(|playbook| playbook.test_evidence == PlaybookTestEvidence::NotNeededForReadOnly)

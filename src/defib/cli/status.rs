@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 
 use super::daemon_client::{
     DaemonClient, DaemonClientError, is_dashboard_port_in_use, port_busy_journal_unlocked_message,
-    unwatched_cluster_lines,
+    unmonitored_cluster_lines,
 };
 use super::{
     CliExit, OutputFormat, build_tokio_runtime, defib_command_prefix, output, print_error, print_json, print_line,
@@ -87,7 +87,7 @@ fn change_key(response: &LiveStatus) -> Option<Vec<Value>> {
         let findings: Vec<_> = state.open_findings.iter().map(|finding| &finding.key).collect();
         let proposed = state.proposed_run.as_ref().map(|proposal| &proposal.run);
         let bypasses_vip = state.api_route.bypasses_vip;
-        let ClusterStateJson { cluster, headline, mode, root_cause, active_run, harmful_repair, pauses, .. } = state;
+        let ClusterStateJson { cluster, headline, mode, root_cause, active_run, repair_regression, pauses, .. } = state;
         json!([
             cluster,
             headline.health_level,
@@ -96,7 +96,7 @@ fn change_key(response: &LiveStatus) -> Option<Vec<Value>> {
             findings,
             active_run,
             proposed,
-            harmful_repair,
+            repair_regression,
             pauses,
             bypasses_vip
         ])
@@ -129,7 +129,7 @@ fn print_status(args: &StatusArgs, config: &Config, response: LiveStatus, before
     let history = JournalHistory::from_rows(rows.iter().rev());
     let journal_writer_pid = defib_journal::writer_pid(&config.journal_dir);
     let unmonitored = match &live {
-        Some(states) => unwatched_cluster_lines(config, states.iter().map(|state| state.cluster.as_str())),
+        Some(states) => unmonitored_cluster_lines(config, states.iter().map(|state| state.cluster.as_str())),
         None => Vec::new(),
     };
     // The journal proves neither current health nor a current outage, so only live responses decide the exit code.
@@ -166,7 +166,7 @@ fn print_status(args: &StatusArgs, config: &Config, response: LiveStatus, before
     let monitored: Vec<_> = config
         .clusters
         .iter()
-        .map(|cluster| engine_settings_from_config::to_watched_cluster(cluster, config.clusters.len() > 1))
+        .map(|cluster| engine_settings_from_config::to_monitored_cluster_info(cluster, config.clusters.len() > 1))
         .collect();
     let states =
         states_from_journal(&history, monitored, !config.network_check_addresses.is_empty(), last_ms.unwrap_or(now_ms));
@@ -227,7 +227,7 @@ fn states_from_journal(
 ) -> Vec<ClusterStateJson> {
     for (name, cluster) in &history.clusters {
         let open = !cluster.open_finding_rows.is_empty()
-            || !cluster.unacknowledged_harmful_repairs.is_empty()
+            || !cluster.unacknowledged_regressions.is_empty()
             || cluster.vip_bypass_route.is_some();
         if open && monitored.iter().all(|known| known.name != *name) {
             monitored.push(MonitoredClusterInfo { name: name.clone(), ..MonitoredClusterInfo::default() });
@@ -238,7 +238,7 @@ fn states_from_journal(
         let environment = if history.simulated { ClusterEnvironment::TALOS_ON_PROXMOX } else { monitored.environment };
         let monitored = MonitoredClusterInfo { environment, ..monitored };
         let state = history.cluster(&monitored.name).state_at(
-            monitored.context_for_output_text(OperatingMode::Observe),
+            monitored.with_operating_mode(OperatingMode::Observe),
             has_network_checks || history.simulated,
             at_ms,
         );
@@ -353,7 +353,7 @@ fn status_json(
         "findings": rows(|cluster| cluster.open_finding_rows.values().map(|(row, _)| *row).collect()),
         "holds": rows(|cluster| cluster.active_blockers.values().map(|(row, _)| *row).collect()),
         "routes": rows(|cluster| cluster.vip_bypass_route.iter().map(|(row, _)| *row).collect()),
-        "harms": rows(|cluster| cluster.unacknowledged_harmful_repairs.values().map(|(row, _)| *row).collect()),
+        "harms": rows(|cluster| cluster.unacknowledged_regressions.values().map(|(row, _)| *row).collect()),
         "clusters": live,
     })
 }
@@ -497,7 +497,7 @@ mod tests {
             let harms_in = |name| {
                 history
                     .cluster(name)
-                    .unacknowledged_harmful_repairs
+                    .unacknowledged_regressions
                     .keys()
                     .map(move |[playbook, node]| format!("{name} {playbook} {node}"))
             };

@@ -32,7 +32,7 @@ pub(super) struct PauseAndLimitStore {
     known_machines: Vec<EverMonitoredNode>,
     /// Whether `known_machines` has a host name or UUID that the journal lacks.
     has_unsaved_machine_identities: bool,
-    pub(super) engine_turn_started_at: ClockReading,
+    pub(super) iteration_started_at: ClockReading,
 }
 
 impl PauseAndLimitStore {
@@ -51,7 +51,7 @@ impl PauseAndLimitStore {
             ages_computed_at: now,
             known_machines,
             has_unsaved_machine_identities: false,
-            engine_turn_started_at: now,
+            iteration_started_at: now,
         }
     }
 
@@ -68,9 +68,9 @@ impl PauseAndLimitStore {
         restore::apply_batch(
             &mut self.saved,
             batch,
-            self.engine_turn_started_at.monotonic.duration_since(self.ages_computed_at.monotonic),
+            self.iteration_started_at.monotonic.duration_since(self.ages_computed_at.monotonic),
         );
-        self.ages_computed_at = self.engine_turn_started_at;
+        self.ages_computed_at = self.iteration_started_at;
     }
 
     /// Switches to the machines of this configuration. Returns the detected renames and the journal batch.
@@ -102,7 +102,10 @@ impl PauseAndLimitStore {
                 }
             }
         }
-        WriteBatch { start_time_and_watched_machines: Some(self.watched_machines(now)), ..WriteBatch::default() }
+        WriteBatch {
+            timestamp_and_configured_nodes: Some(self.timestamp_and_configured_machines(now)),
+            ..WriteBatch::default()
+        }
     }
 
     /// Returns the Unix time in milliseconds and the configured machines, if any has reported a host name or UUID that
@@ -112,10 +115,10 @@ impl PauseAndLimitStore {
             return None;
         }
         self.has_unsaved_machine_identities = false;
-        Some(self.watched_machines(self.engine_turn_started_at))
+        Some(self.timestamp_and_configured_machines(self.iteration_started_at))
     }
 
-    fn watched_machines(&self, now: ClockReading) -> (i64, Vec<EverMonitoredNode>) {
+    fn timestamp_and_configured_machines(&self, now: ClockReading) -> (i64, Vec<EverMonitoredNode>) {
         (now.wall.0, self.known_machines.iter().filter(|machine| machine.is_in_current_config).cloned().collect())
     }
 }
@@ -140,8 +143,8 @@ impl<B: ClusterBackend> EngineDriver<DaemonEngineIo<B>> {
         readdressed_clusters: &BTreeSet<ClusterId>,
         now: ClockReading,
     ) -> RenamesRecordBody {
-        let (renames, batch) = self.ports.action_constraints.apply_config(config, now);
-        self.ports.append_to_journal(batch);
+        let (renames, batch) = self.io.pauses_and_limits.apply_config(config, now);
+        self.io.append_to_journal(batch);
         // Any other cluster has the same machines as before, so it only passed constraints on and received none.
         let is_changed = |id: &&ClusterId| readdressed_clusters.contains(*id) || self.cluster_status(id).is_none();
         let changed: BTreeSet<ClusterId> = renames.affected_clusters().filter(is_changed).cloned().collect();
@@ -152,7 +155,7 @@ impl<B: ClusterBackend> EngineDriver<DaemonEngineIo<B>> {
                 RecordBody::ClusterOrNodeRenames(renames.clone()),
                 now.wall,
             );
-            self.ports.status_hub.publish_record(&record);
+            self.io.status_hub.publish_record(&record);
         }
         renames
     }
@@ -164,8 +167,8 @@ impl<B: ClusterBackend> EngineDriver<DaemonEngineIo<B>> {
         (readdressed_clusters, changed): (&BTreeSet<ClusterId>, &BTreeSet<ClusterId>),
         now: ClockReading,
     ) {
-        let saved = self.ports.action_constraints.saved_state_at(now).clone();
-        if let Some(recorder) = &mut self.ports.flight_recorder {
+        let saved = self.io.pauses_and_limits.saved_state_at(now).clone();
+        if let Some(recorder) = &mut self.io.flight_recorder {
             recorder.reconfigure(settings, (&saved, now), changed);
         }
         self.reconfigure(settings, &saved, (readdressed_clusters, changed), now);

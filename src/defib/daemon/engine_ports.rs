@@ -62,7 +62,7 @@ pub(super) struct DaemonEngineIo<Backend> {
     cluster_state_recorder: ClusterStateRecorder,
     /// `None` without a journal, because recordings are stored next to it.
     pub(super) flight_recorder: Option<FlightRecorder>,
-    pub(super) action_constraints: PauseAndLimitStore,
+    pub(super) pauses_and_limits: PauseAndLimitStore,
     pub(super) systemd_notifier: SystemdNotifier,
 }
 
@@ -79,7 +79,7 @@ impl<Backend> DaemonEngineIo<Backend> {
         cluster_backend: Backend,
         (status_hub, print_tx): (Arc<StatusHub>, SyncSender<UnsavedRecord>),
         flight_recorder: Option<FlightRecorder>,
-        action_constraints: PauseAndLimitStore,
+        pauses_and_limits: PauseAndLimitStore,
     ) -> DaemonEngineIo<Backend> {
         DaemonEngineIo {
             journal,
@@ -98,7 +98,7 @@ impl<Backend> DaemonEngineIo<Backend> {
             uptime: UptimeCounter::default(),
             cluster_state_recorder: ClusterStateRecorder::default(),
             flight_recorder,
-            action_constraints,
+            pauses_and_limits,
             systemd_notifier: SystemdNotifier::default(),
         }
     }
@@ -138,7 +138,7 @@ impl<Backend> DaemonEngineIo<Backend> {
         self.written_layer_health.retain(|cluster, _| is_monitored(cluster));
         self.changed_layer_health.retain(|cluster, _| is_monitored(cluster));
         // Flush before the journal learns of renames, so that the accumulated uptime moves to the new names.
-        self.flush_uptime(self.action_constraints.engine_turn_started_at, is_monitored);
+        self.flush_uptime(self.pauses_and_limits.iteration_started_at, is_monitored);
         self.cluster_state_recorder.reconfigure(&settings);
         self.status_hub.reconfigure(settings);
     }
@@ -186,7 +186,7 @@ impl<Backend> DaemonEngineIo<Backend> {
     fn log_state(&self, cluster: &ClusterId, status: &ClusterStatus) {
         let settings = self.status_hub.settings();
         let Some(cluster_info) = settings.clusters.iter().find(|entry| entry.name == *cluster) else { return };
-        let headline = api::build_headline(cluster_info.context_for_output_text(settings.mode), Some(status));
+        let headline = api::build_headline(cluster_info.with_operating_mode(settings.mode), Some(status));
         let line = journal_record_line::cluster_state_line(&headline);
         tracing::info!(target: "defib::state", "{cluster}: {line}");
     }
@@ -215,7 +215,7 @@ impl<Backend> DaemonEngineIo<Backend> {
         mut final_outcomes: ShutdownStepOutcomes,
         clock: Clock,
     ) {
-        self.flush_uptime(self.action_constraints.engine_turn_started_at, |_| false);
+        self.flush_uptime(self.pauses_and_limits.iteration_started_at, |_| false);
         let at = clock.now().wall;
         let mut batch = WriteBatch::default();
         for (step_id, StepAwaitingOutcome { cluster, run_id, action_description }) in
@@ -243,7 +243,7 @@ impl<Backend> DaemonEngineIo<Backend> {
 impl<Backend: ClusterBackend> EngineIo for DaemonEngineIo<Backend> {
     fn write_journal_batch(&mut self, batch: JournalBatch) {
         self.journal_batches_sent += 1;
-        self.action_constraints.apply_journal_batch(&batch);
+        self.pauses_and_limits.apply_journal_batch(&batch);
         if let Some(recorder) = &mut self.flight_recorder {
             recorder.record_batch(&batch);
         }
@@ -282,8 +282,8 @@ impl<Backend: ClusterBackend> EngineIo for DaemonEngineIo<Backend> {
         }
         let mut rows =
             engine_output_to_rows::to_write_batch(&batch, defib_system::clock::boot_id_and_uptime().as_ref());
-        if !rows.action_intents.is_empty() {
-            rows.start_time_and_watched_machines = self.action_constraints.take_unsaved_machines();
+        if !rows.step_intents.is_empty() {
+            rows.timestamp_and_configured_nodes = self.pauses_and_limits.take_unsaved_machines();
         }
         for record in &rows.records {
             self.broadcast(record);
@@ -318,7 +318,7 @@ impl<Backend: ClusterBackend> EngineIo for DaemonEngineIo<Backend> {
     }
 
     fn start_step(&mut self, step: StepExecutionPermit) {
-        let host_name = self.action_constraints.first_reported_host_name(step.cluster(), step.node());
+        let host_name = self.pauses_and_limits.first_reported_host_name(step.cluster(), step.node());
         self.cluster_backend.start_step(step, host_name);
     }
 
@@ -334,7 +334,7 @@ impl<Backend: ClusterBackend> EngineIo for DaemonEngineIo<Backend> {
             self.uptime.set_health_level(
                 cluster,
                 api::HealthLevel::from_status(status),
-                self.action_constraints.engine_turn_started_at,
+                self.pauses_and_limits.iteration_started_at,
             );
             self.log_state(cluster, status);
         }
@@ -353,7 +353,7 @@ impl<Backend: ClusterBackend> EngineIo for DaemonEngineIo<Backend> {
     }
 
     fn before_evaluation<'a>(&mut self, now: ClockReading, due: impl Iterator<Item = &'a ClusterId>) {
-        self.action_constraints.engine_turn_started_at = now;
+        self.pauses_and_limits.iteration_started_at = now;
         if let Some(recorder) = &mut self.flight_recorder {
             recorder.record_loop_iteration(now, due);
         }

@@ -19,7 +19,7 @@ pub(super) fn status_hub_settings(
         |name: &str| settings.clusters.get(name).map(|cluster| cluster.allowed_playbooks.iter().cloned().collect());
     let describe = |cluster: &ClusterConfig| MonitoredClusterInfo {
         allowed_playbooks: allowed(&cluster.name).unwrap_or_default(),
-        ..engine_settings_from_config::to_watched_cluster(cluster, config.clusters.len() > 1)
+        ..engine_settings_from_config::to_monitored_cluster_info(cluster, config.clusters.len() > 1)
     };
     let clusters = config.clusters.iter().map(describe).collect();
     StatusHubSettings { mode: config.mode, clusters, no_journal_reason, ..hub_settings_without_clusters(settings) }

@@ -66,13 +66,13 @@ async fn run_engine(settings: FleetSettings, observer: ClusterObserver, hub: Arc
     let (events, mut incoming) = mpsc::channel(EVENT_QUEUE_CAPACITY);
     let (probe_requests, request_rx) = mpsc::channel(PROBE_QUEUE_CAPACITY);
     tokio::spawn(scheduler::run_probe_scheduler(Arc::new(observer), request_rx, events));
-    let ports = ObserveOnlyIo { hub, probe_requests, acknowledgements: Vec::new() };
-    let mut driver = EngineDriver::new(&settings, &SavedState::default(), clock.now(), ports);
+    let io = ObserveOnlyIo { hub, probe_requests, acknowledgements: Vec::new() };
+    let mut driver = EngineDriver::new(&settings, &SavedState::default(), clock.now(), io);
     let mut pending = Vec::new();
     loop {
         let wake_at = driver.run_iteration(pending.drain(..), clock.now());
-        driver.ports.hub.record_loop_iteration();
-        pending.append(&mut driver.ports.acknowledgements);
+        driver.io.hub.record_loop_iteration();
+        pending.append(&mut driver.io.acknowledgements);
         let wake_at = clock.to_instant(wake_at.unwrap_or_else(|| clock.monotonic_now()));
         tokio::select! {
             count = incoming.recv_many(&mut pending, MAX_EVENTS_PER_ITERATION) => if count == 0 { return },

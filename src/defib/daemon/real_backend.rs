@@ -19,7 +19,7 @@ use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
 use defib_engine::state::apiserver_route::ApiRoute;
 use defib_presentation::status_hub::StatusHub;
 use defib_system::clock::Clock;
-use defib_system::stall_free_time;
+use defib_system::timeout_clock;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 
@@ -68,7 +68,7 @@ impl RealClusterBackend {
         snapshot_hub: Option<Arc<StatusHub>>,
     ) -> Result<RealClusterBackend, DaemonError> {
         let cluster_thread =
-            RuntimeThread::start("clusters", async { match stall_free_time::run_stall_detection_timer().await {} })
+            RuntimeThread::start("clusters", async { match timeout_clock::run_stall_detection_timer().await {} })
                 .map_err(DaemonError::SpawnProbeThread)?;
         let evidence_dir = config.journal_dir.join(EVIDENCE_DIR);
         let executor = StepExecutor::new(Arc::new(FleetClients::new(&[])), clock, evidence_dir, events.clone());

@@ -200,7 +200,7 @@ pub async fn run_rehearsal(
     }
     let mut driver = simulation.driver;
     let reason = signal.unwrap_or("end of the scenario");
-    driver.ports.write_shutdown_records(reason, ShutdownStepOutcomes::default(), clock);
+    driver.io.write_shutdown_records(reason, ShutdownStepOutcomes::default(), clock);
     close_journal(driver);
     Ok(())
 }
@@ -263,7 +263,7 @@ impl SimulationLoop<'_> {
                 biased;
                 signal = next_signal(signals) => return Some(signal),
                 Some(command) = self.commands.recv() => {
-                    command_event = Some(self.driver.ports.register_operator_command(command));
+                    command_event = Some(self.driver.io.register_operator_command(command));
                     self.clock_handle.set_time(self.progress.request_arrival_time(clock.monotonic_now(), next_at));
                 }
                 () = self.progress.wait_until_virtual_time(next_at) => self.clock_handle.set_time(next_at),
@@ -314,7 +314,7 @@ impl SimulationLoop<'_> {
 
     /// Waits in real time until every batch is acknowledged, and schedules the acknowledgements in virtual time.
     async fn wait_for_journal(&mut self) {
-        while self.acks_received < self.driver.ports.journal_batches_sent
+        while self.acks_received < self.driver.io.journal_batches_sent
             && let Some(ack) = self.journal_acks.recv().await
         {
             self.acks_received += 1;
@@ -324,7 +324,7 @@ impl SimulationLoop<'_> {
 
     /// Passes the iteration's probes and steps to the simulated cluster, and reports its records.
     fn dispatch_output(&mut self, now: UnixMs, on_event: &mut impl FnMut(UnixMs, RehearsalEvent<'_>)) {
-        let SimulatedBackend { probe_requests, steps } = std::mem::take(&mut self.driver.ports.cluster_backend);
+        let SimulatedBackend { probe_requests, steps } = std::mem::take(&mut self.driver.io.cluster_backend);
         for (target, kind) in probe_requests {
             self.world.request_probe(&target, kind);
         }
@@ -352,7 +352,7 @@ impl SimulationLoop<'_> {
         if let Some(cluster) = hub_settings(settings).clusters.first()
             && let Some(status) = status
         {
-            let cluster_info = cluster.context_for_output_text(settings.mode);
+            let cluster_info = cluster.with_operating_mode(settings.mode);
             result.final_headline = Some(api::build_headline(cluster_info, Some(status)));
             // Use the recorded metrics: a VM may have used much CPU time then, and little now.
             let node_metrics = vm_metrics::vm_metrics_by_node(result.records.iter().map(|record| &record.body));

@@ -203,7 +203,7 @@ impl ConfigManager {
             }
             Ok(changes) => {
                 let text = format!("reloaded {file}:\n  {}", changes.join("\n  "));
-                driver.ports.write_lifecycle_record_then(to_record(changes, false), clock, move |written| {
+                driver.io.write_lifecycle_record_then(to_record(changes, false), clock, move |written| {
                     let note = written
                         .err()
                         .map(|reason| format!("\nThe reload could not be recorded in the journal: {reason}"));
@@ -214,7 +214,7 @@ impl ConfigManager {
                 // The source excerpts with carets go only into the reply, not into the journal.
                 let lines = errors.iter().map(|error| error.lines().next().unwrap_or_default().to_owned());
                 let text = format!("the configuration was not reloaded\n{}", errors.join("\n"));
-                driver.ports.write_lifecycle_record_then(to_record(lines.collect(), true), clock, move |_| {
+                driver.io.write_lifecycle_record_then(to_record(lines.collect(), true), clock, move |_| {
                     drop(reply_tx.send(CommandReply::Refused(text)))
                 });
             }
@@ -257,7 +257,7 @@ impl ConfigManager {
         // Everything that can fail comes first.
         let thread_error = |error: std::io::Error| vec![format!("cannot start a thread: {error}")];
         let fallbacks = driver
-            .ports
+            .io
             .cluster_backend
             .api_fallbacks
             .with_new_config(&config.clusters, &self.startup_state.0.api_routes)
@@ -265,9 +265,9 @@ impl ConfigManager {
         self.notifier.start_if_needed(config).map_err(thread_error)?;
 
         let now = clock.now();
-        driver.ports.apply_hub_settings(status_hub_settings(config, &settings, self.no_journal_reason.clone()));
-        driver.ports.cluster_backend.api_fallbacks = fallbacks;
-        driver.ports.cluster_backend.reconfigure(config);
+        driver.io.apply_hub_settings(status_hub_settings(config, &settings, self.no_journal_reason.clone()));
+        driver.io.cluster_backend.api_fallbacks = fallbacks;
+        driver.io.cluster_backend.reconfigure(config);
         let renames = driver.apply_reloaded_config(config, &settings, &readdressed_clusters, now);
         // Otherwise the thread that receives logs moves them.
         if config.log_receiver.is_none() && renames.has_renames() {

@@ -187,13 +187,13 @@ impl<'a> ReplayEngine<'a> {
         if let Some(latest_observations) = latest_observations {
             let acted = recorded_batches.iter().any(|batch| !batch.intents.is_empty());
             let acted_at = if acted { Some(input.now) } else { None };
-            repeat_observations(latest_observations, &mut driver.ports.probe_requests, &mut events, acted_at);
+            repeat_observations(latest_observations, &mut driver.io.probe_requests, &mut events, acted_at);
         }
         driver.run_iteration(events, input.now);
-        for batch in driver.ports.batches.drain(..) {
+        for batch in driver.io.batches.drain(..) {
             replayed.push_batch(batch.id);
             let rows = engine_output_to_rows::to_write_batch(&batch, None);
-            let steps = rows.action_intents.into_iter().map(|row| RecordedAction {
+            let steps = rows.step_intents.into_iter().map(|row| RecordedAction {
                 step_id: row.step_id,
                 run_id: row.run_id,
                 playbook: row.playbook,
@@ -237,7 +237,7 @@ impl<'a> ReplayEngine<'a> {
             action: OperatorCommandPayload::Preview(request),
         });
         self.driver.run_iteration([event], at);
-        let preview_plan = match self.driver.ports.reply.take() {
+        let preview_plan = match self.driver.io.reply.take() {
             Some(CommandReply::Preview(preview)) => preview.plans.into_iter().next(),
             Some(CommandReply::Refused(_)) => return ReplayDecision::NoSuchPlaybook(action.playbook.clone()),
             _ => None,
@@ -364,9 +364,9 @@ impl EngineOutputLog {
 
     fn extend(&mut self, rows: impl Iterator<Item = RecordedRow>, steps: impl Iterator<Item = RecordedAction>) {
         for row in rows {
-            if let RecordBody::RunSelected(decision) = RecordBody::from_columns(&row.kind, &row.body) {
+            if let RecordBody::RunStarting(decision) = RecordBody::from_columns(&row.kind, &row.body) {
                 self.passed_checks_by_run.insert(
-                    decision.run,
+                    decision.run_id,
                     decision.passed_checks.into_iter().map(|passed| (passed.check, passed.text)).collect(),
                 );
             }

@@ -133,7 +133,7 @@ fn simulate(scenario: &Scenario, mode: OperatingMode, playbooks: &[Playbook]) ->
         next_iteration_at = driver
             .run_iteration(events, now)
             .map(|next_iteration_at| next_iteration_at.max(MonotonicTime(now.monotonic.0 + 1)));
-        let CapturingEngineIo { batches, probes, steps, state_recorder } = &mut driver.ports;
+        let CapturingEngineIo { batches, probes, steps, state_recorder } = &mut driver.io;
         for batch in batches.drain(..) {
             rows.extend(engine_output_to_rows::to_write_batch(&batch, None).records);
             let stored_event =
@@ -205,8 +205,8 @@ fn assert_screens_agree(live: &ClusterStateJson, from_journal: &ClusterStateJson
     let level = live.headline.health_level;
     let (shown_level, title, sentence) = live.headline.level_title_and_sentence();
     let unsplit_sentence = SentenceParts::of_statement(sentence.trim_end_matches('.'));
-    let parts = live.headline.displayed_parts().unwrap_or(&unsplit_sentence);
-    let headline_text = format!("{} {title} {}.", shown_level.symbol(), parts.first);
+    let parts = live.headline.displayed_sentence_parts().unwrap_or(&unsplit_sentence);
+    let headline_text = format!("{} {title} {}.", shown_level.symbol(), parts.full_sentence);
     for text in [&headline_text].into_iter().chain(&parts.notes) {
         assert!(page.contains(&collapse_whitespace(text)), "{context}: {text}\n{page}");
     }
@@ -261,7 +261,7 @@ fn assert_report_agrees(
     let monitored_cluster = test_cluster();
     let read_only_playbooks = BTreeSet::new();
     let source = postmortem::PostmortemInput {
-        context: monitored_cluster.context_for_output_text(mode),
+        context: monitored_cluster.with_operating_mode(mode),
         incident: &incident.id,
         rows,
         unreadable_journal_row_ids: &[],
@@ -291,7 +291,7 @@ fn assert_report_agrees(
 fn assert_outputs_agree(scenario: &Scenario, mode: OperatingMode, playbooks: &[Playbook]) {
     let (rows, samples) = simulate(scenario, mode, playbooks);
     let monitored_cluster = test_cluster();
-    let cluster_info = monitored_cluster.context_for_output_text(mode);
+    let cluster_info = monitored_cluster.with_operating_mode(mode);
     let mut history = JournalHistory::default();
     let mut notification_state = ClusterNotificationState::default();
     let mut applied_row_count = 0;

@@ -87,7 +87,7 @@ mod tests {
         let target = ProbeTarget::Node("prod".to_owned(), "cp1".to_owned());
         Observation {
             target,
-            path: ProbeAccessRoute::NodeAddress,
+            access_route: ProbeAccessRoute::NodeAddress,
             kind,
             sent_at: MonotonicTime(at_ms),
             finished_at: MonotonicTime(at_ms),

@@ -127,7 +127,7 @@ impl CommandQueue {
             reason: sanitize_text(&reason),
             started_at,
             expires_at: None,
-            min_blocked_action_class: ActionRiskLevel::ReadOnly,
+            min_blocked_risk_level: ActionRiskLevel::ReadOnly,
         };
         self.file_pause = Some((pause, applied_at));
     }
@@ -258,7 +258,7 @@ impl ClusterEngine {
             reason: reason.clone(),
             started_at: poll.journal_batch.timestamp,
             expires_at: Some(expires_at),
-            min_blocked_action_class: ActionRiskLevel::ReadOnly,
+            min_blocked_risk_level: ActionRiskLevel::ReadOnly,
         };
         self.operator_commands.command_pause =
             Some(CommandPause { pause, ends_at: now.monotonic + duration, applied_at: now.monotonic });

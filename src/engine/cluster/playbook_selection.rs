@@ -21,7 +21,7 @@ use crate::safety::blocker::{
     Blocker, RATE_LIMIT_CHECK_NAME, SafetyCheckResults, TRIGGER_FINDING_CHECK_NAME, UnblockCondition,
 };
 use crate::safety_check::no_unfixable_fault::correlated_faults::FAULT_CORRELATION_WINDOW;
-use crate::safety_check::within_rate_limits::budget_request;
+use crate::safety_check::within_rate_limits::rate_limit_request;
 use crate::safety_check::{OtherActiveRun, SafetyCheckContext};
 use crate::state::view::ClusterView;
 use crate::time::{ClockReading, HumanDuration, MonotonicTime};
@@ -185,7 +185,7 @@ impl ClusterEngine {
             operator_request,
             active_pauses: &pauses,
             is_journal_available: self.journal_outbox.is_journal_available(),
-            unacknowledged_harmful_repair: self.past_runs.circuit_breaker.unacknowledged_regression(),
+            unacknowledged_regression: self.past_runs.circuit_breaker.unacknowledged_regression(),
             other_active_run,
             now,
             check_duration_argument: Duration::ZERO,
@@ -439,7 +439,7 @@ impl ClusterEngine {
             );
             let playbook = chosen.playbook.name.clone();
             let node = chosen.node.clone();
-            poll.journal_batch.records.push(JournalRecord::RunAnnounced {
+            poll.journal_batch.records.push(JournalRecord::RunScheduled {
                 run_id: run.id.clone(),
                 playbook,
                 node,
@@ -523,7 +523,7 @@ impl ClusterEngine {
         let describe_remaining_runs = || {
             self.past_runs
                 .action_ledger
-                .check_budget(&budget_request(&view, playbook, node), poll.now)
+                .check_rate_limits(&rate_limit_request(&view, playbook, node), poll.now)
                 .reason
                 .to_string()
         };
@@ -548,7 +548,7 @@ impl ClusterEngine {
                 describe_verification()
             },
             fingerprint: plan_fingerprint(&playbook.name, node, &steps, check_results),
-            action_class: playbook.action_class(),
+            risk_level: playbook.risk_level(),
             playbook_test_evidence: playbook.test_evidence,
             steps,
             check_results: check_results.clone(),

@@ -332,7 +332,7 @@ mod tests {
     fn observation_at(target: ProbeTarget, kind: ProbeKind, sent_at_ms: u64, outcome: ProbeOutcome) -> Observation {
         Observation {
             target,
-            path: ProbeAccessRoute::NodeAddress,
+            access_route: ProbeAccessRoute::NodeAddress,
             kind,
             sent_at: MonotonicTime(sent_at_ms),
             finished_at: MonotonicTime(sent_at_ms),
@@ -341,7 +341,7 @@ mod tests {
     }
 
     fn healthy() -> ProbeOutcome {
-        ProbeOutcome::Healthy(ProbeData::Canary)
+        ProbeOutcome::Healthy(ProbeData::NetworkCheck)
     }
 
     fn refused() -> ProbeOutcome {
@@ -427,7 +427,7 @@ mod tests {
         let mut fixture = BurstFixture::new();
         let busy = ProbeOutcome::Unhealthy(ProbeFailure::ErrorStatus { code: 429, detail: String::new() });
         fixture.observe(&node("cp1"), ProbeKind::Apiserver, 5_000, busy);
-        fixture.observe(&ProbeTarget::NetworkCheck("x".to_owned()), ProbeKind::Canary, 5_000, refused());
+        fixture.observe(&ProbeTarget::NetworkCheck("x".to_owned()), ProbeKind::NetworkCheck, 5_000, refused());
         assert_eq!(fixture.bursts.next_round_at(), None);
     }
 

@@ -74,7 +74,7 @@ impl ClusterEngine {
                 self.past_runs.circuit_breaker.unacknowledged_regression().cloned(),
             );
             self.incidents.forget_observations();
-            self.past_runs.escalations.treat_failures_as_from_journal();
+            self.past_runs.escalations.mark_failures_unconfirmed();
             self.status = ClusterStatus::default();
         }
         self.observation_state

@@ -35,7 +35,7 @@ impl ClusterEngine {
     /// Whether this or an earlier process reserved a disruptive step that is not verified yet.
     pub(crate) fn has_unverified_disruptive_step(&self, now: ClockReading) -> bool {
         let is_running = self.run_state.active_run.as_ref().is_some_and(|run| {
-            run.has_reserved_rate_limit() && run.playbook.action_class() >= ActionRiskLevel::InterruptsMachine
+            run.has_reserved_rate_limit() && run.playbook.risk_level() >= ActionRiskLevel::InterruptsMachine
         });
         let unverified_age =
             self.past_runs.action_ledger.unverified_step_age(&self.id, ActionRiskLevel::InterruptsMachine, None, now);
@@ -220,7 +220,7 @@ impl ClusterEngine {
         if !self.action_policy.guards.requires_fresh_data() {
             return Ok(());
         }
-        let await_all = run.playbook.action_class() > ActionRiskLevel::AffectsOneService;
+        let await_all = run.playbook.risk_level() > ActionRiskLevel::AffectsOneService;
         let repairs_vip = run.playbook.trigger.rule.layer() == StackLayer::Vip;
         let is_affected = |target: &ProbeTarget| match target {
             ProbeTarget::Vip(_) => repairs_vip,
@@ -280,14 +280,14 @@ impl ClusterEngine {
         }
         let mutating_index = run.mutating_step_index();
         self.start_read_only_steps(&run, 0..mutating_index.unwrap_or(run.playbook.steps.len()), poll);
-        poll.journal_batch.records.push(JournalRecord::RunSelected {
+        poll.journal_batch.records.push(JournalRecord::RunStarting {
             run_id: run.id.clone(),
             incident_id: run.incident_id.clone(),
             playbook: run.playbook.name.clone(),
             node: run.target_node.clone(),
             operator: run.operator_request.as_ref().map(|operator| operator.requested_by.clone()),
             passed_checks: evaluation.map(|evaluation| evaluation.check_results.passed_messages()).unwrap_or_default(),
-            is_only_tested_in_simulation: !run.playbook.test_evidence.is_tested_or_harmless(),
+            is_only_tested_in_simulation: !run.playbook.test_evidence.is_lab_tested_or_read_only(),
         });
         let Some(index) = mutating_index else {
             let unresolved_findings =
@@ -309,7 +309,7 @@ impl ClusterEngine {
             node: run.target_node.clone(),
             playbook: run.playbook.name.clone(),
             run_id: run.id.clone(),
-            action_class: action.risk_level(),
+            risk_level: action.risk_level(),
             reserved_at: poll.journal_batch.timestamp,
             age_at_journal_load: None,
             run_effect: RunEffectOnFinding::Unverified,
@@ -325,7 +325,7 @@ impl ClusterEngine {
             incident_id: run.incident_id.clone(),
             cluster: self.id.clone(),
             playbook: run.playbook.name.clone(),
-            action_class: action.risk_level(),
+            risk_level: action.risk_level(),
             action,
             node: run.target_node.clone(),
             rate_limit_reserved_at: poll.journal_batch.timestamp,

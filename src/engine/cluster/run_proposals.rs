@@ -87,7 +87,7 @@ impl ClusterEngine {
         // Operators read the rows of all clusters together, so the command names its cluster.
         let command = format!("defib approve {run_id} --cluster {}", self.id);
         let text = format!("waiting up to {ttl} for approval{warning}. To approve, run `{command}`");
-        let announced = JournalRecord::RunAnnounced {
+        let announced = JournalRecord::RunScheduled {
             run_id: run_id.clone(),
             playbook: playbook.clone(),
             node: node.clone(),

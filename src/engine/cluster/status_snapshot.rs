@@ -96,7 +96,7 @@ impl ClusterEngine {
             phase_description: run.phase.description(),
             effect_description: run.playbook.mutating_step().and_then(Action::effect_description),
             starts_at: run.phase.starts_at(),
-            modifies_node: run.playbook.action_class() != ActionRiskLevel::ReadOnly
+            modifies_node: run.playbook.risk_level() != ActionRiskLevel::ReadOnly
                 && !run.playbook.only_raises_cpu_weight(),
         })
     }

@@ -349,7 +349,7 @@ impl FindingTable {
             let (key, tracked) = &mut self.entries[index];
             tracked.explanatory_warning_debouncer.update(
                 DebounceSignal::Raised,
-                DebounceTiming::from_millis(0, 0),
+                DebounceTiming::IMMEDIATE,
                 now.monotonic,
             );
             records.push(tracked.on_open(key, now));

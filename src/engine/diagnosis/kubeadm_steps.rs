@@ -5,7 +5,7 @@
 //! In the steps, `{ready}` is the address of a ready API server.
 
 /// `etcdctl` runs in etcd's own container, with the files where kubeadm keeps them.
-pub(super) const DEFINE_ETCDCTL_FUNCTION: &str = "On a control plane node, as root, define an etcdctl shell \
+pub(super) const SET_UP_ETCDCTL_STEP: &str = "On a control plane node, as root, define an etcdctl shell \
     function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert \
     /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key \
     /etc/kubernetes/pki/etcd/server.key \"$@\"; }`.";
@@ -13,14 +13,14 @@ pub(super) const READ_ETCD_LOG_STEP: &str = "Check the etcd logs on {node}, as r
     ps -l -q --name '^etcd$')`. \"ID cannot be empty\" means that there is no container.";
 pub(super) const READ_APISERVER_LOG_STEP: &str = "Check the API server logs on {node}, as root: `crictl logs --tail 50 \
     $(crictl ps -l -q --name '^kube-apiserver$')`. \"ID cannot be empty\" means that there is no container.";
-pub(super) const READ_KUBELET_LOG: &str = "If there is no container or the logs show no cause, check that the \
+pub(super) const READ_KUBELET_LOG_STEP: &str = "If there is no container or the logs show no cause, check that the \
     kubelet and containerd are running: `systemctl is-active kubelet containerd`. Then check their logs: `journalctl \
     -u kubelet -u containerd -n 100 --no-pager`.";
-pub(super) const END_CRASH_LOOP_BACK_OFF: &str = "If the pod stays in CrashLoopBackOff after you fix the cause, \
+pub(super) const END_CRASH_LOOP_BACK_OFF_STEP: &str = "If the pod stays in CrashLoopBackOff after you fix the cause, \
     restart the kubelet to reset the backoff: `systemctl restart kubelet`.";
-pub(super) const RENEW_CERTS_ON_ALL_NODES: &str =
+pub(super) const RENEW_CERTS_ON_ALL_NODES_STEP: &str =
     "If the CAs at the end of that output are still valid, run `kubeadm certs renew all` on every control plane node.";
-pub(super) const RENEW_NODE_CERTS: &str = "Renew the certificates on {node}, as root: `kubeadm certs renew all`. \
+pub(super) const RENEW_NODE_CERTS_STEP: &str = "Renew the certificates on {node}, as root: `kubeadm certs renew all`. \
     If the CA has also expired, replace the CA first.";
 pub(super) const RESTART_STATIC_PODS_STEP: &str = "After renewing certificates, restart the control plane static \
     pods on the same nodes, one node at a time: `crictl stop --timeout 30 $(crictl ps -q --name \
@@ -28,11 +28,11 @@ pub(super) const RESTART_STATIC_PODS_STEP: &str = "After renewing certificates, 
 /// Applies with or without Talos.
 pub(super) const USE_NODE_ADDRESS_STEP: &str =
     "As a workaround, connect directly to a control plane node: `kubectl -s https://{ready}:{port} get nodes`.";
-pub(super) const FIND_VIP_HOLDER: &str =
+pub(super) const FIND_VIP_HOLDER_STEP: &str =
     "Check each control plane node to find which one holds the VIP: `ip address | grep -F ' {vip-address}/'`.";
-pub(super) const RENEW_KUBERNETES_CREDENTIAL: &str = "Renew the Kubernetes certificate on defib's host, with an \
+pub(super) const RENEW_KUBERNETES_CREDENTIAL_STEP: &str = "Renew the Kubernetes certificate on defib's host, with an \
     admin kubeconfig: `defib credentials renew`.";
-pub(super) const ISSUE_CREDENTIALS: &str = "For the etcd certificate, or if the API is down, issue new files on a \
+pub(super) const ISSUE_CREDENTIALS_STEP: &str = "For the etcd certificate, or if the API is down, issue new files on a \
     control plane node, as root: `cd /etc/kubernetes/pki && defib credentials issue --kubernetes ca.crt ca.key --etcd \
     etcd/ca.crt etcd/ca.key --out ~/pki --force`. Then replace the files on defib's host.";
-pub(super) const REPLACE_ETCD_MEMBER: &str = "Replace the etcd member as described in docs/kubeadm.md.";
+pub(super) const REPLACE_ETCD_MEMBER_STEP: &str = "Replace the etcd member as described in docs/kubeadm.md.";

@@ -245,7 +245,7 @@ mod tests {
         };
         let steps = crate::diagnosis::ALL_RULES
             .iter()
-            .flat_map(|rule| rule.troubleshooting_steps.iter().chain(rule.kubeadm_next_steps));
+            .flat_map(|rule| rule.troubleshooting_steps.iter().chain(rule.kubeadm_steps_override));
         let steps = Vec::from_iter(steps.map(|step| vars.render(step))).join("\n");
         assert!(steps.contains("https://ADDRESS:7443 ") && steps.contains("https://192.0.2.1:8443 "));
         for wrong in ["6443", "2379", "50000", "grep 192.0.2.1", "--name kube-vip"] {

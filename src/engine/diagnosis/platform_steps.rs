@@ -177,10 +177,10 @@ impl DiagnosisRule {
             return vec![CHECK_SQL_DATASTORE];
         }
         let platform = if is_etcd_rule { environment.etcd_platform() } else { environment.platform };
-        let templates = if platform == Platform::Talos || self.kubeadm_next_steps.is_empty() {
+        let templates = if platform == Platform::Talos || self.kubeadm_steps_override.is_empty() {
             self.troubleshooting_steps
         } else {
-            self.kubeadm_next_steps
+            self.kubeadm_steps_override
         };
         let mut steps = Vec::new();
         for step in templates.iter().filter(|step| vars.is_step_needed(step)) {

@@ -25,7 +25,7 @@ pub struct DiagnosisRule {
     pub troubleshooting_steps: &'static [&'static str],
     /// The steps for kubeadm, from which [`DiagnosisRule::next_steps`] derives those for other distributions. Empty if
     /// `troubleshooting_steps` applies there too, or if the finding cannot open without Talos.
-    pub kubeadm_next_steps: &'static [&'static str],
+    pub kubeadm_steps_override: &'static [&'static str],
     pub component: Component,
     pub failure_mode: FailureMode,
     pub severity: Severity,

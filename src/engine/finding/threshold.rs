@@ -12,7 +12,7 @@ use crate::time::debounce::DebounceTiming;
 
 /// Names the limit that evidence cites. A finding stays open between its two limits, where the opening threshold would
 /// contradict the value next to it.
-pub(crate) fn describe_limit(
+pub(crate) fn describe_open_or_clear_threshold(
     is_threshold_reached: bool,
     threshold: impl fmt::Display,
     clear_threshold: impl fmt::Display,
@@ -20,9 +20,13 @@ pub(crate) fn describe_limit(
     if is_threshold_reached { format!("threshold {threshold}") } else { format!("clears below {clear_threshold}") }
 }
 
-/// Like [`describe_limit`], for percentages.
-pub(crate) fn describe_percent_limit(percent: f64, threshold: f64, clear_threshold: f64) -> String {
-    describe_limit(percent.round() >= threshold.round(), format!("{threshold:.0}%"), format!("{clear_threshold:.0}%"))
+/// Like [`describe_open_or_clear_threshold`], for percentages.
+pub(crate) fn describe_open_or_clear_percent(percent: f64, threshold: f64, clear_threshold: f64) -> String {
+    describe_open_or_clear_threshold(
+        percent.round() >= threshold.round(),
+        format!("{threshold:.0}%"),
+        format!("{clear_threshold:.0}%"),
+    )
 }
 
 /// One threshold of one finding.
@@ -229,7 +233,7 @@ mod tests {
             overrides.threshold_order_violations(rule.thresholds).iter().map(ToString::to_string).collect();
         assert_eq!(violations, ["clear-below-percent must be at most raised-above-percent"]);
         overrides.set(clear_threshold, 55.0);
-        assert!(thresholds.threshold_order_violations(rule.thresholds).is_empty());
+        assert!(overrides.threshold_order_violations(rule.thresholds).is_empty());
     }
 
     #[test]

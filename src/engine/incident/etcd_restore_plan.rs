@@ -81,7 +81,7 @@ pub(crate) fn build_restore_plan(view: &ClusterView<'_>) -> Option<EtcdRestorePl
     let copy_on = |&node: &&NodeName| EtcdDataCopy {
         node: node.clone(),
         last_raft_index: last_report(node).map(|report| {
-            (report.raft_index, view.wall_clock_now.earlier_by(view.now.duration_since(report.values_unchanged_since)))
+            (report.raft_index, view.wall_clock_now.earlier_by(view.now.duration_since(report.reported_at)))
         }),
         readable_from: copy_source(view, node),
     };

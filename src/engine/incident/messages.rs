@@ -57,7 +57,7 @@ impl TrackedIncident {
     }
 }
 
-pub(super) const UNVERIFIABLE_MESSAGE: &str =
+pub(super) const RESOLUTION_UNKNOWN_MESSAGE: &str =
     "no probe data for 15m, so defib cannot tell whether the incident is resolved";
 
 /// Describes what changed since the last record.
@@ -87,7 +87,7 @@ pub(super) fn describe_changes(previous: &Incident, current: &Incident) -> Strin
                     "defib attempts no further repairs until an operator acknowledges the incident; run `defib \
                      explain` for details"
                 }
-                IncidentState::ResolutionUnknown => UNVERIFIABLE_MESSAGE,
+                IncidentState::ResolutionUnknown => RESOLUTION_UNKNOWN_MESSAGE,
                 IncidentState::Closed => "resolved",
             }
             .to_owned(),

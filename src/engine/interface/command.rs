@@ -139,7 +139,7 @@ pub struct RecoveryPlan {
     /// The steps, in order.
     pub steps: Vec<String>,
     /// The risk level of the steps.
-    pub action_class: ActionRiskLevel,
+    pub risk_level: ActionRiskLevel,
     /// The evidence that the playbook works.
     pub playbook_test_evidence: PlaybookTestEvidence,
     /// The result of each check.

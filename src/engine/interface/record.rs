@@ -62,7 +62,7 @@ pub enum JournalRecord {
         lacks_operator_permission: bool,
     },
     /// A run was selected. It starts after a delay unless an operator pauses it.
-    RunAnnounced {
+    RunScheduled {
         run_id: String,
         playbook: String,
         node: NodeName,
@@ -70,7 +70,7 @@ pub enum JournalRecord {
         text: String,
     },
     /// A run was selected, its checks passed with fresh probes, and its step is being reserved.
-    RunSelected {
+    RunStarting {
         /// The run's ID, such as `R-3`.
         run_id: String,
         incident_id: Option<String>,
@@ -300,7 +300,7 @@ pub struct StepIntent {
     pub cluster: ClusterId,
     pub playbook: String,
     pub action: Action,
-    pub action_class: ActionRiskLevel,
+    pub risk_level: ActionRiskLevel,
     pub node: NodeName,
     pub rate_limit_reserved_at: UnixMs,
 }

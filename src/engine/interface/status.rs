@@ -266,7 +266,7 @@ impl ClusterStatus {
     }
 
     /// Returns the open findings, except flapping ones that are currently absent.
-    pub fn present_findings(&self) -> impl Iterator<Item = &Finding> {
+    pub fn currently_occurring_findings(&self) -> impl Iterator<Item = &Finding> {
         self.findings.iter().filter(|finding| !self.currently_clear_flapping_findings.contains(&finding.key))
     }
 
@@ -276,7 +276,7 @@ impl ClusterStatus {
         if self.is_own_network_down {
             return None;
         }
-        let outages = self.present_findings().filter(|finding| finding.severity == Severity::Outage);
+        let outages = self.currently_occurring_findings().filter(|finding| finding.severity == Severity::Outage);
         outages.map(|finding| finding.started_at).chain(self.all_apiservers_lost_since()).min()
     }
 
@@ -290,7 +290,7 @@ impl ClusterStatus {
         let mut latest: Option<UnixMs> = None;
         for node in self.apiserver_nodes() {
             let lost_since = self
-                .present_findings()
+                .currently_occurring_findings()
                 .filter(|finding| finding.severity == Severity::Degraded(NodeImpact::LosesApiServer))
                 .filter(|finding| finding.key.subject.node() == Some(node))
                 .map(|finding| finding.started_at)
@@ -319,7 +319,8 @@ impl ClusterStatus {
     /// the one whose findings reach the highest layer, then the oldest.
     pub fn worst_incident(&self) -> Option<&Incident> {
         let severity = |incident: &Incident| {
-            let findings = || self.present_findings().filter(|finding| incident.open_findings.contains(&finding.key));
+            let findings =
+                || self.currently_occurring_findings().filter(|finding| incident.open_findings.contains(&finding.key));
             let has_outage = findings().any(|finding| finding.severity == Severity::Outage);
             let is_observed = findings().any(|finding| finding.last_observed_at_if_stale.is_none());
             (has_outage, is_observed)

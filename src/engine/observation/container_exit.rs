@@ -30,7 +30,7 @@ pub enum ExitCause {
     /// Another error, which its log quotes.
     Other,
     /// The log has no fatal error, or only a timeout or cancellation that does not show the cause.
-    NoErrorLogged,
+    Undetermined,
     /// Its exit code shows that it was killed, whatever its last lines say.
     Killed,
 }
@@ -39,7 +39,7 @@ impl ExitCause {
     /// Whether the API server will exit again after every restart. A lost etcd may return by itself, and without an
     /// error in the log nothing is known.
     pub fn recurs_after_restart(self) -> bool {
-        !matches!(self, ExitCause::EtcdUnreachable | ExitCause::NoErrorLogged | ExitCause::Killed)
+        !matches!(self, ExitCause::EtcdUnreachable | ExitCause::Undetermined | ExitCause::Killed)
     }
 
     /// Returns a phrase that follows `the API server on cp1`.
@@ -53,7 +53,7 @@ impl ExitCause {
             ExitCause::PortInUse => "cannot bind to its port because it is in use",
             ExitCause::Other => "exited with an error",
             ExitCause::Killed => "was killed, possibly after a failed liveness probe or by the OOM killer",
-            ExitCause::NoErrorLogged => "exited without logging an error",
+            ExitCause::Undetermined => "exited without logging an error",
         }
     }
 }

@@ -190,7 +190,7 @@ impl VirtualMachine {
     /// Below this CPU usage the guest is hung: even an idle control plane writes, renews leases and serves requests.
     pub const HUNG_BELOW_CPU_PERCENT: f64 = 1.0;
     /// At or above this CPU usage, the guest is spinning or needs more CPUs.
-    pub const PEGGED_FROM_PERCENT: f64 = 98.0;
+    pub const SATURATED_CPU_PERCENT: f64 = 98.0;
 
     /// Returns the VM's CPU usage, if known.
     pub fn nonzero_cpu_percent(&self) -> Option<f64> {
@@ -234,7 +234,7 @@ impl VirtualMachine {
             (VmState::Running, Some(cpu)) if cpu < Self::HUNG_BELOW_CPU_PERCENT => {
                 Some(format!("is running at {cpu:.1}% CPU"))
             }
-            (VmState::Running, Some(cpu)) if cpu >= Self::PEGGED_FROM_PERCENT => {
+            (VmState::Running, Some(cpu)) if cpu >= Self::SATURATED_CPU_PERCENT => {
                 Some(format!("is running at {cpu:.0}% CPU"))
             }
             (VmState::Running | VmState::MigratingOrSaving(_) | VmState::NoLongerListed | VmState::Unknown(_), _) => {
@@ -349,7 +349,7 @@ pub enum VmStopInitiator {
     /// The resource manager (HA), which was configured to stop it.
     HaManager,
     /// Nothing outside: it was shut down from inside, crashed, or was killed.
-    Guest,
+    GuestOrCrash,
 }
 
 impl fmt::Display for VmStopInitiator {
@@ -358,7 +358,7 @@ impl fmt::Display for VmStopInitiator {
             VmStopInitiator::User(user) => f.write_str(user),
             VmStopInitiator::Host => f.write_str("the host"),
             VmStopInitiator::HaManager => f.write_str("the HA manager"),
-            VmStopInitiator::Guest => f.write_str("the guest OS"),
+            VmStopInitiator::GuestOrCrash => f.write_str("the guest OS"),
         }
     }
 }

@@ -201,10 +201,10 @@ probes! {
         interval: ms(5_000), timeout: ms(2_000), empty_probe_data: || ProbeData::Logs(Default::default()),
     }
     /// A TCP connection to an address outside the clusters (`canaries`), to check defib's network connectivity.
-    Canary {
+    NetworkCheck {
         subject_text: "the network check addresses",
         name: "canary", scope: ProbeScope::DefibNetwork, access_route: ProbeAccessRoute::ExternalAddress, config_requirement: ProbeConfigPrerequisite::AddressOnly,
-        interval: ms(5_000), timeout: ms(1_500), empty_probe_data: || ProbeData::Canary,
+        interval: ms(5_000), timeout: ms(1_500), empty_probe_data: || ProbeData::NetworkCheck,
     }
     /// The CPU and memory of the node's hypervisor host, and how much of each is allocated to VMs.
     HypervisorHost {
@@ -257,16 +257,16 @@ probes! {
         interval: ms(3_600_000), timeout: ms(3_000), empty_probe_data: || ProbeData::Certificates(Vec::new()),
     }
     /// Leader election lease renewals of the scheduler and the controller manager (read from etcd).
-    EtcdLeaders {
+    LeaderLeasesFromEtcd {
         subject_text: "the scheduler and controller manager leases",
         name: "etcd.leaders", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress, config_requirement: ProbeConfigPrerequisite::EtcdCredential,
-        interval: ms(10_000), timeout: ms(3_000), empty_probe_data: || ProbeData::EtcdLeaders(Default::default()),
+        interval: ms(10_000), timeout: ms(3_000), empty_probe_data: || ProbeData::LeaderLeasesFromEtcd(Default::default()),
     }
     /// The health of the API fallback, its kubeconfig, the receivers and `metrics-listen`. Sends no requests.
-    SafetyNets {
+    DefibSubsystems {
         subject_text: "defib's alerting and fallback",
         name: "safety-nets", scope: ProbeScope::Cluster, access_route: ProbeAccessRoute::LocalDisk, config_requirement: ProbeConfigPrerequisite::DefibDaemonRunning,
-        interval: ms(5_000), timeout: ms(2_000), empty_probe_data: || ProbeData::SafetyNets(Default::default()),
+        interval: ms(5_000), timeout: ms(2_000), empty_probe_data: || ProbeData::DefibSubsystems(Default::default()),
     }
     /// Worker leases and the API server's node list. A worker is probed directly only if it is or was lost.
     Workers {
@@ -275,10 +275,10 @@ probes! {
         interval: ms(10_000), timeout: ms(4_000), empty_probe_data: || ProbeData::Workers(Default::default()),
     }
     /// New workloads, namespaces and Helm releases, from their keys in etcd. Queries one member and reads no values.
-    EtcdWorkloads {
+    NewWorkloads {
         subject_text: "new workloads",
         name: "etcd.workloads", scope: ProbeScope::Cluster, access_route: ProbeAccessRoute::NodeAddress, config_requirement: ProbeConfigPrerequisite::EtcdCredential,
-        interval: ms(60_000), timeout: ms(3_000), empty_probe_data: || ProbeData::EtcdWorkloads(Default::default()),
+        interval: ms(60_000), timeout: ms(3_000), empty_probe_data: || ProbeData::NewWorkloads(Default::default()),
     }
     /// The control plane's leases, Node conditions, mirror pods and their warning events, from one ready API server.
     ControlPlaneObjects {
@@ -325,7 +325,7 @@ pub enum ProbeData {
     /// The log lines that machines send to defib.
     Logs(ShippedLogs),
     /// The network check address responded.
-    Canary,
+    NetworkCheck,
     /// The host of a node's virtual machine.
     HypervisorHost(Box<HypervisorHost>),
     /// The virtual machine of a node.
@@ -339,10 +339,10 @@ pub enum ProbeData {
     EtcdNodeLeases(NodeLeases),
     /// One entry for each server that presented a certificate.
     Certificates(Vec<ServerCertificate>),
-    EtcdLeaders(LeaderElectionLeases),
-    SafetyNets(DefibSubsystemHealth),
+    LeaderLeasesFromEtcd(LeaderElectionLeases),
+    DefibSubsystems(DefibSubsystemHealth),
     Workers(WorkerPool),
-    EtcdWorkloads(NewWorkloads),
+    NewWorkloads(NewWorkloads),
     ControlPlaneObjects(ControlPlaneObjects),
 }
 
@@ -371,7 +371,7 @@ macro_rules! impl_from_probe_data {
 }
 
 // Each entry is a `ProbeData` variant and the type that it holds.
-probe_facts! {
+impl_from_probe_data! {
     NodeServices: NodeServices,
     NodeContainers: Vec<PodContainer>,
     MachineMetrics: MachineMetrics,
@@ -385,7 +385,7 @@ probe_facts! {
     KubeletLog: KubeletLog,
     EtcdNodeLeases: NodeLeases,
     Certificates: Vec<ServerCertificate>,
-    EtcdLeaders: LeaderElectionLeases,
+    LeaderLeasesFromEtcd: LeaderElectionLeases,
 }
 
 impl ProbeKind {

@@ -192,7 +192,7 @@ mod tests {
             node: "cp1".to_owned(),
             playbook: playbook.to_owned(),
             run_id: run.to_owned(),
-            action_class: ActionRiskLevel::AffectsOneService,
+            risk_level: ActionRiskLevel::AffectsOneService,
             reserved_at: ago(age_s),
             age_at_journal_load: Some(Duration::from_secs(age_s)),
             run_effect: RunEffectOnFinding::Unverified,
@@ -224,7 +224,7 @@ mod tests {
             let at = NOW.monotonic;
             store.observe(Observation {
                 target,
-                path: ProbeAccessRoute::TalosApi,
+                access_route: ProbeAccessRoute::TalosApi,
                 kind,
                 sent_at: at,
                 finished_at: at,
@@ -260,7 +260,7 @@ mod tests {
             wall_clock_now: NOW.wall,
             is_one_shot_check: false,
             enforce_freshness: true,
-            unauthenticated_kernel_log: None,
+            unverified_kernel_log: None,
         };
         let service = RestartableService::Kubelet;
         let stopped = find_interrupted_restart(&view, &node, service).unwrap();
@@ -278,7 +278,7 @@ mod tests {
             operator_request: None,
             active_pauses: &[],
             is_journal_available: true,
-            unacknowledged_harmful_repair: None,
+            unacknowledged_regression: None,
             other_active_run: None,
             now: NOW,
             check_duration_argument: Duration::ZERO,

@@ -30,7 +30,7 @@ pub struct StepReservation {
     pub playbook: String,
     /// The run. Several steps of one run count once.
     pub run_id: String,
-    pub action_class: ActionRiskLevel,
+    pub risk_level: ActionRiskLevel,
     /// The wall clock time of the reservation.
     pub reserved_at: UnixMs,
     /// The age when the journal was read, by a clock that cannot be set. `None` if only the timestamp is known.
@@ -458,7 +458,7 @@ impl ActionLedger {
         self.entries
             .iter()
             .filter(is_unfinished)
-            .filter(|entry| entry.reservation.action_class >= min_risk_level)
+            .filter(|entry| entry.reservation.risk_level >= min_risk_level)
             .map(|entry| entry.age.as_of(now))
             .min()
     }
@@ -495,7 +495,7 @@ impl ActionLedger {
     /// The ages of the runs that interrupted a machine, or may have.
     pub(crate) fn disruptive_run_ages(&self, now: ClockReading) -> impl Iterator<Item = Duration> {
         let disruptive =
-            self.entries.iter().filter(|entry| entry.reservation.action_class >= ActionRiskLevel::InterruptsMachine);
+            self.entries.iter().filter(|entry| entry.reservation.risk_level >= ActionRiskLevel::InterruptsMachine);
         run_ages_within(disruptive, MAX_RATE_LIMIT_WINDOW, now).into_iter()
     }
 

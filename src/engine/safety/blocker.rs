@@ -81,7 +81,7 @@ pub enum UnblockCondition {
     /// When the state of the target node changes; defib cannot be more specific.
     TargetNodeStateChange,
     /// Never: the playbook has nothing to do on this node.
-    NeverOnThisNode,
+    NotApplicableToNode,
     /// When an operator allows the playbook.
     PlaybookAllowed,
 }
@@ -105,7 +105,7 @@ impl UnblockCondition {
             UnblockCondition::OperatorApproval => "until an operator runs `defib approve`".to_owned(),
             UnblockCondition::OperatorAck => "until an operator runs `defib ack`".to_owned(),
             UnblockCondition::TargetNodeStateChange => "until this condition changes".to_owned(),
-            UnblockCondition::NeverOnThisNode => "not applicable to this node".to_owned(),
+            UnblockCondition::NotApplicableToNode => "not applicable to this node".to_owned(),
             UnblockCondition::PlaybookAllowed => "until the playbook is allowed".to_owned(),
         }
     }

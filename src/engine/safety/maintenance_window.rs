@@ -31,14 +31,14 @@ pub struct MaintenanceWindow {
     /// When the offset changes, as for daylight saving, and the new offset in minutes. The earliest comes first.
     pub utc_offset_transitions: Vec<(UnixMs, i32)>,
     /// Steps at or above this risk level do not start.
-    pub min_blocked_action_class: ActionRiskLevel,
+    pub min_blocked_risk_level: ActionRiskLevel,
     /// The window as in the configuration, such as `sat, sun 02:00 to 04:00 +01:00`.
     pub description: String,
 }
 
 impl MaintenanceWindow {
     /// Returns how long the window still lasts, or `None` if it is not active.
-    pub fn remaining_duration(&self, wall: UnixMs) -> Option<Duration> {
+    pub fn time_left_if_active(&self, wall: UnixMs) -> Option<Duration> {
         // Clamped so that no sum below can overflow.
         let now_ms = wall.0.clamp(i64::MIN / 2, i64::MAX / 2);
         let today = (now_ms + self.offset_ms(now_ms)).div_euclid(DAY_MS);
@@ -96,13 +96,13 @@ impl ActiveMaintenanceWindows {
     pub(crate) fn update(&mut self, windows: &[MaintenanceWindow], now: ClockReading) {
         self.0.retain(|index, _| *index < windows.len());
         for (index, window) in windows.iter().enumerate() {
-            let Some(remaining) = window.remaining_duration(now.wall) else {
+            let Some(remaining) = window.time_left_if_active(now.wall) else {
                 self.0.remove(&index);
                 continue;
             };
             let previous = self.0.get(&index).map(|active| (active.pause.started_at, active.began_at));
             let (started_at, began_at) = previous.unwrap_or((now.wall, now.monotonic));
-            let effect = if window.min_blocked_action_class > ActionRiskLevel::AffectsOneService {
+            let effect = if window.min_blocked_risk_level > ActionRiskLevel::AffectsOneService {
                 "no automatic disruptive repairs"
             } else {
                 "no automatic repairs"
@@ -113,7 +113,7 @@ impl ActiveMaintenanceWindows {
                 reason: effect.to_owned(),
                 started_at,
                 expires_at: Some(now.wall.later_by(remaining)),
-                min_blocked_action_class: window.min_blocked_action_class,
+                min_blocked_risk_level: window.min_blocked_risk_level,
             };
             self.0.insert(index, ActiveWindow { pause, began_at, ends_at: now.monotonic + remaining });
         }
@@ -142,14 +142,14 @@ mod tests {
             duration: Duration::from_secs(duration_hours * 3_600),
             utc_offset_minutes,
             utc_offset_transitions: Vec::new(),
-            min_blocked_action_class: ActionRiskLevel::InterruptsMachine,
+            min_blocked_risk_level: ActionRiskLevel::InterruptsMachine,
             description: String::new(),
         }
     }
 
     /// How many hours of the window are left, this many hours after Monday's midnight.
     fn hours_left(window: &MaintenanceWindow, hours: i64) -> Option<u64> {
-        window.remaining_duration(UnixMs(MONDAY_MS + hours * HOUR_MS)).map(|remaining| remaining.as_secs() / 3_600)
+        window.time_left_if_active(UnixMs(MONDAY_MS + hours * HOUR_MS)).map(|remaining| remaining.as_secs() / 3_600)
     }
 
     #[test]
@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn extreme_clock_values_do_not_panic() {
         for wall in [i64::MIN, -1, 0, i64::MAX] {
-            let _ = window(&[0, 1, 2, 3, 4, 5, 6], 0, 24, 840).remaining_duration(UnixMs(wall));
+            let _ = window(&[0, 1, 2, 3, 4, 5, 6], 0, 24, 840).time_left_if_active(UnixMs(wall));
         }
     }
 }

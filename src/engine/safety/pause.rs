@@ -22,7 +22,7 @@ pub struct ClusterPause {
     /// `None` if the pause lasts until the pause file is deleted.
     pub expires_at: Option<UnixMs>,
     /// Playbooks at or above this risk level are not started.
-    pub min_blocked_action_class: ActionRiskLevel,
+    pub min_blocked_risk_level: ActionRiskLevel,
 }
 
 /// The source of a pause.

@@ -24,13 +24,13 @@ pub enum PlaybookTestEvidence {
 
 impl PlaybookTestEvidence {
     /// Whether the playbook may be allowed under the `arm` key. Other playbooks need `arm-unproven`.
-    pub fn is_tested_or_harmless(self) -> bool {
+    pub fn is_lab_tested_or_read_only(self) -> bool {
         matches!(self, PlaybookTestEvidence::LabTested { .. } | PlaybookTestEvidence::NotNeededForReadOnly)
     }
 
     /// The warning in the announcement of a run; empty if the evidence is enough.
     pub fn untested_playbook_warning(self) -> String {
-        if self.is_tested_or_harmless() {
+        if self.is_lab_tested_or_read_only() {
             String::new()
         } else {
             format!("; this playbook is unproven ({})", PlaybookTestEvidence::SimulatedOnly)

@@ -41,8 +41,8 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         Err(reason) => {
             let unblock_condition = match ctx.view.node_probe_data::<EtcdStatus>(ctx.target_node) {
                 Ok(status) if is_leader(status) => UnblockCondition::TargetNodeStateChange,
-                Ok(_) => UnblockCondition::NeverOnThisNode,
-                Err(_) if !may_be_leader(ctx) => UnblockCondition::NeverOnThisNode,
+                Ok(_) => UnblockCondition::NotApplicableToNode,
+                Err(_) if !may_be_leader(ctx) => UnblockCondition::NotApplicableToNode,
                 Err(_) => ctx.unblock_condition_for_probe(ProbeKind::EtcdStatus),
             };
             CHECK.fail_with_blocker(reason, unblock_condition)

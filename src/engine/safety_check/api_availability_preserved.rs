@@ -25,7 +25,7 @@ fn disrupts_apiserver_or_vip(ctx: &SafetyCheckContext<'_>) -> bool {
 }
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    if ctx.playbook.action_class() == ActionRiskLevel::ReadOnly || !disrupts_apiserver_or_vip(ctx) {
+    if ctx.playbook.risk_level() == ActionRiskLevel::ReadOnly || !disrupts_apiserver_or_vip(ctx) {
         return Vec::new();
     }
     let nodes = ctx.probes_on_all_nodes(ProbeKind::Apiserver);

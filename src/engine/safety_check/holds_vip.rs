@@ -30,7 +30,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     };
     if holder != ctx.target_node {
         let reason = reason!("the VIP is on {holder}, not on {node}", holder, node = ctx.target_node);
-        return CHECK.fail_with_blocker(reason, UnblockCondition::NeverOnThisNode);
+        return CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode);
     }
     Ok(reason!("{holder} holds the VIP", holder))
 }

@@ -47,7 +47,7 @@ fn evaluate_running(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Block
     let node = ctx.target_node;
     if matches!(ctx.view.settings.vip_provider, Some(VipProvider::Talos | VipProvider::Keepalived)) {
         let reason = reason!("`vip-provider` is not kube-vip, so this playbook does not apply");
-        return KUBE_VIP_RUNNING_CHECK.fail_with_blocker(reason, UnblockCondition::NeverOnThisNode);
+        return KUBE_VIP_RUNNING_CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode);
     }
     let kube_vip: Vec<&PodContainer> =
         node_containers(ctx, KUBE_VIP_RUNNING_CHECK.name)?.iter().filter(is_kube_vip).collect();
@@ -57,7 +57,7 @@ fn evaluate_running(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Block
     if kube_vip.is_empty() {
         return KUBE_VIP_RUNNING_CHECK.fail_with_blocker(
             reason!("{node} has no kube-vip container, so this playbook does not apply", node),
-            UnblockCondition::NeverOnThisNode,
+            UnblockCondition::NotApplicableToNode,
         );
     }
     KUBE_VIP_RUNNING_CHECK
@@ -69,7 +69,7 @@ fn evaluate_absent(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocke
         Some(VipProvider::Talos) => return Ok(reason!("Talos manages the VIP, according to `vip-provider`")),
         Some(_) => {
             let reason = reason!("`vip-provider` is not talos, so this playbook does not apply");
-            return KUBE_VIP_ABSENT_CHECK.fail_with_blocker(reason, UnblockCondition::NeverOnThisNode);
+            return KUBE_VIP_ABSENT_CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode);
         }
         None => {}
     }
@@ -80,7 +80,7 @@ fn evaluate_absent(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocke
                 "the VIP on {node} is managed by kube-vip instead of Talos, so this playbook does not apply",
                 node = ctx.target_node
             );
-            KUBE_VIP_ABSENT_CHECK.fail_with_blocker(reason, UnblockCondition::NeverOnThisNode)
+            KUBE_VIP_ABSENT_CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode)
         }
     }
 }

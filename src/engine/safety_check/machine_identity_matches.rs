@@ -39,7 +39,7 @@ const PROBE: ProbeKind = ProbeKind::MachineIdentity;
 const IDENTITY_MISMATCH_WINDOW: Duration = Duration::from_secs(5 * 60);
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    if ctx.playbook.action_class() == ActionRiskLevel::ReadOnly {
+    if ctx.playbook.risk_level() == ActionRiskLevel::ReadOnly {
         return Vec::new();
     }
     ctx.probes_on_all_nodes(PROBE).chain([(ctx.target_node_probe_target(), ProbeKind::EtcdStatus)]).collect()
@@ -48,7 +48,7 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let view = &ctx.view;
     let target_node = ctx.target_node;
-    if ctx.playbook.action_class() == ActionRiskLevel::ReadOnly {
+    if ctx.playbook.risk_level() == ActionRiskLevel::ReadOnly {
         return Ok(reason!("the playbook is read-only"));
     }
     if !view.settings.enabled_probes.contains(&PROBE) && !acts_via_hypervisor(ctx) {
@@ -101,7 +101,7 @@ fn check_addresses_not_swapped(ctx: &SafetyCheckContext<'_>) -> Result<(), Block
     let target_node = ctx.target_node;
     // A change to etcd's data involves every member.
     let affects_all_nodes =
-        matches!(ctx.playbook.action_class(), ActionRiskLevel::ModifiesEtcdData | ActionRiskLevel::ErasesMachine);
+        matches!(ctx.playbook.risk_level(), ActionRiskLevel::ModifiesEtcdData | ActionRiskLevel::ErasesMachine);
     for node in view.nodes() {
         let Ok(identity) = view.node_probe_data::<MachineIdentity>(node) else { continue };
         if !identity.has_hostname_of_node(node)

@@ -43,7 +43,7 @@ const BOOT_GRACE_PERIOD: Duration = Duration::from_secs(5 * 60);
 const MEMBERSHIP_GRACE_PERIOD: Duration = Duration::from_secs(10 * 60);
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    let risk_level = ctx.playbook.action_class();
+    let risk_level = ctx.playbook.risk_level();
     if risk_level == ActionRiskLevel::ReadOnly {
         return Vec::new();
     }
@@ -77,7 +77,7 @@ fn node_probes(ctx: &SafetyCheckContext<'_>, node: &NodeName, kinds: &[ProbeKind
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let view = &ctx.view;
     let target_node = ctx.target_node;
-    let risk_level = ctx.playbook.action_class();
+    let risk_level = ctx.playbook.risk_level();
     if risk_level == ActionRiskLevel::ReadOnly {
         return Ok(reason!("the playbook is read-only"));
     }

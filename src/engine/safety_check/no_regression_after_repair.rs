@@ -17,7 +17,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if ctx.playbook.is_read_only() {
         return Ok(reason!("the playbook is read-only"));
     }
-    let Some(regression) = ctx.unacknowledged_harmful_repair else {
+    let Some(regression) = ctx.unacknowledged_regression else {
         return Ok(reason!("no earlier repair made the cluster worse"));
     };
     let reason = reason!(

@@ -73,7 +73,7 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
-    if ctx.playbook.action_class() == ActionRiskLevel::ReadOnly {
+    if ctx.playbook.risk_level() == ActionRiskLevel::ReadOnly {
         return Ok(reason!("the playbook is read-only"));
     }
     check_static_pods_written(ctx)?;
@@ -95,7 +95,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
 /// Whether the playbook repairs a fault of the API server or its pod.
 fn targets_apiserver_pod(ctx: &SafetyCheckContext<'_>) -> bool {
     let finding = ctx.playbook.trigger.rule;
-    ctx.playbook.action_class() > ActionRiskLevel::ReadOnly
+    ctx.playbook.risk_level() > ActionRiskLevel::ReadOnly
         && (finding.layer() == StackLayer::Apiserver || finding.name == kubelet_not_starting_apiserver::RULE.name)
 }
 

@@ -21,7 +21,7 @@ const PROBE: ProbeKind = ProbeKind::HypervisorVm;
 /// Checks that the hypervisor reports no maintenance on a node's VM. Without a report, only a step that takes this VM
 /// down is blocked. A service step is not, because the hypervisor often hangs in the same outages.
 pub(super) fn check_no_vm_maintenance(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> Result<(), Blocker> {
-    let is_disruptive = ctx.playbook.action_class() >= ActionRiskLevel::InterruptsMachine;
+    let is_disruptive = ctx.playbook.risk_level() >= ActionRiskLevel::InterruptsMachine;
     let vm = match ctx.view.node_probe_data::<VirtualMachine>(node) {
         Ok(vm) => vm,
         Err(cause) if node == ctx.target_node && is_disruptive => {
@@ -107,7 +107,7 @@ fn check_stop_unintended(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> R
                 how = command
             ));
         }
-        (Some(VmStopInitiator::Guest), None) => {
+        (Some(VmStopInitiator::GuestOrCrash), None) => {
             return block(reason!(
                 "defib has never seen {node} running, so it may have been shut down intentionally. If it should be \
                  running, start it on {host}",
@@ -115,7 +115,7 @@ fn check_stop_unintended(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> R
                 host
             ));
         }
-        (Some(VmStopInitiator::Guest), Some(stage)) if !stage.is_booting_or_running() => {
+        (Some(VmStopInitiator::GuestOrCrash), Some(stage)) if !stage.is_booting_or_running() => {
             return block(reason!(
                 "{node} was stopped intentionally (Talos reported \"{stage}\"). If the VM should be running, start \
                  it on {host}",
@@ -124,7 +124,7 @@ fn check_stop_unintended(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> R
                 host
             ));
         }
-        (Some(VmStopInitiator::Guest | VmStopInitiator::Host), _) => {}
+        (Some(VmStopInitiator::GuestOrCrash | VmStopInitiator::Host), _) => {}
     }
     if vm.starts_with_host == Some(false) {
         return block(reason!(

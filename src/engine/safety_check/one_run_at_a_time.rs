@@ -38,8 +38,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         }
     }
     check_no_kubelet_left_stopped(ctx)?;
-    if ctx.playbook.action_class() >= ActionRiskLevel::InterruptsMachine && ctx.view.fleet.has_disruptive_run_elsewhere
-    {
+    if ctx.playbook.risk_level() >= ActionRiskLevel::InterruptsMachine && ctx.view.fleet.has_disruptive_run_elsewhere {
         let reason = reason!("a disruptive repair is in progress in another cluster");
         return CHECK.fail_with_blocker(reason, UnblockCondition::RunEnds);
     }
@@ -58,7 +57,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
 fn check_no_kubelet_left_stopped(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let starts_kubelet =
         ctx.playbook.interrupted_run_id.is_some() || ctx.playbook.trigger.rule.name == kubelet_down::RULE.name;
-    if starts_kubelet || ctx.playbook.action_class() == ActionRiskLevel::ReadOnly {
+    if starts_kubelet || ctx.playbook.risk_level() == ActionRiskLevel::ReadOnly {
         return Ok(());
     }
     let is_left_stopped = |node: &&NodeName| {

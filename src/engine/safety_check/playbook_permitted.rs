@@ -46,7 +46,7 @@ fn check_node_access(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
 
 fn check_not_paused(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let blocking_pause =
-        ctx.active_pauses.iter().find(|(pause, _)| pause.min_blocked_action_class <= ctx.playbook.action_class());
+        ctx.active_pauses.iter().find(|(pause, _)| pause.min_blocked_risk_level <= ctx.playbook.risk_level());
     if let Some((pause, unblock_condition)) = blocking_pause {
         let reason = match pause.kind {
             PauseKind::PauseFile => reason!(

@@ -60,7 +60,7 @@ pub(super) fn check_stacked_etcd(ctx: &SafetyCheckContext<'_>) -> Result<(), Blo
         return Ok(());
     }
     let reason = reason!("defib runs playbooks only if it monitors etcd and an API server on every node");
-    CHECK.fail_with_blocker(reason, UnblockCondition::NeverOnThisNode)
+    CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode)
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
@@ -143,7 +143,7 @@ fn prove_member_stopped(ctx: &SafetyCheckContext<'_>, serving: usize) -> Result<
     let stops_etcd = ctx.playbook_disruption().stops_etcd;
     if let Ok(vm) = view.node_probe_data::<VirtualMachine>(ctx.target_node)
         && (vm.state.is_off() || (vm.state.is_resumable() && !stops_etcd))
-        && ctx.playbook.action_class() != ActionRiskLevel::ModifiesEtcdData
+        && ctx.playbook.risk_level() != ActionRiskLevel::ModifiesEtcdData
         && !status.has_target_process_responded()
         && !view.etcd_serves_linearizable_reads(ctx.target_node)
     {

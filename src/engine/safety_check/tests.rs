@@ -91,7 +91,7 @@ fn with_context<T>(
             wall_clock_now: now.wall,
             is_one_shot_check: false,
             enforce_freshness: true,
-            unauthenticated_kernel_log: None,
+            unverified_kernel_log: None,
         },
         playbook: &playbook,
         target_node: &target_node,
@@ -101,7 +101,7 @@ fn with_context<T>(
         operator_request: None,
         active_pauses: &[],
         is_journal_available: true,
-        unacknowledged_harmful_repair: None,
+        unacknowledged_regression: None,
         other_active_run: None,
         now,
         check_duration_argument: Duration::ZERO,
@@ -227,8 +227,8 @@ fn unresponsive_leader_is_reprobed_and_unresponsive_follower_is_skipped() {
     let reprobe = UnblockCondition::ProbeReturnsResult(ProbeKind::EtcdStatus);
     assert_eq!(unblock_condition(&[], 0), reprobe, "cp2 may be the leader");
     assert_eq!(unblock_condition(&["cp1", "cp3"], 2), reprobe, "the other members follow cp2");
-    assert_eq!(unblock_condition(&["cp1", "cp3"], 3), UnblockCondition::NeverOnThisNode, "cp3 is the leader");
-    assert_eq!(unblock_condition(&["cp1", "cp3"], 0), UnblockCondition::NeverOnThisNode, "there is no leader");
+    assert_eq!(unblock_condition(&["cp1", "cp3"], 3), UnblockCondition::NotApplicableToNode, "cp3 is the leader");
+    assert_eq!(unblock_condition(&["cp1", "cp3"], 0), UnblockCondition::NotApplicableToNode, "there is no leader");
 }
 
 #[test]
@@ -328,7 +328,7 @@ fn cp2_response(kind: ProbeKind, data: ProbeData) -> Observation {
 fn observation(node: &str, kind: ProbeKind, outcome: ProbeOutcome) -> Observation {
     let target = ProbeTarget::Node("prod".to_owned(), node.to_owned());
     let at = MonotonicTime(600_000);
-    Observation { target, path: ProbeAccessRoute::NodeAddress, kind, sent_at: at, finished_at: at, outcome }
+    Observation { target, access_route: ProbeAccessRoute::NodeAddress, kind, sent_at: at, finished_at: at, outcome }
 }
 
 #[test]
@@ -715,7 +715,7 @@ fn etcd_status_relayed_by_talos_is_not_a_second_source() {
             0,
             ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)),
         );
-        store.observe(Observation { path, ..timed_out });
+        store.observe(Observation { access_route: path, ..timed_out });
         with_cp2_context(&store, |ctx| run_check(&two_sources_confirm_fault::CHECK, ctx)).is_ok()
     };
     assert!(evaluate(ProbeAccessRoute::NodeAddress) && !evaluate(ProbeAccessRoute::TalosApi));
@@ -739,7 +739,7 @@ fn two_oom_kills_strictly_after_a_run_block_for_an_hour() {
                 node: "cp2".to_owned(),
                 playbook: ctx.playbook.name.clone(),
                 run_id: "R-1".to_owned(),
-                action_class: ActionRiskLevel::AffectsOneService,
+                risk_level: ActionRiskLevel::AffectsOneService,
                 reserved_at: UnixMs(0),
                 age_at_journal_load: Some(Duration::from_secs(run_ago_s)),
                 run_effect: RunEffectOnFinding::EndedWithoutEscalation,

@@ -42,7 +42,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 };
 
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
-    if ctx.playbook.action_class() < ActionRiskLevel::InterruptsMachine {
+    if ctx.playbook.risk_level() < ActionRiskLevel::InterruptsMachine {
         return Vec::new();
     }
     let target_probes = [
@@ -63,7 +63,7 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     check_vip_holder_is_gone(ctx)?;
-    if ctx.playbook.action_class() < ActionRiskLevel::InterruptsMachine {
+    if ctx.playbook.risk_level() < ActionRiskLevel::InterruptsMachine {
         return Ok(reason!("this repair is not disruptive"));
     }
     let view = &ctx.view;

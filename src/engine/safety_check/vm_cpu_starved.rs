@@ -57,7 +57,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
                 pressure,
                 least = threshold
             );
-            return CHECK.fail_with_blocker(reason, UnblockCondition::NeverOnThisNode);
+            return CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode);
         }
         None => {
             let reason = reason!("{host} does not report CPU pressure for {patient}'s VM", host, patient = target_node);

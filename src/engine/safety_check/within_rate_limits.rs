@@ -29,7 +29,8 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if ctx.playbook.is_read_only() {
         return Ok(reason!("the playbook is read-only, so no rate limit applies"));
     }
-    let decision = ctx.run_history.check_budget(&budget_request(&ctx.view, ctx.playbook, ctx.target_node), ctx.now);
+    let decision =
+        ctx.run_history.check_rate_limits(&rate_limit_request(&ctx.view, ctx.playbook, ctx.target_node), ctx.now);
     if decision.has_too_many_ineffective_runs {
         return CHECK.fail_with_blocker(decision.reason, UnblockCondition::OperatorAck);
     }
@@ -45,7 +46,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
 }
 
 /// Builds the budget request for one more run of a playbook on a node.
-pub(crate) fn budget_request<'a>(
+pub(crate) fn rate_limit_request<'a>(
     view: &ClusterView<'a>,
     playbook: &'a Playbook,
     node: &'a NodeName,

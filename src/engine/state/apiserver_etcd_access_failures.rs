@@ -83,7 +83,7 @@ mod tests {
                 access.record(
                     &Observation {
                         target,
-                        path: ProbeAccessRoute::NodeAddress,
+                        access_route: ProbeAccessRoute::NodeAddress,
                         kind,
                         sent_at: at,
                         finished_at: at,

@@ -92,7 +92,7 @@ mod tests {
             let kind = ProbeKind::KubeletLog;
             Observation {
                 target,
-                path: ProbeAccessRoute::TalosApi,
+                access_route: ProbeAccessRoute::TalosApi,
                 kind,
                 sent_at: at,
                 finished_at: at,

@@ -50,7 +50,7 @@ impl MemberLivenessTracker {
             (ProbeKind::EtcdStatus, ProbeOutcome::Unhealthy(failure)) => {
                 // No response, but the preceding handshake completed.
                 let handshake_ok = *failure == ProbeFailure::Timeout(TimeoutStage::Response)
-                    && observation.path == ProbeAccessRoute::NodeAddress;
+                    && observation.access_route == ProbeAccessRoute::NodeAddress;
                 state.has_current_process_responded = handshake_ok
                     || state.has_current_process_responded
                         && failure.proves_machine_up()

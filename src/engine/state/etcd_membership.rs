@@ -20,7 +20,7 @@ pub struct EtcdMemberReport {
     pub is_learner: bool,
     pub is_corrupt: bool,
     /// When defib received this report.
-    pub values_unchanged_since: MonotonicTime,
+    pub reported_at: MonotonicTime,
 }
 
 /// A raft index never falls, but a member that crashes may forget which of its last entries were committed.
@@ -54,7 +54,7 @@ impl EtcdMembership {
                     raft_index: status.raft_index,
                     is_learner: status.is_learner,
                     is_corrupt: status.corrupt_members().next().is_some(),
-                    values_unchanged_since: observation.finished_at,
+                    reported_at: observation.finished_at,
                 };
                 self.detect_rollback(node, report);
                 match self.reports.get_mut(node) {
@@ -82,7 +82,7 @@ impl EtcdMembership {
         if let Some(old) = self.reports.get(node)
             && (is_other_cluster(old) || report.raft_index + MAX_INDEX_REGRESSION < old.raft_index)
         {
-            self.rollbacks.insert(node.clone(), (*old, report.values_unchanged_since));
+            self.rollbacks.insert(node.clone(), (*old, report.reported_at));
         }
         // A member that was replaced catches up with the others.
         if self

@@ -79,7 +79,7 @@ impl<'a> ProbeLookup<'a> {
     /// Whether the probe was proxied through the machine's Talos API. Talos waits for the proxied server, so a timeout
     /// does not mean that Talos itself hangs.
     pub fn is_via_talos(self) -> bool {
-        matches!(self, ProbeLookup::Fresh(Observation { path: ProbeAccessRoute::TalosApi, .. }))
+        matches!(self, ProbeLookup::Fresh(Observation { access_route: ProbeAccessRoute::TalosApi, .. }))
     }
 
     /// Returns why nothing is known about the target, or `None` if it responded or failed.

@@ -195,7 +195,7 @@ impl SampleWindows {
     /// Records one observation. The caller must pass observations in order.
     pub fn observe(&mut self, observation: &Observation) {
         let at = observation.finished_at;
-        let is_via_load_balancer = matches!(observation.path, ProbeAccessRoute::LoadBalancer(_));
+        let is_via_load_balancer = matches!(observation.access_route, ProbeAccessRoute::LoadBalancer(_));
         self.observe_vip_probe(observation, is_via_load_balancer);
         self.observe_readiness(observation);
         let ProbeOutcome::Healthy(probe_data) = &observation.outcome else {
@@ -518,7 +518,7 @@ mod tests {
         let at = MonotonicTime(at_s * 1_000);
         windows.observe(&Observation {
             target,
-            path: ProbeAccessRoute::NodeAddress,
+            access_route: ProbeAccessRoute::NodeAddress,
             kind,
             sent_at: at,
             finished_at: at,

@@ -82,7 +82,7 @@ pub struct ClusterView<'a> {
     pub enforce_freshness: bool,
     /// Received log lines that substitute for one node's kernel log; `None` except within
     /// [`ClusterView::with_unverified_kernel_log`].
-    pub unauthenticated_kernel_log: Option<&'a Observation>,
+    pub unverified_kernel_log: Option<&'a Observation>,
 }
 
 impl<'a> ClusterView<'a> {

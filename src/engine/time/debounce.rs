@@ -17,12 +17,16 @@ pub struct DebounceTiming {
 }
 
 impl DebounceTiming {
-    /// Both times in milliseconds.
-    pub const fn from_millis(open_after: u64, close_after: u64) -> DebounceTiming {
-        DebounceTiming {
-            open_after: Duration::from_millis(open_after),
-            close_after: Duration::from_millis(close_after),
-        }
+    /// The finding opens and closes without delay.
+    pub const IMMEDIATE: DebounceTiming = DebounceTiming::open_after_ms(0);
+
+    /// The finding opens after this delay, and closes without delay.
+    pub const fn open_after_ms(millis: u64) -> DebounceTiming {
+        DebounceTiming { open_after: Duration::from_millis(millis), close_after: Duration::ZERO }
+    }
+
+    pub const fn close_after_ms(self, millis: u64) -> DebounceTiming {
+        DebounceTiming { close_after: Duration::from_millis(millis), ..self }
     }
 }
 
@@ -133,7 +137,7 @@ impl Debouncer {
 mod tests {
     use super::*;
 
-    const TIMING: DebounceTiming = DebounceTiming::from_millis(2_000, 3_000);
+    const TIMING: DebounceTiming = DebounceTiming::open_after_ms(2_000).close_after_ms(3_000);
 
     fn apply(debouncer: &mut Debouncer, steps: &[(u64, DebounceSignal)]) -> Vec<(u64, DebounceTransition)> {
         steps

@@ -111,7 +111,7 @@ mod tests {
     fn third_short_flap_opens_and_lasting_flap_is_not_counted() {
         let mut debouncer = Debouncer::default();
         let mut flaps = FlapTracker::default();
-        let timing = DebounceTiming::from_millis(4_000, 1_000);
+        let timing = DebounceTiming::open_after_ms(4_000).close_after_ms(1_000);
         let mut update = |at_s: u64, signal| {
             debouncer.update(signal, timing, MonotonicTime(at_s * 1_000));
             flaps.update(&debouncer, MonotonicTime(at_s * 1_000));

@@ -29,11 +29,11 @@ impl YamlReader<'_> {
     /// Parses a duration of at least a millisecond, which is the engine's smallest unit.
     pub fn parse_duration(&self, position: SourcePosition, text: &str, label: &str) -> Option<Duration> {
         let Ok(duration) = humantime::parse_duration(text) else {
-            self.invalid_value(position, text, label, "a duration such as 20s, 5m or 1h 30m");
+            self.report_invalid_value(position, text, label, "a duration such as 20s, 5m or 1h 30m");
             return None;
         };
         if duration.as_millis() == 0 || duration > MAX_DURATION {
-            self.invalid_value(position, text, label, "a duration from 1ms to 30 days");
+            self.report_invalid_value(position, text, label, "a duration from 1ms to 30 days");
             return None;
         }
         Some(duration)
@@ -44,7 +44,7 @@ impl YamlReader<'_> {
         let text = self.read_text(node, label)?;
         let parts = text.split_once(" per ").and_then(|(count, window)| Some((count.trim().parse().ok()?, window)));
         let Some((count, window)) = parts else {
-            self.invalid_value(node.position, text, label, "a rate limit such as 2 per 1h");
+            self.report_invalid_value(node.position, text, label, "a rate limit such as 2 per 1h");
             return None;
         };
         if !(1..=MAX_RATE_LIMIT_COUNT).contains(&count) {

@@ -77,7 +77,7 @@ impl<'a> YamlReader<'a> {
     }
 
     /// Reports that `text` is not a valid value for `label`. `expected` describes the valid values: `an address`.
-    pub(super) fn invalid_value(&self, position: SourcePosition, text: &str, label: &str, expected: &str) {
+    pub(super) fn report_invalid_value(&self, position: SourcePosition, text: &str, label: &str, expected: &str) {
         let value = quote_value(text);
         self.report_error(position, format!("invalid value {value} for {}; expected {expected}", quote_label(label)));
     }
@@ -191,7 +191,7 @@ impl<'a> YamlReader<'a> {
         let expected = format!("a number from 1 to {max}");
         let number: usize = self.parse_scalar(node, label, &expected)?;
         if !(1..=max).contains(&number) {
-            self.invalid_value(node.position, &number.to_string(), label, &expected);
+            self.report_invalid_value(node.position, &number.to_string(), label, &expected);
             return None;
         }
         Some(number)
@@ -213,7 +213,7 @@ impl<'a> YamlReader<'a> {
         let text = self.read_text(node, label)?;
         let parsed = text.parse().ok();
         if parsed.is_none() {
-            self.invalid_value(node.position, text, label, expected);
+            self.report_invalid_value(node.position, text, label, expected);
         }
         parsed
     }
@@ -240,7 +240,7 @@ impl<'a> YamlReader<'a> {
         let text = self.read_text(node, label)?;
         let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '.' | '-');
         if text.len() > 63 || !text.chars().all(is_allowed) {
-            self.invalid_value(node.position, text, label, "1 to 63 characters from a-z, 0-9, '.' and '-'");
+            self.report_invalid_value(node.position, text, label, "1 to 63 characters from a-z, 0-9, '.' and '-'");
             return None;
         }
         Some(text.to_owned())

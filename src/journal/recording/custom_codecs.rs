@@ -22,7 +22,7 @@ impl RecordingCodec for VmStopInitiator {
             VmStopInitiator::User(user) => user,
             VmStopInitiator::Host => "Host",
             VmStopInitiator::HaManager => "Manager",
-            VmStopInitiator::Guest => "Itself",
+            VmStopInitiator::GuestOrCrash => "Itself",
         })
     }
 
@@ -30,7 +30,7 @@ impl RecordingCodec for VmStopInitiator {
         Ok(match String::decode(value)?.as_str() {
             "Host" => VmStopInitiator::Host,
             "Manager" => VmStopInitiator::HaManager,
-            "Itself" => VmStopInitiator::Guest,
+            "Itself" => VmStopInitiator::GuestOrCrash,
             user => VmStopInitiator::User(user.to_owned()),
         })
     }

@@ -44,7 +44,7 @@ variants! {
         Unauthorized(detail: "detail"): "Unauthorized",
         LocalError(detail: "detail"): "OwnSide",
         NoCredential: "NoCredential",
-        UnreadableData(detail: "detail"): "Unreadable",
+        UnsupportedStorage(detail: "detail"): "Unreadable",
     }
     ProbeKind {
         NodeServices: "TalosServices",
@@ -62,7 +62,7 @@ variants! {
         Credentials: "Credentials",
         Snapshots: "Snapshots",
         Logs: "Logs",
-        Canary: "Canary",
+        NetworkCheck: "Canary",
         HypervisorHost: "HypervisorHost",
         HypervisorVm: "HypervisorVm",
         BootStage: "TalosStage",
@@ -71,10 +71,10 @@ variants! {
         ApiserverVersion: "ApiserverVersion",
         EtcdNodeLeases: "EtcdNodeLeases",
         Certificates: "Certificates",
-        EtcdLeaders: "EtcdLeaders",
-        SafetyNets: "SafetyNets",
+        LeaderLeasesFromEtcd: "EtcdLeaders",
+        DefibSubsystems: "SafetyNets",
         Workers: "Workers",
-        EtcdWorkloads: "EtcdWorkloads",
+        NewWorkloads: "EtcdWorkloads",
         ControlPlaneObjects: "ControlPlaneObjects",
     }
     TimeoutStage { Connect: "Connect", Handshake: "Handshake", Response: "Response" }
@@ -113,7 +113,7 @@ variants! {
         Credentials(data: "facts"): "Credentials",
         Snapshots(data: "facts"): "Snapshots",
         Logs(data: "facts"): "Logs",
-        Canary: "Canary",
+        NetworkCheck: "Canary",
         HypervisorHost(data: "facts"): "HypervisorHost",
         HypervisorVm(data: "facts"): "HypervisorVm",
         BootStage(data: "facts"): "TalosStage",
@@ -122,10 +122,10 @@ variants! {
         ApiserverVersion(data: "facts"): "ApiserverVersion",
         EtcdNodeLeases(data: "facts"): "EtcdNodeLeases",
         Certificates(data: "facts"): "Certificates",
-        EtcdLeaders(data: "facts"): "EtcdLeaders",
-        SafetyNets(data: "facts"): "SafetyNets",
+        LeaderLeasesFromEtcd(data: "facts"): "EtcdLeaders",
+        DefibSubsystems(data: "facts"): "SafetyNets",
         Workers(data: "facts"): "Workers",
-        EtcdWorkloads(data: "facts"): "EtcdWorkloads",
+        NewWorkloads(data: "facts"): "EtcdWorkloads",
         ControlPlaneObjects(data: "facts"): "ControlPlaneObjects",
     }
     VmState {
@@ -173,7 +173,7 @@ variants! {
         InvalidSetting: "Setting",
         PortInUse: "Port",
         Other: "Other",
-        NoErrorLogged: "Unsaid",
+        Undetermined: "Unsaid",
         Killed: "Killed",
     }
     OomScope { Machine: "Machine", Cgroup: "Cgroup", Pod: "Pod" }

@@ -217,7 +217,7 @@ impl FlightRecorder {
             batch_number: batch.id,
             records: rows.records.iter().map(|row| RecordedRow::from(&row.body)).collect(),
             intents: rows
-                .action_intents
+                .step_intents
                 .into_iter()
                 .map(|row| RecordedAction {
                     step_id: row.step_id,

@@ -38,7 +38,7 @@ fn infer_platform(settings: ClusterSettings) -> ClusterSettings {
 fields! {
     Observation {
         target: "target",
-        path: "path",
+        access_route: "path",
         kind: "kind",
         sent_at: "sent",
         finished_at: "at",
@@ -352,7 +352,7 @@ fields! {
         duration: "length",
         utc_offset_minutes: "offset_minutes",
         utc_offset_transitions: "shifts" or Vec::new(),
-        min_blocked_action_class: "holds",
+        min_blocked_risk_level: "holds",
         description: "words",
     }
     SavedState {
@@ -375,7 +375,7 @@ fields! {
         node: "node",
         playbook: "playbook",
         run_id: "run",
-        action_class: "class",
+        risk_level: "class",
         reserved_at: "at",
         age_at_journal_load: "age",
         run_effect: "ended",
@@ -396,7 +396,7 @@ fields! {
         reason: "reason",
         started_at: "since",
         expires_at: "until",
-        min_blocked_action_class: "holds",
+        min_blocked_risk_level: "holds",
     }
     ExhaustedPlaybookAck { cluster: "cluster", playbook: "playbook", node: "node" }
 }

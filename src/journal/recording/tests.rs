@@ -81,7 +81,7 @@ fn hypervisor_events() -> Vec<EngineEvent> {
         let finished_at = MonotonicTime(1_002);
         EngineEvent::ProbeCompleted(Observation {
             target,
-            path: ProbeAccessRoute::Hypervisor,
+            access_route: ProbeAccessRoute::Hypervisor,
             kind,
             sent_at,
             finished_at,
@@ -105,13 +105,13 @@ fn hypervisor_events() -> Vec<EngineEvent> {
         (VmState::Running, VmStopInitiator::User("root@pam".to_owned())),
         (VmState::Stopped, VmStopInitiator::Host),
         (VmState::Paused, VmStopInitiator::HaManager),
-        (VmState::Prelaunch, VmStopInitiator::Guest),
-        (VmState::IoError, VmStopInitiator::Guest),
-        (VmState::Suspended, VmStopInitiator::Guest),
-        (VmState::GuestShutDown, VmStopInitiator::Guest),
-        (VmState::Crashed(text()), VmStopInitiator::Guest),
-        (VmState::MigratingOrSaving(text()), VmStopInitiator::Guest),
-        (VmState::Unknown(text()), VmStopInitiator::Guest),
+        (VmState::Prelaunch, VmStopInitiator::GuestOrCrash),
+        (VmState::IoError, VmStopInitiator::GuestOrCrash),
+        (VmState::Suspended, VmStopInitiator::GuestOrCrash),
+        (VmState::GuestShutDown, VmStopInitiator::GuestOrCrash),
+        (VmState::Crashed(text()), VmStopInitiator::GuestOrCrash),
+        (VmState::MigratingOrSaving(text()), VmStopInitiator::GuestOrCrash),
+        (VmState::Unknown(text()), VmStopInitiator::GuestOrCrash),
     ];
     let vms =
         states.map(|state| healthy_probe_event(ProbeKind::HypervisorVm, ProbeData::HypervisorVm(Box::new(vm(state)))));
@@ -143,8 +143,8 @@ fn optional_probe_events() -> [EngineEvent; 4] {
     let logs =
         ShippedLogs { listening_duration: std::time::Duration::from_secs(60), last_line_age, unverified_kernel_logs };
     let subsystems = (
-        ProbeKind::SafetyNets,
-        ProbeData::SafetyNets(DefibSubsystemHealth { problems: vec!["the port is taken".to_owned()] }),
+        ProbeKind::DefibSubsystems,
+        ProbeData::DefibSubsystems(DefibSubsystemHealth { problems: vec!["the port is taken".to_owned()] }),
     );
     [
         (ProbeKind::Snapshots, ProbeData::Snapshots(data)),
@@ -157,7 +157,7 @@ fn optional_probe_events() -> [EngineEvent; 4] {
         let outcome = ProbeOutcome::Healthy(data);
         EngineEvent::ProbeCompleted(Observation {
             target,
-            path: ProbeAccessRoute::LocalDisk,
+            access_route: ProbeAccessRoute::LocalDisk,
             kind,
             sent_at: MonotonicTime(1_000),
             finished_at: MonotonicTime(1_002),
@@ -367,7 +367,7 @@ fn step_and_pause_batch(second: u64) -> JournalBatch {
         cluster: SIMULATED_CLUSTER_NAME.to_owned(),
         playbook: "restart-kubelet".to_owned(),
         action: Action::CollectDiagnostics,
-        action_class: ActionRiskLevel::AffectsOneService,
+        risk_level: ActionRiskLevel::AffectsOneService,
         node: "cp1".to_owned(),
         rate_limit_reserved_at: clock_at(second).wall,
     };

@@ -176,7 +176,7 @@ fn inherit_acks_and_escalations(
             .rate_limit_reservations
             .iter()
             .filter(same_playbook)
-            .any(|reservation| reservation.action_class >= ActionRiskLevel::InterruptsMachine);
+            .any(|reservation| reservation.risk_level >= ActionRiskLevel::InterruptsMachine);
         if !is_failed_disruptive_playbook && certain_successor_of(&unresolved.node).is_none() {
             continue;
         }

@@ -43,7 +43,7 @@ impl JournalFixture {
             }
         };
         let watched = Some((NOW.0, config.split(' ').map(parse_machine).collect()));
-        self.write(WriteBatch { start_time_and_watched_machines: watched, ..WriteBatch::default() })
+        self.write(WriteBatch { timestamp_and_configured_nodes: watched, ..WriteBatch::default() })
     }
 
     fn write_record(&self, cluster: &str, kind: &str, body: Value) -> &JournalFixture {
@@ -93,7 +93,7 @@ impl JournalFixture {
             node: node.to_owned(),
             run_id: run.to_owned(),
             playbook: playbook.to_owned(),
-            action_class: risk_level.to_owned(),
+            risk_level: risk_level.to_owned(),
             ..base
         }]));
         let unresolved =
@@ -302,7 +302,7 @@ fn a_host_name_stays_with_the_address_or_else_with_the_name() {
         let known = fixture.opened.as_ref().unwrap().startup_state.known_machines[0].clone();
         let named = EverMonitoredNode { host_name: Some("talos-7f1".to_owned()), ..known };
         fixture
-            .write(WriteBatch { start_time_and_watched_machines: Some((NOW.0, vec![named])), ..WriteBatch::default() })
+            .write(WriteBatch { timestamp_and_configured_nodes: Some((NOW.0, vec![named])), ..WriteBatch::default() })
             .configure(new_config);
         fixture.restart();
         let host_name = fixture.opened.unwrap().startup_state.known_machines.remove(0).host_name;

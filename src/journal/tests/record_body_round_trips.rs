@@ -199,7 +199,7 @@ fn arb_finding() -> impl Strategy<Value = RecordBody> {
 fn arb_playbook_blocker() -> impl Strategy<Value = RecordBody> {
     (any::<Strings5>(), (arb_condition_change(), any::<bool>())).prop_map(
         |((playbook, node, check, text, unblock_condition), (change, not_applicable))| {
-            RecordBody::Blocker(BlockerRecordBody {
+            RecordBody::PlaybookBlocker(BlockerRecordBody {
                 playbook,
                 node,
                 check,
@@ -218,8 +218,8 @@ fn arb_run_decision() -> impl Strategy<Value = RecordBody> {
     let passed_checks = vec(any::<(String, String)>().prop_map(|(check, text)| PassedCheckEntry { check, text }), 0..3);
     (fields, passed_checks).prop_map(
         |(((run, playbook, node), incident, requested_by, is_only_tested_in_simulation), passed_checks)| {
-            RecordBody::RunSelected(RunSelectedBody {
-                run,
+            RecordBody::RunStarting(RunStartingBody {
+                run_id: run,
                 incident,
                 playbook,
                 node,
@@ -235,7 +235,7 @@ fn arb_run_end() -> impl Strategy<Value = RecordBody> {
     let unresolved_findings = (any::<(String, String)>(), arb_finding_refs())
         .prop_map(|((playbook, node), findings)| UnresolvedFindingsEntry { playbook, node, findings });
     (any::<Strings3>(), option::of(unresolved_findings)).prop_map(|((run, outcome_name, text), unresolved_findings)| {
-        RecordBody::RunEnd(RunEndBody { run, outcome_name, text, unresolved_findings })
+        RecordBody::RunEnd(RunEndBody { run_id: run, outcome_name, text, unresolved_findings })
     })
 }
 
@@ -243,7 +243,7 @@ fn arb_regression() -> impl Strategy<Value = RecordBody> {
     let fields = any::<(Strings3, Strings3, Option<usize>, Option<usize>)>();
     fields.prop_map(|((run, playbook, node), (regression_kind, text, ack_command), voters_before, voters_after)| {
         RecordBody::PostStepRegression(PostStepRegressionBody {
-            run,
+            run_id: run,
             playbook,
             node,
             regression_kind,
@@ -277,13 +277,13 @@ fn arb_bodies() -> Vec<BoxedStrategy<RecordBody>> {
         arb_playbook_blocker().boxed(),
         any::<Strings4>()
             .prop_map(|(run, playbook, node, text)| {
-                RecordBody::RunAnnounced(RunAnnouncedBody { run, playbook, node, text })
+                RecordBody::RunScheduled(RunScheduledBody { run_id: run, playbook, node, text })
             })
             .boxed(),
         arb_run_decision().boxed(),
         any::<Strings5>()
             .prop_map(|(run, step, action, outcome_name, text)| {
-                RecordBody::StepOutcome(StepOutcomeBody { run, step, action, outcome_name, text })
+                RecordBody::StepOutcome(StepOutcomeBody { run_id: run, step, action, outcome_name, text })
             })
             .boxed(),
         arb_run_end().boxed(),
@@ -330,9 +330,9 @@ fn kind_index(body: &RecordBody) -> usize {
         RecordBody::LayerHealthLevels(_) => 4,
         RecordBody::Finding(_) => 5,
         RecordBody::Incident(_) => 6,
-        RecordBody::Blocker(_) => 7,
-        RecordBody::RunAnnounced(_) => 8,
-        RecordBody::RunSelected(_) => 9,
+        RecordBody::PlaybookBlocker(_) => 7,
+        RecordBody::RunScheduled(_) => 8,
+        RecordBody::RunStarting(_) => 9,
         RecordBody::StepOutcome(_) => 10,
         RecordBody::RunEnd(_) => 11,
         RecordBody::PostStepRegression(_) => 12,

@@ -70,7 +70,7 @@ pub fn parse_container_exit(log: &str, now_unix_ms: i64) -> Option<ContainerExit
             Some(cause) => (cause, error),
             None => etcd_failure.or(failures.first()).cloned().unwrap_or_else(|| (timeout_cause(&error), error)),
         },
-        None => etcd_failure.cloned().unwrap_or((ExitCause::NoErrorLogged, String::new())),
+        None => etcd_failure.cloned().unwrap_or((ExitCause::Undetermined, String::new())),
     };
     Some(ContainerExit { cause, log_line: sanitize_server_text(&message), age: age_at(exited_ms, now_unix_ms) })
 }
@@ -144,7 +144,7 @@ fn classify_error(error: &str) -> Option<ExitCause> {
 /// deadline exceeded`.
 fn timeout_cause(error: &str) -> ExitCause {
     let is_etcd = error == "context deadline exceeded" || error.contains("storage") || error.contains("etcd");
-    if is_etcd { ExitCause::EtcdUnreachable } else { ExitCause::NoErrorLogged }
+    if is_etcd { ExitCause::EtcdUnreachable } else { ExitCause::Undetermined }
 }
 
 /// Parses a message about a failed outgoing connection of the API server.
@@ -292,12 +292,12 @@ mod tests {
     fn killed_server_has_no_cause_unless_etcd_failed() {
         let normal_line =
             "I1119 05:02:10.348180       1 shared_informer.go:197] Waiting for caches to sync for crd-autoregister";
-        assert_eq!(exit_cause(&[normal_line]), (ExitCause::NoErrorLogged, String::new()));
+        assert_eq!(exit_cause(&[normal_line]), (ExitCause::Undetermined, String::new()));
         // Every start writes such lines, also with a healthy etcd.
         let cancelled = dial_failure("transport: Error while dialing: dial tcp 127.0.0.1:2379: operation was canceled");
         let closed =
             dial_failure("error reading server preface: read tcp 127.0.0.1:41: use of closed network connection");
-        assert_eq!(exit_cause(&[&cancelled, &closed, normal_line]).0, ExitCause::NoErrorLogged);
+        assert_eq!(exit_cause(&[&cancelled, &closed, normal_line]).0, ExitCause::Undetermined);
         assert_eq!(
             exit_cause(&[&dial_failure("transport: Error while dialing: i/o timeout"), normal_line]).0,
             ExitCause::EtcdUnreachable
@@ -305,12 +305,12 @@ mod tests {
         let leaderless = r#"{"level":"warn","ts":"2026-11-19T05:02:10.1Z","logger":"etcd-client","caller":"v3@v3.6.4/retry_interceptor.go:65","msg":"retrying of unary invoker failed","error":"rpc error: code = Unavailable desc = etcdserver: no leader"}"#;
         assert_eq!(exit_cause(&[leaderless, normal_line]).0, ExitCause::EtcdUnreachable);
         let hook = r#"F1119 05:02:10.1       1 hooks.go:204] PostStartHook "rbac/bootstrap-roles" failed: unable to initialize roles: timed out waiting for the condition"#;
-        assert_eq!(exit_cause(&[hook]).0, ExitCause::NoErrorLogged);
+        assert_eq!(exit_cause(&[hook]).0, ExitCause::Undetermined);
         let slow = r#"F1119 05:02:10.1       1 hooks.go:203] PostStartHook "start-service-ip-repair-controllers" failed: unable to perform initial IP and Port allocation check"#;
-        assert_eq!(exit_cause(&[slow]).0, ExitCause::NoErrorLogged);
+        assert_eq!(exit_cause(&[slow]).0, ExitCause::Undetermined);
         assert_eq!(
             exit_cause(&[r#"E1119 05:02:10.1       1 run.go:72] "command failed" err="context canceled""#]).0,
-            ExitCause::NoErrorLogged
+            ExitCause::Undetermined
         );
     }
 
@@ -320,7 +320,7 @@ mod tests {
             dial_failure("transport: Error while dialing: dial tcp 127.0.0.1:2379: connect: connection refused");
         let log = format!("2026-11-19T04:02:10Z stderr F {refused}\n2026-11-19T05:02:10Z stdout F well");
         let exit = parse_container_exit(&log, NOW).unwrap();
-        assert_eq!((exit.cause, exit.age.as_secs()), (ExitCause::NoErrorLogged, 50));
+        assert_eq!((exit.cause, exit.age.as_secs()), (ExitCause::Undetermined, 50));
         for log in ["", "\n", "E1119 no runtime's", "2026-11-19T05:02:10Z stderr F", "yesterday stderr F x"] {
             assert_eq!(parse_container_exit(log, NOW), None, "{log}");
         }

@@ -13,7 +13,7 @@ use defib_engine::time::MonotonicTime;
 use super::{BlockerJson, PlaybookDecisionJson, UnblockCategory, UnblockConditionJson, decision_to_json};
 
 /// Returns every playbook that an open finding triggers, closest to running first.
-pub(super) fn plans_by_readiness(status: &ClusterStatus, now: MonotonicTime) -> Vec<PlaybookDecisionJson> {
+pub(super) fn playbooks_by_readiness(status: &ClusterStatus, now: MonotonicTime) -> Vec<PlaybookDecisionJson> {
     let to_plan = |decision| {
         let converted = decision_to_json(decision, now);
         PlaybookDecisionJson {
@@ -174,7 +174,7 @@ mod tests {
     fn disallowed_or_other_node_playbook_is_inapplicable() {
         assert!(
             is_inapplicable(&make_blockers(&[("authority", UnblockCondition::PlaybookAllowed)]))
-                && is_inapplicable(&make_blockers(&[("another-voter-fit", UnblockCondition::NeverOnThisNode)]))
+                && is_inapplicable(&make_blockers(&[("another-voter-fit", UnblockCondition::NotApplicableToNode)]))
         );
         assert!(!is_inapplicable(&make_blockers(&[
             ("authority", UnblockCondition::OperatorIntervention),

@@ -72,7 +72,7 @@ pub fn build_check_report(
     };
     // A check prints its own follow-up command.
     state.headline.next_steps.retain(|step| !step.starts_with(super::RECOVER_SUGGESTION_PREFIX));
-    state.headline.current_activity_text = headline::describe_single_check_plan(context, status);
+    state.headline.current_activity_text = headline::describe_one_off_check_activity(context, status);
     state.headline.activity_sentences.clear();
     missing_credentials.retain(|credential| credential.config_key != "etcd" || status.topology.has_etcd());
     CheckReport {

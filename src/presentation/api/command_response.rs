@@ -72,7 +72,7 @@ pub struct OnDemandPlanJson {
     pub steps: Vec<String>,
     /// How much harm the actions can do: `harmless`, `service` or `disruptive`.
     #[serde(rename = "class")]
-    pub action_class: String,
+    pub risk_level: String,
     /// Nothing blocks it.
     #[serde(rename = "would")]
     pub is_runnable: bool,
@@ -141,7 +141,7 @@ fn plan_to_json(plan: &RecoveryPlan, now: MonotonicTime) -> OnDemandPlanJson {
         node,
         trigger_finding,
         steps,
-        action_class,
+        risk_level,
         playbook_test_evidence,
         check_results,
         remaining_runs_text,
@@ -153,9 +153,9 @@ fn plan_to_json(plan: &RecoveryPlan, now: MonotonicTime) -> OnDemandPlanJson {
         node: node.clone(),
         trigger_finding: trigger_finding.as_ref().map(FindingKeyJson::from),
         steps: steps.clone(),
-        action_class: action_class.to_string(),
+        risk_level: risk_level.to_string(),
         is_runnable: plan.has_no_blockers(),
-        is_only_tested_in_simulation: !playbook_test_evidence.is_tested_or_harmless(),
+        is_only_tested_in_simulation: !playbook_test_evidence.is_lab_tested_or_read_only(),
         passed_checks: check_results.passed_checks.iter().map(super::passed_check_to_json).collect(),
         blockers: check_results.blockers.iter().map(|blocker| super::blocker_to_json(blocker, now)).collect(),
         remaining_runs_text: remaining_runs_text.clone(),

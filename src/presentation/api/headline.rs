@@ -8,9 +8,9 @@ mod next_steps;
 mod state_sentence;
 
 use activity::describe_defib_activity;
-pub(super) use activity::{describe_run_phase, describe_single_check_plan};
+pub(super) use activity::{describe_one_off_check_activity, describe_run_phase};
 pub use cause::CauseConfidence;
-pub(crate) use cause::{cause_heading_and_detail, is_within_debounce_delay, only_restates_cluster_state};
+pub(crate) use cause::{cause_heading_and_detail, is_symptom_only_finding, is_within_debounce_delay};
 use cause::{cause_text, describe_cause};
 use defib_engine::diagnosis::{self, Component, DiagnosisRule, FailureMode};
 use defib_engine::finding::{FindingKey, Severity};
@@ -22,7 +22,7 @@ pub(crate) use impact::UNKNOWN_IMPACT_TEXT;
 use impact::describe_impact;
 use next_steps::build_next_steps;
 pub use next_steps::{RECOVER_SUGGESTION_PREFIX, next_steps_for_finding};
-pub(super) use next_steps::{next_steps_unless_risk_absent, outstanding_next_steps};
+pub(super) use next_steps::{next_steps_unless_stale_risk, outstanding_next_steps};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use state_sentence::describe_state;
@@ -119,7 +119,7 @@ impl ClusterHeadline {
     }
 
     /// Returns the parts of the [displayed sentence](Self::level_title_and_sentence), if they are known.
-    pub fn displayed_parts(&self) -> Option<&SentenceParts> {
+    pub fn displayed_sentence_parts(&self) -> Option<&SentenceParts> {
         let is_confirming = self.health_level == HealthLevel::Healthy && self.unconfirmed_fault.is_some();
         if is_confirming { None } else { self.sentence_parts.as_ref() }
     }

@@ -137,8 +137,9 @@ pub(super) fn working_apiserver_count(status: &ClusterStatus) -> Option<usize> {
 
 /// Returns the nodes whose API server has failed.
 pub(super) fn failed_apiserver_nodes(status: &ClusterStatus) -> BTreeSet<&NodeName> {
-    let failed =
-        status.present_findings().filter(|finding| finding.severity == Severity::Degraded(NodeImpact::LosesApiServer));
+    let failed = status
+        .currently_occurring_findings()
+        .filter(|finding| finding.severity == Severity::Degraded(NodeImpact::LosesApiServer));
     failed
         .filter_map(|finding| finding.key.subject.node())
         .filter(|node| status.topology.runs_apiserver(node))

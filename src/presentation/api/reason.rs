@@ -227,7 +227,7 @@ impl UnblockConditionJson {
             UnblockCondition::OperatorApproval => UnblockConditionJson::Approval,
             UnblockCondition::OperatorAck => UnblockConditionJson::Acknowledgement,
             UnblockCondition::TargetNodeStateChange => UnblockConditionJson::NodeChanges,
-            UnblockCondition::NeverOnThisNode => UnblockConditionJson::RequiresAnotherNode,
+            UnblockCondition::NotApplicableToNode => UnblockConditionJson::RequiresAnotherNode,
             UnblockCondition::PlaybookAllowed => UnblockConditionJson::PlaybookAllowed,
         }
     }

@@ -108,7 +108,7 @@ pub struct ClusterStateJson {
     /// A regression after an action. defib takes no further action on this cluster until it is acknowledged.
     #[serde(default)]
     #[serde(rename = "harm")]
-    pub harmful_repair: Option<HarmfulRepairJson>,
+    pub repair_regression: Option<RepairRegressionJson>,
     /// Who acknowledged this outage, or null if it is unacknowledged.
     #[serde(default)]
     #[serde(rename = "seen")]
@@ -168,7 +168,7 @@ impl ClusterStateJson {
     }
 
     /// Derives `legacy_health_level` from the findings.
-    pub(crate) fn with_legacy_verdict(self) -> ClusterStateJson {
+    pub(crate) fn with_legacy_health_level(self) -> ClusterStateJson {
         let known =
             if self.open_findings.iter().any(OpenFindingJson::is_degraded_or_worse) { "outage" } else { "healthy" };
         ClusterStateJson {
@@ -181,7 +181,7 @@ impl ClusterStateJson {
 /// A regression after an action.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Harm")]
-pub struct HarmfulRepairJson {
+pub struct RepairRegressionJson {
     /// The run of that action.
     pub run: String,
     /// Its playbook.
@@ -425,7 +425,7 @@ const STALE_AFTER_MS: u64 = 5_000;
 /// Builds a cluster's state. A cluster that has not been evaluated is unknown.
 pub fn build_cluster_state(state_context: ClusterStateContext, status: Option<&ClusterStatus>) -> ClusterStateJson {
     let evaluated = status.is_some();
-    let context = state_context.cluster.context_for_output_text(state_context.mode);
+    let context = state_context.cluster.with_operating_mode(state_context.mode);
     let mut headline = build_headline(context, status);
     let empty_status = ClusterStatus { topology: state_context.cluster.topology.clone(), ..ClusterStatus::default() };
     let status = status.unwrap_or(&empty_status);
@@ -438,11 +438,11 @@ pub fn build_cluster_state(state_context: ClusterStateContext, status: Option<&C
     let open_findings = findings_to_json(context, status);
     let names = state_context.cluster.nodes.iter().map(String::as_str);
     let addresses = names.zip(state_context.cluster.node_addresses.iter().map(String::as_str)).collect();
-    let environment = state_context.cluster.environment_at(status);
+    let environment = state_context.cluster.detected_environment(status);
     let etcd_restore_plan =
         status.etcd_restore_plan.as_ref().map(|plan| build_restore_plan(plan, &addresses, environment));
     let proposed_run = proposal_to_json(context, status);
-    let harmful_repair = repair_regression_to_json(&state_context.cluster.name, status);
+    let repair_regression = repair_regression_to_json(&state_context.cluster.name, status);
     let api_route = ApiRouteJson::from_route(context, &status.api_route);
     let vip = state_context.cluster.control_plane_endpoint(status);
     let has_journal = state_context.no_journal_reason.is_none();
@@ -470,11 +470,11 @@ pub fn build_cluster_state(state_context: ClusterStateContext, status: Option<&C
         node_metrics: super::node_metrics::metrics_by_node(status),
         workers: status.workers.as_ref().and_then(super::WorkersJson::from_worker_pool),
         unknown_findings: status.findings_with_unknown_state.iter().map(super::unknown_finding_to_json).collect(),
-        playbook_evaluations: super::blockers::plans_by_readiness(status, state_context.now),
+        playbook_evaluations: super::blockers::playbooks_by_readiness(status, state_context.now),
         active_run: run_to_json(status),
         proposed_run,
         etcd_restore_plan,
-        harmful_repair,
+        repair_regression,
         outage_ack: None,
         pauses: status.active_pauses.iter().map(pause_to_json).collect(),
         vip,
@@ -483,7 +483,7 @@ pub fn build_cluster_state(state_context: ClusterStateContext, status: Option<&C
         journal_writable: evaluated && status.is_journal_available,
         source: ClusterStateSource::Daemon,
     }
-    .with_legacy_verdict()
+    .with_legacy_health_level()
 }
 
 /// Converts the open findings, lowest layer first.
@@ -496,7 +496,7 @@ fn findings_to_json(context: ClusterWithOperatingMode<'_>, status: &ClusterStatu
         severity: finding.severity.name().to_owned(),
         opened_at_ms: finding.started_at.0,
         evidence: finding.evidence_with_age(status.evaluated_at).into_owned(),
-        next_steps: super::headline::next_steps_unless_risk_absent(context, status, finding),
+        next_steps: super::headline::next_steps_unless_stale_risk(context, status, finding),
         explained_by: finding.explained_by.iter().map(FindingKeyJson::from).collect(),
         is_flapping_and_currently_clear: status.currently_clear_flapping_findings.contains(&finding.key),
     };
@@ -515,7 +515,7 @@ fn incident_to_json(incident: &Incident) -> IncidentJson {
 fn pause_to_json(pause: &ClusterPause) -> PauseEntry {
     PauseEntry {
         kind: pause.kind.name().to_owned(),
-        lowest_blocked_action_class: pause.min_blocked_action_class.to_string(),
+        lowest_blocked_action_class: pause.min_blocked_risk_level.to_string(),
         requested_by: pause.paused_by.clone(),
         reason: pause.reason.clone(),
         since_ms: pause.started_at.0,
@@ -534,9 +534,9 @@ fn proposal_to_json(context: ClusterWithOperatingMode<'_>, status: &ClusterStatu
     })
 }
 
-fn repair_regression_to_json(cluster: &str, status: &ClusterStatus) -> Option<HarmfulRepairJson> {
+fn repair_regression_to_json(cluster: &str, status: &ClusterStatus) -> Option<RepairRegressionJson> {
     let regression = status.unacknowledged_repair_regression.as_ref()?;
-    Some(HarmfulRepairJson {
+    Some(RepairRegressionJson {
         run: regression.run_id.clone(),
         playbook: regression.playbook.clone(),
         node: regression.node.clone(),

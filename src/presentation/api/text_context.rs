@@ -51,7 +51,7 @@ impl MonitoredClusterInfo {
     }
 
     /// Returns the environment, with the distribution and the datastore that the engine has detected.
-    pub(crate) fn environment_at(&self, status: &ClusterStatus) -> ClusterEnvironment {
+    pub(crate) fn detected_environment(&self, status: &ClusterStatus) -> ClusterEnvironment {
         let platform = status.detected_platform.unwrap_or(self.environment.platform);
         let datastore_location = match status.topology.datastore {
             Some(_) => ClusterEnvironment::new(platform, &status.topology).datastore_location,
@@ -70,7 +70,7 @@ impl MonitoredClusterInfo {
     }
 
     /// Combines the cluster with the global mode. Output text depends on both.
-    pub fn context_for_output_text(&self, mode: OperatingMode) -> ClusterWithOperatingMode<'_> {
+    pub fn with_operating_mode(&self, mode: OperatingMode) -> ClusterWithOperatingMode<'_> {
         ClusterWithOperatingMode { cluster: self, mode }
     }
 }
@@ -117,7 +117,7 @@ mod tests {
         let single = MonitoredClusterInfo { name: "prod".to_owned(), ..MonitoredClusterInfo::default() };
         let several = MonitoredClusterInfo { has_other_clusters: true, ..single.clone() };
         let qualify = |cluster: &MonitoredClusterInfo, text: &str| {
-            cluster.context_for_output_text(OperatingMode::Ask).add_cluster_flag_to_commands(text)
+            cluster.with_operating_mode(OperatingMode::Ask).add_cluster_flag_to_commands(text)
         };
         assert_eq!(
             qualify(&several, "Run `defib snapshot`, or `defib check`."),

@@ -126,7 +126,7 @@ impl ClusterHistory {
             state.headline.cause_confidence = None;
         }
         ClusterStateJson { source: ClusterStateSource::Journal(recorded.cloned().map(Box::new)), ..state }
-            .with_legacy_verdict()
+            .with_legacy_health_level()
     }
 
     fn open_incidents(&self) -> Vec<Incident> {
@@ -153,13 +153,13 @@ impl ClusterHistory {
     }
 
     fn unacknowledged_regression(&self) -> Option<PostRepairRegression> {
-        let ([playbook, node], (_, regression)) = self.unacknowledged_harmful_repairs.first_key_value()?;
+        let ([playbook, node], (_, regression)) = self.unacknowledged_regressions.first_key_value()?;
         let kind = match (regression.voters_before, regression.voters_after) {
             (Some(serving_before), Some(serving_now)) => RegressionKind::EtcdVotersLost { serving_before, serving_now },
             _ => RegressionKind::ApiAvailabilityLost,
         };
         Some(PostRepairRegression {
-            run_id: regression.run.clone(),
+            run_id: regression.run_id.clone(),
             playbook: playbook.clone(),
             node: node.clone(),
             kind,
@@ -177,7 +177,7 @@ impl ClusterHistory {
             reason: command.reason.clone().unwrap_or_default(),
             started_at: UnixMs(position.at_ms),
             expires_at: command.pause_until_ms.map(UnixMs),
-            min_blocked_action_class: ActionRiskLevel::ReadOnly,
+            min_blocked_risk_level: ActionRiskLevel::ReadOnly,
         })
     }
 

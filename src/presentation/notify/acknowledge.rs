@@ -54,7 +54,7 @@ pub(super) fn join_ack_tokens(notices: &[NotificationBody]) -> String {
 
 /// Returns the notification's token, if its outage can still be acknowledged.
 pub(super) fn pending_ack_token(notice: &NotificationBody) -> Option<&str> {
-    let is_open = !notice.is_final_notice() && notice.ack.is_none() && !notice.ack_token.is_empty();
+    let is_open = !notice.is_recovery_or_test() && notice.ack.is_none() && !notice.ack_token.is_empty();
     if is_open { Some(notice.ack_token.as_str()) } else { None }
 }
 

@@ -78,7 +78,7 @@ fn merge_group(group: &[NotificationBody]) -> Option<NotificationBody> {
     let same_cause = others.iter().all(|notice| title_without_cluster(notice) == title_without_cluster(first));
     let summary = if same_cause { title_without_cluster(first) } else { status_in_title(first) };
     let mut lines = vec![NotificationLine::new(NotificationLineKind::Summary, format!("{count}: {names}."))];
-    if !first.is_final_notice() {
+    if !first.is_recovery_or_test() {
         lines.push(NotificationLine::new(NotificationLineKind::NextStep, GROUP_NEXT_STEP_LINE));
     }
     lines.extend(merge_lines(group, same_cause));

@@ -115,7 +115,7 @@ impl ClusterNotificationState {
     /// Returns the latest notification, unless the thread is resolved.
     pub(super) fn unresolved_notice(&self) -> Option<&NotificationBody> {
         let (_, notice) = self.last_notice.as_ref()?;
-        if notice.is_final_notice() { None } else { Some(notice) }
+        if notice.is_recovery_or_test() { None } else { Some(notice) }
     }
 
     /// Continues the thread under the cluster's new name.
@@ -279,7 +279,7 @@ impl ClusterNotificationState {
     /// Returns the latest notification, if one sent at `at` would continue its thread.
     fn continued_notice(&self, at: MonotonicMs) -> Option<&NotificationBody> {
         let (sent_at, notice) = self.last_notice.as_ref()?;
-        if notice.is_final_notice() && at - sent_at > THREAD_REOPEN_WINDOW { None } else { Some(notice) }
+        if notice.is_recovery_or_test() && at - sent_at > THREAD_REOPEN_WINDOW { None } else { Some(notice) }
     }
 
     fn build_notice(
@@ -365,7 +365,7 @@ impl ClusterNotificationState {
             self.cause_changes = 0;
             self.action_reports = 0;
         }
-        if notice.is_final_notice() {
+        if notice.is_recovery_or_test() {
             self.recovery_summary.forget_cause();
             self.recovery_summary.forget_actions(MonotonicMs::MAX);
         } else if opens_thread {

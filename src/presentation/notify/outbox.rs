@@ -216,7 +216,7 @@ async fn delivery_loop(
                 let Some(notice) = notice else { return };
                 send_with_retry(&receiver, &notice, &health, clock).await;
                 append_records(&journal, vec![delivery_record(&receiver.name, &notice.idempotency_key, clock)]).await;
-                if notice.is_final_notice() {
+                if notice.is_recovery_or_test() {
                     open_alerts.remove(&alert_key(&notice));
                 } else if receiver.kind == NotificationReceiverKind::Alertmanager {
                     open_alerts.insert(alert_key(&notice), notice);

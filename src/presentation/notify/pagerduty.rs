@@ -39,7 +39,7 @@ pub(super) fn build_requests(
     } else {
         vec![trigger()]
     };
-    if notice.ack.is_some() && !notice.is_final_notice() {
+    if notice.ack.is_some() && !notice.is_recovery_or_test() {
         events.push(event("acknowledge", notice.is_critical));
     }
     events.iter().map(NotificationHttpRequest::json).collect()

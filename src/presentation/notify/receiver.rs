@@ -201,7 +201,7 @@ pub async fn send_notification(
 /// Whether to deliver silently: the notification falls in quiet hours and is not urgent.
 fn should_send_silently(receiver: &NotificationReceiverConfig, notice: &NotificationBody) -> bool {
     let is_quiet_hours =
-        receiver.quiet_hours.as_ref().is_some_and(|hours| hours.remaining_duration(UnixMs(notice.at_ms)).is_some());
+        receiver.quiet_hours.as_ref().is_some_and(|hours| hours.time_left_if_active(UnixMs(notice.at_ms)).is_some());
     is_quiet_hours && !notice.is_urgent()
 }
 

@@ -4,7 +4,7 @@ use defib_engine::interface::record::RunOutcome;
 use defib_journal::RecordBody;
 
 use super::notification_thread::MonotonicMs;
-use crate::api::{group_by_key, only_restates_cluster_state};
+use crate::api::{group_by_key, is_symptom_only_finding};
 
 /// Only the newest runs are remembered.
 const MAX_RUNS: usize = 32;
@@ -37,7 +37,7 @@ impl RecoverySummary {
     /// Notes the current root cause. The cause of an outage outranks that of a degradation, and a cause outranks a
     /// symptom. Among equals, the newest wins.
     pub(super) fn note_cause(&mut self, finding: &str, title: String, during_outage: bool) {
-        let is_more_than_symptom = !only_restates_cluster_state(finding);
+        let is_more_than_symptom = !is_symptom_only_finding(finding);
         if self.cause.as_ref().is_none_or(|known| {
             (during_outage, is_more_than_symptom) >= (known.during_outage, known.is_more_than_symptom)
         }) {
@@ -52,11 +52,11 @@ impl RecoverySummary {
     /// Applies a journal record. `acted_at` is its time if it reports an action or a failed run.
     pub(super) fn apply_record(&mut self, body: &RecordBody, acted_at: Option<MonotonicMs>) {
         let (id, playbook_and_node, outcome) = match body {
-            RecordBody::RunSelected(decision) => {
-                (&decision.run, Some((decision.playbook.clone(), decision.node.clone())), None)
+            RecordBody::RunStarting(decision) => {
+                (&decision.run_id, Some((decision.playbook.clone(), decision.node.clone())), None)
             }
-            RecordBody::StepOutcome(step) => (&step.run, None, None),
-            RecordBody::RunEnd(run_end) => (&run_end.run, None, run_end.outcome()),
+            RecordBody::StepOutcome(step) => (&step.run_id, None, None),
+            RecordBody::RunEnd(run_end) => (&run_end.run_id, None, run_end.outcome()),
             _ => return,
         };
         if !self.runs.iter().any(|run| run.id == *id) {

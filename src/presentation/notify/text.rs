@@ -14,7 +14,7 @@ use super::length_limit::MAX_MESSAGE_CHARS;
 use super::sentences::to_sentence;
 use crate::api::{
     CauseConfidence, ClusterStateJson, HealthLevel, RECOVER_SUGGESTION_PREFIX, SIMULATION_NOTICE,
-    only_restates_cluster_state,
+    is_symptom_only_finding,
 };
 use crate::report::{finding_title, journal_record_line};
 
@@ -53,7 +53,7 @@ pub(super) fn title_status(level: HealthLevel) -> &'static str {
 pub(super) fn title_cause(state: &ClusterStateJson) -> Option<String> {
     let has_confidence =
         |confidence: CauseConfidence| state.headline.cause_confidence.as_deref() == Some(confidence.name());
-    let only_symptom = state.root_cause.as_ref().is_some_and(|root| only_restates_cluster_state(&root.finding));
+    let only_symptom = state.root_cause.as_ref().is_some_and(|root| is_symptom_only_finding(&root.finding));
     Some(match (state.headline.health_level, root_cause_title(state)) {
         (HealthLevel::Healthy, _) | (HealthLevel::Risk | HealthLevel::Unknown, None) => return None,
         (_, None) => "root cause unknown".to_owned(),
@@ -172,7 +172,7 @@ fn step_line(step: &str) -> String {
 pub(super) fn action_update_line(body: &RecordBody) -> Option<NotificationLine> {
     let text = match body {
         RecordBody::StepOutcome(outcome) => {
-            let action = format!("{} (run {}).", describe_action(&outcome.action), outcome.run);
+            let action = format!("{} (run {}).", describe_action(&outcome.action), outcome.run_id);
             return Some(if outcome.outcome() == Some(StepIntentOutcome::Done) {
                 defanged_line(NotificationLineKind::CompletedAction, &[format!("Action: defib {action}")])
             } else {
@@ -180,7 +180,7 @@ pub(super) fn action_update_line(body: &RecordBody) -> Option<NotificationLine> 
                 defanged_line(NotificationLineKind::Failure, &sentences)
             });
         }
-        RecordBody::RunEnd(run_end) => format!("Failed: {} (run {}).", run_end.text, run_end.run),
+        RecordBody::RunEnd(run_end) => format!("Failed: {} (run {}).", run_end.text, run_end.run_id),
         RecordBody::PostStepRegression(regression) => {
             format!("Stopped: after {} on {}, {}", regression.playbook, regression.node, regression.text)
         }

@@ -84,7 +84,7 @@ impl ClusterStateRecorder {
                 return true;
             }
             let Some(cluster_info) = config.clusters.iter().find(|cluster| cluster.name == *name) else { return false };
-            let row = state_record(cluster_info.context_for_output_text(config.mode), status);
+            let row = state_record(cluster_info.with_operating_mode(config.mode), status);
             if written_state.as_ref() != Some(&row) {
                 *written_state = Some(row.clone());
                 *row_rate_limit_time = now.monotonic.max(*row_rate_limit_time) + ROW_INTERVAL;
@@ -265,14 +265,14 @@ mod tests {
         let mut history = JournalHistory::default();
         let paused_by = "defib.yaml".to_owned();
         let reason = "a window".to_owned();
-        let min_blocked_action_class = ActionRiskLevel::ReadOnly;
+        let min_blocked_risk_level = ActionRiskLevel::ReadOnly;
         let pause = ClusterPause {
             kind: PauseKind::MaintenanceWindow,
             paused_by,
             reason,
             started_at: UnixMs(0),
             expires_at: Some(UnixMs(9)),
-            min_blocked_action_class,
+            min_blocked_risk_level,
         };
         for pauses in [Vec::new(), vec![pause]] {
             recorder.update_status("c0", &ClusterStatus { active_pauses: pauses, ..ClusterStatus::default() });
@@ -285,7 +285,7 @@ mod tests {
         let pauses = |at_ms| {
             history
                 .cluster("c0")
-                .state_at(config.clusters[0].context_for_output_text(OperatingMode::Act), has_network_checks, at_ms)
+                .state_at(config.clusters[0].with_operating_mode(OperatingMode::Act), has_network_checks, at_ms)
                 .pauses
         };
         assert_eq!((&*pauses(8)[0].kind, pauses(9)), ("window", Vec::new()));

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use defib_engine::interface::record::RunOutcome;
 use defib_journal::record_body::{
     BlockerRecordBody, ConditionChange, ConfigReloadBody, FindingBody, OperatorCommandKind, OperatorCommandRecordBody,
-    PostStepRegressionBody, ProcessStartBody, RunEndBody, RunSelectedBody, StepOutcomeBody,
+    PostStepRegressionBody, ProcessStartBody, RunEndBody, RunStartingBody, StepOutcomeBody,
 };
 use defib_journal::{RecordBody, StepIntentOutcome};
 use defib_system::wall_clock;
@@ -45,7 +45,7 @@ pub fn render_record_line(body: &RecordBody) -> Option<RecordLine> {
         RecordBody::JournalLossAcknowledged(record) => ("journal", record.text.clone()),
         RecordBody::Finding(record) => ("finding", describe_finding(record)),
         RecordBody::Incident(record) => ("incident", format!("{} {}: {}", record.incident, record.state, record.text)),
-        RecordBody::Blocker(BlockerRecordBody {
+        RecordBody::PlaybookBlocker(BlockerRecordBody {
             playbook,
             node,
             check,
@@ -54,18 +54,25 @@ pub fn render_record_line(body: &RecordBody) -> Option<RecordLine> {
             unblock_condition,
             ..
         }) => ("blocked", format!("{playbook} on {node} [{check}]: {text}; {unblock_condition}")),
-        RecordBody::Blocker(record) => {
+        RecordBody::PlaybookBlocker(record) => {
             ("unblocked", format!("{} on {} is no longer blocked by {}", record.playbook, record.node, record.check))
         }
-        RecordBody::RunAnnounced(record) => {
-            ("announced", format!("{} {} on {}: {}", record.run, record.playbook, record.node, record.text))
+        RecordBody::RunScheduled(record) => {
+            ("announced", format!("{} {} on {}: {}", record.run_id, record.playbook, record.node, record.text))
         }
-        RecordBody::RunSelected(record) => ("decision", describe_decision(record)),
-        RecordBody::StepOutcome(record) => ("action", format!("{} {}", record.run, describe_step(record))),
+        RecordBody::RunStarting(record) => ("decision", describe_decision(record)),
+        RecordBody::StepOutcome(record) => ("action", format!("{} {}", record.run_id, describe_step(record))),
         RecordBody::RunEnd(record) => {
-            ("run", format!("{} {}: {}", record.run, describe_run_outcome(record), record.text))
+            ("run", format!("{} {}: {}", record.run_id, describe_run_outcome(record), record.text))
         }
-        RecordBody::PostStepRegression(PostStepRegressionBody { run, playbook, node, text, ack_command, .. }) => {
+        RecordBody::PostStepRegression(PostStepRegressionBody {
+            run_id: run,
+            playbook,
+            node,
+            text,
+            ack_command,
+            ..
+        }) => {
             let next = format!("defib has stopped acting on this cluster. Check the cluster, then run: {ack_command}");
             ("harm", format!("after {run} ({playbook} on {node}), {text}. {next}"))
         }
@@ -186,9 +193,16 @@ fn describe_allowed(allowed: &BTreeSet<String>, simulation_tested: &BTreeSet<Str
 }
 
 /// Shows only the number of checks: the record has each check with its values.
-fn describe_decision(decision: &RunSelectedBody) -> String {
-    let RunSelectedBody { run, incident, playbook, node, requested_by, is_only_tested_in_simulation, passed_checks } =
-        decision;
+fn describe_decision(decision: &RunStartingBody) -> String {
+    let RunStartingBody {
+        run_id: run,
+        incident,
+        playbook,
+        node,
+        requested_by,
+        is_only_tested_in_simulation,
+        passed_checks,
+    } = decision;
     let incident = incident.as_ref().map_or(String::new(), |incident| format!(" for {incident}"));
     let requester = requested_by.as_ref().map_or(String::new(), |operator| format!(", requested by {operator}"));
     let caveat = if *is_only_tested_in_simulation { ". This playbook has been tested only in simulation" } else { "" };

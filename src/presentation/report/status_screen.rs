@@ -129,7 +129,7 @@ impl ClusterStateJson {
     fn push_activity(&self, invocation: &str, page: &mut TerminalPage) {
         let visible = match self.source {
             // No daemon is running. A harmful repair is still shown, because it will also block the next daemon.
-            ClusterStateSource::Journal(_) => self.harmful_repair.is_some(),
+            ClusterStateSource::Journal(_) => self.repair_regression.is_some(),
             ClusterStateSource::Daemon | ClusterStateSource::OneOffCheck => {
                 self.headline.health_level != HealthLevel::Healthy || self.active_run.is_some()
             }

@@ -14,7 +14,7 @@ use defib_engine::interface::record::{IncidentState, RunOutcome};
 use defib_engine::reason::join_with_and;
 use defib_engine::safety::blocker::OPERATOR_PERMISSION_CHECK_NAME;
 use defib_engine::time::{HumanDuration, UnixMs};
-use defib_journal::record_body::{BlockerRecordBody, ConditionChange, RunEndBody, RunSelectedBody};
+use defib_journal::record_body::{BlockerRecordBody, ConditionChange, RunEndBody, RunStartingBody};
 use defib_journal::{RecordBody, RecordRow, UnsavedRecord};
 
 use crate::journal_replay::{JournalHistory, RecordSeqAndTime, RecordSignificance};
@@ -215,7 +215,7 @@ impl TimelineBuilder {
                 // A root that is only the symptom, or explains nothing, gets the sentence of an ordinary finding.
                 if let (Some(root), Some(scope)) = (&incident.root_finding, &incident.root_scope)
                     && incident.open_findings.iter().any(|named| named.finding != *root)
-                    && !crate::api::only_restates_cluster_state(root)
+                    && !crate::api::is_symptom_only_finding(root)
                 {
                     self.on_root_cause(at, root, scope);
                 }
@@ -225,8 +225,8 @@ impl TimelineBuilder {
             RecordBody::ClusterChange(change) if change.kind == "workloads" && self.current_seq.is_none() => {
                 self.push_defib_entry(at, format!("detected a change: {}", change.text))
             }
-            RecordBody::Blocker(blocker) if self.on_permission_blocker(at, cluster, blocker) => {}
-            RecordBody::Blocker(blocker) if blocker.change == ConditionChange::Raised => {
+            RecordBody::PlaybookBlocker(blocker) if self.on_permission_blocker(at, cluster, blocker) => {}
+            RecordBody::PlaybookBlocker(blocker) if blocker.change == ConditionChange::Raised => {
                 let text = if self.show_blockers {
                     format!("cannot run {} on {} because {}", blocker.playbook, blocker.node, blocker.text)
                 } else {
@@ -237,11 +237,11 @@ impl TimelineBuilder {
                         && self.reported.insert(blocker.check.clone());
                 self.push_or_omit(is_first, at, text);
             }
-            RecordBody::RunAnnounced(announced) => self.push_defib_entry(
+            RecordBody::RunScheduled(announced) => self.push_defib_entry(
                 at,
                 format!("scheduled {} on {}: {}", announced.playbook, announced.node, announced.text),
             ),
-            RecordBody::RunSelected(decision) => self.on_run_start(at, decision),
+            RecordBody::RunStarting(decision) => self.on_run_start(at, decision),
             RecordBody::RunEnd(run) => self.on_run_end(at, run),
             RecordBody::PostStepRegression(regression) => {
                 self.push_defib_entry(at, format!("stopped acting because the cluster got worse: {}", regression.text))
@@ -330,10 +330,10 @@ impl TimelineBuilder {
         });
     }
 
-    fn on_run_start(&mut self, at: UnixMs, record: &RunSelectedBody) {
-        let RunSelectedBody { playbook, node, passed_checks, .. } = record;
+    fn on_run_start(&mut self, at: UnixMs, record: &RunStartingBody) {
+        let RunStartingBody { playbook, node, passed_checks, .. } = record;
         if !self.read_only_playbooks.contains(playbook) {
-            self.reported.insert(record.run.clone());
+            self.reported.insert(record.run_id.clone());
             // A safety check that has passed once needs no explanation later.
             self.reported.extend(passed_checks.iter().map(|result| result.check.clone()));
             self.push_defib_entry(
@@ -357,7 +357,7 @@ impl TimelineBuilder {
                 run_end.text
             ),
         };
-        let is_start_reported = self.reported.contains(&run_end.run);
+        let is_start_reported = self.reported.contains(&run_end.run_id);
         self.push_or_omit(is_start_reported, at, text);
     }
 

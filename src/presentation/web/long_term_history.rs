@@ -46,7 +46,7 @@ pub(super) fn build_incident_report(
 ) -> Result<Option<IncidentReport>, JournalError> {
     let records = incidents::read_incident_records(reader, incident)?;
     Ok(postmortem::build_postmortem(PostmortemInput {
-        context: cluster.context_for_output_text(settings.mode),
+        context: cluster.with_operating_mode(settings.mode),
         incident: &incident.id,
         rows: &records.rows,
         unreadable_journal_row_ids: &records.unreadable_rows.newest_row_ids,

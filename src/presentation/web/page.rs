@@ -216,8 +216,8 @@ pub(super) fn summarize_cluster(
     status: Option<&ClusterStatus>,
 ) -> ClusterSummary {
     let ClusterHeadline { health_level: level, state_description, cause_description: cause, since_ms, .. } =
-        build_headline(cluster.context_for_output_text(mode), status);
-    let environment = status.map_or(cluster.environment, |status| cluster.environment_at(status));
+        build_headline(cluster.with_operating_mode(mode), status);
+    let environment = status.map_or(cluster.environment, |status| cluster.detected_environment(status));
     ClusterSummary { name: cluster.name.clone(), level, state_description, cause, since_ms, environment }
 }
 

@@ -108,7 +108,7 @@ impl BenchEnvironment {
             let at = due + latency;
             let observation = Observation {
                 target: target.clone(),
-                path: kind.spec().access_route,
+                access_route: kind.spec().access_route,
                 kind: *kind,
                 sent_at: due,
                 finished_at: at,

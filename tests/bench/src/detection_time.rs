@@ -142,7 +142,7 @@ pub(crate) fn measure_detection_time(
     progress("raises three etcds and three API servers, without kubelets");
     let lab = Lab::start_etcd_and_apiservers_only(&LabUpOptions::default())?;
     let measured = measure_on(&lab, rounds, only_kind, progress);
-    let teardown = lab.tear_down_self();
+    let teardown = lab.tear_down();
     let measurements = measured?;
     teardown?;
     Ok(measurements)

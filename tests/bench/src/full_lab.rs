@@ -18,7 +18,7 @@ pub(crate) fn measure_full_lab_cost(duration: Duration, progress: fn(&str)) -> R
     progress("raises the whole lab, about a minute");
     let lab = Lab::up(&LabUpOptions::default())?;
     let measured = measure_on(&lab, duration, progress);
-    let teardown = lab.tear_down_self();
+    let teardown = lab.tear_down();
     let measurements = measured?;
     teardown?;
     Ok(measurements)

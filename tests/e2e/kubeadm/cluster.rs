@@ -42,7 +42,7 @@ impl KubeadmCluster {
         cluster.assert_nodes_cannot_change_host();
         test(&cluster);
         host.assert_unchanged();
-        cluster.lab.tear_down_self().unwrap();
+        cluster.lab.tear_down().unwrap();
         host.assert_unchanged();
         assert_eq!(leftover_lab_resources(&std::env::var(LAB_NAME_VAR).unwrap_or_default()), [""; 0]);
     }

@@ -47,7 +47,7 @@ pub(super) fn kubelet_and_containerd_stopped(cluster: &KubeadmCluster) {
 /// cp2 must have been restarted.
 pub(super) fn pod_commands_work(cluster: &KubeadmCluster) {
     let rules = defib_engine::diagnosis::ALL_RULES.iter();
-    let steps = rules.flat_map(|rule| rule.troubleshooting_steps.iter().chain(rule.kubeadm_next_steps));
+    let steps = rules.flat_map(|rule| rule.troubleshooting_steps.iter().chain(rule.kubeadm_steps_override));
     let quoted = steps.flat_map(|step| step.split('`').skip(1).step_by(2));
     let lines: BTreeSet<&str> = quoted.filter(|line| needs_kubeadm_pods(line)).collect();
     assert!(lines.len() >= 2, "{lines:?}");

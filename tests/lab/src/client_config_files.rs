@@ -4,8 +4,7 @@
 //! check addresses, and `lifeline` is the API fallback.
 
 use crate::layout::{
-    API_SERVER_PORT, FALLBACK_API_PROXY_ADDRESS, GATEWAY_ADDRESS, LabHypervisorHost, LabLayout, LabNode, PROXMOX_PORT,
-    VIP,
+    API_FALLBACK_ADDRESS, API_SERVER_PORT, GATEWAY_ADDRESS, LabHypervisorHost, LabLayout, LabNode, PROXMOX_PORT, VIP,
 };
 use crate::node_components::{NodeFileError, render_kubeconfig, write_file};
 
@@ -124,7 +123,7 @@ canaries: [\"{GATEWAY_ADDRESS}:9\"]
     # An address on the ops host that leads to a ready API server whatever the VIP does, and a kubeconfig for it.
     lifeline: {{ listen: \"{api_fallback}\", kubeconfig: {{ file: lifeline.kubeconfig, from: kubeconfig }} }}
 ",
-        api_fallback = std::net::SocketAddr::from(FALLBACK_API_PROXY_ADDRESS),
+        api_fallback = std::net::SocketAddr::from(API_FALLBACK_ADDRESS),
     )
 }
 

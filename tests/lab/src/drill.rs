@@ -153,7 +153,7 @@ pub fn run_named_drill(options: &DrillOptions) -> Result<DrillVerdict, DrillErro
         .map_or(Ok(()), |dir| artifacts::save_journal_config_and_logs(dir, lab.layout()));
     let cleanup = if started_lab {
         timeline.log(TimelineSource::Lab, "takes the lab down");
-        lab.tear_down_self()
+        lab.tear_down()
     } else {
         timeline.log(TimelineSource::Lab, "heals the lab and restarts its kubelets, so that no back-off is left");
         lab.clear_faults_and_recover()

@@ -284,7 +284,7 @@ impl Lab {
         Ok(lock)
     }
 
-    pub(crate) fn reject_kubeadm(&self) -> Result<(), LabError> {
+    pub(crate) fn ensure_not_kubeadm_lab(&self) -> Result<(), LabError> {
         if self.layout.uses_kubeadm() { Err(LabError::UnsupportedWithKubeadm) } else { Ok(()) }
     }
 
@@ -325,7 +325,7 @@ impl Lab {
     }
 
     /// Tears down this lab: see [`Lab::tear_down_if_present`].
-    pub fn tear_down_self(&self) -> Result<(), LabError> {
+    pub fn tear_down(&self) -> Result<(), LabError> {
         Self::tear_down_if_present()
     }
 
@@ -339,7 +339,7 @@ impl Lab {
 
     /// Injects a fault, and returns once it is in effect.
     pub fn inject_fault(&self, fault: LabFault) -> Result<(), LabError> {
-        self.reject_kubeadm()?;
+        self.ensure_not_kubeadm_lab()?;
         Ok(fault::inject_fault(fault, self)?)
     }
 
@@ -374,7 +374,7 @@ impl Lab {
     /// is waited for. Every machine then reports that it booted ten minutes earlier, because one of defib's guards
     /// waits for five minutes after a boot.
     pub fn clear_faults_and_recover(&self) -> Result<(), LabError> {
-        self.reject_kubeadm()?;
+        self.ensure_not_kubeadm_lab()?;
         let _lock = lock_lab(&self.layout)?;
         // A lab of only etcds and API servers has no Proxmox.
         if self.layout.proxmox_inventory_file().exists() {

@@ -32,7 +32,7 @@ pub const NETWORK_DEVICE: &str = "eth0";
 /// The bridge's device, in the bridge's namespace.
 pub const BRIDGE_DEVICE: &str = "br0";
 /// The address of defib's API fallback, on the defib host.
-pub const FALLBACK_API_PROXY_ADDRESS: ([u8; 4], u16) = ([127, 0, 0, 1], 16443);
+pub const API_FALLBACK_ADDRESS: ([u8; 4], u16) = ([127, 0, 0, 1], 16443);
 /// The port of an API server.
 pub const API_SERVER_PORT: u16 = 6443;
 /// The port of HAProxy on every kubeadm node, and so of the control plane endpoint.

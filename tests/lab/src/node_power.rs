@@ -25,7 +25,7 @@ impl Lab {
 
     /// Reboots a node, erasing its etcd data while it is off.
     pub fn erase_etcd_and_reboot(&self, node: LabNode) -> Result<(), LabError> {
-        self.reject_kubeadm()?;
+        self.ensure_not_kubeadm_lab()?;
         let _lock = lock_node_power(self.layout(), node)?;
         self.cut_power(node)?;
         etcd_rejoin::wipe_etcd_data(self.layout(), node)

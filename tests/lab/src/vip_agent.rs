@@ -129,7 +129,7 @@ impl VipAgent {
         let timestamp = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
         let spec = current_lease.as_ref().map(|lease| &lease.spec);
         let Some(proposal) = self.candidate.propose_lease_spec(spec, attempt_start, &timestamp) else {
-            if !self.candidate.expire_and_check_holder(self.now()) {
+            if !self.candidate.still_holds_lease(self.now()) {
                 self.release_vip("another holds the lease").await;
             }
             return Ok(());
@@ -154,7 +154,7 @@ impl VipAgent {
 
     async fn release_if_expired(&mut self) {
         let now = self.now();
-        if !self.candidate.expire_and_check_holder(now) {
+        if !self.candidate.still_holds_lease(now) {
             self.release_vip("the lease could not be renewed in time").await;
         }
     }

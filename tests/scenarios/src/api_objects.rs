@@ -165,7 +165,7 @@ impl SimApiObjects {
         let ages = kubelets.iter().filter_map(|(name, report)| Some((report.lease_age?, name.as_str())));
         let node_leases =
             NodeLeases::from_renewal_ages(ages.chain(workers.iter().map(|(age, name)| (*age, name.as_str()))));
-        let reads_leases = !world.held_credentials.contains(&"etcd");
+        let reads_leases = !world.configured_credentials.contains(&"etcd");
         ProbeData::ControlPlaneObjects(ControlPlaneObjects {
             leader_leases: reads_leases.then_some(leaders),
             node_leases: reads_leases.then_some(node_leases),

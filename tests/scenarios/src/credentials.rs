@@ -25,7 +25,7 @@ pub(crate) fn parse_credentials(names: &[&str]) -> Result<CredentialSet, String>
 }
 
 /// Whether these credentials satisfy a probe's prerequisite.
-pub(crate) fn meet_probe_requirement(names: &[&str], prerequisite: ProbeConfigPrerequisite) -> bool {
+pub(crate) fn satisfy_probe_prerequisite(names: &[&str], prerequisite: ProbeConfigPrerequisite) -> bool {
     let has = |name| names.contains(&name);
     match prerequisite {
         ProbeConfigPrerequisite::AnyCredential => CREDENTIAL_NAMES.into_iter().any(has),

@@ -133,7 +133,7 @@ impl SimHypervisors {
             return Ok(true);
         }
         match tokens.as_slice() {
-            ["stopped"] => (vm.state, vm.stopped_by) = (VmState::Stopped, Some(VmStopInitiator::Guest)),
+            ["stopped"] => (vm.state, vm.stopped_by) = (VmState::Stopped, Some(VmStopInitiator::GuestOrCrash)),
             ["stopped", "by", actor @ ..] => {
                 vm.state = VmState::Stopped;
                 vm.stopped_by = Some(parse_stopped_by(&actor.join(" ")));

@@ -17,7 +17,7 @@ use super::leases::LeaderElectedPod;
 use super::logs::{NodeLogs, last_service_event, parse_back_off, parse_talos_service_state};
 use super::metrics::SimNodeMetrics;
 use super::probe_response::{SimResponse, parse_response};
-use super::rare_node_states::NodeEdgeCases;
+use super::rare_node_states::RareNodeStates;
 use super::world::{RESPONSE_LATENCY, ScenarioWorld, parse_duration, wall_clock_at};
 use super::wrong_machine_at_address::MachineIdentityOverrides;
 
@@ -67,7 +67,7 @@ pub(super) struct SimNode {
     pub(crate) logs: NodeLogs,
     /// OOM kills: the process and the time.
     oom_kills: Vec<(&'static str, MonotonicTime)>,
-    edge_cases: NodeEdgeCases,
+    rare_states: RareNodeStates,
     /// Whether kube-vip's container runs. `None` if there is none.
     is_kube_vip_running: Option<bool>,
     controller_manager: LeaderElectedPod,
@@ -112,7 +112,7 @@ impl SimNode {
             apiserver_back_off: None,
             logs: NodeLogs::default(),
             oom_kills: Vec::new(),
-            edge_cases: NodeEdgeCases::default(),
+            rare_states: RareNodeStates::default(),
             is_kube_vip_running: None,
             controller_manager: LeaderElectedPod::RUNNING,
             scheduler: LeaderElectedPod::RUNNING,
@@ -152,7 +152,7 @@ impl SimNode {
     /// Applies a clause. Returns `false` if it is not recognized.
     pub(super) fn apply_clause(&mut self, component: &str, clause: &str, now: MonotonicTime) -> Result<bool, String> {
         if self.certificates.apply_scenario_clause(component, clause, now)?
-            || self.edge_cases.apply_clause(component, clause, now)
+            || self.rare_states.apply_clause(component, clause, now)
         {
             return Ok(true);
         }
@@ -294,7 +294,7 @@ impl SimNode {
             id: node.member_id,
             name: node.member_name.clone(),
             is_learner: node.is_learner,
-            peer_urls: peer(node.edge_cases.etcd_peer_address.clone().unwrap_or_else(|| address(node.number))),
+            peer_urls: peer(node.rare_states.etcd_peer_address.clone().unwrap_or_else(|| address(node.number))),
             ..EtcdMember::default()
         });
         let extra = (0..self.extra_voters).map(|number| EtcdMember {
@@ -371,7 +371,7 @@ impl SimNode {
             ProbeKind::Vip => ProbeData::Vip(VipStatus { is_ready: true, ..VipStatus::default() }),
             ProbeKind::EtcdMembers => ProbeData::EtcdMembers(self.members(world)),
             ProbeKind::EtcdNodeLeases => ProbeData::EtcdNodeLeases(world.node_leases.observe_at(sent_at)),
-            ProbeKind::EtcdLeaders => ProbeData::EtcdLeaders(leader_leases(world, sent_at)),
+            ProbeKind::LeaderLeasesFromEtcd => ProbeData::LeaderLeasesFromEtcd(leader_leases(world, sent_at)),
             ProbeKind::EtcdMetrics => {
                 ProbeData::EtcdMetrics(Box::new(self.metrics.scrape_etcd(self.number == 1, sent_at)))
             }
@@ -394,7 +394,7 @@ impl SimNode {
         let service = |(id, state): (&&str, &String)| {
             talos::with_derived_role_and_state(NodeService {
                 last_event_message: self
-                    .edge_cases
+                    .rare_states
                     .last_service_events
                     .get(*id)
                     .cloned()
@@ -405,7 +405,7 @@ impl SimNode {
                 ),
                 id: (*id).to_owned(),
                 state_name: state.clone(),
-                is_healthy: Some(state == "Running" && !self.edge_cases.unhealthy_services.contains(*id)),
+                is_healthy: Some(state == "Running" && !self.rare_states.unhealthy_services.contains(*id)),
                 started_or_exited_at: (*id == "kubelet").then(|| wall_clock_at(self.kubelet_changed_at)),
                 ..NodeService::default()
             })
@@ -428,7 +428,7 @@ impl SimNode {
             ("kube-scheduler", self.scheduler.is_running, self.scheduler.start_count),
         ];
         let mut containers = vec![apiserver.clone()];
-        if self.edge_cases.has_old_apiserver_container {
+        if self.rare_states.has_old_apiserver_container {
             containers.push(PodContainer {
                 pod_uid: "old".to_owned(),
                 id: "old".to_owned(),
@@ -456,7 +456,7 @@ impl SimNode {
         }
         ProbeData::Apiserver(ApiserverStatus {
             is_ready: failing_checks.is_empty(),
-            is_live: !self.edge_cases.fails_apiserver_liveness,
+            is_live: !self.rare_states.fails_apiserver_liveness,
             failing_checks,
             readyz_latency: self.readyz_latency,
             certificate_sha256: format!("certificate of {}", self.name),
@@ -468,7 +468,7 @@ impl SimNode {
 pub(super) fn leader_leases(world: &ScenarioWorld, sent_at: MonotonicTime) -> LeaderElectionLeases {
     let nodes = || world.nodes.values();
     let lease_age = |node: &SimNode, component: &str, pod: LeaderElectedPod| match node
-        .edge_cases
+        .rare_states
         .lease_renewal_stopped_since
         .get(component)
     {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use defib_engine::time::MonotonicTime;
 
 #[derive(Default)]
-pub(super) struct NodeEdgeCases {
+pub(super) struct RareNodeStates {
     /// The last event of a service, until its state changes.
     pub(super) last_service_events: BTreeMap<String, String>,
     /// Services that fail Talos's own check.
@@ -19,7 +19,7 @@ pub(super) struct NodeEdgeCases {
     pub(super) lease_renewal_stopped_since: BTreeMap<String, MonotonicTime>,
 }
 
-impl NodeEdgeCases {
+impl RareNodeStates {
     /// Applies one clause of the scenario line `NODE COMPONENT: clause, …`.
     /// Returns `false` if other handlers must see it too.
     pub(super) fn apply_clause(&mut self, component: &str, clause: &str, now: MonotonicTime) -> bool {

@@ -131,10 +131,10 @@ fn record_lines(record: &JournalRecord, at: MonotonicTime, verbose: &VerboseFind
         JournalRecord::BlockerChanged { playbook, node, check_name: check, is_raised: false, .. } => {
             single_line("lifted", format!("{playbook} {node}: {check}"))
         }
-        JournalRecord::RunAnnounced { run_id, playbook, node, text } => {
+        JournalRecord::RunScheduled { run_id, playbook, node, text } => {
             single_line("announce", format!("{run_id} {playbook} {node}: {text}"))
         }
-        JournalRecord::RunSelected {
+        JournalRecord::RunStarting {
             run_id,
             incident_id,
             playbook,

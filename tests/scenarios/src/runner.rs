@@ -395,14 +395,8 @@ impl ScenarioRunner {
         } else {
             kind.spec().access_route
         };
-        let observation = Observation {
-            target,
-            path: access_route,
-            kind,
-            sent_at: self.now,
-            finished_at: self.now + latency,
-            outcome,
-        };
+        let observation =
+            Observation { target, access_route, kind, sent_at: self.now, finished_at: self.now + latency, outcome };
         self.schedule_in(latency, ScheduledEvent::Deliver(EngineEvent::ProbeCompleted(observation)));
         latency
     }
@@ -412,7 +406,7 @@ impl ScenarioRunner {
         self.started_mutating_steps.extend(
             self.unfinished_step_intents
                 .get(step.id())
-                .filter(|intent| intent.action_class != ActionRiskLevel::ReadOnly)
+                .filter(|intent| intent.risk_level != ActionRiskLevel::ReadOnly)
                 .cloned(),
         );
         let is_read_only = step.action().risk_level() == ActionRiskLevel::ReadOnly;
@@ -465,7 +459,7 @@ impl ScenarioRunner {
                 JournalRecord::IncidentChanged { incident_id, .. } => {
                     raise_counter(&mut self.saved_state.last_incident_number, batch, number(incident_id))
                 }
-                JournalRecord::RunSelected { run_id, .. } | JournalRecord::RunAnnounced { run_id, .. } => {
+                JournalRecord::RunStarting { run_id, .. } | JournalRecord::RunScheduled { run_id, .. } => {
                     raise_counter(&mut self.saved_state.last_run_number, batch, number(run_id))
                 }
                 JournalRecord::RouteChanged { route, .. } => {
@@ -551,7 +545,7 @@ fn probe_targets(
     let targets_of =
         |&kind: &ProbeKind| kind.targets(&cluster, &settings.nodes).into_iter().map(move |target| (target, kind));
     let network_checks =
-        network_checks.iter().map(|address| (ProbeTarget::NetworkCheck(address.clone()), ProbeKind::Canary));
+        network_checks.iter().map(|address| (ProbeTarget::NetworkCheck(address.clone()), ProbeKind::NetworkCheck));
     let exists = |(target, kind): &(ProbeTarget, ProbeKind)| {
         settings.topology.has_probe_target(target.node().map(String::as_str), *kind)
     };

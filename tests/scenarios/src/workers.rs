@@ -59,7 +59,7 @@ impl SimWorkers {
                 let by = clause.strip_prefix("vm stopped by ").map(|actor| VmStopInitiator::User(actor.to_owned()));
                 let vm = vm.get_or_insert(default_vm);
                 vm.state = VmState::Stopped;
-                vm.stopped_by = by.or(Some(VmStopInitiator::Guest));
+                vm.stopped_by = by.or(Some(VmStopInitiator::GuestOrCrash));
             }
             ["rebooted"] => talos_report.get_or_insert(default_report).uptime = Duration::ZERO,
             ["status", "version", version] => {

@@ -31,7 +31,7 @@ pub(super) const RESPONSE_LATENCY: Duration = Duration::from_millis(2);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 const QUORUM_READS: [ProbeKind; 3] =
-    [ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdNodeLeases, ProbeKind::EtcdLeaders];
+    [ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdNodeLeases, ProbeKind::LeaderLeasesFromEtcd];
 
 /// Everything that a probe could see.
 pub(crate) struct ScenarioWorld {
@@ -51,7 +51,7 @@ pub(crate) struct ScenarioWorld {
     is_vip_holder_ready: bool,
     credentials: Vec<CredentialInfo>,
     /// The credentials that defib has in this run.
-    pub(super) held_credentials: CredentialSet,
+    pub(super) configured_credentials: CredentialSet,
     snapshots: SnapshotStatus,
     defib_subsystem_health: DefibSubsystemHealth,
 }
@@ -61,7 +61,7 @@ impl ScenarioWorld {
     pub(crate) fn new(
         nodes: &[NodeName],
         topology: ControlPlaneTopology,
-        held_credentials: CredentialSet,
+        configured_credentials: CredentialSet,
     ) -> ScenarioWorld {
         let node = |(index, name): (usize, &NodeName)| (name.clone(), SimNode::new(index as u64 + 1, name));
         ScenarioWorld {
@@ -78,8 +78,8 @@ impl ScenarioWorld {
             vip_holder: nodes.iter().find(|node| topology.runs_apiserver(node)).cloned().unwrap_or_default(),
             is_vip_holder_ready: true,
             topology,
-            credentials: credentials::initial_credentials(&held_credentials),
-            held_credentials,
+            credentials: credentials::initial_credentials(&configured_credentials),
+            configured_credentials,
             snapshots: fresh_snapshots(MonotonicTime(0)),
             defib_subsystem_health: DefibSubsystemHealth::default(),
         }
@@ -91,7 +91,7 @@ impl ScenarioWorld {
         self.is_quorum_lost = false;
         self.is_defib_isolated = false;
         self.is_vip_holder_ready = true;
-        self.credentials = credentials::initial_credentials(&self.held_credentials);
+        self.credentials = credentials::initial_credentials(&self.configured_credentials);
         self.node_leases.stopped_count = 0;
         self.workers = SimWorkers::default();
         let nodes: Vec<NodeName> = self.nodes.keys().cloned().collect();
@@ -324,11 +324,11 @@ impl ScenarioWorld {
                     ProbeData::Workers(self.workers.probe_data(self.nodes.keys(), self.node_leases, sent_at))
                 }
                 ProbeKind::Snapshots => ProbeData::Snapshots(self.snapshots.clone()),
-                ProbeKind::SafetyNets => ProbeData::SafetyNets(self.defib_subsystem_health.clone()),
-                ProbeKind::EtcdWorkloads => kind.empty_probe_data(),
+                ProbeKind::DefibSubsystems => ProbeData::DefibSubsystems(self.defib_subsystem_health.clone()),
+                ProbeKind::NewWorkloads => kind.empty_probe_data(),
                 _ => ProbeData::Credentials(self.credentials.clone()),
             },
-            _ => node.map_or(ProbeData::Canary, |node| node.probe_data(kind, self, sent_at)),
+            _ => node.map_or(ProbeData::NetworkCheck, |node| node.probe_data(kind, self, sent_at)),
         }
     }
 }

@@ -77,7 +77,7 @@ async fn probe(endpoint: &ControlPlaneEndpoint) -> (ProbeOutcome, ProbeAccessRou
         ProbeTimeouts::from_total(Duration::from_secs(20)),
     )
     .await;
-    (outcome, endpoint.probe_path())
+    (outcome, endpoint.access_route())
 }
 
 fn is_ready(outcome: &ProbeOutcome) -> bool {
@@ -143,7 +143,7 @@ async fn without_a_configured_port_the_probe_goes_to_the_port_that_kubeadm_publi
     let apiserver = fixture.start_backends(1, dead_port, false).await;
     let mut cluster = EndpointFixture::cluster("arm: []", apiserver.address.port());
     cluster.nodes[0].address = apiserver.address.ip();
-    cluster.vip = Some(VipConfig { has_default_port: true, ..apiserver.address.into() });
+    cluster.vip = Some(VipConfig { is_port_omitted: true, ..apiserver.address.into() });
     let endpoint = fixture.endpoint(&cluster);
     for _ in 0..2 {
         assert_eq!(
@@ -171,7 +171,6 @@ async fn dns_name_that_resolves_to_a_node_counts_as_load_balancer() {
 async fn uses_first_address_that_accepts_a_connection() {
     let server = LoopbackServer::start_tcp(async |_| {}).await;
     let addresses = [defib_harness::reserve_address(), server.address];
-    let stream =
-        dial_first_reachable(&addresses, StallExcludingInstant::now() + Duration::from_secs(20)).await.unwrap();
+    let stream = dial_first_reachable(&addresses, TimeoutInstant::now() + Duration::from_secs(20)).await.unwrap();
     assert_eq!(stream.peer_addr().unwrap(), server.address);
 }

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use defib_system::stall_free_time::StallExcludingInstant;
+use defib_system::timeout_clock::TimeoutInstant;
 use defib_transport::ProbeError;
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, CompactionOptions, GetOptions};
 use tonic::{Code, Status};
@@ -17,7 +17,7 @@ impl EtcdMemberClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn compact(&self, deadline: StallExcludingInstant) -> Result<i64, ProbeError> {
+    pub async fn compact(&self, deadline: TimeoutInstant) -> Result<i64, ProbeError> {
         self.send_request(time_left(deadline), |client| async move {
             let mut kv = client.kv_client();
             let newest =
@@ -37,7 +37,7 @@ impl EtcdMemberClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn defragment(&self, deadline: StallExcludingInstant) -> Result<(), ProbeError> {
+    pub async fn defragment(&self, deadline: TimeoutInstant) -> Result<(), ProbeError> {
         self.send_request(time_left(deadline), |client| async move {
             client.maintenance_client().defragment().await.map(drop).map_err(to_grpc_status)
         })
@@ -48,7 +48,7 @@ impl EtcdMemberClient {
     ///
     /// # Errors
     /// [`ProbeError`], also if this member is not the leader.
-    pub async fn move_leader(&self, target_id: u64, deadline: StallExcludingInstant) -> Result<(), ProbeError> {
+    pub async fn move_leader(&self, target_id: u64, deadline: TimeoutInstant) -> Result<(), ProbeError> {
         self.send_request(time_left(deadline), |client| async move {
             client.maintenance_client().move_leader(target_id).await.map(drop).map_err(to_grpc_status)
         })
@@ -60,7 +60,7 @@ impl EtcdMemberClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn remove_member(&self, id: u64, deadline: StallExcludingInstant) -> Result<(), ProbeError> {
+    pub async fn remove_member(&self, id: u64, deadline: TimeoutInstant) -> Result<(), ProbeError> {
         self.send_request(time_left(deadline), |client| async move {
             match client.cluster_client().member_remove(id).await.map_err(to_grpc_status) {
                 Err(status) if status.code() == Code::NotFound => Ok(()),
@@ -74,7 +74,7 @@ impl EtcdMemberClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn disarm_corrupt_alarm(&self, id: u64, deadline: StallExcludingInstant) -> Result<(), ProbeError> {
+    pub async fn disarm_corrupt_alarm(&self, id: u64, deadline: TimeoutInstant) -> Result<(), ProbeError> {
         self.send_request(time_left(deadline), |client| async move {
             let mut options = AlarmOptions::new();
             options.with_member(id);
@@ -92,7 +92,7 @@ impl EtcdMemberClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn disarm_no_space_alarms(&self, deadline: StallExcludingInstant) -> Result<usize, ProbeError> {
+    pub async fn disarm_no_space_alarms(&self, deadline: TimeoutInstant) -> Result<usize, ProbeError> {
         self.send_request(time_left(deadline), |client| async move {
             let mut maintenance = client.maintenance_client();
             let raised = maintenance.alarm(AlarmAction::Get, AlarmType::Nospace, None).await;
@@ -119,6 +119,6 @@ fn is_already_compacted(status: &Status) -> bool {
     status.code() == Code::OutOfRange && status.message().contains("compacted")
 }
 
-fn time_left(deadline: StallExcludingInstant) -> Duration {
-    deadline.saturating_duration_since(StallExcludingInstant::now())
+fn time_left(deadline: TimeoutInstant) -> Duration {
+    deadline.saturating_duration_since(TimeoutInstant::now())
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 
 use defib_system::input_file;
 use defib_transport::credential_cache::{CredentialMetadata, CredentialSource, TlsConfigAndAuthHeader};
-use defib_transport::server_route::ServerRoute;
+use defib_transport::server_route::KubeconfigRoute;
 use defib_transport::tls::{
     PemSource, TlsCredentialError, anonymous_client_config, certified_client_config, load_certified_key,
 };
@@ -216,7 +216,7 @@ fn describe_certificate(der: &[u8]) -> CredentialMetadata {
 /// A user's credential with the route to the user's cluster.
 pub(super) struct RoutedCredential {
     pub(super) user: Arc<UserCredential>,
-    pub(super) route: Arc<ServerRoute>,
+    pub(super) route: Arc<KubeconfigRoute>,
 }
 
 impl fmt::Debug for RoutedCredential {
@@ -240,7 +240,7 @@ impl CredentialSource for RoutedCredential {
         CredentialMetadata { ca_not_after: self.user.ca_not_after, ..metadata }
     }
 
-    fn route(&self) -> Option<Arc<ServerRoute>> {
+    fn route(&self) -> Option<Arc<KubeconfigRoute>> {
         Some(Arc::clone(&self.route))
     }
 
@@ -248,7 +248,7 @@ impl CredentialSource for RoutedCredential {
         self.user.is_rejected.store(true, Ordering::Relaxed);
     }
 
-    fn blocking_dependency(&self) -> &'static str {
+    fn slow_read_source_name(&self) -> &'static str {
         if self.user.settings.exec_plugin.is_some() { "the credential plugin" } else { "the disk" }
     }
 }

@@ -40,13 +40,13 @@ impl KubeconfigFixture {
     }
 
     /// Writes a kubeconfig under a new name, with these keys of its cluster and its user.
-    fn selection(&self, cluster: &str, user: &str) -> KubectlSelection {
+    fn selection(&self, cluster: &str, user: &str) -> KubeconfigSelection {
         let text = format!(
             "current-context: c\ncontexts: [{{ name: c, context: {{ cluster: prod, user: admin }} }}]\n\
              clusters: [{{ name: prod, cluster: {{ {cluster} }} }}]\nusers: [{{ name: admin, user: {{ {user} }} }}]\n"
         );
         let name = format!("config-{}", std::fs::read_dir(self.dir.path()).unwrap().count());
-        KubectlSelection { files: vec![self.write(&name, &text)], context: None, is_endpoint_only: false }
+        KubeconfigSelection { files: vec![self.write(&name, &text)], context: None, is_endpoint_only: false }
     }
 
     fn client(&self, cluster: &str, user: &str) -> KubectlClient {
@@ -86,8 +86,8 @@ fn proxied_cluster_yaml(proxy_url: &str, port: u16) -> String {
     format!("server: 'https://{PROXIED_HOST}:{port}', certificate-authority: ca.crt, proxy-url: '{proxy_url}'")
 }
 
-fn deadline() -> StallExcludingInstant {
-    StallExcludingInstant::now() + Duration::from_secs(30)
+fn deadline() -> TimeoutInstant {
+    TimeoutInstant::now() + Duration::from_secs(30)
 }
 
 async fn get_version_status(client: &KubectlClient) -> Result<u16, ProbeError> {
@@ -99,7 +99,7 @@ fn local_error_text(result: Result<u16, ProbeError>) -> String {
     text
 }
 
-fn cluster_config(selection: KubectlSelection, port: u16) -> ClusterConfig {
+fn cluster_config(selection: KubeconfigSelection, port: u16) -> ClusterConfig {
     let vip = if selection.is_endpoint_only { String::new() } else { format!("vip: '{PROXIED_HOST}:{port}', ") };
     let text = format!(
         "clusters: [{{ name: a, {vip}nodes: [{{ name: n, address: {NODE_ADDRESS} }}], \
@@ -230,7 +230,7 @@ async fn rejected_or_expired_credential_is_unknown() {
     assert_eq!(client.certificate_chain(None, deadline()).await.unwrap().len(), 1);
     for user in [expired, "token: status-401", "token: status-403"] {
         let selection =
-            KubectlSelection { is_endpoint_only: true, ..fixture.selection(&direct_cluster_yaml(&server), user) };
+            KubeconfigSelection { is_endpoint_only: true, ..fixture.selection(&direct_cluster_yaml(&server), user) };
         let observer = ClusterObserver::new(&[cluster_config(selection, server.address.port())], &[], Clock::start());
         let outcome = probe(&observer, ProbeKind::Apiserver).await;
         assert!(matches!(outcome, ProbeOutcome::Unknown(_)), "{user}: {outcome:?}");
@@ -287,7 +287,7 @@ async fn plugin_gets_its_input_and_runs_once_for_all_clients() {
     let user = fixture.install_plugin("v1", keys, &json!({ "token": "from-plugin" }));
     let selection = fixture.selection(&format!("{}, {extension}", direct_cluster_yaml(&server)), &user);
     assert_eq!(get_version_status(&KubectlClient::load(&selection).unwrap()).await, Ok(200));
-    let selection = KubectlSelection { context: Some("c".to_owned()), is_endpoint_only: true, ..selection };
+    let selection = KubeconfigSelection { context: Some("c".to_owned()), is_endpoint_only: true, ..selection };
     assert_probes_are_healthy(cluster_config(selection, server.address.port()), &[]).await;
     assert!(server.requests().iter().all(|request| request.contains("authorization: Bearer from-plugin\r\n")));
     let cluster = json!({
@@ -384,7 +384,7 @@ async fn failing_proxy_is_never_the_clusters_failure() {
     }
     let silent = LoopbackServer::start_tcp(async |_stream| std::future::pending::<()>().await).await;
     let client = fixture.client(&proxied_cluster_yaml(&format!("http://{}", silent.address), 1), "token: a");
-    let result = client.certificate_chain(None, StallExcludingInstant::now() + Duration::from_millis(100)).await;
+    let result = client.certificate_chain(None, TimeoutInstant::now() + Duration::from_millis(100)).await;
     assert!(local_error_text(result.map(|_| 0)).contains("through proxy"));
 }
 
@@ -407,7 +407,7 @@ async fn server_with_a_path_gets_every_request_and_its_failure_is_unknown() {
     let server = start_apiserver(&fixture.ca, &["127.0.0.1"]).await;
     let select = |address: SocketAddr, user: &str| {
         let cluster = format!("server: 'https://{address}/k8s/clusters/c-1/', certificate-authority: ca.crt");
-        KubectlSelection { is_endpoint_only: true, ..fixture.selection(&cluster, user) }
+        KubeconfigSelection { is_endpoint_only: true, ..fixture.selection(&cluster, user) }
     };
     assert_probes_are_healthy(cluster_config(select(server.address, "token: a"), 1), &[]).await;
     assert!(

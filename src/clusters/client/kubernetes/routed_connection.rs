@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use defib_system::stall_free_time::StallExcludingInstant;
+use defib_system::timeout_clock::TimeoutInstant;
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::{CredentialCache, TlsConfigAndAuthHeader};
-use defib_transport::server_route::{ServerRoute, dial_address};
+use defib_transport::server_route::{KubeconfigRoute, dial_address};
 use hyper::HeaderMap;
 
 use super::{ApiServerConnection, ApiServerResponse, establish_connection};
@@ -16,7 +16,7 @@ use crate::client::disconnect_detection::{DisconnectCallback, DisconnectNotifier
 #[derive(Debug)]
 pub(super) struct ConnectionRouting {
     credential: Arc<CredentialCache>,
-    route: Arc<ServerRoute>,
+    route: Arc<KubeconfigRoute>,
     /// `None` for the kubeconfig's server.
     node: Option<SocketAddr>,
 }
@@ -27,9 +27,9 @@ pub(super) struct ConnectionRouting {
 /// As [`super::ApiServerClient::get`].
 pub(in crate::client) async fn connect_by_route(
     credential: &Arc<CredentialCache>,
-    route: Arc<ServerRoute>,
+    route: Arc<KubeconfigRoute>,
     node: Option<SocketAddr>,
-    deadline: StallExcludingInstant,
+    deadline: TimeoutInstant,
 ) -> Result<ApiServerConnection, ProbeError> {
     let auth = credential.client_auth(deadline).await?;
     let notifier = DisconnectCallback::default().new_notifier();
@@ -39,7 +39,7 @@ pub(in crate::client) async fn connect_by_route(
 impl ConnectionRouting {
     pub(super) fn new(
         credential: &Arc<CredentialCache>,
-        route: Arc<ServerRoute>,
+        route: Arc<KubeconfigRoute>,
         node: Option<SocketAddr>,
     ) -> ConnectionRouting {
         let node = if route.is_endpoint_only { None } else { node };
@@ -49,11 +49,11 @@ impl ConnectionRouting {
     pub(super) async fn connect(
         self,
         auth: TlsConfigAndAuthHeader,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
         notifier: DisconnectNotifier,
     ) -> Result<ApiServerConnection, ProbeError> {
         let route = &self.route;
-        let started_at = StallExcludingInstant::now();
+        let started_at = TimeoutInstant::now();
         let mut connection = match self.node {
             Some(address) => {
                 let stream = dial_address(address, Some(route), deadline).await?;
@@ -68,7 +68,7 @@ impl ConnectionRouting {
                 let host = route.server.authority();
                 let established =
                     establish_connection(stream, tls_name, host, auth.clone(), started_at, deadline, notifier).await;
-                established.map_err(|error| route.attribute_server_error(error))?
+                established.map_err(|error| route.reclassify_proxy_failure(error))?
             }
         };
         // The connection is reusable for as long as this credential is current, not its copy for the node.
@@ -94,7 +94,7 @@ impl ConnectionRouting {
         if response.as_ref().is_ok_and(|response| response.status == 401) {
             self.credential.mark_rejected();
         }
-        if self.node.is_some() || !self.route.hides_cluster_state() {
+        if self.node.is_some() || !self.route.can_fail_independently() {
             return response;
         }
         let error = match response {
@@ -103,6 +103,6 @@ impl ConnectionRouting {
             Ok(response) => response.into_failure().into(),
             Err(error) => error,
         };
-        Err(self.route.attribute_server_error(error))
+        Err(self.route.reclassify_proxy_failure(error))
     }
 }

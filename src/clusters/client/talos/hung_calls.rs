@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use defib_engine::observation::FilesystemUsage;
-use defib_system::stall_free_time::timeout;
+use defib_system::timeout_clock::timeout;
 use tokio::sync::OwnedMutexGuard;
 use tonic::{Code, Status};
 

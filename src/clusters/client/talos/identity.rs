@@ -8,7 +8,7 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use defib_engine::observation::{MachineIdentity, ProbeFailure, TimeoutStage};
-use defib_system::stall_free_time::{StallExcludingInstant, timeout_at};
+use defib_system::timeout_clock::{TimeoutInstant, timeout_at};
 use defib_transport::certificate;
 
 use super::cosi_resources::{
@@ -27,7 +27,7 @@ impl TalosClient {
     /// # Errors
     /// [`CosiReadError`].
     pub async fn machine_identity(&self, timeout: Duration) -> Result<MachineIdentity, CosiReadError> {
-        let deadline = StallExcludingInstant::now() + timeout;
+        let deadline = TimeoutInstant::now() + timeout;
         let config = self.credential.client_config(deadline).await?;
         let (channel, server_certificate) = self.connection.connect_uncached(&config, deadline).await?;
         let transport = self.transport_for_channel(channel);
@@ -78,7 +78,7 @@ impl TalosClient {
     pub(super) async fn verify_hostname(
         &self,
         transport: &TalosTransport,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Result<(), TalosActionError> {
         let Some(expected) = &self.expected_hostname else { return Ok(()) };
         let query = timeout_at(deadline, fetch_resource_spec::<HostnameStatus>(transport.clone(), HOSTNAME_ID)).await;

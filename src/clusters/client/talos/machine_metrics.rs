@@ -11,7 +11,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use defib_engine::observation::{CpuTimes, DiskStats, MachineMetrics};
-use defib_system::stall_free_time::{TimeoutError, timeout};
+use defib_system::timeout_clock::{TimeoutError, timeout};
 use tonic::Status;
 
 use super::transport::TalosTransport;

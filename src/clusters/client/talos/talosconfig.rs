@@ -223,8 +223,10 @@ mod tests {
     fn try_load(text: &str, context: Option<&str>) -> Result<(), String> {
         let directory = tempfile::tempdir().unwrap();
         let talosconfig_file = write_file(directory.path(), "talosconfig", text);
-        let credential =
-            ConfigFileCredential::new(&TalosCredential { talosconfig_file, context: context.map(ToOwned::to_owned) });
+        let credential = ConfigFileCredential::from_talosconfig(&TalosCredential {
+            talosconfig_file,
+            context: context.map(ToOwned::to_owned),
+        });
         credential.tls_client_config().map(drop).map_err(|error| error.to_string())
     }
 
@@ -251,7 +253,7 @@ mod tests {
     fn metadata_is_available_after_first_read() {
         let directory = tempfile::tempdir().unwrap();
         let talosconfig_file = write_file(directory.path(), "talosconfig", &valid_talosconfig(&TestCa::new()));
-        let credential = ConfigFileCredential::new(&TalosCredential { talosconfig_file, context: None });
+        let credential = ConfigFileCredential::from_talosconfig(&TalosCredential { talosconfig_file, context: None });
         assert_eq!(credential.metadata(), CredentialMetadata::default());
         credential.tls_client_config().unwrap();
         assert_eq!(credential.metadata().endpoints, ["192.0.2.1"]);
@@ -277,7 +279,7 @@ mod tests {
     #[test]
     fn error_names_missing_file() {
         let talos = TalosCredential { talosconfig_file: "absent/talosconfig".into(), context: None };
-        let error = ConfigFileCredential::new(&talos).tls_client_config().unwrap_err();
+        let error = ConfigFileCredential::from_talosconfig(&talos).tls_client_config().unwrap_err();
         assert_eq!(error.to_string(), "cannot read absent/talosconfig");
     }
 

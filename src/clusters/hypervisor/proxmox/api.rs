@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use credential::ProxmoxCredential;
 use defib_engine::observation::{ProbeFailure, UnknownStateCause};
-use defib_system::stall_free_time::StallExcludingInstant;
+use defib_system::timeout_clock::TimeoutInstant;
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::{CredentialCache, TlsConfigAndAuthHeader};
 use endpoint::ProxmoxApiEndpoint;
@@ -98,7 +98,7 @@ impl ProxmoxClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn version(&self, deadline: StallExcludingInstant) -> Result<ProxmoxVersion, ProbeError> {
+    pub async fn version(&self, deadline: TimeoutInstant) -> Result<ProxmoxVersion, ProbeError> {
         self.get("version", None, deadline).await
     }
 
@@ -108,7 +108,7 @@ impl ProxmoxClient {
     /// [`ProbeError`] for the read token. An error for the write token is part of the result.
     pub async fn token_permissions(
         &self,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Result<ReadAndWriteTokenPermissions, ProbeError> {
         let path = "access/permissions";
         let read_permissions = self.get(path, None, deadline).await?;
@@ -125,7 +125,7 @@ impl ProxmoxClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn cluster_resources(&self, deadline: StallExcludingInstant) -> Result<ProxmoxResources, ProbeError> {
+    pub async fn cluster_resources(&self, deadline: TimeoutInstant) -> Result<ProxmoxResources, ProbeError> {
         self.get("cluster/resources", None, deadline).await
     }
 
@@ -133,7 +133,7 @@ impl ProxmoxClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn cluster_status(&self, deadline: StallExcludingInstant) -> Result<ProxmoxClusterStatus, ProbeError> {
+    pub async fn cluster_status(&self, deadline: TimeoutInstant) -> Result<ProxmoxClusterStatus, ProbeError> {
         let auth = self.read_credential.client_auth(deadline).await?;
         let (index, response) = self.get_with_failover(&auth, "cluster/status", None, deadline).await?;
         let cluster: ProxmoxClusterStatus = response.parse_data()?;
@@ -153,11 +153,7 @@ impl ProxmoxClient {
     ///
     /// # Errors
     /// [`ProbeError`]. A status from 595 to 599 means that another host reports it as not answering.
-    pub async fn host_status(
-        &self,
-        host: &str,
-        deadline: StallExcludingInstant,
-    ) -> Result<ProxmoxHostStatus, ProbeError> {
+    pub async fn host_status(&self, host: &str, deadline: TimeoutInstant) -> Result<ProxmoxHostStatus, ProbeError> {
         self.get(&format!("nodes/{}/status", percent_encode(host)), Some(host), deadline).await
     }
 
@@ -169,7 +165,7 @@ impl ProxmoxClient {
     pub async fn vm_status(
         &self,
         vm: VmRef<'_>,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Result<Option<ProxmoxVmStatus>, ProbeError> {
         absent_to_none(self.get(&vm.api_path("status/current"), Some(vm.host), deadline).await)
     }
@@ -181,7 +177,7 @@ impl ProxmoxClient {
     pub async fn vm_config(
         &self,
         vm: VmRef<'_>,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Result<Option<ProxmoxVmConfig>, ProbeError> {
         absent_to_none(self.get(&vm.api_path("config?current=1"), Some(vm.host), deadline).await)
     }
@@ -194,7 +190,7 @@ impl ProxmoxClient {
         &self,
         host: &str,
         id: u64,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Result<Option<ProxmoxVmConfig>, ProbeError> {
         let path = format!("nodes/{}/lxc/{id}/config?current=1", percent_encode(host));
         absent_to_none(self.get(&path, Some(host), deadline).await)
@@ -208,7 +204,7 @@ impl ProxmoxClient {
         &self,
         host: &str,
         guest_id: Option<u64>,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Result<Vec<ProxmoxTask>, ProbeError> {
         self.get(&tasks_api_path(host, guest_id), Some(host), deadline).await.map(|wire::ProxmoxTaskList(tasks)| tasks)
     }
@@ -217,11 +213,7 @@ impl ProxmoxClient {
     ///
     /// # Errors
     /// As [`ProxmoxClient::host_status`].
-    pub async fn replicating_guest_ids(
-        &self,
-        host: &str,
-        deadline: StallExcludingInstant,
-    ) -> Result<Vec<u64>, ProbeError> {
+    pub async fn replicating_guest_ids(&self, host: &str, deadline: TimeoutInstant) -> Result<Vec<u64>, ProbeError> {
         let path = format!("nodes/{}/replication", percent_encode(host));
         self.get(&path, Some(host), deadline).await.map(|wire::ReplicatingGuests(guests)| guests)
     }
@@ -233,7 +225,7 @@ impl ProxmoxClient {
     pub async fn zfs_pool_being_scanned(
         &self,
         host: &str,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Result<Option<String>, ProbeError> {
         let path = format!("nodes/{}/disks/zfs", percent_encode(host));
         let wire::ZfsPoolNames(pools) = self.get_once(&path, host, deadline).await?;
@@ -253,7 +245,7 @@ impl ProxmoxClient {
         &self,
         path: &str,
         host: &str,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Result<T, ProbeError> {
         let auth = self.read_credential.client_auth(deadline).await?;
         let endpoints = self.endpoints_by_preference(Some(host));
@@ -265,7 +257,7 @@ impl ProxmoxClient {
         &self,
         path: &str,
         host: Option<&str>,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Result<T, ProbeError> {
         let auth = self.read_credential.client_auth(deadline).await?;
         self.get_with_failover(&auth, path, host, deadline).await?.1.parse_data()
@@ -278,7 +270,7 @@ impl ProxmoxClient {
         auth: &TlsConfigAndAuthHeader,
         path: &str,
         host: Option<&str>,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Result<(usize, ProxmoxResponse), ProbeError> {
         let endpoints = self.endpoints_by_preference(host);
         let mut failover_error = FailoverError::default();
@@ -318,8 +310,8 @@ impl ProxmoxClient {
 
 /// Returns the deadline of one attempt when `remaining` endpoints are left, including this one. The last gets all of
 /// the time, the others five eighths of it. A hung QEMU takes 3.15 s of a probe's 8 s.
-fn failover_attempt_deadline(deadline: StallExcludingInstant, remaining: usize) -> StallExcludingInstant {
-    let now = StallExcludingInstant::now();
+fn failover_attempt_deadline(deadline: TimeoutInstant, remaining: usize) -> TimeoutInstant {
+    let now = TimeoutInstant::now();
     if remaining > 1 { now + deadline.saturating_duration_since(now) * 5 / 8 } else { deadline }
 }
 

@@ -14,7 +14,7 @@ use defib_engine::observation::{
     DefibLocation, GuestUsage, HostTask, HypervisorHost, ProbeFailure, StartedHostTask, UnknownStateCause,
     VmPermissions,
 };
-use defib_system::stall_free_time::StallExcludingInstant;
+use defib_system::timeout_clock::TimeoutInstant;
 use defib_transport::ProbeError;
 use defib_transport::io_errors::dial;
 
@@ -63,9 +63,9 @@ impl ProxmoxVmHandle {
     pub(super) async fn probe_host_state(
         &self,
         bypass_cache: bool,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Result<HypervisorHost, ProbeError> {
-        let now = StallExcludingInstant::now();
+        let now = TimeoutInstant::now();
         // Reserve the last quarter of the time for dialing the host's own address.
         let dial_deadline = deadline;
         let deadline = now + deadline.saturating_duration_since(now) * 3 / 4;
@@ -128,7 +128,7 @@ impl ProxmoxVmHandle {
         inventory: &ProxmoxClusterInventory,
         name: &str,
         bypass_cache: bool,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Result<DetailedHostStatus, ProbeError> {
         let driver = &self.driver;
         let hosts = || driver.host_details.lock().unwrap_or_else(PoisonError::into_inner);
@@ -143,7 +143,7 @@ impl ProxmoxVmHandle {
             if !inventory.is_host_cpu_busy(name) {
                 return Default::default();
             }
-            let deadline = deadline.min(StallExcludingInstant::now() + BUSY_QUERY_TIMEOUT);
+            let deadline = deadline.min(TimeoutInstant::now() + BUSY_QUERY_TIMEOUT);
             tokio::join!(driver.guest_cpu_pressure(inventory, name, deadline), driver.background_tasks(name, deadline))
         };
         let (status, tasks, permissions, (cpu_pressure, (background, scrubbing_zfs_pool))) = tokio::join!(
@@ -171,7 +171,7 @@ impl ProxmoxVmHandle {
             cpu_pressure,
             defib_location: defib_location::locate_defib_on_host(inventory, name, &identities),
         };
-        hosts().insert(name.to_owned(), (StallExcludingInstant::now(), detail.clone()));
+        hosts().insert(name.to_owned(), (TimeoutInstant::now(), detail.clone()));
         Ok(detail)
     }
 }
@@ -183,7 +183,7 @@ impl ProxmoxDriver {
         &self,
         inventory: &ProxmoxClusterInventory,
         host: &str,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> BTreeMap<u64, f64> {
         let mut pressure = BTreeMap::new();
         for (_, guest) in busiest_guests(inventory, host).iter().filter(|(_, guest)| guest.kind == ProxmoxGuestKind::Vm)

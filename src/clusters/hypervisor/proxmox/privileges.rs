@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use defib_engine::observation::UnknownStateCause;
-use defib_system::stall_free_time::StallExcludingInstant;
+use defib_system::timeout_clock::TimeoutInstant;
 use defib_transport::ProbeError;
 
 use super::api::{ProxmoxClient, READ_TOKEN_ROLE, WRITE_TOKEN_ROLE};
@@ -19,7 +19,7 @@ pub(super) async fn find_missing_privileges(
     vm_ids: &[u64],
 ) -> Vec<String> {
     let Ok((read_token_permissions, write_token_permissions)) =
-        client.token_permissions(StallExcludingInstant::now() + PERMISSIONS_TIMEOUT).await
+        client.token_permissions(TimeoutInstant::now() + PERMISSIONS_TIMEOUT).await
     else {
         return Vec::new();
     };

@@ -34,7 +34,7 @@ pub(super) fn find_stop_initiator(
     };
     let last_stop = match vm_tasks.iter().filter(is_power_task).find(took_effect) {
         Some(task) if task.upid.task_type != "qmstart" => task,
-        _ => return VmStopInitiator::Guest,
+        _ => return VmStopInitiator::GuestOrCrash,
     };
     // If the host has not booted since, an operator stopped all guests on purpose.
     let booted_since = |stopped: &ProxmoxTask| {

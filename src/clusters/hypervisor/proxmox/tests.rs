@@ -94,7 +94,7 @@ fn vm_handle(stub: &ProxmoxStub, vm_id: Option<u64>, uuid: Option<&str>) -> Prox
         etcd_clients: Vec::new(),
     };
     let handle = ProxmoxVmHandle { driver, vm_search_criteria, cache: Mutex::default() };
-    handle.lock_cache().last_known_node_uuid = uuid.map(|uuid| (StallExcludingInstant::now(), uuid.to_owned()));
+    handle.lock_cache().last_known_node_uuid = uuid.map(|uuid| (TimeoutInstant::now(), uuid.to_owned()));
     handle
 }
 
@@ -196,7 +196,7 @@ async fn vm_is_unlisted_only_if_token_sees_every_vm() {
         let handle = vm_handle(&stub, Some(101), None);
         assert!(probe_vm(&handle, BYPASS_CACHE).await.is_err(), "a VM that was never seen is unknown, not unlisted");
         handle.lock_cache().last_detailed_status =
-            Some((StallExcludingInstant::now(), VirtualMachine { id: 101, ..VirtualMachine::default() }));
+            Some((TimeoutInstant::now(), VirtualMachine { id: 101, ..VirtualMachine::default() }));
         assert_eq!(probe_vm(&handle, BYPASS_CACHE).await.ok().map(|vm| vm.state), state);
     }
 }
@@ -348,10 +348,10 @@ async fn a_machine_is_found_on_a_host_that_was_renamed() {
     assert_eq!(probe_vm(&handle, BYPASS_CACHE).await.unwrap().host, "pve1");
     renamed.store(true, std::sync::atomic::Ordering::Relaxed);
     let host = async || probe_vm(&handle, BYPASS_CACHE).await.map(|vm| vm.host);
-    let deadline = StallExcludingInstant::now() + TIMEOUT;
+    let deadline = TimeoutInstant::now() + TIMEOUT;
     // The inventory is cached briefly.
     while host().await != Ok("rack-a".to_owned()) {
-        assert!(StallExcludingInstant::now() < deadline, "{:?}", host().await);
+        assert!(TimeoutInstant::now() < deadline, "{:?}", host().await);
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
@@ -394,7 +394,7 @@ fn metric_is_stale_while_uptime_stands_still() {
         serde_json::from_value(sample_resources(&json!({"status": "running", "cpu": 0.5}))).unwrap()
     };
     let cpu = |elapsed_s: u64, uptime_s: u64| {
-        let since = StallExcludingInstant::now();
+        let since = TimeoutInstant::now();
         let previous = BTreeMap::from([("101".to_owned(), (Duration::from_secs(uptime_s), since))]);
         let inventory = ProxmoxClusterInventory::new(
             read(),
@@ -427,11 +427,11 @@ fn stop_cause_depends_on_tasks_not_on_user() {
         (vm_tasks("qmstop", 1_000, ok), host_tasks("stopall", 990, ok), None, operator.clone()),
         (vm_tasks("qmrollback", 1_000, ok), vec![], None, operator.clone()),
         (vm_tasks("qmstop", 100_000, ok), host_reboot, None, operator),
-        (vm_tasks("qmstop", 1_000, Some("VM is locked (backup)")), vec![], None, VmStopInitiator::Guest),
-        (vm_tasks("qmstart", 1_000, ok), vec![], None, VmStopInitiator::Guest),
+        (vm_tasks("qmstop", 1_000, Some("VM is locked (backup)")), vec![], None, VmStopInitiator::GuestOrCrash),
+        (vm_tasks("qmstart", 1_000, ok), vec![], None, VmStopInitiator::GuestOrCrash),
         (vec![], host_tasks("startall", 2_000, None), None, VmStopInitiator::Host),
         (vec![], vec![], Some("stopped"), VmStopInitiator::HaManager),
-        (vec![], vec![], Some("started"), VmStopInitiator::Guest),
+        (vec![], vec![], Some("started"), VmStopInitiator::GuestOrCrash),
     ];
     for (vm_tasks, host_tasks, ha, expected) in cases {
         assert_eq!(find_stop_initiator(&vm_tasks, &host_tasks, ha), expected, "{vm_tasks:?} {host_tasks:?}");

@@ -1,7 +1,7 @@
 //! Probes a node's virtual machine through Proxmox.
 
 use defib_engine::observation::{VirtualMachine, VmState, VmStopInitiator};
-use defib_system::stall_free_time::StallExcludingInstant;
+use defib_system::timeout_clock::TimeoutInstant;
 use defib_transport::ProbeError;
 
 use super::api::{self, ProxmoxTask, ProxmoxVmConfig, ProxmoxVmStatus, Upid, VmRef};
@@ -33,7 +33,7 @@ impl ProxmoxVmHandle {
     pub(super) async fn probe_vm_state(
         &self,
         bypass_cache: bool,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Result<VirtualMachine, ProbeError> {
         let inventory = self.driver.current_inventory(bypass_cache, deadline).await?;
         if let Some(gone) = self.unlisted_vm(&inventory, deadline).await {
@@ -54,7 +54,7 @@ impl ProxmoxVmHandle {
     async fn unlisted_vm(
         &self,
         inventory: &ProxmoxClusterInventory,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Option<VirtualMachine> {
         let (_, last) = self.lock_cache().last_detailed_status.clone()?;
         if inventory.find_vm(last.id).is_some() {
@@ -101,7 +101,7 @@ impl ProxmoxVmHandle {
         &self,
         inventory: &ProxmoxClusterInventory,
         id: u64,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Result<VirtualMachine, ProbeError> {
         let host_in = |inventory: &ProxmoxClusterInventory| inventory.find_vm(id).map(|guest| guest.host.clone());
         let Some(host) = host_in(inventory) else { return Err(self.no_host_error(id)) };
@@ -133,7 +133,7 @@ impl ProxmoxVmHandle {
         if vm.state == VmState::Running {
             cache.last_running_host = Some(host);
         }
-        cache.last_detailed_status = Some((StallExcludingInstant::now(), vm.clone()));
+        cache.last_detailed_status = Some((TimeoutInstant::now(), vm.clone()));
         Ok(vm)
     }
 
@@ -151,9 +151,9 @@ impl ProxmoxVmHandle {
 
     /// Returns whether defib can know what stopped the VM, which requires that its token may see all tasks of the host.
     /// A missing task is conclusive only on the host where the VM last ran.
-    async fn can_know_stop_cause(&self, vm: &VirtualMachine, deadline: StallExcludingInstant) -> bool {
+    async fn can_know_stop_cause(&self, vm: &VirtualMachine, deadline: TimeoutInstant) -> bool {
         let ran_here = self.lock_cache().last_running_host.as_ref() == Some(&vm.host);
-        if vm.stopped_by == Some(VmStopInitiator::Guest) && !ran_here {
+        if vm.stopped_by == Some(VmStopInitiator::GuestOrCrash) && !ran_here {
             return false;
         }
         let permissions = self.driver.client.token_permissions(deadline).await;
@@ -174,7 +174,7 @@ impl ProxmoxVmHandle {
         &self,
         id: u64,
         host: &str,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Result<Option<VmDetail>, ProbeError> {
         let client = &self.driver.client;
         let vm = VmRef { host, id };

@@ -1,7 +1,7 @@
 //! Finds the virtual machine of a worker. Its host and state come from the cached inventory.
 
 use defib_engine::observation::WorkerVm;
-use defib_system::stall_free_time::StallExcludingInstant;
+use defib_system::timeout_clock::TimeoutInstant;
 
 use super::ProxmoxDriver;
 use super::api::{self, VmRef};
@@ -16,7 +16,7 @@ impl ProxmoxDriver {
         name: &str,
         uuid: Option<&str>,
         bypass_cache: bool,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Option<WorkerVm> {
         let inventory = self.current_inventory(false, deadline).await.ok()?;
         let guest = self.find_worker_guest(&inventory, name, uuid, deadline).await?;
@@ -49,7 +49,7 @@ impl ProxmoxDriver {
         inventory: &'a ProxmoxClusterInventory,
         name: &str,
         uuid: Option<&str>,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Option<&'a api::ProxmoxGuest> {
         let single = |mut found: Vec<&'a api::ProxmoxGuest>| if found.len() == 1 { found.pop() } else { None };
         let identities = self.load_vm_identities(inventory, deadline).await.unwrap_or_default();

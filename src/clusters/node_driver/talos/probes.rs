@@ -16,7 +16,7 @@ use defib_node_logs::parsers::disk_errors::DiskErrorCollector;
 use defib_node_logs::parsers::dmesg::OomKillCollector;
 use defib_node_logs::parsers::kernel_stalls::KernelStallCollector;
 use defib_node_logs::parsers::{apiserver_exit_reason, image_pull, klog, talos_config_apply};
-use defib_system::stall_free_time::StallExcludingInstant;
+use defib_system::timeout_clock::TimeoutInstant;
 use defib_transport::ProbeError;
 
 use crate::client::talos::TalosClient;
@@ -56,7 +56,7 @@ async fn fetch_probe_data(client: &TalosClient, kind: ProbeKind, timeout: Durati
         ProbeKind::KernelLog => fetch_kernel_log(client, timeout).await.map(ProbeData::KernelLog),
         ProbeKind::EtcdStatus => client.etcd_status(timeout).await.map(ProbeData::EtcdStatus).map_err(to_etcd_error),
         ProbeKind::EtcdReadLinearizable => {
-            let sent_at = StallExcludingInstant::now();
+            let sent_at = TimeoutInstant::now();
             client.check_etcd_quorum(timeout).await.map_err(to_etcd_error)?;
             Ok(ProbeData::EtcdRead { latency: sent_at.elapsed() })
         }
@@ -112,11 +112,11 @@ impl KernelLogParsers {
 
 async fn fetch_kernel_log(client: &TalosClient, timeout: Duration) -> Result<KernelLog, ProbeError> {
     let sent_unix_ms = current_unix_ms();
-    let deadline = StallExcludingInstant::now() + timeout;
+    let deadline = TimeoutInstant::now() + timeout;
     let KernelLogParsers { oom_kills, disks, stalls, machine_config_applied_at } =
         client.fold_kernel_log(KernelLogParsers::push_line, timeout).await?;
     // The names of the killed processes are required: without them, a kill of the API server would go unnoticed.
-    let remaining = deadline.saturating_duration_since(StallExcludingInstant::now());
+    let remaining = deadline.saturating_duration_since(TimeoutInstant::now());
     let pods =
         if oom_kills.has_cgroup_only_victims() { client.kube_system_containers(remaining).await? } else { Vec::new() };
     let disk_errors = disks.finish(sent_unix_ms);
@@ -131,7 +131,7 @@ async fn last_apiserver_exit(
     now_unix_ms: i64,
     timeout: Duration,
 ) -> Option<(String, ContainerExit)> {
-    let deadline = StallExcludingInstant::now() + timeout;
+    let deadline = TimeoutInstant::now() + timeout;
     let containers = client.kube_system_containers(timeout).await.ok()?;
     if apiserver_runs_without_port_conflict(&containers) {
         return None;
@@ -140,7 +140,7 @@ async fn last_apiserver_exit(
         containers.iter().filter(|container| container.name == APISERVER_POD_NAME && !container.is_running);
     let mut exits = Vec::new();
     for exited in exited_apiservers.take(MAX_EXITED_CONTAINERS) {
-        let remaining = deadline.saturating_duration_since(StallExcludingInstant::now());
+        let remaining = deadline.saturating_duration_since(TimeoutInstant::now());
         let log = client.container_log(exited, EXIT_LOG_LINES, remaining).await.ok();
         if let Some(log) = log
             && let Some(exit) = apiserver_exit_reason::parse_container_exit(&log, now_unix_ms)

@@ -56,7 +56,7 @@ struct MatchedNode<'a> {
 
 /// Reads the objects of one cluster.
 #[derive(Debug, Default)]
-pub(super) struct ObjectSource {
+pub(super) struct ObjectPoller {
     /// The etcd probes report the leader leases and the leases of all nodes.
     has_etcd_credential: bool,
     /// When each denied collection may be requested again.
@@ -66,9 +66,9 @@ pub(super) struct ObjectSource {
     warnings: BTreeMap<String, (Instant, Option<String>)>,
 }
 
-impl ObjectSource {
-    pub(super) fn new(has_etcd_credential: bool) -> ObjectSource {
-        ObjectSource { has_etcd_credential, ..ObjectSource::default() }
+impl ObjectPoller {
+    pub(super) fn new(has_etcd_credential: bool) -> ObjectPoller {
+        ObjectPoller { has_etcd_credential, ..ObjectPoller::default() }
     }
 
     /// Whether the first request was denied recently. No other request is sent then.

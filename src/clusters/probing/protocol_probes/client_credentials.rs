@@ -7,7 +7,7 @@ use std::time::Duration;
 use defib_config::NodePorts;
 use defib_engine::observation::{CredentialInfo, ProbeData, ProbeKind, ProbeOutcome};
 use defib_engine::platform::talos;
-use defib_system::stall_free_time::StallExcludingInstant;
+use defib_system::timeout_clock::TimeoutInstant;
 use defib_transport::certificate::to_unix_ms;
 use defib_transport::credential_cache::{CredentialCache, CredentialStatus};
 
@@ -30,7 +30,7 @@ pub struct ClusterCredentials {
 
 /// Reads all credentials concurrently. A hung disk is reported as a credential problem, not as a probe failure.
 pub async fn probe_credentials(credentials: &ClusterCredentials, _: ProbeKind, timeout: Duration) -> ProbeOutcome {
-    let deadline = StallExcludingInstant::now() + timeout;
+    let deadline = TimeoutInstant::now() + timeout;
     let inspect = async |name: &str, cache: &Option<Arc<CredentialCache>>, port: u16| match cache {
         Some(cache) => Some(CredentialInfo {
             server_port: Some(port),

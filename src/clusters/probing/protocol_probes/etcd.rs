@@ -19,7 +19,9 @@ pub async fn probe_etcd_member(client: &EtcdMemberClient, kind: ProbeKind, timeo
         }
         ProbeKind::EtcdMembers => client.list_members(timeout).await.map(ProbeData::EtcdMembers),
         ProbeKind::EtcdNodeLeases => client.poll_node_leases(timeout).await.map(ProbeData::EtcdNodeLeases),
-        ProbeKind::EtcdLeaders => client.leader_election_leases(timeout).await.map(ProbeData::EtcdLeaders),
+        ProbeKind::LeaderLeasesFromEtcd => {
+            client.leader_election_leases(timeout).await.map(ProbeData::LeaderLeasesFromEtcd)
+        }
         _ => client.status(timeout).await.map(ProbeData::EtcdStatus),
     };
     result.map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)

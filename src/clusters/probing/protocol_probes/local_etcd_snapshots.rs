@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use defib_engine::observation::{ProbeData, ProbeKind, ProbeOutcome, SnapshotStatus, UnknownStateCause};
-use defib_system::stall_free_time;
+use defib_system::timeout_clock;
 
 use crate::etcd_snapshot::SnapshotDirectory;
 
@@ -17,7 +17,7 @@ pub async fn probe_snapshot_directory(
     let task_directory = Arc::clone(directory);
     let task = tokio::task::spawn_blocking(move || task_directory.read_status());
     let display_path = || AsRef::<std::path::Path>::as_ref(directory.as_ref()).display();
-    match stall_free_time::timeout(timeout, task).await {
+    match timeout_clock::timeout(timeout, task).await {
         Ok(Ok(Ok(status))) => ProbeOutcome::Healthy(ProbeData::Snapshots(status)),
         // No snapshot can be restored from an unreadable directory.
         Ok(Ok(Err(error))) => {

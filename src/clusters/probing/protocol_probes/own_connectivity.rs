@@ -5,15 +5,15 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use defib_engine::observation::{ProbeData, ProbeFailure, ProbeKind, ProbeOutcome};
-use defib_system::stall_free_time::StallExcludingInstant;
+use defib_system::timeout_clock::TimeoutInstant;
 use defib_transport::ProbeError;
 use defib_transport::io_errors::dial;
 
 /// Connects to `address`. A refused connection counts as success, because a host sent the refusal.
 pub async fn probe_own_network(address: &SocketAddr, _: ProbeKind, timeout: Duration) -> ProbeOutcome {
-    match dial(*address, StallExcludingInstant::now() + timeout).await {
+    match dial(*address, TimeoutInstant::now() + timeout).await {
         Ok(_) | Err(ProbeError::ServerFailed(ProbeFailure::ConnectionRefused | ProbeFailure::ConnectionReset)) => {
-            ProbeOutcome::Healthy(ProbeData::Canary)
+            ProbeOutcome::Healthy(ProbeData::NetworkCheck)
         }
         Err(error) => error.into(),
     }
@@ -27,9 +27,9 @@ mod tests {
     async fn connected_and_refused_are_both_healthy() {
         let listener = tokio::net::TcpListener::bind(defib_harness::reserve_address()).await.unwrap();
         let address = listener.local_addr().unwrap();
-        let healthy = ProbeOutcome::Healthy(ProbeData::Canary);
-        assert_eq!(probe_own_network(&address, ProbeKind::Canary, Duration::from_secs(1)).await, healthy);
+        let healthy = ProbeOutcome::Healthy(ProbeData::NetworkCheck);
+        assert_eq!(probe_own_network(&address, ProbeKind::NetworkCheck, Duration::from_secs(1)).await, healthy);
         drop(listener);
-        assert_eq!(probe_own_network(&address, ProbeKind::Canary, Duration::from_secs(1)).await, healthy);
+        assert_eq!(probe_own_network(&address, ProbeKind::NetworkCheck, Duration::from_secs(1)).await, healthy);
     }
 }

@@ -20,7 +20,7 @@ use defib_node_logs::parsers::kernel_stalls::KernelStallCollector;
 use defib_node_logs::parsers::{reports_kernel_fault, to_dmesg_line};
 use defib_node_logs::{LogLine, LogReader, LogStream, NodeLogDirectory, ReceivedLogsRoot};
 use defib_system::clock::Clock;
-use defib_system::stall_free_time;
+use defib_system::timeout_clock;
 use tokio::sync::Mutex;
 
 /// How long kernel lines stay relevant after they arrive.
@@ -79,7 +79,7 @@ pub async fn probe_received_logs(received: &Arc<ReceivedLogs>, _: ProbeKind, tim
     let task_logs = Arc::clone(received);
     let now = Clock::start().now().wall;
     let task = tokio::task::spawn_blocking(move || task_logs.summarize_received_logs(&mut followers, now));
-    match stall_free_time::timeout(timeout, task).await {
+    match timeout_clock::timeout(timeout, task).await {
         Ok(Ok(Ok(Some(logs)))) => ProbeOutcome::Healthy(ProbeData::Logs(logs)),
         Ok(Ok(Ok(None))) => unknown("no defib daemon is receiving logs".to_owned()),
         Ok(Ok(Err(error))) => unknown(format!("{log_dir}: {error}")),

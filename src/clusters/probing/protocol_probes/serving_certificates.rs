@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use defib_engine::observation::{ProbeData, ProbeKind, ProbeOutcome, ServerCertificate, TlsServer};
 use defib_formats::sanitize::sanitize_server_text;
-use defib_system::stall_free_time::StallExcludingInstant;
-use defib_transport::server_route::ServerRoute;
+use defib_system::timeout_clock::TimeoutInstant;
+use defib_transport::server_route::KubeconfigRoute;
 use defib_transport::{ProbeError, certificate};
 
 use crate::client::server_certificate;
@@ -23,12 +23,12 @@ pub struct NodeTlsEndpoints {
     pub etcd_port: Option<u16>,
     pub talos_port: Option<u16>,
     /// How `kubectl` would reach the server, such as through a proxy. Set only if defib uses the operator's kubeconfig.
-    pub route: Option<Arc<ServerRoute>>,
+    pub route: Option<Arc<KubeconfigRoute>>,
 }
 
 /// Probes all servers concurrently. Returns the first failure if none presents a certificate.
 pub async fn probe_serving_certificates(servers: &NodeTlsEndpoints, _: ProbeKind, timeout: Duration) -> ProbeOutcome {
-    let deadline = StallExcludingInstant::now() + timeout;
+    let deadline = TimeoutInstant::now() + timeout;
     let fetch = |server, port| fetch_certificate(servers, server, port, deadline);
     let (apiserver, etcd, peers, talos) = tokio::join!(
         fetch(TlsServer::Apiserver, servers.apiserver_port),
@@ -55,7 +55,7 @@ async fn fetch_certificate(
     node: &NodeTlsEndpoints,
     server: TlsServer,
     port: Option<u16>,
-    deadline: StallExcludingInstant,
+    deadline: TimeoutInstant,
 ) -> Result<Option<ServerCertificate>, ProbeError> {
     let Some(port) = port else { return Ok(None) };
     let address = SocketAddr::new(node.address, port);

@@ -7,17 +7,17 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use defib_engine::observation::{ProbeKind, ProbeOutcome, UnknownStateCause};
-use defib_system::stall_free_time::StallExcludingInstant;
-use defib_transport::server_route::{ServerRoute, dial_address};
+use defib_system::timeout_clock::TimeoutInstant;
+use defib_transport::server_route::{KubeconfigRoute, dial_address};
 
 /// Returns `Unknown` for an open port, which says nothing about the health of the server behind it.
 pub async fn probe_tcp_port(
     address: &SocketAddr,
-    route: Option<&ServerRoute>,
+    route: Option<&KubeconfigRoute>,
     _: ProbeKind,
     timeout: Duration,
 ) -> ProbeOutcome {
-    match dial_address(*address, route, StallExcludingInstant::now() + timeout).await {
+    match dial_address(*address, route, TimeoutInstant::now() + timeout).await {
         Ok(_) => ProbeOutcome::Unknown(UnknownStateCause::NoCredential),
         Err(error) => error.into(),
     }

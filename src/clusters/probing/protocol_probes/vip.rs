@@ -5,7 +5,7 @@
 //! checked for accepting connections at its normal probe interval.
 
 use defib_engine::observation::{ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, VipStatus};
-use defib_system::stall_free_time::{StallExcludingInstant, sleep};
+use defib_system::timeout_clock::{TimeoutInstant, sleep};
 use defib_transport::ProbeError;
 
 use crate::client::control_plane_endpoint::ControlPlaneEndpoint;
@@ -29,20 +29,20 @@ async fn probe_vip(
     kind: ProbeKind,
     timeouts: ProbeTimeouts,
 ) -> Result<VipStatus, ProbeError> {
-    let deadline = StallExcludingInstant::now() + timeouts.total;
-    client.resolve_address(StallExcludingInstant::now() + timeouts.total / 2).await;
+    let deadline = TimeoutInstant::now() + timeouts.total;
+    client.resolve_address(TimeoutInstant::now() + timeouts.total / 2).await;
     // A finished handshake shows that a node has the VIP. `/readyz` may wait for etcd.
-    let connect_deadline = || deadline.min(StallExcludingInstant::now() + timeouts.first_response);
+    let connect_deadline = || deadline.min(TimeoutInstant::now() + timeouts.first_response);
     let mut connection = client.connect(connect_deadline()).await?;
     let reached_other_apiserver = client.reaches_other_backend(&connection, connect_deadline()).await;
-    let mut requested_at = StallExcludingInstant::now();
+    let mut requested_at = TimeoutInstant::now();
     let mut response = request_readyz(client, &mut connection, kind, timeouts, deadline).await;
     match &response {
         Ok(_) if reached_other_apiserver => client.mark_as_load_balancer(),
         // The address has moved to another node meanwhile.
         Err(ProbeError::ServerFailed(ProbeFailure::ConnectionReset)) if reached_other_apiserver => {
             connection = client.connect(connect_deadline()).await?;
-            requested_at = StallExcludingInstant::now();
+            requested_at = TimeoutInstant::now();
             response = request_readyz(client, &mut connection, kind, timeouts, deadline).await;
         }
         _ => {}
@@ -67,7 +67,7 @@ async fn request_readyz(
     connection: &mut ApiServerConnection,
     kind: ProbeKind,
     timeouts: ProbeTimeouts,
-    deadline: StallExcludingInstant,
+    deadline: TimeoutInstant,
 ) -> Result<ApiServerResponse, ProbeError> {
     tokio::select! {
         biased;
@@ -81,11 +81,11 @@ async fn wait_for_vip_loss(
     client: &ControlPlaneEndpoint,
     kind: ProbeKind,
     timeouts: ProbeTimeouts,
-    deadline: StallExcludingInstant,
+    deadline: TimeoutInstant,
 ) -> ProbeFailure {
     loop {
         sleep(kind.interval()).await;
-        let connect_by = StallExcludingInstant::now() + timeouts.first_response;
+        let connect_by = TimeoutInstant::now() + timeouts.first_response;
         if connect_by >= deadline {
             return std::future::pending().await;
         }

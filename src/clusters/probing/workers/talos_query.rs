@@ -5,7 +5,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use defib_engine::observation::WorkerTalosReport;
 use defib_node_logs::parsers::dmesg::OomKillCollector;
-use defib_system::stall_free_time;
+use defib_system::timeout_clock;
 
 use crate::client::talos::TalosClient;
 
@@ -47,9 +47,9 @@ pub(super) fn worker_query_backoff(unanswered: u32) -> Duration {
 pub(super) async fn query_worker_machine(
     talos: &TalosClient,
     node_name: &str,
-    deadline: stall_free_time::StallExcludingInstant,
+    deadline: timeout_clock::TimeoutInstant,
 ) -> Option<WorkerTalosReport> {
-    let remaining = || deadline.saturating_duration_since(stall_free_time::StallExcludingInstant::now());
+    let remaining = || deadline.saturating_duration_since(timeout_clock::TimeoutInstant::now());
     let (memory_total_bytes, memory_available_bytes) = talos.total_and_available_memory(remaining()).await.ok()?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut report =

@@ -96,7 +96,7 @@ pub(in crate::cli) fn report_setup_error(error: &SetupError, invocation: &str) -
              this command."
                 .to_owned(),
         ),
-        SetupError::ForeignObject(_) => (
+        SetupError::ObjectNotOwnedByDefib(_) => (
             CliExit::UsageError,
             "defib does not overwrite such an object, even with --force. Delete or rename the object, then run this \
              command again."

@@ -24,7 +24,7 @@ async fn missing_for_cluster(cluster: &ClusterClients, observations: &[Observati
     let hypervisor_observations = || {
         let in_cluster =
             observations.iter().filter(|observation| observation.target.cluster() == Some(&cluster.config.name));
-        in_cluster.filter(|observation| observation.path == ProbeAccessRoute::Hypervisor)
+        in_cluster.filter(|observation| observation.access_route == ProbeAccessRoute::Hypervisor)
     };
     // If the hypervisor is unreachable or rejects a token, that is reported as a finding instead.
     let is_reachable = hypervisor_observations().any(|observation| {

@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 
 use defib_clusters::certificate_authority::read_certificates_as_pem;
 use defib_clusters::client::kubectl::{KubectlClient, kubeconfig_files};
-use defib_clusters::credential_setup::verification::{AUTHENTICATED_PATH, verify_certificate};
+use defib_clusters::credential_setup::verification::{AUTHENTICATION_ONLY_API_PATH, verify_certificate};
 use defib_clusters::credential_setup::{USER_NAME, cluster_identity, signing_request};
-use defib_config::{ClusterConfig, Config, KubectlSelection, KubernetesCredential, PemFilePaths};
+use defib_config::{ClusterConfig, Config, KubeconfigSelection, KubernetesCredential, PemFilePaths};
 use defib_transport::certificate::{common_name, subject_organizations};
 use defib_transport::tls::{PemSource, TlsCredentialError};
 
@@ -52,7 +52,7 @@ fn load_and_renew(args: &RenewArgs, config: &Config) -> Result<(), CliExit> {
             cluster.name
         )));
     };
-    let selection = KubectlSelection {
+    let selection = KubeconfigSelection {
         files: kubeconfig_files(args.kubeconfig.as_deref()),
         context: args.context.clone(),
         is_endpoint_only: false,
@@ -87,7 +87,7 @@ async fn renew(
 
     let issued = signing_request::request_certificate(client, args.certificate.options(group)).await;
     let issued = issued.map_err(|error| report_setup_error(&error, command_prefix))?;
-    let report = verify_certificate(&ca_pem, &issued, &addresses, AUTHENTICATED_PATH).await;
+    let report = verify_certificate(&ca_pem, &issued, &addresses, AUTHENTICATION_ONLY_API_PATH).await;
     print_verification_failures(&report);
     if report.accepted_count == 0 {
         print_error("defib: no API server accepted the new certificate, so the current one was kept");

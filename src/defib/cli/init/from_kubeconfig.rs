@@ -14,11 +14,11 @@ use defib_clusters::client::kubectl::KubectlClient;
 use defib_clusters::credential_setup::USER_NAME;
 use defib_clusters::credential_setup::rbac::{self, RbacChange, RbacObject};
 use defib_clusters::credential_setup::signing_request::{SIGNER_NAME, request_certificate};
-use defib_clusters::credential_setup::verification::{AUTHORIZED_PATH, verify_certificate};
+use defib_clusters::credential_setup::verification::{RBAC_PROTECTED_API_PATH, verify_certificate};
 use defib_clusters::discovery::{
     DiscoveredCluster, EndpointKind, EndpointOnlyReason, ProxyKind, detect_indirect_access, render_cluster_entry,
 };
-use defib_system::stall_free_time::StallExcludingInstant;
+use defib_system::timeout_clock::TimeoutInstant;
 
 use super::super::credentials::certificate_request::{
     print_verification_failures, read_server_ca, report_setup_error, report_usage_error,
@@ -126,7 +126,7 @@ fn require_known_nodes(cluster: &DiscoveredCluster, invocation: &str) -> Result<
 async fn omit_unverifiable_vip(client: &KubectlClient, cluster: &mut DiscoveredCluster) {
     if cluster.endpoint.is_vip()
         && client.tls_server_name().is_some()
-        && !client.has_certificate_for_host(StallExcludingInstant::now() + HANDSHAKE_TIMEOUT).await
+        && !client.has_certificate_for_host(TimeoutInstant::now() + HANDSHAKE_TIMEOUT).await
     {
         cluster.endpoint.kind = EndpointKind::Unknown;
         print_error(&format!(
@@ -196,7 +196,7 @@ impl SetupPlan<'_> {
             .map_err(|error| report_setup_error(&error, invocation))?;
         let nodes = self.cluster.nodes.iter().filter(|node| node.runs_apiserver);
         let addresses = Vec::from_iter(nodes.map(|node| SocketAddr::new(node.address, self.cluster.apiserver_port)));
-        let report = verify_certificate(&self.server_ca_pem, issued, &addresses, AUTHORIZED_PATH).await;
+        let report = verify_certificate(&self.server_ca_pem, issued, &addresses, RBAC_PROTECTED_API_PATH).await;
         print_verification_failures(&report);
         if report.accepted_count == 0 {
             print_error("defib: no API server accepted the new certificate, so no file was written");

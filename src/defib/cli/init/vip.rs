@@ -73,7 +73,7 @@ async fn fetch_node_addresses(
     control_plane: &DiscoveredControlPlane,
     talos: &TalosCredential,
 ) -> Option<Vec<(DiscoveredNode, Vec<IpAddr>)>> {
-    let credential = Arc::new(CredentialCache::new(ConfigFileCredential::new(talos)));
+    let credential = Arc::new(CredentialCache::new(ConfigFileCredential::from_talosconfig(talos)));
     let deadline = Instant::now() + DISCOVERY_TIMEOUT;
     let mut queries = JoinSet::new();
     for node in control_plane.nodes.iter().cloned() {

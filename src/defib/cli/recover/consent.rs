@@ -112,7 +112,7 @@ impl OperatorConsent {
 
     /// Returns `None` while the consent is still valid.
     pub(super) fn revocation_reason(&self, state: &ClusterStateJson) -> Option<ConsentRevocation> {
-        if let Some(harm) = &state.harmful_repair {
+        if let Some(harm) = &state.repair_regression {
             return Some(ConsentRevocation::Regression(harm.text.clone()));
         }
         if let Some(pause) = state.pauses.iter().find(|pause| !self.pauses.contains(pause)) {
@@ -142,13 +142,13 @@ pub(super) fn is_same_plan(left: &OnDemandPlanJson, right: &OnDemandPlanJson) ->
 }
 
 pub(super) fn is_read_only(plan: &OnDemandPlanJson) -> bool {
-    plan.action_class == ActionRiskLevel::ReadOnly.name()
+    plan.risk_level == ActionRiskLevel::ReadOnly.name()
 }
 
 /// Returns whether the operator must type the node name. Unknown action classes require it too.
 fn requires_node_name(args: &RecoverArgs, plan: &OnDemandPlanJson) -> bool {
     let low_risk = [ActionRiskLevel::ReadOnly, ActionRiskLevel::AffectsOneService, ActionRiskLevel::ModifiesEtcdData];
-    args.ignore_limits || low_risk.iter().all(|class| class.name() != plan.action_class)
+    args.ignore_limits || low_risk.iter().all(|class| class.name() != plan.risk_level)
 }
 
 /// Returns the other plans that consent to `first_plan` covers. Typing a node name confirms only one action.
@@ -175,7 +175,7 @@ pub(super) fn render_follow_up_plans(follow_ups: &[OnDemandPlanJson]) -> Vec<Str
     for plan in follow_ups {
         lines.push(format!("THEN  {} on {}: {}", plan.playbook, plan.node, plan.steps.join(", ")));
         if plan.is_only_tested_in_simulation {
-            lines.push(plan_display::UNPROVEN_PLAYBOOK_WARNING.to_owned());
+            lines.push(plan_display::SIMULATION_ONLY_PLAYBOOK_WARNING.to_owned());
         }
     }
     if !follow_ups.is_empty() {
@@ -198,13 +198,13 @@ impl RecoverSession<'_> {
         {
             return Err(format!("the plan is for {}, but --confirm specifies {node}", plan.node));
         }
-        let erases = plan.action_class == ActionRiskLevel::ErasesMachine.name();
+        let erases = plan.risk_level == ActionRiskLevel::ErasesMachine.name();
         let needs_name = requires_node_name(args, plan);
         if args.yes && (!needs_name || args.confirm.is_some()) {
             return Ok(());
         }
         if !is_interactive(args) {
-            let class = &plan.action_class;
+            let class = &plan.risk_level;
             let node = &plan.node;
             return Err(format!(
                 "this action has risk class `{class}` and must be confirmed with the node name (add --confirm {node})"

@@ -30,7 +30,7 @@ pub(crate) fn inaction_and_proposal_notices(state: &ClusterStateJson) -> Vec<Str
         .iter()
         .filter(|finding| finding.key.finding == defib_engine::diagnosis::ALERTING_OR_FALLBACK_BROKEN_FINDING);
     lines.extend(broken.map(|finding| format!("  ! {}", finding.evidence)));
-    if let Some(harm) = &state.harmful_repair {
+    if let Some(harm) = &state.repair_regression {
         let run = &harm.run;
         let playbook = &harm.playbook;
         let node = &harm.node;
@@ -58,7 +58,7 @@ pub(crate) fn inaction_and_proposal_notices(state: &ClusterStateJson) -> Vec<Str
             .iter()
             .any(|plan| plan.playbook == proposal.playbook && plan.is_only_tested_in_simulation)
         {
-            lines.push(UNPROVEN_PLAYBOOK_WARNING.to_owned());
+            lines.push(SIMULATION_ONLY_PLAYBOOK_WARNING.to_owned());
         }
     }
     // While the headline reports an outage, no other line may say that the VIP works.
@@ -80,7 +80,7 @@ pub(crate) fn inaction_and_proposal_notices(state: &ClusterStateJson) -> Vec<Str
 }
 
 /// The warning for a playbook that was never tested on real components.
-pub(crate) const UNPROVEN_PLAYBOOK_WARNING: &str =
+pub(crate) const SIMULATION_ONLY_PLAYBOOK_WARNING: &str =
     "    ! UNPROVEN: tested only in simulation, not against a real etcd, kubelet and API server";
 
 /// Renders a plan with every check.
@@ -91,9 +91,9 @@ pub(crate) fn render_plan(plan: &OnDemandPlanJson) -> Vec<String> {
     };
     let label = if plan.is_runnable { "PLAN" } else { "BLOCKED" };
     let mut lines =
-        vec![format!("{label}  {} on {}, {trigger} (risk class: {})", plan.playbook, plan.node, plan.action_class)];
+        vec![format!("{label}  {} on {}, {trigger} (risk class: {})", plan.playbook, plan.node, plan.risk_level)];
     if plan.is_only_tested_in_simulation {
-        lines.push(UNPROVEN_PLAYBOOK_WARNING.to_owned());
+        lines.push(SIMULATION_ONLY_PLAYBOOK_WARNING.to_owned());
     }
     for (index, step) in plan.steps.iter().enumerate() {
         lines.push(format!("    {}. {step}", index + 1));
@@ -180,7 +180,7 @@ pub(crate) fn render_blocked_plans(plans: &[OnDemandPlanJson]) -> Vec<String> {
 
 /// Returns whether the plan would change something here if it were not blocked.
 pub(crate) fn would_help_if_unblocked(plan: &OnDemandPlanJson) -> bool {
-    !is_inapplicable(&plan.blockers) && plan.action_class != ActionRiskLevel::ReadOnly.name()
+    !is_inapplicable(&plan.blockers) && plan.risk_level != ActionRiskLevel::ReadOnly.name()
 }
 
 /// The line that points to `--all`, if any plans are hidden.

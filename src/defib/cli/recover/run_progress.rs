@@ -198,7 +198,7 @@ mod tests {
             node: "cp1".to_owned(),
             ..StepIntentRow::default()
         };
-        append_and_wait(&journal, WriteBatch { action_intents: vec![intent], ..WriteBatch::default() });
+        append_and_wait(&journal, WriteBatch { step_intents: vec![intent], ..WriteBatch::default() });
         let outcome_of = |run: &str| {
             let outcome = outcome_from_journal(dir.path(), "prod", run);
             (outcome.exit_code, outcome.result_keyword, outcome.message)

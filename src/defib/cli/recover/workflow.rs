@@ -7,7 +7,7 @@ use defib_presentation::api::{ClusterStateJson, CommandOutcome, HealthLevel, OnD
 use super::consent::{self, LocalAndDaemonInstant, OperatorConsent, is_read_only, is_same_plan};
 use super::{DAEMON_POLL_INTERVAL, DiagnosisWithPlans, RecoverOutcome, RecoverSession, is_interactive, plan_display};
 use crate::cli::daemon_client::DaemonClientError;
-use crate::cli::{CliExit, OutputFormat, print_wrapped};
+use crate::cli::{CliExit, OutputFormat, print_wrapped_lines};
 
 /// How long to wait after an action for the cluster to become healthy or to allow the next action.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -118,7 +118,7 @@ impl RecoverSession<'_> {
         let mut consented_plans = consent::follow_up_plans(self.args, &plan, &diagnosis.plans);
         consented_plans.retain(|candidate| !progress.started.iter().any(|started| is_same_plan(candidate, started)));
         if self.args.output == OutputFormat::Text {
-            print_wrapped(consent::render_follow_up_plans(&consented_plans).into_iter());
+            print_wrapped_lines(consent::render_follow_up_plans(&consented_plans).into_iter());
         }
         if self.args.dry_run {
             let OnDemandPlanJson { playbook, node, .. } = &plan;

@@ -232,19 +232,19 @@ impl RehearsalVerdict {
                     });
                 }
             },
-            RecordBody::Blocker(blocker) if blocker.change == ConditionChange::Raised => {
+            RecordBody::PlaybookBlocker(blocker) if blocker.change == ConditionChange::Raised => {
                 *self.blocker_counts.entry(blocker.check.clone()).or_default() += 1;
             }
-            RecordBody::RunSelected(decision) => {
+            RecordBody::RunStarting(decision) => {
                 let playbook = format!("{} on {}", decision.playbook, decision.node);
                 if decision.is_only_tested_in_simulation {
                     self.simulation_only_playbooks.insert(playbook.clone());
                 }
-                self.playbook_by_run.insert(decision.run.clone(), playbook);
+                self.playbook_by_run.insert(decision.run_id.clone(), playbook);
             }
-            RecordBody::RunAnnounced(_) => self.was_run_announced = true,
+            RecordBody::RunScheduled(_) => self.was_run_announced = true,
             RecordBody::StepOutcome(step_outcome) if !step_outcome.is_evidence_collection() => {
-                let StepOutcomeBody { run, action, outcome_name: outcome, .. } = step_outcome;
+                let StepOutcomeBody { run_id: run, action, outcome_name: outcome, .. } = step_outcome;
                 let playbook = self.playbook_by_run.get(run).unwrap_or(action).clone();
                 self.actions.push(RehearsalAction {
                     playbook,

@@ -112,7 +112,7 @@ impl TopDaemonData {
         }
         // Records of blocked playbooks are too numerous to list. The findings view shows the current blockers.
         for record in records {
-            if !matches!(record.body, RecordBody::Blocker(_))
+            if !matches!(record.body, RecordBody::PlaybookBlocker(_))
                 && let Some(line) = journal_record_line::render_record_line(&record.body)
             {
                 self.events.push_back(TopEvent { at_ms: record.at_ms, cluster: record.cluster.clone(), line });

@@ -127,7 +127,7 @@ mod tests {
             let outcome = ProbeOutcome::Healthy(ProbeData::MachineIdentity(identity));
             [Observation {
                 target,
-                path: ProbeAccessRoute::TalosApi,
+                access_route: ProbeAccessRoute::TalosApi,
                 kind,
                 sent_at: MonotonicTime(0),
                 finished_at: MonotonicTime(0),
@@ -140,7 +140,7 @@ mod tests {
         let with_host_name = |machine| EverMonitoredNode { host_name: Some("talos-7f1".to_owned()), ..machine };
         let watched = Some((0, configured_machines(&config.clusters[0]).map(with_host_name).collect()));
         let journal = Journal::open(&config.journal_dir, UnixMs(0)).unwrap().journal;
-        journal.append(WriteBatch { start_time_and_watched_machines: watched, ..WriteBatch::default() }, drop);
+        journal.append(WriteBatch { timestamp_and_configured_nodes: watched, ..WriteBatch::default() }, drop);
         drop(journal);
         assert_eq!(map_host_names_to_nodes(&config, &observe("talos-7f1")), observe("cp1"));
         assert_eq!(map_host_names_to_nodes(&config, &observe("talos-000")), observe("talos-000"));

@@ -25,14 +25,14 @@ impl<Backend: ClusterBackend> EngineDriver<DaemonEngineIo<Backend>> {
         settings: impl FnOnce() -> FleetSettings,
         now: ClockReading,
     ) {
-        self.ports.action_constraints.replace_host_name_with_node(event);
+        self.io.pauses_and_limits.replace_host_name_with_node(event);
         let EngineEvent::ProbeCompleted(Observation { target: ProbeTarget::Node(cluster, node), outcome, .. }) = event
         else {
             return;
         };
         let Some(uuid) = machine_uuid(outcome, node) else { return };
         let has_active_run = self.cluster_status(cluster).is_some_and(|status| status.active_run.is_some());
-        let constraints = &mut self.ports.action_constraints;
+        let constraints = &mut self.io.pauses_and_limits;
         let is_new_uuid = |machine: &EverMonitoredNode| {
             machine.is_in_current_config
                 && machine.cluster == *cluster
@@ -56,7 +56,7 @@ impl<Backend: ClusterBackend> EngineDriver<DaemonEngineIo<Backend>> {
             return;
         }
         let batch = constraints.transfer_pauses_and_limits(&renames, now);
-        self.ports.append_to_journal(batch);
+        self.io.append_to_journal(batch);
         // A cluster that is still monitored only passed constraints on and received none.
         let inherits_state = |id: &&ClusterId| *id == cluster || self.cluster_status(id).is_none();
         let clusters_inheriting_state = renames.affected_clusters().filter(inherits_state).cloned().collect();
@@ -124,15 +124,15 @@ mod tests {
             let saved = pauses_and_limits.saved_state_at(clock.now()).clone();
             let hub = Arc::new(StatusHub::new(clock, status_hub_settings(&config, &settings, None)).0);
             let journal = (Ok(Arc::new(journal.unwrap())), mpsc::channel(1).0);
-            let ports = DaemonEngineIo::new(
+            let io = DaemonEngineIo::new(
                 journal,
                 NoopBackend,
                 (hub, std::sync::mpsc::sync_channel(0).0),
                 None,
                 pauses_and_limits,
             );
-            ports.append_to_journal(configured_machines_batch);
-            TestDaemon { driver: EngineDriver::new(&settings, &saved, clock.now(), ports), config, clock }
+            io.append_to_journal(configured_machines_batch);
+            TestDaemon { driver: EngineDriver::new(&settings, &saved, clock.now(), io), config, clock }
         }
 
         fn observe(&mut self, cluster: &str, node: &str, kind: ProbeKind, probe_data: ProbeData) {
@@ -141,7 +141,7 @@ mod tests {
             let outcome = ProbeOutcome::Healthy(probe_data);
             let mut event = EngineEvent::ProbeCompleted(Observation {
                 target,
-                path: ProbeAccessRoute::TalosApi,
+                access_route: ProbeAccessRoute::TalosApi,
                 kind,
                 sent_at: now.monotonic,
                 finished_at: now.monotonic,
@@ -153,9 +153,9 @@ mod tests {
                 now,
             );
             self.driver.run_iteration([event], now);
-            let unsaved_machines = self.driver.ports.action_constraints.take_unsaved_machines();
-            self.driver.ports.append_to_journal(defib_journal::WriteBatch {
-                start_time_and_watched_machines: unsaved_machines,
+            let unsaved_machines = self.driver.io.pauses_and_limits.take_unsaved_machines();
+            self.driver.io.append_to_journal(defib_journal::WriteBatch {
+                timestamp_and_configured_nodes: unsaved_machines,
                 ..Default::default()
             });
         }

@@ -57,7 +57,7 @@ impl RouteFixture {
     fn observe(&mut self, target: ProbeTarget, kind: ProbeKind, outcome: ProbeOutcome) {
         self.store.observe(Observation {
             target,
-            path: ProbeAccessRoute::NodeAddress,
+            access_route: ProbeAccessRoute::NodeAddress,
             kind,
             sent_at: self.now,
             finished_at: self.now,
@@ -101,7 +101,7 @@ impl RouteFixture {
             wall_clock_now: UnixMs::default(),
             is_one_shot_check: false,
             enforce_freshness: true,
-            unauthenticated_kernel_log: None,
+            unverified_kernel_log: None,
         };
         let message = self.selector.update(view, vip_lost, &self.nodes_with_open_finding);
         let route = self.selector.current_route();

@@ -24,7 +24,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If that is not possible, find the container ID of a failing API server: `talosctl -n {any} containers -k`. \
          Then check its logs: `talosctl -n {any} logs -k ID`.",
     ],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         "Bring the unreachable node back online.",
         "If that is not possible, edit `/etc/kubernetes/manifests/kube-apiserver.yaml` on the remaining nodes and \
          list a healthy etcd member first in `--etcd-servers`.",
@@ -35,7 +35,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable],
-    debounce_timing: DebounceTiming::from_millis(0, 1_000),
+    debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(1_000),
     thresholds: &[],
     assess,
 };

@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Find the API server's container ID on {node}: `talosctl -n {address} containers -k`. Then check its logs: \
          `talosctl -n {address} logs -k ID`.",
     ],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         "On {node}, check the API server's etcd client certificate (`kubeadm certs check-expiration`), its \
          `--etcd-servers` flag and the firewall rules for the etcd client port.",
         READ_APISERVER_LOG_STEP,
@@ -34,7 +34,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::EtcdReadLinearizable],
-    debounce_timing: DebounceTiming::from_millis(0, 1_000),
+    debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(1_000),
     thresholds: &[],
     assess,
 };

@@ -1,6 +1,6 @@
 //! The certificates of the API servers, or their CA, have expired. The servers run, but no client trusts them.
 
-use crate::diagnosis::kubeadm_steps::{RENEW_CERTS_ON_ALL_NODES, RESTART_STATIC_PODS_STEP};
+use crate::diagnosis::kubeadm_steps::{RENEW_CERTS_ON_ALL_NODES_STEP, RESTART_STATIC_PODS_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag, tls_endpoints};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, ProbeKind, TlsServer};
@@ -20,18 +20,18 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          `KubeAPIServerCAConfig` document in Talos 1.14 and later). `talosctl rotate-ca` does not work with an \
          expired CA.",
     ],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         "On a control plane node, check which certificates have expired: `kubeadm certs check-expiration`.",
-        RENEW_CERTS_ON_ALL_NODES,
+        RENEW_CERTS_ON_ALL_NODES_STEP,
         RESTART_STATIC_PODS_STEP,
     ],
     component: Component::ApiserverCerts,
-    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
+    failure_mode: FailureMode::OwnRootCause,
     severity: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::ClientsRejectApiServers, "the API server certificates have expired")],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::Certificates, ProbeKind::Credentials],
-    debounce_timing: DebounceTiming::from_millis(2_000, 1_000),
+    debounce_timing: DebounceTiming::open_after_ms(2_000).close_after_ms(1_000),
     thresholds: &[],
     assess,
 };

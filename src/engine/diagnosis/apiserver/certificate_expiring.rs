@@ -6,7 +6,7 @@
 //! `talos-certificate-expiring`.
 
 use crate::diagnosis::defib_self::credential_expiring::describe_upcoming_expiry;
-use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS, RESTART_STATIC_PODS_STEP};
+use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS_STEP, RESTART_STATIC_PODS_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, tls_endpoints};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
@@ -25,7 +25,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          at a time.",
         "If the CA has also expired, replace the CA first.",
     ],
-    kubeadm_next_steps: &[RENEW_NODE_CERTS, RESTART_STATIC_PODS_STEP],
+    kubeadm_steps_override: &[RENEW_NODE_CERTS_STEP, RESTART_STATIC_PODS_STEP],
     component: Component::ApiserverCerts,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
@@ -33,7 +33,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::Certificates, ProbeKind::EtcdStatus],
     // Allows time to detect that defib's own clock is wrong.
-    debounce_timing: DebounceTiming::from_millis(2_000, 0),
+    debounce_timing: DebounceTiming::open_after_ms(2_000),
     thresholds: &[&EXPIRY_WARNING_PERIOD],
     assess,
 };

@@ -3,7 +3,7 @@
 //! The clock may be correct again by now (k0sproject/k0s 3732). It looks the same if defib's own clock is behind, so
 //! another certificate must be valid by that clock.
 
-use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS, RESTART_STATIC_PODS_STEP};
+use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS_STEP, RESTART_STATIC_PODS_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, tls_endpoints};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, TlsFault};
@@ -21,18 +21,18 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If the clock is correct, reboot {node} so that Talos issues a new certificate: `talosctl -n {address} \
          reboot`.",
     ],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         "Correct the system clock and the hardware clock on {node}.",
-        RENEW_NODE_CERTS,
+        RENEW_NODE_CERTS_STEP,
         RESTART_STATIC_PODS_STEP,
     ],
     component: Component::ApiserverCerts,
-    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
+    failure_mode: FailureMode::OwnRootCause,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver],
-    debounce_timing: DebounceTiming::from_millis(2_000, 1_000),
+    debounce_timing: DebounceTiming::open_after_ms(2_000).close_after_ms(1_000),
     thresholds: &[],
     assess,
 };

@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use super::mirror_pods::{STABLE_AFTER, current_mirror_pods, describe_pod, is_crash_looping};
-use crate::diagnosis::kubeadm_steps::END_CRASH_LOOP_BACK_OFF;
+use super::mirror_pods::{MIN_STABLE_UPTIME, current_mirror_pods, describe_pod, is_crash_looping};
+use crate::diagnosis::kubeadm_steps::END_CRASH_LOOP_BACK_OFF_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{CONTROLLER_MANAGER_POD_NAME, PodContainer, ProbeKind};
@@ -23,10 +23,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     title: "kube-controller-manager on {node} is crash-looping",
     troubleshooting_steps: &["Check the kube-controller-manager logs on {node}: `talosctl -n {address} logs -k \
          kube-system/kube-controller-manager-{node}:kube-controller-manager`."],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         "Check the kube-controller-manager logs on {node}, as root: `crictl logs --tail 50 $(crictl ps -l -q --name \
          '^kube-controller-manager$')`.",
-        END_CRASH_LOOP_BACK_OFF,
+        END_CRASH_LOOP_BACK_OFF_STEP,
     ],
     component: Component::ControllerManager,
     failure_mode: FailureMode::Exited,
@@ -41,7 +41,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     },
 };
 
-pub(super) const DEBOUNCE_TIMING: DebounceTiming = DebounceTiming::from_millis(0, 5_000);
+pub(super) const DEBOUNCE_TIMING: DebounceTiming = DebounceTiming::open_after_ms(0).close_after_ms(5_000);
 
 /// One start is a restart. Two may be a rollout and its rollback.
 const MIN_STARTS: usize = 3;
@@ -72,7 +72,7 @@ pub(super) fn assess_crash_loop(
         return RuleVerdict::ConditionAbsent;
     }
     let is_running = containers.iter().any(|container| container.name == name && container.is_running);
-    if is_running && view.now.duration_since(last_start) >= STABLE_AFTER {
+    if is_running && view.now.duration_since(last_start) >= MIN_STABLE_UPTIME {
         return RuleVerdict::ConditionAbsent;
     }
     let count = match starts().count() {

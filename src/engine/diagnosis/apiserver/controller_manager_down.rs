@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use super::mirror_pods::{control_plane_objects, current_mirror_pods, describe_pod};
-use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF, READ_KUBELET_LOG};
+use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF_STEP, READ_KUBELET_LOG_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{
@@ -31,19 +31,19 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Find the kube-controller-manager container ID: `talosctl -n {any} containers -k`. Then check its logs: \
          `talosctl -n {any} logs -k ID`.",
     ],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         "On each control plane node, as root, look for exited containers: `crictl ps -a --name \
          '^kube-controller-manager$'`. Then check the logs: `crictl logs --tail 50 $(crictl ps -l -q --name \
          '^kube-controller-manager$')`.",
-        READ_KUBELET_LOG,
-        END_CRASH_LOOP_BACK_OFF,
+        READ_KUBELET_LOG_STEP,
+        END_CRASH_LOOP_BACK_OFF_STEP,
     ],
     component: Component::ControllerManager,
     failure_mode: FailureMode::Exited,
     severity: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::NoControllers, "kube-controller-manager is down"), RuleTag::MayFlap],
     scope: RuleScope::Cluster,
-    probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::EtcdLeaders, ProbeKind::ControlPlaneObjects],
+    probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::LeaderLeasesFromEtcd, ProbeKind::ControlPlaneObjects],
     debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
     assess: |view, _: &FindingSubject, finding_was_open| {
@@ -51,7 +51,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     },
 };
 
-pub(super) const DEBOUNCE_TIMING: DebounceTiming = DebounceTiming::from_millis(60_000, 5_000);
+pub(super) const DEBOUNCE_TIMING: DebounceTiming = DebounceTiming::open_after_ms(60_000).close_after_ms(5_000);
 
 /// A lease that was not renewed for this long has expired.
 const LEASE_DURATION: Duration = Duration::from_secs(15);

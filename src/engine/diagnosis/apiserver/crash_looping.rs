@@ -31,7 +31,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Fix the cause, then restart the kubelet on {node} to reset the backoff: `talosctl -n {address} service \
          kubelet restart`.",
     ],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         READ_APISERVER_LOG_STEP,
         "Fix the cause, then restart the kubelet on {node} to reset the backoff: `systemctl restart kubelet`.",
     ],
@@ -41,7 +41,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::NodeContainers, ProbeKind::KubeletLog],
-    debounce_timing: DebounceTiming::from_millis(0, 3_000),
+    debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(3_000),
     thresholds: &[&START_COUNT_THRESHOLD, &START_COUNT_WINDOW],
     assess,
 };

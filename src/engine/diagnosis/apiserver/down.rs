@@ -1,6 +1,6 @@
 //! An API server whose process is proven absent.
 
-use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF, READ_APISERVER_LOG_STEP};
+use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF_STEP, READ_APISERVER_LOG_STEP};
 use crate::diagnosis::machine::cpu_starved_by_host::cpu_starvation;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
@@ -17,12 +17,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Find the API server's container ID on {node}: `talosctl -n {address} containers -k`. Then check its logs: \
          `talosctl -n {address} logs -k ID`.",
     ],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         READ_APISERVER_LOG_STEP,
         "If there is no container or the logs show no cause, check the services and disk space: `systemctl is-active \
          kubelet containerd`, `df -h`. Then check the service logs: `journalctl -u kubelet -u containerd -n 100 \
          --no-pager`.",
-        END_CRASH_LOOP_BACK_OFF,
+        END_CRASH_LOOP_BACK_OFF_STEP,
     ],
     component: Component::Apiserver,
     failure_mode: FailureMode::Exited,
@@ -31,7 +31,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::NodeContainers],
     // A crash-looping API server runs briefly. It counts as down until it has run for 3 s.
-    debounce_timing: DebounceTiming::from_millis(300, 3_000),
+    debounce_timing: DebounceTiming::open_after_ms(300).close_after_ms(3_000),
     thresholds: &[],
     assess,
 };
@@ -88,7 +88,7 @@ pub(super) fn describe_exit_cause(view: &ClusterView<'_>, node: &NodeName) -> St
         return format!(". The kubelet {} ({})", problem.kind.description(), problem.message);
     }
     let cause = match view.last_apiserver_exit(node) {
-        Some((exit, _)) if exit.cause != ExitCause::NoErrorLogged => {
+        Some((exit, _)) if exit.cause != ExitCause::Undetermined => {
             let message = if exit.log_line.is_empty() { String::new() } else { format!(" ({})", exit.log_line) };
             format!(". The API server {}{message}", exit.cause.description())
         }

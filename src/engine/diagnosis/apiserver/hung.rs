@@ -22,7 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Find the API server's container ID on {node}: `talosctl -n {address} containers -k`. Then restart the \
          container: `talosctl -n {address} restart -k ID`.",
     ],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         READ_APISERVER_LOG_STEP,
         "Restart the API server container on {node}: `crictl stop --timeout 10 $(crictl ps -q --name \
          '^kube-apiserver$')`.",
@@ -34,7 +34,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver],
     // By then defib has probed twice, because the first timeout starts a burst.
-    debounce_timing: DebounceTiming::from_millis(1_000, 1_000),
+    debounce_timing: DebounceTiming::open_after_ms(1_000).close_after_ms(1_000),
     thresholds: &[],
     assess,
 };

@@ -27,7 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Look for expired kubelet certificates, a wrong API server address or an admission webhook that rejects \
          writes.",
     ],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         "Check the kubelet logs on an affected node: `journalctl -u kubelet -n 100 --no-pager`.",
         "Check whether the kubelet client certificate has expired: `openssl x509 -noout -enddate -in \
          /var/lib/kubelet/pki/kubelet-client-current.pem`.",
@@ -40,7 +40,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdNodeLeases, ProbeKind::Apiserver, ProbeKind::ControlPlaneObjects],
     // The leases that defib reads have already stopped for 45 s.
-    debounce_timing: DebounceTiming::from_millis(0, 1_000),
+    debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(1_000),
     thresholds: &[],
     assess,
 };

@@ -22,7 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check the API servers' etcd client certificate and the firewall rules for the etcd client port.",
         "List the failing readiness checks: `kubectl -s https://{any}:{port} get --raw '/readyz?verbose'`.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::ApiserverEtcdAccess,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Outage,
@@ -33,7 +33,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::EtcdReadLinearizable],
     // Same as `apiserver-not-ready`, so that both open together and form one incident.
-    debounce_timing: DebounceTiming::from_millis(4_000, 1_000),
+    debounce_timing: DebounceTiming::open_after_ms(4_000).close_after_ms(1_000),
     thresholds: &[],
     assess,
 };

@@ -19,7 +19,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "List the failing readiness checks on {node}: `kubectl -s https://{address}:{port} get --raw \
          '/readyz?verbose'`.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::Apiserver,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
@@ -27,7 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver],
     // An API server that starts is not ready for about 3 s.
-    debounce_timing: DebounceTiming::from_millis(4_000, 1_000),
+    debounce_timing: DebounceTiming::open_after_ms(4_000).close_after_ms(1_000),
     thresholds: &[],
     assess,
 };

@@ -25,13 +25,13 @@ use crate::time::debounce::DebounceTiming;
 const OOM_KILLED_REASON: &str = "OOMKilled";
 
 /// The first next step for every memory shortage.
-pub(crate) const ADD_MEMORY_ADVICE: &str = "Give {node} more memory{memory-figures}. On {own-host}, run `qm set {vm} \
+pub(crate) const RESIZE_VM_STEP: &str = "Give {node} more memory{memory-figures}. On {own-host}, run `qm set {vm} \
     --memory {mib}`, then `qm reboot {vm}`. Resize one node at a time, failed nodes first. Continue when `defib \
     check` shows `✓ ok`.";
 /// The same for a node whose memory defib cannot see.
 pub(crate) const ADD_NODE_MEMORY_STEP: &str = "Give {node} more memory. Resize one node at a time, failed nodes first.";
 /// Talos requests 512 MiB for the API server, which gave it an `oom_score_adj` of 827 in incident B.
-pub(crate) const RAISE_MEMORY_REQUEST_ADVICE: &str = "Next, raise the API server's memory request on {node}, which \
+pub(crate) const RAISE_MEMORY_REQUEST_STEP: &str = "Next, raise the API server's memory request on {node}, which \
     restarts it: `talosctl -n {address} patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: \
     {request}}}}}}'`. Keep it below the limit. For Talos 1.14+, see `KubeAPIServerConfig`.";
 
@@ -41,13 +41,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   if the node gets more memory",
     title: "the API server on {node} was OOM-killed",
     troubleshooting_steps: &[
-        ADD_MEMORY_ADVICE,
-        RAISE_MEMORY_REQUEST_ADVICE,
+        RESIZE_VM_STEP,
+        RAISE_MEMORY_REQUEST_STEP,
         "If the API server on {node} hit its memory limit, raise the limit: `talosctl -n {address} patch mc -p \
          '{cluster: {apiServer: {resources: {limits: {memory: {limit}}}}}}'`. If you use a `KubeAPIServerConfig` \
          document (Talos 1.14), set `resources` there instead.",
     ],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         ADD_NODE_MEMORY_STEP,
         "Check whether the API server reached its own memory limit: `kubectl -n kube-system describe pod \
          kube-apiserver-{node}`.",
@@ -58,7 +58,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::KernelLog, ProbeKind::ControlPlaneObjects],
-    debounce_timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[&OOM_KILL_WINDOW],
     assess: |view, subject, _| {
         assess_oom_kills(view, subject, APISERVER_POD_NAME, view.threshold_duration(&OOM_KILL_WINDOW))

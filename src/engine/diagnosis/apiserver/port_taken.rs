@@ -21,15 +21,15 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If the process is an old API server, find its container ID on {node}: `talosctl -n {address} containers \
          -k`. Then terminate the container: `talosctl -n {address} restart -k ID`.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::Apiserver,
-    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
+    failure_mode: FailureMode::OwnRootCause,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::KubeletLog],
     // An old API server may take a few seconds to exit.
-    debounce_timing: DebounceTiming::from_millis(30_000, 5_000),
+    debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(5_000),
     thresholds: &[],
     assess,
 };

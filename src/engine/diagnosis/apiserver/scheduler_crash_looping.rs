@@ -1,7 +1,7 @@
 //! A crash-looping scheduler. Its starts are counted like the controller manager's.
 
 use super::controller_manager_crash_looping::{DEBOUNCE_TIMING, assess_crash_loop};
-use crate::diagnosis::kubeadm_steps::END_CRASH_LOOP_BACK_OFF;
+use crate::diagnosis::kubeadm_steps::END_CRASH_LOOP_BACK_OFF_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{NodeImpact, RuleScope, Severity};
 use crate::observation::{ProbeKind, SCHEDULER_POD_NAME};
@@ -13,10 +13,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     title: "kube-scheduler on {node} is crash-looping",
     troubleshooting_steps: &["Check the kube-scheduler logs on {node}: `talosctl -n {address} logs -k \
          kube-system/kube-scheduler-{node}:kube-scheduler`."],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         "Check the kube-scheduler logs on {node}, as root: `crictl logs --tail 50 $(crictl ps -l -q --name \
          '^kube-scheduler$')`.",
-        END_CRASH_LOOP_BACK_OFF,
+        END_CRASH_LOOP_BACK_OFF_STEP,
     ],
     component: Component::Scheduler,
     failure_mode: FailureMode::Exited,

@@ -4,7 +4,7 @@
 //! which takes 15 minutes.
 
 use super::controller_manager_down::{DEBOUNCE_TIMING, assess_component_down};
-use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF, READ_KUBELET_LOG};
+use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF_STEP, READ_KUBELET_LOG_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, Severity};
 use crate::observation::{ProbeKind, SCHEDULER_POD_NAME};
@@ -18,18 +18,18 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Find the kube-scheduler container ID: `talosctl -n {any} containers -k`. Then check its logs: `talosctl -n \
          {any} logs -k ID`.",
     ],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         "On each control plane node, as root, look for exited containers: `crictl ps -a --name '^kube-scheduler$'`. \
          Then check the logs: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-scheduler$')`.",
-        READ_KUBELET_LOG,
-        END_CRASH_LOOP_BACK_OFF,
+        READ_KUBELET_LOG_STEP,
+        END_CRASH_LOOP_BACK_OFF_STEP,
     ],
     component: Component::Scheduler,
     failure_mode: FailureMode::Exited,
     severity: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::NoScheduling, "kube-scheduler is down"), RuleTag::MayFlap],
     scope: RuleScope::Cluster,
-    probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::EtcdLeaders, ProbeKind::ControlPlaneObjects],
+    probe_kinds: &[ProbeKind::NodeContainers, ProbeKind::LeaderLeasesFromEtcd, ProbeKind::ControlPlaneObjects],
     debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
     assess: |view, _: &FindingSubject, finding_was_open| {

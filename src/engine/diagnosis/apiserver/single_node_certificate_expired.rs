@@ -1,6 +1,6 @@
 //! One API server whose certificate has expired, while others still serve.
 
-use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS, RESTART_STATIC_PODS_STEP};
+use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS_STEP, RESTART_STATIC_PODS_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, tls_endpoints};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
@@ -12,7 +12,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "this API server's certificate has expired. Clients reject the TLS handshake",
     title: "the API server certificate on {node} has expired",
     troubleshooting_steps: &["Reboot {node} so that Talos issues a new certificate: `talosctl -n {address} reboot`."],
-    kubeadm_next_steps: &[RENEW_NODE_CERTS, RESTART_STATIC_PODS_STEP],
+    kubeadm_steps_override: &[RENEW_NODE_CERTS_STEP, RESTART_STATIC_PODS_STEP],
     component: Component::ApiserverCerts,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
@@ -20,7 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::Certificates],
     // Allows time to detect that defib's own clock is wrong.
-    debounce_timing: DebounceTiming::from_millis(2_000, 1_000),
+    debounce_timing: DebounceTiming::open_after_ms(2_000).close_after_ms(1_000),
     thresholds: &[],
     assess,
 };

@@ -5,7 +5,7 @@
 //! `/readyz` within milliseconds.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_limit};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_open_or_clear_threshold};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, NodeName, ProbeFailure, ProbeKind};
 use crate::state::view::ClusterView;
@@ -21,14 +21,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          the busiest clients first.",
         "Check for a slow disk or an overloaded host: `defib check`.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::Apiserver,
     failure_mode: FailureMode::Slow,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver],
-    debounce_timing: DebounceTiming::from_millis(10_000, 10_000),
+    debounce_timing: DebounceTiming::open_after_ms(10_000).close_after_ms(10_000),
     thresholds: &[&READYZ_LATENCY_THRESHOLD, &READYZ_LATENCY_CLEAR_THRESHOLD],
     assess,
 };
@@ -82,7 +82,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     RuleVerdict::raised(format!(
         "/readyz latency is {} ({}){suffix}",
         HumanDuration(apiserver_status.readyz_latency),
-        describe_limit(
+        describe_open_or_clear_threshold(
             apiserver_status.readyz_latency >= limit,
             HumanDuration(limit),
             HumanDuration(view.threshold_duration(&READYZ_LATENCY_CLEAR_THRESHOLD))

@@ -20,7 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          -k`. Then restart the container: `talosctl -n {address} restart -k ID`.",
         "After the API servers, restart kube-controller-manager, kube-scheduler and any custom controllers.",
     ],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         "Restart the API servers one at a time. On {node}, run `crictl stop --timeout 30 $(crictl ps -q --name \
          '^kube-apiserver$')`.",
         "After the API servers, restart kube-controller-manager, kube-scheduler and any custom controllers.",
@@ -31,7 +31,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::Apiserver],
-    debounce_timing: DebounceTiming::from_millis(10_000, 0),
+    debounce_timing: DebounceTiming::open_after_ms(10_000),
     thresholds: &[],
     assess,
 };
@@ -55,12 +55,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
         .observations
         .apiserver_failures
         .get(node)
-        .is_some_and(|failure| failure.port_closed_at >= Some(before_rollback.values_unchanged_since));
+        .is_some_and(|failure| failure.port_closed_at >= Some(before_rollback.reported_at));
     if port_closed_since_report
-        || windows
-            .static_pod_starts_since(node, APISERVER_POD_NAME, before_rollback.values_unchanged_since)
-            .next()
-            .is_some()
+        || windows.static_pod_starts_since(node, APISERVER_POD_NAME, before_rollback.reported_at).next().is_some()
     {
         return RuleVerdict::ConditionAbsent;
     }

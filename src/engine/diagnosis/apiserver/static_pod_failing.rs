@@ -4,7 +4,7 @@
 //! has no effect while another instance is the leader. Modeled on kubernetes-mixin's `KubePodCrashLooping`,
 //! `KubeContainerWaiting` and `KubePodNotReady`.
 
-use super::mirror_pods::{CRASH_LOOP_BACK_OFF, STABLE_AFTER, current_mirror_pods, describe_pod, is_crash_looping};
+use super::mirror_pods::{CRASH_LOOP_BACK_OFF, MIN_STABLE_UPTIME, current_mirror_pods, describe_pod, is_crash_looping};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{CONTROLLER_MANAGER_POD_NAME, MirrorPod, ProbeKind, SCHEDULER_POD_NAME};
@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check the logs of the container that exited, where POD is its pod's name: `kubectl -n kube-system logs \
          --previous POD`.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::Kubelet,
     failure_mode: FailureMode::SymptomOnly,
     severity: Severity::Risk,
@@ -31,7 +31,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::ControlPlaneObjects, ProbeKind::Apiserver],
     // Two probes in a row must agree.
-    debounce_timing: DebounceTiming::from_millis(15_000, 5_000),
+    debounce_timing: DebounceTiming::open_after_ms(15_000).close_after_ms(5_000),
     thresholds: &[],
     assess,
 };
@@ -57,5 +57,5 @@ fn is_failing(pod: &MirrorPod) -> bool {
         return is_crash_looping(pod, finding_was_open);
     }
     let cannot_start = pod.waiting_reason.as_deref().is_some_and(|reason| !IGNORED_WAITING_REASONS.contains(&reason));
-    cannot_start || !pod.is_ready && pod.running_for.is_some_and(|time| time >= STABLE_AFTER)
+    cannot_start || !pod.is_ready && pod.running_for.is_some_and(|time| time >= MIN_STABLE_UPTIME)
 }

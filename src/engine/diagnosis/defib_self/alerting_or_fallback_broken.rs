@@ -10,7 +10,7 @@ use crate::observation::{ProbeData, ProbeKind, ProbeTarget};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
-const PROBE_KIND: ProbeKind = ProbeKind::SafetyNets;
+const PROBE_KIND: ProbeKind = ProbeKind::DefibSubsystems;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "safety-net-broken",
@@ -22,7 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check the files referenced in defib.yaml: `defib config check`.",
         "Send a test notification to each receiver: `defib notify test`.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::DefibHost,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
@@ -30,7 +30,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Cluster,
     probe_kinds: &[PROBE_KIND],
     // A message is retried three times within 10 s, and a listener restarts faster after a reload.
-    debounce_timing: DebounceTiming::from_millis(10_000, 0),
+    debounce_timing: DebounceTiming::open_after_ms(10_000),
     thresholds: &[],
     assess,
 };
@@ -38,8 +38,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let lookup = view.lookup_probe(&ProbeTarget::WholeCluster(view.cluster.clone()), PROBE_KIND);
     match lookup.probe_data() {
-        Some(ProbeData::SafetyNets(health)) if health.problems.is_empty() => RuleVerdict::ConditionAbsent,
-        Some(ProbeData::SafetyNets(health)) => RuleVerdict::raised(health.problems.join("; ")),
+        Some(ProbeData::DefibSubsystems(health)) if health.problems.is_empty() => RuleVerdict::ConditionAbsent,
+        Some(ProbeData::DefibSubsystems(health)) => RuleVerdict::raised(health.problems.join("; ")),
         _ => RuleVerdict::Unknown(lookup.missing_data_reason(PROBE_KIND)),
     }
 }

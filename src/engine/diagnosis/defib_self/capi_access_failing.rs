@@ -19,7 +19,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          (docs/cluster-api.md).",
         "If a node has no matching Machine, set the node's name or address in defib.yaml to that of its Machine.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::DefibHost,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
@@ -27,7 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Cluster,
     probe_kinds: &[PROBE_KIND],
     // The management cluster's API server may restart.
-    debounce_timing: DebounceTiming::from_millis(60_000, 5_000),
+    debounce_timing: DebounceTiming::open_after_ms(60_000).close_after_ms(5_000),
     thresholds: &[],
     assess,
 };

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::kubeadm_steps::{ISSUE_CREDENTIALS, RENEW_KUBERNETES_CREDENTIAL};
+use crate::diagnosis::kubeadm_steps::{ISSUE_CREDENTIALS_STEP, RENEW_KUBERNETES_CREDENTIAL_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
@@ -28,9 +28,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Replace the old files with the new ones. If defib runs as a service, restart it: `sudo systemctl restart \
          defib`. If a CA is expiring, rotate the CA first.",
     ],
-    kubeadm_next_steps: &[
-        RENEW_KUBERNETES_CREDENTIAL,
-        ISSUE_CREDENTIALS,
+    kubeadm_steps_override: &[
+        RENEW_KUBERNETES_CREDENTIAL_STEP,
+        ISSUE_CREDENTIALS_STEP,
         "If defib runs as a service, restart it: `sudo systemctl restart defib`. If a CA is expiring, rotate the CA \
          first.",
     ],
@@ -40,7 +40,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Credentials],
-    debounce_timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[&EXPIRY_WARNING_PERIOD],
     assess,
 };

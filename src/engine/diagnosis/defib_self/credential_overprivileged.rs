@@ -22,7 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Issue a new Talos certificate: `talosctl -n {any} config new new-config --roles=os:operator --crt-ttl 8760h`.",
         "Issue a new Kubernetes certificate: `defib credentials issue --from controlplane.yaml --out pki --force`.",
     ],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         "Create a credential with fewer privileges: `defib init --no-talos`. If you already have a defib.yaml, run \
          that command in an empty directory, and copy the credential and its `kubernetes` entry.",
     ],
@@ -32,7 +32,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Credentials],
-    debounce_timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],
     assess,
 };

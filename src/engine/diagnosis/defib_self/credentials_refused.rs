@@ -1,7 +1,7 @@
 //! Servers that reject defib's client certificate: their CA changed, the certificate has expired by their clock, or a
 //! role was revoked. The servers run, but report nothing to defib.
 
-use crate::diagnosis::kubeadm_steps::{ISSUE_CREDENTIALS, RENEW_KUBERNETES_CREDENTIAL};
+use crate::diagnosis::kubeadm_steps::{ISSUE_CREDENTIALS_STEP, RENEW_KUBERNETES_CREDENTIAL_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::reason::{join_with_and, reason};
@@ -20,9 +20,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Replace the old files with the new ones. If defib runs as a service, restart it: `sudo systemctl restart \
          defib`.",
     ],
-    kubeadm_next_steps: &[
-        RENEW_KUBERNETES_CREDENTIAL,
-        ISSUE_CREDENTIALS,
+    kubeadm_steps_override: &[
+        RENEW_KUBERNETES_CREDENTIAL_STEP,
+        ISSUE_CREDENTIALS_STEP,
         "If defib runs as a service, restart it: `sudo systemctl restart defib`. If the new certificate is also \
          rejected, check the clock on defib's host: `date`.",
     ],
@@ -33,7 +33,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Cluster,
     probe_kinds: tls_endpoints::TLS_ENDPOINT_PROBE_KINDS,
     // An API server that starts refuses every client until it has read its roles.
-    debounce_timing: DebounceTiming::from_millis(15_000, 15_000),
+    debounce_timing: DebounceTiming::open_after_ms(15_000).close_after_ms(15_000),
     thresholds: &[],
     assess,
 };

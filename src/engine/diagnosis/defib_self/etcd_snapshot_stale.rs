@@ -20,7 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Take a snapshot now: `defib snapshot`.",
         "Check why the scheduled snapshots failed: `defib history`.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::DefibHost,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
@@ -28,7 +28,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Snapshots],
     // The first snapshot of a new schedule is taken within this time.
-    debounce_timing: DebounceTiming::from_millis(5 * 60_000, 0),
+    debounce_timing: DebounceTiming::open_after_ms(5 * 60_000),
     thresholds: &[&MAX_AGE_INTERVALS],
     assess,
 };

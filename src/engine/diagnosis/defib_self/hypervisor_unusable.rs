@@ -27,7 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If a VM is not found, set the node's VM ID in defib.yaml, for example `vm: 101`. To find the ID, run `qm \
          list` on the host.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::DefibHost,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
@@ -35,7 +35,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Cluster,
     probe_kinds: &[PROBE_KIND],
     // A migrating VM is briefly on no host.
-    debounce_timing: DebounceTiming::from_millis(30_000, 5_000),
+    debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(5_000),
     thresholds: &[],
     assess,
 };
@@ -73,6 +73,6 @@ fn access_problem(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
         ProbeOutcome::Unknown(UnknownStateCause::LocalError(text)) => Some(text.clone()),
         ProbeOutcome::Healthy(_)
         | ProbeOutcome::Unhealthy(_)
-        | ProbeOutcome::Unknown(UnknownStateCause::NoCredential | UnknownStateCause::UnreadableData(_)) => None,
+        | ProbeOutcome::Unknown(UnknownStateCause::NoCredential | UnknownStateCause::UnsupportedStorage(_)) => None,
     }
 }

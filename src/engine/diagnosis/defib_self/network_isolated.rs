@@ -19,14 +19,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check the network on defib's host: `ip route`, then `ping` the gateway. Diagnosis resumes as soon as any \
          target responds.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::DefibNetwork,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
     scope: RuleScope::Cluster,
-    probe_kinds: &[ProbeKind::Canary],
-    debounce_timing: DebounceTiming::from_millis(0, 3_000),
+    probe_kinds: &[ProbeKind::NetworkCheck],
+    debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(3_000),
     thresholds: &[],
     assess,
 };
@@ -68,7 +68,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
 /// only ones that still get a response, so their results count for as long as those of a network check.
 fn recent_observations<'a>(view: &ClusterView<'a>) -> impl Iterator<Item = &'a Observation> {
     let now = view.now;
-    let check_interval = ProbeKind::Canary.interval();
+    let check_interval = ProbeKind::NetworkCheck.interval();
     let max_age = move |kind: ProbeKind| kind.max_age().min(check_interval * 2 + kind.timeout());
     let fresh = view
         .observations

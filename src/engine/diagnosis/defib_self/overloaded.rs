@@ -4,7 +4,7 @@
 //! third of the shortest deadline, 1.5 s. This finding explains no other.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_limit};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_open_or_clear_threshold};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
@@ -18,14 +18,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[
         "Check the load on defib's host: `top`. Add CPU capacity or move other workloads off the host.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::DefibHost,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[],
-    debounce_timing: DebounceTiming::from_millis(2_000, 10_000),
+    debounce_timing: DebounceTiming::open_after_ms(2_000).close_after_ms(10_000),
     thresholds: &[&RAISE_AT_TIMER_LAG, &CLEAR_BELOW_TIMER_LAG],
     assess,
 };
@@ -61,7 +61,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: b
     RuleVerdict::raised(format!(
         "defib's timers are firing {} late ({})",
         HumanDuration(lag),
-        describe_limit(
+        describe_open_or_clear_threshold(
             lag >= limit,
             HumanDuration(limit),
             HumanDuration(view.threshold_duration(&CLEAR_BELOW_TIMER_LAG))

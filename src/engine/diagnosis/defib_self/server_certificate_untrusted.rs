@@ -26,14 +26,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If the cluster CA was rotated, give defib the new CA file. If only one node is affected, check whether \
          another machine has taken its address.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::DefibHost,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[RuleTag::PreventsObservingCluster],
     scope: RuleScope::Cluster,
     probe_kinds: tls_endpoints::TLS_ENDPOINT_PROBE_KINDS,
-    debounce_timing: DebounceTiming::from_millis(5_000, 5_000),
+    debounce_timing: DebounceTiming::open_after_ms(5_000).close_after_ms(5_000),
     thresholds: &[],
     assess,
 };

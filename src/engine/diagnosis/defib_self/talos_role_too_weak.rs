@@ -20,14 +20,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Issue a new certificate and replace the old one: `talosctl -n {any} config new new-config \
          --roles=os:operator --crt-ttl 8760h`.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::DefibHost,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[RuleTag::RequiresTalos],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Credentials],
-    debounce_timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],
     assess,
 };

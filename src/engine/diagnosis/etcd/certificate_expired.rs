@@ -19,7 +19,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If only the member certificates have expired, reboot one node at a time: `talosctl -n {any} reboot`.",
         "Do not restore from a snapshot; no data was lost.",
     ],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         "If the etcd CA has expired, do not restart anything. Replace the CA first \
          (`/etc/kubernetes/pki/etcd/ca.crt`).",
         "If the CA is still valid, run `kubeadm certs renew all` on every control plane node. Then restart etcd on \
@@ -27,12 +27,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Do not restore from a snapshot; no data was lost.",
     ],
     component: Component::EtcdCerts,
-    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
+    failure_mode: FailureMode::OwnRootCause,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::Certificates, ProbeKind::Credentials],
-    debounce_timing: DebounceTiming::from_millis(2_000, 1_000),
+    debounce_timing: DebounceTiming::open_after_ms(2_000).close_after_ms(1_000),
     thresholds: &[],
     assess,
 };

@@ -3,7 +3,7 @@
 //!
 //! The node's certificates were reissued by another CA or were not renewed.
 
-use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS, RESTART_STATIC_PODS_STEP};
+use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS_STEP, RESTART_STATIC_PODS_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, tls_endpoints};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, NodeName, ProbeKind, TlsFault};
@@ -21,10 +21,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Make sure that `cluster.etcd.ca` in {node}'s machine configuration matches the other nodes.",
         "Reboot {node} so that Talos issues new certificates: `talosctl -n {address} reboot`.",
     ],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         "If the certificate is signed by an unknown CA, copy `/etc/kubernetes/pki/etcd/ca.crt` and `ca.key` from a \
          healthy node to {node}.",
-        RENEW_NODE_CERTS,
+        RENEW_NODE_CERTS_STEP,
         RESTART_STATIC_PODS_STEP,
     ],
     component: Component::EtcdCerts,
@@ -34,7 +34,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::Apiserver, ProbeKind::Certificates],
     // Same as `apiserver-not-ready`.
-    debounce_timing: DebounceTiming::from_millis(4_000, 1_000),
+    debounce_timing: DebounceTiming::open_after_ms(4_000).close_after_ms(1_000),
     thresholds: &[],
     assess,
 };

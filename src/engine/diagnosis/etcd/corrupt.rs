@@ -3,7 +3,7 @@
 //! defib reads the alarm from the members' own `Status`. There is no automatic repair, because an operator must decide
 //! which data is right.
 
-use crate::diagnosis::kubeadm_steps::REPLACE_ETCD_MEMBER;
+use crate::diagnosis::kubeadm_steps::REPLACE_ETCD_MEMBER_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind};
@@ -21,14 +21,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Once you have a snapshot, replace the corrupt member: `defib recover --playbook replace-corrupt-member \
          --node NODE`. This requires a talosconfig with the os:admin role.",
     ],
-    kubeadm_next_steps: &["Take a snapshot of a healthy member: `defib snapshot --node HEALTHY`.", REPLACE_ETCD_MEMBER],
+    kubeadm_steps_override: &[
+        "Take a snapshot of a healthy member: `defib snapshot --node HEALTHY`.",
+        REPLACE_ETCD_MEMBER_STEP,
+    ],
     component: Component::EtcdData,
-    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
+    failure_mode: FailureMode::OwnRootCause,
     severity: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::NoEtcdWrites, "etcd detected data corruption")],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdStatus],
-    debounce_timing: DebounceTiming::from_millis(0, 1_000),
+    debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(1_000),
     thresholds: &[],
     assess,
 };

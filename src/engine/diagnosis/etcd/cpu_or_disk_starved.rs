@@ -21,7 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   points to a slow CPU or disk rather than the network",
     title: "etcd on {node} is starved of CPU or disk I/O",
     troubleshooting_steps: &["Find and limit the workloads with high CPU or disk usage on {node} and its host."],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         "Find the workloads with high CPU or disk usage on {node} and its host: `top`, `iostat -x 1 5` (package \
          sysstat).",
     ],
@@ -31,7 +31,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdMetrics],
-    debounce_timing: DebounceTiming::from_millis(0, 20_000),
+    debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(20_000),
     thresholds: &[&LATE_HEARTBEATS],
     assess,
 };

@@ -3,7 +3,7 @@
 //! Four voters need three for quorum, so they survive the loss of one, as three voters do (etcd's FAQ, "why an odd
 //! number"). defib counts the members' own list, because it may contain a voter that is not configured here.
 
-use crate::diagnosis::kubeadm_steps::DEFINE_ETCDCTL_FUNCTION;
+use crate::diagnosis::kubeadm_steps::SET_UP_ETCDCTL_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, ProbeKind};
@@ -21,8 +21,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If a member's node no longer exists, remove that member: `talosctl -n {any} etcd remove-member ID`.",
         "If every member's node exists, add a control plane node.",
     ],
-    kubeadm_next_steps: &[
-        DEFINE_ETCDCTL_FUNCTION,
+    kubeadm_steps_override: &[
+        SET_UP_ETCDCTL_STEP,
         "List the etcd members: `etcdctl member list`. If a member's node no longer exists and all other members \
          respond, remove that member: `etcdctl member remove ID`.",
         "If every member's node exists, add a control plane node.",
@@ -33,7 +33,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdMembers],
-    debounce_timing: DebounceTiming::from_millis(60_000, 10_000),
+    debounce_timing: DebounceTiming::open_after_ms(60_000).close_after_ms(10_000),
     thresholds: &[],
     assess,
 };

@@ -4,7 +4,7 @@
 //! of more than [`MIN_DB_SIZE_MIB`] MiB. Defragment one member at a time, the leader last, and never while another
 //! member is unhealthy: defragmentation blocks its member.
 
-use crate::diagnosis::kubeadm_steps::DEFINE_ETCDCTL_FUNCTION;
+use crate::diagnosis::kubeadm_steps::SET_UP_ETCDCTL_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
@@ -20,8 +20,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[
         "Defragment etcd on {node} during off-peak hours, one node at a time: `talosctl -n {address} etcd defrag`.",
     ],
-    kubeadm_next_steps: &[
-        DEFINE_ETCDCTL_FUNCTION,
+    kubeadm_steps_override: &[
+        SET_UP_ETCDCTL_STEP,
         "Defragment etcd during off-peak hours, one node at a time and the leader last: `etcdctl defrag \
          --command-timeout 120s`.",
     ],
@@ -31,7 +31,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdStatus],
-    debounce_timing: DebounceTiming::from_millis(60_000, 10_000),
+    debounce_timing: DebounceTiming::open_after_ms(60_000).close_after_ms(10_000),
     thresholds: &[&IN_USE_PERCENT_OPEN_THRESHOLD, &IN_USE_PERCENT_CLEAR_THRESHOLD, &MIN_DB_SIZE_MIB],
     assess,
 };

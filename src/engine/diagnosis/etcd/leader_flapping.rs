@@ -5,7 +5,7 @@
 //! default, a member that is only cut off does not raise it.)
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_limit};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_open_or_clear_threshold};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind};
 use crate::reason::reason;
@@ -20,14 +20,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   writes for a second or more",
     title: "etcd has frequent leader changes",
     troubleshooting_steps: &["Check for slow disks and overloaded hosts: `defib check`."],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::EtcdQuorum,
     failure_mode: FailureMode::Slow,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdStatus],
-    debounce_timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[&ELECTIONS_OPEN_THRESHOLD, &ELECTIONS_CLEAR_THRESHOLD],
     assess,
 };
@@ -63,7 +63,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: b
         return RuleVerdict::raised(format!(
             "etcd had {elections} leader election{plural} in the last {} ({})",
             HumanDuration(ETCD_ELECTION_WINDOW),
-            describe_limit(elections >= limit, limit, current_limit)
+            describe_open_or_clear_threshold(elections >= limit, limit, current_limit)
         ));
     }
     if view.etcd_nodes().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok()) {

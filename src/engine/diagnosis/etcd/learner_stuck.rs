@@ -6,7 +6,7 @@
 //! In the steps, `{other}` is another node's address.
 
 use super::voter_state::proof_etcd_is_not_running;
-use crate::diagnosis::kubeadm_steps::{DEFINE_ETCDCTL_FUNCTION, READ_ETCD_LOG_STEP};
+use crate::diagnosis::kubeadm_steps::{READ_ETCD_LOG_STEP, SET_UP_ETCDCTL_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, EtcdStatus, NodeName, NodeServices, ProbeKind, ServiceState};
@@ -26,8 +26,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          {address} reset --system-labels-to-wipe EPHEMERAL --reboot --graceful=false`. If etcd has a dedicated \
          partition (Talos 1.14 and later), use `ETCD,EPHEMERAL`.",
     ],
-    kubeadm_next_steps: &[
-        DEFINE_ETCDCTL_FUNCTION,
+    kubeadm_steps_override: &[
+        SET_UP_ETCDCTL_STEP,
         "Find the learner's member ID: `etcdctl member list`. Then promote it to a voting member: `etcdctl member \
          promote ID`.",
         READ_ETCD_LOG_STEP,
@@ -38,7 +38,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::EtcdMembers],
-    debounce_timing: DebounceTiming::from_millis(600_000, 1_000),
+    debounce_timing: DebounceTiming::open_after_ms(600_000).close_after_ms(1_000),
     thresholds: &[],
     assess,
 };

@@ -3,7 +3,7 @@
 //! cannot reach it either.
 
 use super::voter_state::{indirect_evidence_etcd_is_down, port_refused_reason};
-use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF, READ_ETCD_LOG_STEP, READ_KUBELET_LOG};
+use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF_STEP, READ_ETCD_LOG_STEP, READ_KUBELET_LOG_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeServices, ProbeFailure, ProbeKind};
@@ -22,14 +22,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If etcd on {node} does not restart within a minute, check its logs: `talosctl -n {address} logs etcd`.",
         "If the logs show no cause and the other members are healthy, reboot {node}: `talosctl -n {address} reboot`.",
     ],
-    kubeadm_next_steps: &[READ_ETCD_LOG_STEP, READ_KUBELET_LOG, END_CRASH_LOOP_BACK_OFF],
+    kubeadm_steps_override: &[READ_ETCD_LOG_STEP, READ_KUBELET_LOG_STEP, END_CRASH_LOOP_BACK_OFF_STEP],
     component: Component::EtcdMember,
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::NodeServices, ProbeKind::Apiserver],
-    debounce_timing: DebounceTiming::from_millis(300, 1_000),
+    debounce_timing: DebounceTiming::open_after_ms(300).close_after_ms(1_000),
     thresholds: &[],
     assess,
 };

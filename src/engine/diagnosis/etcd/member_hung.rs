@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          -n {address} reboot`. A reboot preserves the etcd data.",
         "If etcd hangs again, check the disk on {node}.",
     ],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         "Restart etcd on {node}, as root: `crictl stop --timeout 10 $(crictl ps -q --name '^etcd$')`.",
         "If etcd hangs again, check the disk on {node}: `df -h /var/lib/etcd` and `dmesg -T | tail`.",
         READ_ETCD_LOG_STEP,
@@ -35,7 +35,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::NodeServices],
     // By then defib has probed twice, because the first timeout starts a burst.
-    debounce_timing: DebounceTiming::from_millis(1_000, 1_000),
+    debounce_timing: DebounceTiming::open_after_ms(1_000).close_after_ms(1_000),
     thresholds: &[],
     assess,
 };

@@ -29,7 +29,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          `talosctl -n {address} logs etcd`.",
         OVERLOAD_HINT,
     ],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         "Check connectivity on port 2380 between {node} and the other members, in both directions: `nc -zvw3 {other} \
          2380`.",
         READ_ETCD_LOG_STEP,
@@ -42,7 +42,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdStatus, ProbeKind::NodeServices],
     // An election takes up to two election timeouts of 1 s, and a read that began in it another 2.5 s.
-    debounce_timing: DebounceTiming::from_millis(5_000, 1_000),
+    debounce_timing: DebounceTiming::open_after_ms(5_000).close_after_ms(1_000),
     thresholds: &[],
     assess,
 };

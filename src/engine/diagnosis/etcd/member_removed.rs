@@ -3,7 +3,7 @@
 //! A cluster management tool may remove a member during an upgrade (siderolabs/omni 750). Resetting one member to a
 //! cluster of its own removes all others (k3s-io/k3s 11992).
 
-use crate::diagnosis::kubeadm_steps::REPLACE_ETCD_MEMBER;
+use crate::diagnosis::kubeadm_steps::REPLACE_ETCD_MEMBER_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMember, EtcdMembers, NodeServices, ProbeFailure, ProbeKind};
@@ -21,18 +21,18 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          and add the member again: `defib recover --playbook replace-removed-member --node {node}`. This requires a \
          talosconfig with the os:admin role.",
     ],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         "Find out why the member was removed. The etcd data on {node} is stale, and the other members do not need it.",
-        REPLACE_ETCD_MEMBER,
+        REPLACE_ETCD_MEMBER_STEP,
     ],
     component: Component::EtcdMember,
-    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
+    failure_mode: FailureMode::OwnRootCause,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[RuleTag::NotEtcdMember, RuleTag::PluralTitle("{node} are no longer etcd members")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdMembers, ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable],
     // The lists are read every ten seconds.
-    debounce_timing: DebounceTiming::from_millis(10_000, 1_000),
+    debounce_timing: DebounceTiming::open_after_ms(10_000).close_after_ms(1_000),
     thresholds: &[],
     assess,
 };

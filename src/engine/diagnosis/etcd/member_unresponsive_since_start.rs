@@ -22,7 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          have to start over.",
         "Check the startup progress on {node}: `talosctl -n {address} logs etcd --tail 50`.",
     ],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         "Wait for etcd to start; a large database can take 15 minutes to load. Do not restart {node}, or etcd will \
          have to start over.",
         READ_ETCD_LOG_STEP,
@@ -33,7 +33,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::NodeServices],
-    debounce_timing: DebounceTiming::from_millis(1_000, 1_000),
+    debounce_timing: DebounceTiming::open_after_ms(1_000).close_after_ms(1_000),
     thresholds: &[],
     assess,
 };

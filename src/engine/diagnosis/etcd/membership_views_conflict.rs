@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::diagnosis::kubeadm_steps::DEFINE_ETCDCTL_FUNCTION;
+use crate::diagnosis::kubeadm_steps::SET_UP_ETCDCTL_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, EtcdStatus, ProbeKind};
@@ -24,19 +24,19 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          and index has the current data.",
         "Do not change anything until you know which group has the current data.",
     ],
-    kubeadm_next_steps: &[
-        DEFINE_ETCDCTL_FUNCTION,
+    kubeadm_steps_override: &[
+        SET_UP_ETCDCTL_STEP,
         "Compare the status on each node: `etcdctl endpoint status -w table`. The group with a leader and a majority \
          of the members has the current data.",
         "Do not change anything until you know which group has the current data.",
     ],
     component: Component::EtcdPeers,
-    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
+    failure_mode: FailureMode::OwnRootCause,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::EtcdMembers],
-    debounce_timing: DebounceTiming::from_millis(30_000, 5_000),
+    debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(5_000),
     thresholds: &[],
     assess,
 };

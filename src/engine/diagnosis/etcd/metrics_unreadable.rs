@@ -20,7 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "On Talos 1.13 and earlier, set `cluster.etcd.extraArgs.listen-metrics-urls: http://0.0.0.0:2381` in the \
          machine configuration and `etcd-metrics: http://:2381` in defib.yaml.",
     ],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         "Set this flag in `/etc/kubernetes/manifests/etcd.yaml` on {node}: \
          `--listen-metrics-urls=http://127.0.0.1:2381,http://{address}:2381`. Allow access to that port only from \
          defib's host.",
@@ -32,7 +32,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdMetrics, ProbeKind::EtcdStatus],
-    debounce_timing: DebounceTiming::from_millis(60_000, 10_000),
+    debounce_timing: DebounceTiming::open_after_ms(60_000).close_after_ms(10_000),
     thresholds: &[],
     assess,
 };

@@ -4,9 +4,9 @@
 //! mixin (`etcdDatabaseQuotaLowSpace`) is critical at 95 %, when there is little time left to compact and defragment.
 
 use super::slow_disk::FSYNC_LATENCY_THRESHOLD;
-use crate::diagnosis::kubeadm_steps::DEFINE_ETCDCTL_FUNCTION;
+use crate::diagnosis::kubeadm_steps::SET_UP_ETCDCTL_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_percent_limit};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_open_or_clear_percent};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMetrics, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
@@ -24,8 +24,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If the two are similar, delete unneeded objects or raise `quota-backend-bytes` (under \
          `cluster.etcd.extraArgs` in Talos).",
     ],
-    kubeadm_next_steps: &[
-        DEFINE_ETCDCTL_FUNCTION,
+    kubeadm_steps_override: &[
+        SET_UP_ETCDCTL_STEP,
         "Defragment etcd on {node}: `etcdctl defrag --command-timeout 120s`.",
         "If that does not free enough space, delete unneeded objects or raise `--quota-backend-bytes` in \
          `/etc/kubernetes/manifests/etcd.yaml`.",
@@ -36,7 +36,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdMetrics],
-    debounce_timing: DebounceTiming::from_millis(0, 10_000),
+    debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(10_000),
     thresholds: &[&QUOTA_USAGE_OPEN_THRESHOLD, &QUOTA_USAGE_CLEAR_THRESHOLD],
     assess,
 };
@@ -86,7 +86,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     let fsync_p99 = view.etcd_metrics_window(node).ok().and_then(|window| window.wal_fsync_quantile(0.99));
     RuleVerdict::raised(format!(
         "the database uses {size:.0} MiB of its {quota:.0} MiB quota ({percent:.0}%, {})",
-        describe_percent_limit(percent, limit, current_limit)
+        describe_open_or_clear_percent(percent, limit, current_limit)
     ))
     // The size does not slow the WAL down. If its fsyncs are slow, the disk itself is.
     .mark_not_a_cause_if(fsync_p99.is_none_or(|p99| p99 >= view.threshold_duration(&FSYNC_LATENCY_THRESHOLD)))

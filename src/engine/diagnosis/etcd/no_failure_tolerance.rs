@@ -23,14 +23,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[
         "Repair the unavailable etcd member before restarting any node. `defib explain` shows why it is unavailable.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::EtcdRedundancy,
     failure_mode: FailureMode::SymptomOnly,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdStatus, ProbeKind::EtcdMembers],
-    debounce_timing: DebounceTiming::from_millis(5_000, 5_000),
+    debounce_timing: DebounceTiming::open_after_ms(5_000).close_after_ms(5_000),
     thresholds: &[],
     assess,
 };

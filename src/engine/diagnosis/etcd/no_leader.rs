@@ -20,7 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check which etcd members are responding: `defib check`.",
         "Check the etcd logs for peer connection errors on port 2380: `talosctl -n {any} logs etcd`.",
     ],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         "Check which etcd members are responding: `defib check`.",
         "Check that the members can reach each other on port 2380: `nc -zvw3 {other} 2380`.",
     ],
@@ -31,7 +31,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdStatus],
     // An election takes one to two election timeouts of 1 s.
-    debounce_timing: DebounceTiming::from_millis(2_500, 1_000),
+    debounce_timing: DebounceTiming::open_after_ms(2_500).close_after_ms(1_000),
     thresholds: &[],
     assess,
 };

@@ -4,7 +4,7 @@
 //! recover, take a snapshot, compact, defragment each member, and disarm the alarm (etcd's maintenance guide). The
 //! playbook `reclaim-space` does that.
 
-use crate::diagnosis::kubeadm_steps::DEFINE_ETCDCTL_FUNCTION;
+use crate::diagnosis::kubeadm_steps::SET_UP_ETCDCTL_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind};
@@ -24,20 +24,20 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          'apiserver_(storage|resource)_objects'`. Look for large numbers of Events, Helm release Secrets or custom \
          resources.",
     ],
-    kubeadm_next_steps: &[
-        DEFINE_ETCDCTL_FUNCTION,
+    kubeadm_steps_override: &[
+        SET_UP_ETCDCTL_STEP,
         "Compact old revisions: `etcdctl compact --physical --command-timeout 120s $(etcdctl endpoint status -w json \
          | grep -o '\"revision\":[0-9]*' | cut -d: -f2)`.",
         "Defragment etcd on each control plane node: `etcdctl defrag --command-timeout 120s`. Then clear the alarm \
          from any one node: `etcdctl alarm disarm`.",
     ],
     component: Component::EtcdData,
-    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
+    failure_mode: FailureMode::OwnRootCause,
     severity: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::NoEtcdWrites, "etcd exceeded its space quota (NOSPACE)")],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdStatus],
-    debounce_timing: DebounceTiming::from_millis(0, 1_000),
+    debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(1_000),
     thresholds: &[],
     assess,
 };

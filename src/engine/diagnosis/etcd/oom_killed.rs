@@ -3,7 +3,7 @@
 //! While etcd is dead most of the memory is free again, so only the kernel's log shows the cause. A large compaction or
 //! a list of everything can take gigabytes within seconds.
 
-use crate::diagnosis::apiserver::oom_killed::{ADD_MEMORY_ADVICE, ADD_NODE_MEMORY_STEP, assess_oom_kills};
+use crate::diagnosis::apiserver::oom_killed::{ADD_NODE_MEMORY_STEP, RESIZE_VM_STEP, assess_oom_kills};
 use crate::diagnosis::memory::ETCD_PROCESS_NAME;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
@@ -17,11 +17,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   node gets more memory",
     title: "etcd on {node} was OOM-killed",
     troubleshooting_steps: &[
-        ADD_MEMORY_ADVICE,
+        RESIZE_VM_STEP,
         "If etcd's memory usage spikes on every start, revert the last etcd configuration change (for example, to \
          the compaction settings).",
     ],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         ADD_NODE_MEMORY_STEP,
         "Check whether etcd reached its own memory limit: `kubectl -n kube-system describe pod etcd-{node}`.",
     ],
@@ -31,7 +31,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::KernelLog, ProbeKind::ControlPlaneObjects],
-    debounce_timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[&OOM_KILL_WINDOW],
     assess: |view, subject, _| {
         assess_oom_kills(view, subject, ETCD_PROCESS_NAME, view.threshold_duration(&OOM_KILL_WINDOW))

@@ -18,7 +18,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Take a snapshot now: `defib snapshot`. Do not reboot, reset or delete the last member's node.",
         "If a controller is removing members, pause it. Then add control plane nodes until there are three.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::EtcdRedundancy,
     failure_mode: FailureMode::SymptomOnly,
     severity: Severity::Risk,
@@ -26,7 +26,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdMembers],
     // The lists are read every ten seconds.
-    debounce_timing: DebounceTiming::from_millis(10_000, 10_000),
+    debounce_timing: DebounceTiming::open_after_ms(10_000).close_after_ms(10_000),
     thresholds: &[],
     assess,
 };

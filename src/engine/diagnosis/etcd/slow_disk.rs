@@ -6,7 +6,7 @@
 //! is the limit here.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::threshold::{Threshold, ThresholdUnit, describe_limit};
+use crate::finding::threshold::{Threshold, ThresholdUnit, describe_open_or_clear_threshold};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
@@ -25,14 +25,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          disk.",
         "Aim for a p99 WAL fsync latency below 10 ms, as etcd requires.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::EtcdWal,
     failure_mode: FailureMode::Slow,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdMetrics],
-    debounce_timing: DebounceTiming::from_millis(20_000, 20_000),
+    debounce_timing: DebounceTiming::open_after_ms(20_000).close_after_ms(20_000),
     thresholds: &[&FSYNC_LATENCY_THRESHOLD, &COMMIT_LATENCY_THRESHOLD],
     assess,
 };
@@ -84,7 +84,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
             slow.push(format!(
                 "p99 {operation} latency is {} ({})",
                 HumanDuration(p99),
-                describe_limit(p99 >= limit, HumanDuration(limit), HumanDuration(current_limit))
+                describe_open_or_clear_threshold(p99 >= limit, HumanDuration(limit), HumanDuration(current_limit))
             ));
         }
     }

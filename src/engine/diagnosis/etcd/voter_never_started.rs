@@ -3,7 +3,7 @@
 //! A cluster of one member stops at that moment, for example if the new node names a wrong address (kubernetes/kubeadm
 //! 2275). A member gets its name when it first starts. So one without a name has no data.
 
-use crate::diagnosis::kubeadm_steps::DEFINE_ETCDCTL_FUNCTION;
+use crate::diagnosis::kubeadm_steps::SET_UP_ETCDCTL_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, ProbeKind};
@@ -23,21 +23,21 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          remove-member ID`.",
         "If quorum is lost, restore etcd from the working member. No data is lost because the new member has none.",
     ],
-    kubeadm_next_steps: &[
-        DEFINE_ETCDCTL_FUNCTION,
+    kubeadm_steps_override: &[
+        SET_UP_ETCDCTL_STEP,
         "Start etcd at the new member's peer URL, or remove the member while etcd still has quorum: `etcdctl member \
          remove ID`.",
         "If etcd previously had a single member, start that member once with `--force-new-cluster`. No data is lost \
          because the new member has none.",
     ],
     component: Component::EtcdPeers,
-    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
+    failure_mode: FailureMode::OwnRootCause,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdMembers],
     // A node that joins starts its member within seconds.
-    debounce_timing: DebounceTiming::from_millis(60_000, 1_000),
+    debounce_timing: DebounceTiming::open_after_ms(60_000).close_after_ms(1_000),
     thresholds: &[],
     assess,
 };

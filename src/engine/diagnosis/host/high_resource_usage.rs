@@ -11,7 +11,7 @@
 use super::assess_hypervisor_report;
 use super::resource_consumers::{describe_cpu_consumers, describe_swap_and_ksm};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_percent_limit};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_open_or_clear_percent};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{HypervisorHost, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
@@ -28,14 +28,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Once the load drops, migrate that VM off {own-host}: `qm migrate {neighbour} {host} --online \
          --with-local-disks`.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::HostLoad,
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
     tags: &[RuleTag::TitleNamesHost],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorHost],
-    debounce_timing: DebounceTiming::from_millis(30_000, 30_000),
+    debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(30_000),
     thresholds: &[
         &CPU_RAISED_ABOVE_PERCENT,
         &CPU_CLEAR_BELOW_PERCENT,
@@ -106,7 +106,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
             let consumers = describe_cpu_consumers(view, host);
             evidence.push(format!(
                 "{name} is at {percent:.0}% CPU ({}){consumers}",
-                describe_percent_limit(
+                describe_open_or_clear_percent(
                     percent,
                     view.threshold_value(&CPU_RAISED_ABOVE_PERCENT),
                     view.threshold_value(&CPU_CLEAR_BELOW_PERCENT)
@@ -121,7 +121,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
             let details = describe_swap_and_ksm(host);
             evidence.push(format!(
                 "{name} is at {percent:.0}% memory ({}){details}",
-                describe_percent_limit(
+                describe_open_or_clear_percent(
                     percent,
                     view.threshold_value(&MEMORY_RAISED_ABOVE_PERCENT),
                     view.threshold_value(&MEMORY_CLEAR_BELOW_PERCENT)

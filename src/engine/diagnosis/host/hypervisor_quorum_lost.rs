@@ -17,14 +17,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "On any Proxmox host, check which hosts are missing: `pvecm status`. Start those hosts or restore their \
          network connectivity.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::ProxmoxCluster,
-    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
+    failure_mode: FailureMode::OwnRootCause,
     severity: Severity::Risk,
     tags: &[RuleTag::TitleNamesHost],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorHost],
-    debounce_timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],
     assess,
 };

@@ -10,7 +10,7 @@
 use super::assess_hypervisor_report;
 use super::resource_consumers::describe_swap_and_ksm;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_percent_limit};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_open_or_clear_percent};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{HypervisorHost, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
@@ -27,14 +27,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If you cannot migrate a VM, shrink an oversized VM on {own-host}: `qm set VMID --memory MIB`. Then restart \
          that VM.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::HostLoad,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
     tags: &[RuleTag::TitleNamesHost],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorHost],
-    debounce_timing: DebounceTiming::from_millis(30_000, 30_000),
+    debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(30_000),
     thresholds: &[&ALLOCATED_PERCENT_OPEN_THRESHOLD, &ALLOCATED_PERCENT_CLEAR_THRESHOLD],
     assess,
 };
@@ -76,7 +76,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         let details = describe_swap_and_ksm(host);
         RuleVerdict::raised(format!(
             "{allocated:.0}% of the memory on {name} is allocated to VMs ({}){details}",
-            describe_percent_limit(allocated, open_threshold, clear_threshold)
+            describe_open_or_clear_percent(allocated, open_threshold, clear_threshold)
         ))
     })
 }

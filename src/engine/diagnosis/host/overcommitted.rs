@@ -26,14 +26,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "When the load is low, migrate a VM off {own-host}: `qm migrate {guest} {host} --online --with-local-disks`. \
          Or reduce the vCPUs or memory of some VMs.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::HostLoad,
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
     tags: &[RuleTag::TitleNamesHost],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorHost],
-    debounce_timing: DebounceTiming::from_millis(30_000, 30_000),
+    debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(30_000),
     thresholds: &[
         &MEMORY_OVERCOMMIT_OPEN_THRESHOLD,
         &MEMORY_OVERCOMMIT_CLEAR_THRESHOLD,

@@ -51,7 +51,7 @@ fn busy_host_is_reported_only_in_clusters_that_run_on_it() {
                 let at = MonotonicTime(at_ms);
                 let observation = Observation {
                     target,
-                    path: ProbeAccessRoute::Hypervisor,
+                    access_route: ProbeAccessRoute::Hypervisor,
                     kind,
                     sent_at: at,
                     finished_at: at,
@@ -88,7 +88,7 @@ fn render_steps(states: &[HypervisorHost], rules: &[&str]) -> String {
                 let at = MonotonicTime(at_ms);
                 let observation = Observation {
                     target,
-                    path: ProbeAccessRoute::Hypervisor,
+                    access_route: ProbeAccessRoute::Hypervisor,
                     kind,
                     sent_at: at,
                     finished_at: at,

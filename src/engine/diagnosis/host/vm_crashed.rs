@@ -6,7 +6,7 @@
 //!
 //! In the steps, `{own-host}` is the node's Proxmox host.
 
-use super::{assess_hypervisor_report, clear_if_vm_state_known};
+use super::{absent_unless_vm_state_unknown, assess_hypervisor_report};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine, VmState};
@@ -22,14 +22,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check the last messages on the VM console. Then restart the VM on {own-host}: `qm stop {vm}`, then `qm \
          start {vm}`.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::Vm,
-    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
+    failure_mode: FailureMode::OwnRootCause,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[RuleTag::PluralTitle("the {node} VMs crashed")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
-    debounce_timing: DebounceTiming::from_millis(0, 5_000),
+    debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(5_000),
     thresholds: &[],
     assess,
 };
@@ -37,6 +37,6 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     assess_hypervisor_report(view, subject, |vm: &VirtualMachine| match &vm.state {
         VmState::Crashed(_) => RuleVerdict::raised(format!("VM {} on {} is {}", vm.id, vm.host, vm.state)),
-        _ => clear_if_vm_state_known(vm),
+        _ => absent_unless_vm_state_unknown(vm),
     })
 }

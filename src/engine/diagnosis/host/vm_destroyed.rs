@@ -19,15 +19,15 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          because it may destroy more VMs.",
         "Do not try to start the VM. Remove {node} from the etcd cluster and add a new control plane node.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::Vm,
-    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
+    failure_mode: FailureMode::OwnRootCause,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[RuleTag::PluralTitle("the {node} VMs were destroyed")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     // A VM that migrates is on no host for a moment.
-    debounce_timing: DebounceTiming::from_millis(10_000, 5_000),
+    debounce_timing: DebounceTiming::open_after_ms(10_000).close_after_ms(5_000),
     thresholds: &[],
     assess,
 };

@@ -18,14 +18,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If etcd is healthy on all other nodes, clear the error state (this stops the VM if it is running): \
          `ha-manager set vm:{vm} --state disabled`, then `ha-manager set vm:{vm} --state started`.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::ProxmoxCluster,
-    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
+    failure_mode: FailureMode::OwnRootCause,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("the {node} VMs are in the Proxmox HA error state")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
-    debounce_timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],
     assess,
 };

@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If the storage recovers but the VM does not, restart the VM on {own-host}: `qm stop {vm}`, then `qm start \
          {vm}`.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::Vm,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Risk,
@@ -31,7 +31,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
     // One response may be late while a snapshot is taken; the next probe is ten seconds later.
-    debounce_timing: DebounceTiming::from_millis(10_000, 5_000),
+    debounce_timing: DebounceTiming::open_after_ms(10_000).close_after_ms(5_000),
     thresholds: &[],
     assess,
 };

@@ -25,15 +25,15 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check the IP address and link state on the VM console. On {own-host}, check the VM's bridge, VLAN and \
          firewall settings: `qm config {vm}`.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::VmNetwork,
-    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
+    failure_mode: FailureMode::OwnRootCause,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[RuleTag::PluralTitle("the {node} VMs are running but have no network connectivity")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm, ProbeKind::NodeServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver],
     // A VM that reboots looks the same for up to a minute.
-    debounce_timing: DebounceTiming::from_millis(90_000, 2_000),
+    debounce_timing: DebounceTiming::open_after_ms(90_000).close_after_ms(2_000),
     thresholds: &[],
     assess,
 };

@@ -5,7 +5,7 @@
 //!
 //! In the steps, `{own-host}` is the node's Proxmox host.
 
-use super::{assess_hypervisor_report, clear_if_vm_state_known};
+use super::{absent_unless_vm_state_unknown, assess_hypervisor_report};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine, VmState};
@@ -21,14 +21,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check for full or failed storage on {own-host}: `pvesm status`.",
         "If the storage is healthy, resume the VM on {own-host}: `qm resume {vm}`.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::Vm,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[RuleTag::PluralTitle("the {node} VMs are paused")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
-    debounce_timing: DebounceTiming::from_millis(1_000, 5_000),
+    debounce_timing: DebounceTiming::open_after_ms(1_000).close_after_ms(5_000),
     thresholds: &[],
     assess,
 };
@@ -39,6 +39,6 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
             return RuleVerdict::raised(format!("VM {} on {} is {}", vm.id, vm.host, vm.state))
                 .mark_cause_known_if(vm.state == VmState::IoError);
         }
-        clear_if_vm_state_known(vm)
+        absent_unless_vm_state_unknown(vm)
     })
 }

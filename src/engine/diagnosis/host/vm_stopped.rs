@@ -5,7 +5,7 @@
 //!
 //! In the steps, `{own-host}` is the node's Proxmox host.
 
-use super::{assess_hypervisor_report, clear_if_vm_state_known};
+use super::{absent_unless_vm_state_unknown, assess_hypervisor_report};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine, VmStopInitiator};
@@ -17,14 +17,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "Proxmox reports that the node's VM is stopped",
     title: "the {node} VM is stopped",
     troubleshooting_steps: &["Unless the VM was stopped intentionally, start it on {own-host}: `qm start {vm}`."],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::Vm,
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[RuleTag::PluralTitle("the {node} VMs are stopped")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
-    debounce_timing: DebounceTiming::from_millis(0, 5_000),
+    debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(5_000),
     thresholds: &[],
     assess,
 };
@@ -35,11 +35,12 @@ const HA_STARTING_STATES: [&str; 4] = ["started", "request_start", "fence", "rec
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
         if !vm.state.is_off() {
-            return clear_if_vm_state_known(vm);
+            return absent_unless_vm_state_unknown(vm);
         }
         let details = describe_stop(vm);
-        RuleVerdict::raised(format!("VM {} on {} is {}{details}", vm.id, vm.host, vm.state))
-            .mark_cause_known_if(vm.stopped_by.as_ref().is_some_and(|initiator| *initiator != VmStopInitiator::Guest))
+        RuleVerdict::raised(format!("VM {} on {} is {}{details}", vm.id, vm.host, vm.state)).mark_cause_known_if(
+            vm.stopped_by.as_ref().is_some_and(|initiator| *initiator != VmStopInitiator::GuestOrCrash),
+        )
     })
 }
 
@@ -49,7 +50,7 @@ fn describe_stop(vm: &VirtualMachine) -> String {
         return "; Proxmox HA is expected to restart the VM".to_owned();
     }
     match &vm.stopped_by {
-        Some(VmStopInitiator::Guest) => {
+        Some(VmStopInitiator::GuestOrCrash) => {
             ", but Proxmox has no stop task for it. The VM crashed, was killed or was shut down from the guest OS"
                 .to_owned()
         }

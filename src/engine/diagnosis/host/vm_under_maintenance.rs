@@ -21,14 +21,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[
         "Wait for the task to finish. If no task is running, remove the stale lock on {own-host}: `qm unlock {vm}`.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::HostTask,
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("the {node} VMs are locked by a backup, migration or other task")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorVm],
-    debounce_timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],
     assess,
 };

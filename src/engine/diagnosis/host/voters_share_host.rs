@@ -22,14 +22,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "While all etcd members are healthy, migrate one control plane VM off {voter-host}: `qm migrate {voter} \
          {free-host} --online --with-local-disks`.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::Host,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::HypervisorVm],
-    debounce_timing: DebounceTiming::from_millis(30_000, 30_000),
+    debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(30_000),
     thresholds: &[],
     assess,
 };

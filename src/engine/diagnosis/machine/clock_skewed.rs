@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_limit};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_open_or_clear_threshold};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{MachineMetrics, NodeName, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
@@ -24,14 +24,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Compare the node's clock with its NTP server: `talosctl -n {address} time`.",
         "If all nodes have the same offset, check their NTP server and the clock on defib's host: `date`.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::Clock,
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics],
-    debounce_timing: DebounceTiming::from_millis(15_000, 15_000),
+    debounce_timing: DebounceTiming::open_after_ms(15_000).close_after_ms(15_000),
     thresholds: &[&SKEW_OPEN_THRESHOLD, &SKEW_CLEAR_THRESHOLD],
     assess,
 };
@@ -93,7 +93,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     let skew = HumanDuration(Duration::from_millis(offset_ms.unsigned_abs()));
     RuleVerdict::raised(format!(
         "the node's clock is {skew} {direction} defib's clock ({}){explanation}",
-        describe_limit(
+        describe_open_or_clear_threshold(
             offset_ms.unsigned_abs() >= limit_ms,
             HumanDuration(view.threshold_duration(&SKEW_OPEN_THRESHOLD)),
             HumanDuration(view.threshold_duration(&SKEW_CLEAR_THRESHOLD))

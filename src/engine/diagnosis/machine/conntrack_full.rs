@@ -18,14 +18,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Stop the workload that is opening the connections, or raise `net.netfilter.nf_conntrack_max` under \
          `machine.sysctls`.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::Network,
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::KernelLog],
-    debounce_timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],
     assess: |view, subject, _| {
         assess_kernel_log(view, subject, &[KernelLogFaultKind::ConntrackTableFull], MAX_LOG_MESSAGE_AGE)

@@ -24,7 +24,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          containerd`.",
         "If the runtime does not recover, reboot the node: `talosctl -n {address} reboot`.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::ContainerRuntime,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
@@ -37,7 +37,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 /// Opens after four Talos health checks, and closes after two.
-pub(super) const DEBOUNCE_TIMING: DebounceTiming = DebounceTiming::from_millis(16_000, 6_000);
+pub(super) const DEBOUNCE_TIMING: DebounceTiming = DebounceTiming::open_after_ms(16_000).close_after_ms(6_000);
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use crate::diagnosis::host::resource_consumers::describe_cpu_consumers;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_percent_limit};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_open_or_clear_percent};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{HypervisorHost, NodeName, ProbeKind, VirtualMachine};
 use crate::reason::UnknownVerdictReason;
@@ -36,14 +36,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If a backup is running, throttle it (`bwlimit`) or reschedule it{pause-scrub}.",
         "On {own-host}, give {node} CPU priority over the workers: `{prioritise}`.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::Cpu,
     failure_mode: FailureMode::Slow,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("{node} are starved of CPU by the hypervisor")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics, ProbeKind::HypervisorVm, ProbeKind::HypervisorHost],
-    debounce_timing: DebounceTiming::from_millis(5_000, 15_000),
+    debounce_timing: DebounceTiming::open_after_ms(5_000).close_after_ms(15_000),
     thresholds: &[
         &CPU_STEAL_OPEN_THRESHOLD,
         &CPU_STEAL_CLEAR_THRESHOLD,
@@ -200,7 +200,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     RuleVerdict::raised(format!(
         "{} is {percent:.0}% ({}){host_load}{limit_hint}",
         starvation.metric_name(),
-        describe_percent_limit(percent, limit, clear_limit)
+        describe_open_or_clear_percent(percent, limit, clear_limit)
     ))
     .with_time_since_onset(onset_age)
     .mark_explains_new_faults_if(starvation.is_severe(view))

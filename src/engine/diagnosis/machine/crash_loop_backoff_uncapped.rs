@@ -24,7 +24,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "On Talos, put the setting under `machine.kubelet.extraConfig`. If the machine configuration has a \
          `KubeletConfig` document (Talos 1.14 and later), put it under `config` in that document.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::Kubelet,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
@@ -32,7 +32,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::KubeletLog],
     // Every crash loop begins with short back-offs, so the finding closes slowly.
-    debounce_timing: DebounceTiming::from_millis(0, 600_000),
+    debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(600_000),
     thresholds: &[&MAX_BACK_OFF],
     assess,
 };

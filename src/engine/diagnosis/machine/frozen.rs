@@ -27,7 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          `talosctl reset`, which erases the node.",
         "If the node freezes again, check its storage.",
     ],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         "Power-cycle {node} from its hypervisor or console.",
         "If the node freezes again, check its storage.",
     ],
@@ -37,7 +37,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     tags: &[RuleTag::PluralTitle("{node} accept TCP connections but are unresponsive")],
     scope: RuleScope::Node,
     probe_kinds: PROCESS_PROBES,
-    debounce_timing: DebounceTiming::from_millis(1_000, 2_000),
+    debounce_timing: DebounceTiming::open_after_ms(1_000).close_after_ms(2_000),
     thresholds: &[],
     assess,
 };

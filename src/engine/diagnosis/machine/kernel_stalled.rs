@@ -22,14 +22,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check the kernel log for stack traces: `talosctl -n {address} dmesg`.",
         "Check the node's disk and the load on its host.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::Kernel,
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::KernelLog],
-    debounce_timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],
     assess: |view, subject, _| {
         assess_kernel_log(view, subject, &[KernelLogFaultKind::CpuLockup, KernelLogFaultKind::HungTask], LOG_WINDOW)

@@ -18,7 +18,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Unless the node is being upgraded or rebooted, start the kubelet: `talosctl -n {address} service kubelet \
          start`.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::Kubelet,
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
@@ -26,7 +26,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices],
     // Talos restarts an exited kubelet after 5 s; a manual restart finishes sooner.
-    debounce_timing: DebounceTiming::from_millis(4_000, 0),
+    debounce_timing: DebounceTiming::open_after_ms(4_000),
     thresholds: &[],
     assess,
 };

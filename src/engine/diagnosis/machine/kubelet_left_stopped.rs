@@ -25,15 +25,15 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   `act` mode, defib makes one automatic attempt to start the kubelet",
     title: "an interrupted restart by defib left the kubelet on {node} stopped",
     troubleshooting_steps: &["Start the kubelet: `talosctl -n {address} service kubelet start`."],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::Kubelet,
-    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
+    failure_mode: FailureMode::OwnRootCause,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::MachineMetrics],
     // Between stop and start, Talos briefly reports the same state. The repair's preflight checks again.
-    debounce_timing: DebounceTiming::from_millis(5_000, 0),
+    debounce_timing: DebounceTiming::open_after_ms(5_000),
     thresholds: &[],
     assess,
 };

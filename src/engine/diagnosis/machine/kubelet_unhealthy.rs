@@ -16,7 +16,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check the kubelet logs: `talosctl -n {address} logs kubelet`.",
         "If the logs show no cause, restart the kubelet: `talosctl -n {address} service kubelet restart`.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::Kubelet,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),

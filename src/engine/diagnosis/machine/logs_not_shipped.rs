@@ -23,14 +23,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Configure Talos to send logs to defib, and allow the nodes to reach the `logs.listen` port. `defib audit` \
          prints the patch.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::TalosApi,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
     tags: &[RuleTag::RequiresTalos, RuleTag::PluralTitle("{node} are not sending logs")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Logs],
-    debounce_timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[&MAX_LOG_GAP],
     assess,
 };

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::apiserver::oom_killed::{ADD_MEMORY_ADVICE, RAISE_MEMORY_REQUEST_ADVICE};
+use crate::diagnosis::apiserver::oom_killed::{RAISE_MEMORY_REQUEST_STEP, RESIZE_VM_STEP};
 use crate::diagnosis::memory::{self, MIB};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
@@ -26,17 +26,17 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[
         "{see-users}: `talosctl -n {address} processes --sort rss`. If a process keeps growing, adding memory only \
          buys time.",
-        ADD_MEMORY_ADVICE,
-        RAISE_MEMORY_REQUEST_ADVICE,
+        RESIZE_VM_STEP,
+        RAISE_MEMORY_REQUEST_STEP,
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::Memory,
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("{node} are low on memory")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics],
-    debounce_timing: DebounceTiming::from_millis(15_000, 30_000),
+    debounce_timing: DebounceTiming::open_after_ms(15_000).close_after_ms(30_000),
     thresholds: &[&RAISE_BELOW_AVAILABLE_PERCENT, &CLEAR_AT_AVAILABLE_PERCENT],
     assess,
 };

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::apiserver::mirror_pods::{kubelet_report, lookup_objects};
+use crate::diagnosis::apiserver::mirror_pods::{kubelet_report, lookup_control_plane_objects};
 use crate::diagnosis::apiserver::node_leases_stopped::report_with_most_lease_renewals;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
@@ -26,7 +26,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check the node conditions: `kubectl describe node {node}`.",
         "Check the kubelet logs: `talosctl -n {address} logs kubelet`.",
     ],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         "On {node}, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`.",
         "Check the kubelet and containerd logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.",
         "If both are running, check the node conditions: `kubectl describe node {node}`.",
@@ -38,7 +38,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Workers, ProbeKind::Apiserver, ProbeKind::ControlPlaneObjects],
     // defib lists the nodes every 10 s while one is NotReady, so a kubelet's restart is over before this opens.
-    debounce_timing: DebounceTiming::from_millis(15_000, 0),
+    debounce_timing: DebounceTiming::open_after_ms(15_000),
     thresholds: &[],
     assess,
 };
@@ -57,8 +57,10 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     if let Some(report) = kubelet_report(view, node).filter(|report| report.lease_age.is_some()) {
         return assess_kubelet_report(view, node, report, finding_was_open);
     }
-    if finding_was_open && lookup_objects(view).failure().is_some() {
-        return RuleVerdict::Unknown(lookup_objects(view).missing_data_reason(ProbeKind::ControlPlaneObjects));
+    if finding_was_open && lookup_control_plane_objects(view).failure().is_some() {
+        return RuleVerdict::Unknown(
+            lookup_control_plane_objects(view).missing_data_reason(ProbeKind::ControlPlaneObjects),
+        );
     }
     let kubelet = view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::kubelet);
     let is_ready = match view.workers() {

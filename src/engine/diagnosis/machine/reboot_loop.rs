@@ -19,14 +19,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[
         "Check the kernel log: `talosctl -n {address} dmesg`. Also check the node's power supply and hypervisor.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::Machine,
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("{node} rebooted repeatedly in the last hour")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics],
-    debounce_timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[&BOOT_LIMIT, &BOOT_WINDOW],
     assess,
 };

@@ -21,14 +21,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Unless the node was reset manually, check its power supply, and look for a kernel panic or watchdog reset \
          on its console or in the host's logs.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::Machine,
     failure_mode: FailureMode::SymptomOnly,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("{node} rebooted unexpectedly")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics, ProbeKind::BootStage],
-    debounce_timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],
     assess,
 };

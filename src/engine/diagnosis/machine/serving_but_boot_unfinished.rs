@@ -19,7 +19,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If the service belongs to a system extension, configure or remove the extension. Do not roll this image out \
          to other nodes.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::Machine,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
@@ -27,7 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::BootStage],
     // Other services may still pull their images.
-    debounce_timing: DebounceTiming::from_millis(600_000, 0),
+    debounce_timing: DebounceTiming::open_after_ms(600_000),
     thresholds: &[],
     assess,
 };

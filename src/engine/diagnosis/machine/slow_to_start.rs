@@ -21,7 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check what Talos is waiting for: `talosctl -n {address} service kubelet` and `talosctl -n {address} dmesg`.",
         "If Talos is waiting for time sync, check the NTP server: `talosctl -n {address} time`.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::Machine,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
@@ -29,7 +29,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::BootStage],
     // A boot takes a minute or two, and an upgrade first drains the node.
-    debounce_timing: DebounceTiming::from_millis(300_000, 0),
+    debounce_timing: DebounceTiming::open_after_ms(300_000),
     thresholds: &[],
     assess,
 };

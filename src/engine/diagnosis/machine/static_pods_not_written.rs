@@ -22,15 +22,15 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If the problem started with a Talos upgrade, roll back: `talosctl -n {address} rollback`. Otherwise, revert \
          the last machine configuration change.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::Kubelet,
-    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
+    failure_mode: FailureMode::OwnRootCause,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::KernelLog, ProbeKind::NodeContainers],
     // A controller may fail once while the machine boots.
-    debounce_timing: DebounceTiming::from_millis(60_000, 0),
+    debounce_timing: DebounceTiming::open_after_ms(60_000),
     thresholds: &[],
     assess,
 };

@@ -19,7 +19,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          is blocked only between defib and {node}.",
         "If that also fails, check the node's console, and reboot the node from the console or hypervisor.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::TalosApi,
     failure_mode: FailureMode::SymptomOnly,
     severity: Severity::Risk,
@@ -27,7 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::Apiserver, ProbeKind::EtcdStatus],
     // A restarting Talos responds again within this time. It may have been unresponsive for 13 s before defib notices.
-    debounce_timing: DebounceTiming::from_millis(50_000, 5_000),
+    debounce_timing: DebounceTiming::open_after_ms(50_000).close_after_ms(5_000),
     thresholds: &[],
     assess,
 };

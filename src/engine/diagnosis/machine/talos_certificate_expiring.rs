@@ -21,7 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Fix the renewal before the certificate expires, or the Talos API on {node} becomes inaccessible. etcd and \
          the API server keep running.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::TalosApi,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
@@ -29,7 +29,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Certificates, ProbeKind::NodeServices],
     // Leaves time to detect that defib's own clock is wrong.
-    debounce_timing: DebounceTiming::from_millis(2_000, 0),
+    debounce_timing: DebounceTiming::open_after_ms(2_000),
     thresholds: &[],
     assess,
 };

@@ -21,9 +21,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If the node boots into maintenance mode again, reapply its configuration: `talosctl -n {address} \
          apply-config --insecure -f controlplane.yaml`.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::Machine,
-    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
+    failure_mode: FailureMode::OwnRootCause,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[
         RuleTag::RequiresTalos,
@@ -31,7 +31,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver],
-    debounce_timing: DebounceTiming::from_millis(5_000, 2_000),
+    debounce_timing: DebounceTiming::open_after_ms(5_000).close_after_ms(2_000),
     thresholds: &[],
     assess,
 };

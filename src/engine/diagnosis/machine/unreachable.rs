@@ -19,7 +19,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          frozen, power-cycle it.",
         "If the node is running, check the network and firewall between defib and {address}: `ping {address}`.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::Machine,
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
@@ -27,7 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Node,
     probe_kinds: DIRECT_PROBES,
     // Three protocols have failed by then: all are probed as soon as the first one fails.
-    debounce_timing: DebounceTiming::from_millis(700, 2_000),
+    debounce_timing: DebounceTiming::open_after_ms(700).close_after_ms(2_000),
     thresholds: &[],
     assess,
 };

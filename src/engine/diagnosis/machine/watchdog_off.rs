@@ -25,14 +25,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Enable the watchdog: `talosctl -n {address} patch mc -p '{apiVersion: v1alpha1, kind: WatchdogTimerConfig, \
          device: /dev/watchdog0, timeout: 1m}'`.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::Machine,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
     tags: &[RuleTag::PluralTitle("{node} have no watchdog to recover from a freeze")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics],
-    debounce_timing: DebounceTiming::from_millis(60_000, 0),
+    debounce_timing: DebounceTiming::open_after_ms(60_000),
     thresholds: &[],
     assess,
 };

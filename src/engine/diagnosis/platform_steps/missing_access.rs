@@ -5,7 +5,7 @@
 //! size and `{prioritise}` is the command that raises the VM's CPU weight.
 
 use super::ClusterEnvironment;
-use crate::diagnosis::kubeadm_steps::RENEW_KUBERNETES_CREDENTIAL;
+use crate::diagnosis::kubeadm_steps::RENEW_KUBERNETES_CREDENTIAL_STEP;
 
 /// A text that identifies a step, and the step that replaces it.
 pub(super) type StepReplacement = (&'static str, &'static str);
@@ -62,7 +62,7 @@ pub(super) static WITHOUT_TALOS_CREDENTIAL: &[StepReplacement] = &[
          it rejoins: `talosctl -n {address} reset --system-labels-to-wipe EPHEMERAL --reboot --graceful=false`. If \
          etcd has a dedicated partition (Talos 1.14 and later), use `ETCD,EPHEMERAL`.",
     ),
-    ("config new new-config --roles=os:reader", RENEW_KUBERNETES_CREDENTIAL),
+    ("config new new-config --roles=os:reader", RENEW_KUBERNETES_CREDENTIAL_STEP),
     ("config new new-config --roles=os:operator", OMITTED),
 ];
 

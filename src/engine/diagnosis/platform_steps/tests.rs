@@ -168,7 +168,8 @@ fn a_step_about_one_node_replaces_only_a_step_about_one_node() {
 
 #[test]
 fn every_marker_matches_a_step_and_every_topic_has_a_generic_step() {
-    let templates = ALL_RULES.iter().flat_map(|rule| rule.troubleshooting_steps.iter().chain(rule.kubeadm_next_steps));
+    let templates =
+        ALL_RULES.iter().flat_map(|rule| rule.troubleshooting_steps.iter().chain(rule.kubeadm_steps_override));
     let templates: Vec<&str> = templates.copied().collect();
     for (marker, topic) in TOPIC_MARKERS {
         assert!(templates.iter().any(|step| StepTopic::of_step(step) == Some(*topic)), "{marker}");

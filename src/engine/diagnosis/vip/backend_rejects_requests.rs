@@ -17,7 +17,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         USE_NODE_ADDRESS_STEP,
         "Check whether the API servers are overloaded. If a proxy listens on the VIP, check the proxy.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::Vip,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Outage,
@@ -27,7 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip],
-    debounce_timing: DebounceTiming::from_millis(30_000, 5_000),
+    debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(5_000),
     thresholds: &[],
     assess,
 };

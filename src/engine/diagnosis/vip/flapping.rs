@@ -5,7 +5,7 @@
 //! `vip-settled` safety check blocks it.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_limit};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_open_or_clear_threshold};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
 use crate::state::view::ClusterView;
@@ -18,14 +18,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   connections",
     title: "the VIP is flapping between nodes",
     troubleshooting_steps: &["Check for flapping API servers: `defib history`."],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::Vip,
     failure_mode: FailureMode::SymptomOnly,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver],
-    debounce_timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[&VIP_MOVE_LIMIT, &VIP_MOVE_CLEAR_THRESHOLD, &VIP_MOVE_WINDOW],
     assess,
 };
@@ -80,8 +80,8 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: b
         let window = HumanDuration(view.threshold_duration(&VIP_MOVE_WINDOW));
         return RuleVerdict::raised(format!(
             "defib saw {moves} VIP failover{plural} in the last {window} ({})",
-            describe_limit(moves as u64 >= limit, limit, active_limit)
+            describe_open_or_clear_threshold(moves as u64 >= limit, limit, active_limit)
         ));
     }
-    super::clear_if_holder_known(view)
+    super::absent_if_holder_known(view)
 }

@@ -5,7 +5,7 @@
 //! port is closed. Neither kube-vip nor Talos checks the API server behind the VIP, so a node whose API server is in
 //! CrashLoopBackOff keeps the VIP for up to five minutes (seen on Talos 1.13.9).
 
-use crate::diagnosis::kubeadm_steps::{FIND_VIP_HOLDER, USE_NODE_ADDRESS_STEP};
+use crate::diagnosis::kubeadm_steps::{FIND_VIP_HOLDER_STEP, USE_NODE_ADDRESS_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeData, ProbeKind, ProbeTarget};
@@ -23,9 +23,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If you use kube-vip, find its container ID on that node: `talosctl -n {holder} containers -k`. Then restart \
          the container: `talosctl -n {holder} restart -k ID`.",
     ],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         USE_NODE_ADDRESS_STEP,
-        FIND_VIP_HOLDER,
+        FIND_VIP_HOLDER_STEP,
         "On that node, force a VIP failover. For keepalived, run `systemctl stop keepalived`, and start it again \
          once the node's API server is ready. For kube-vip, run `crictl stop --timeout 10 $(crictl ps -q --name \
          '^kube-vip$')`.",
@@ -36,7 +36,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     tags: &[RuleTag::Outage(OutageImpact::VipUnusable, "the VIP is on a node whose API server is not ready")],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver, ProbeKind::MachineIdentity],
-    debounce_timing: DebounceTiming::from_millis(3_000, 1_000),
+    debounce_timing: DebounceTiming::open_after_ms(3_000).close_after_ms(1_000),
     thresholds: &[],
     assess,
 };

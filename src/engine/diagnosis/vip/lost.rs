@@ -1,6 +1,6 @@
 //! No API server responds at the VIP.
 
-use crate::diagnosis::kubeadm_steps::{FIND_VIP_HOLDER, USE_NODE_ADDRESS_STEP};
+use crate::diagnosis::kubeadm_steps::{FIND_VIP_HOLDER_STEP, USE_NODE_ADDRESS_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeFailure, ProbeKind, ProbeTarget, TimeoutStage};
@@ -18,9 +18,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If a node holds the VIP, check that node's network. If none does, check the logs of kube-vip or Talos: \
          `talosctl -n {addresses} logs controller-runtime`.",
     ],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         USE_NODE_ADDRESS_STEP,
-        FIND_VIP_HOLDER,
+        FIND_VIP_HOLDER_STEP,
         "If no node holds the VIP, check the logs of the program that moves it. For keepalived, run `journalctl -u \
          keepalived -n 50`. For kube-vip, run `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-vip$')`.",
     ],
@@ -31,7 +31,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver, ProbeKind::NodeServices, ProbeKind::EtcdStatus],
     // The first missing response starts a probe burst, so defib probes again within this time.
-    debounce_timing: DebounceTiming::from_millis(1_000, 1_000),
+    debounce_timing: DebounceTiming::open_after_ms(1_000).close_after_ms(1_000),
     thresholds: &[],
     assess,
 };

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::diagnosis::kubeadm_steps::FIND_VIP_HOLDER;
+use crate::diagnosis::kubeadm_steps::FIND_VIP_HOLDER_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
@@ -25,19 +25,19 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check which nodes hold the VIP: `talosctl -n {addresses} get addresses | grep -F ' {vip-address}/'`.",
         "Check that those nodes can reach etcd and each other's API servers.",
     ],
-    kubeadm_next_steps: &[
-        FIND_VIP_HOLDER,
+    kubeadm_steps_override: &[
+        FIND_VIP_HOLDER_STEP,
         "If you use keepalived, check that VRRP traffic passes between the nodes: `tcpdump -ni any proto 112`.",
         "If you use kube-vip, find the lease holder: `kubectl -n kube-system get lease plndr-cp-lock`. Remove the \
          VIP from the other node.",
     ],
     component: Component::Vip,
-    failure_mode: FailureMode::ExpiredCorruptOrRemoved,
+    failure_mode: FailureMode::OwnRootCause,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver],
-    debounce_timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[&RAISE_AT_HOLDER_CHANGES, &CLEAR_BELOW_HOLDER_CHANGES, &HOLDER_CHANGE_WINDOW],
     assess,
 };
@@ -96,5 +96,5 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: b
             HumanDuration(window)
         ));
     }
-    super::clear_if_holder_known(view)
+    super::absent_if_holder_known(view)
 }

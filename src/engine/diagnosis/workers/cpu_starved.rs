@@ -19,14 +19,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[
         "On {own-host}, list the VMs: `qm list`. Migrate some VMs to another host, or throttle the busiest VM.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::NodeLeases,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Workers],
-    debounce_timing: DebounceTiming::from_millis(0, 30_000),
+    debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(30_000),
     thresholds: &[],
     assess,
 };

@@ -20,7 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check {worker} for OOM kills: `talosctl -n {worker-address} dmesg`.",
         "Check the kubelet logs: `talosctl -n {worker-address} logs kubelet`.",
     ],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         "On {worker}, check for OOM kills: `journalctl -k -n 100 --no-pager`.",
         "Check the kubelet logs: `journalctl -u kubelet -n 100 --no-pager`.",
     ],
@@ -30,7 +30,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Workers],
-    debounce_timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[&READINESS_CHANGE_THRESHOLD],
     assess,
 };

@@ -21,7 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          network path to the API server.",
         "If {worker} is reachable, check its kubelet logs: `talosctl -n {worker-address} logs kubelet`.",
     ],
-    kubeadm_next_steps: &[
+    kubeadm_steps_override: &[
         "List the nodes: `kubectl get nodes -o wide`. Check whether the affected workers share a host, a switch or a \
          network path to the API server.",
         "On {worker}, check the kubelet logs: `journalctl -u kubelet -n 100 --no-pager`.",
@@ -33,7 +33,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Workers, ProbeKind::Apiserver],
     // After an outage, kubelets come back within seconds of each other.
-    debounce_timing: DebounceTiming::from_millis(15_000, 1_000),
+    debounce_timing: DebounceTiming::open_after_ms(15_000).close_after_ms(1_000),
     thresholds: &[],
     assess,
 };

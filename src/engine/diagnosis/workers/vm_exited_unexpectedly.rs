@@ -20,21 +20,21 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If the host ran out of memory, free some memory first. Then start the VM on {own-host}: `qm start \
          {worker-vm}`.",
     ],
-    kubeadm_next_steps: &[],
+    kubeadm_steps_override: &[],
     component: Component::NodeLeases,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Workers],
-    debounce_timing: DebounceTiming::from_millis(0, 0),
+    debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],
     assess,
 };
 
 pub(super) fn vm_has_exited(worker: &WorkerNode) -> bool {
     let Some(vm) = &worker.vm else { return false };
-    vm.stopped_by == Some(VmStopInitiator::Guest) || matches!(vm.state, VmState::Crashed(_))
+    vm.stopped_by == Some(VmStopInitiator::GuestOrCrash) || matches!(vm.state, VmState::Crashed(_))
 }
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {

@@ -30,7 +30,7 @@ impl BlockingLimits {
 
 impl ActionLedger {
     /// Checks whether the limits allow one more run.
-    pub fn check_budget(&self, request: &RateLimitRequest<'_>, now: ClockReading) -> RateLimitDecision {
+    pub fn check_rate_limits(&self, request: &RateLimitRequest<'_>, now: ClockReading) -> RateLimitDecision {
         let RateLimitRequest { cluster, node, playbook, mutating_step: step, .. } = *request;
         let is_disruptive = step.is_some_and(|step| step.risk_level() >= ActionRiskLevel::InterruptsMachine);
         let mut blocking = BlockingLimits::default();
@@ -110,7 +110,7 @@ impl ActionLedger {
     ) -> Vec<ReasonMessage> {
         let RateLimitRequest { cluster, node, disruption_limits, fleet_disruption_usage: fleet_usage, .. } = *request;
         let node_entries = self.entries_in(cluster).filter(|entry| {
-            entry.reservation.action_class >= ActionRiskLevel::InterruptsMachine && entry.reservation.node == *node
+            entry.reservation.risk_level >= ActionRiskLevel::InterruptsMachine && entry.reservation.node == *node
         });
         let node_window = self.sliding_window(node_entries, disruption_limits.per_node, now);
         let fleet_window = SlidingWindow {
@@ -144,7 +144,7 @@ impl ActionLedger {
     fn remaining_disruption_spacing(&self, cluster: &str, now: ClockReading) -> Option<Duration> {
         let last_disruption_age = self
             .entries_in(cluster)
-            .filter(|entry| entry.reservation.action_class >= ActionRiskLevel::InterruptsMachine)
+            .filter(|entry| entry.reservation.risk_level >= ActionRiskLevel::InterruptsMachine)
             .map(|entry| entry.age.as_of(now))
             .min()?;
         remaining_wait(MIN_DISRUPTION_INTERVAL, last_disruption_age)

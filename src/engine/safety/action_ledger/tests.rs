@@ -47,7 +47,7 @@ fn reservation(node: &str, run: &str, wall_s: i64) -> StepReservation {
         node: node.into(),
         playbook: "p".into(),
         run_id: run.into(),
-        action_class: ActionRiskLevel::AffectsOneService,
+        risk_level: ActionRiskLevel::AffectsOneService,
         reserved_at: UnixMs(wall_s * 1_000),
         age_at_journal_load: None,
         run_effect: RunEffectOnFinding::Unverified,
@@ -74,7 +74,7 @@ fn check_limits_in_fleet(
     let cluster = &"c".into();
     let node = &node.into();
     let playbook = &*playbook.name;
-    ledger.check_budget(
+    ledger.check_rate_limits(
         &RateLimitRequest {
             cluster,
             node,
@@ -178,7 +178,7 @@ fn disruptive_steps_are_spaced_across_all_nodes() {
     let reboot = playbook(Action::RebootNode { mode: RebootMode::Default, timeout: Duration::from_secs(60) });
     let disruption = StepReservation {
         playbook: "q".into(),
-        action_class: ActionRiskLevel::InterruptsMachine,
+        risk_level: ActionRiskLevel::InterruptsMachine,
         ..reservation("other", "a", 1_000)
     };
     let ledger = ActionLedger::from_saved_reservations(vec![disruption], &[], clocks(0, 1_100));
@@ -310,7 +310,7 @@ fn disruption_limits_apply_across_playbooks_per_node_and_fleet() {
     let reboot = playbook(Action::RebootNode { mode: RebootMode::Default, timeout: Duration::from_secs(60) });
     let disruption = |playbook: &str, wall_s| StepReservation {
         playbook: playbook.into(),
-        action_class: ActionRiskLevel::InterruptsMachine,
+        risk_level: ActionRiskLevel::InterruptsMachine,
         ..reservation("n", playbook, wall_s)
     };
     let at = clocks(0, 200_000);

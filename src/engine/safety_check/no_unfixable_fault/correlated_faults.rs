@@ -92,7 +92,7 @@ fn check_exit_message_not_repeated(ctx: &SafetyCheckContext<'_>) -> Result<(), B
     let serving_since = view.observations.etcd_member_liveness.get(node).serving_since;
     let was_etcd_serving =
         serving_since.is_some_and(|since| view.now.duration_since(since) > ago + APISERVER_STARTUP_TIMEOUT);
-    if exit.cause == ExitCause::NoErrorLogged
+    if exit.cause == ExitCause::Undetermined
         && was_etcd_serving
         && view.observations.apiserver_exits.is_exit_message_repeated(node)
     {

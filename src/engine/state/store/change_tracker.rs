@@ -84,7 +84,7 @@ impl ChangeTracker {
     /// Compares one observation with the previous one. `vm_ids` maps nodes to their VM IDs.
     pub(super) fn observe(&mut self, observation: &Observation, now: ClockReading, vm_ids: &BTreeMap<NodeName, u64>) {
         let ProbeOutcome::Healthy(probe_data) = &observation.outcome else { return };
-        if let ProbeData::EtcdWorkloads(workloads) = probe_data {
+        if let ProbeData::NewWorkloads(workloads) = probe_data {
             self.observe_workloads(workloads, observation.sent_at, now);
         }
         let Some(node) = observation.target.node() else { return };

@@ -23,7 +23,7 @@ impl<'a> ClusterView<'a> {
         }
         let ProbeLookup::Fresh(Observation {
             outcome: ProbeOutcome::Healthy(ProbeData::Logs(logs)),
-            path,
+            access_route: path,
             sent_at,
             finished_at,
             ..
@@ -35,13 +35,13 @@ impl<'a> ClusterView<'a> {
         let target = self.node_probe_target(node);
         let kind = ProbeKind::KernelLog;
         let observation =
-            Observation { target, path: *path, kind, sent_at: *sent_at, finished_at: *finished_at, outcome };
-        read(&ClusterView { unauthenticated_kernel_log: Some(&observation), ..*self })
+            Observation { target, access_route: *path, kind, sent_at: *sent_at, finished_at: *finished_at, outcome };
+        read(&ClusterView { unverified_kernel_log: Some(&observation), ..*self })
     }
 
     /// Returns the received lines that substitute for this probe of this node, if any.
     pub(super) fn unverified_kernel_log_for(&self, node: &NodeName, kind: ProbeKind) -> Option<&'a Observation> {
-        let log = self.unauthenticated_kernel_log?;
+        let log = self.unverified_kernel_log?;
         if log.kind == kind && log.target.node() == Some(node) { Some(log) } else { None }
     }
 }

@@ -27,7 +27,11 @@ impl<'a> ClusterView<'a> {
 
     /// The port of the control plane endpoint, if the endpoint is a load balancer.
     pub fn load_balancer_port(&self) -> Option<u16> {
-        match self.observations.latest_observation(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip)?.path {
+        match self
+            .observations
+            .latest_observation(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip)?
+            .access_route
+        {
             ProbeAccessRoute::LoadBalancer(port) => Some(port),
             _ => None,
         }

@@ -30,7 +30,7 @@ pub(super) fn describe_defib_activity(
     status: &ClusterStatus,
 ) -> (String, Vec<String>) {
     let pause =
-        status.active_pauses.iter().find(|pause| pause.min_blocked_action_class <= ActionRiskLevel::AffectsOneService);
+        status.active_pauses.iter().find(|pause| pause.min_blocked_risk_level <= ActionRiskLevel::AffectsOneService);
     if let Some(pause) = pause
         && status.active_run.is_none()
         && status.unacknowledged_repair_regression.is_none()
@@ -90,7 +90,7 @@ pub(in crate::api) fn describe_run_phase(run: &RunStatus) -> String {
 /// Describes the playbook that would run and the permission that it needs, or else the nearest playbook and its
 /// blocker.
 fn describe_plans(mode: OperatingMode, status: &ClusterStatus) -> PredicateAndNote {
-    let plans = blockers::plans_by_readiness(status, status.evaluated_at.monotonic);
+    let plans = blockers::playbooks_by_readiness(status, status.evaluated_at.monotonic);
     let format_matching_plans = |filter: fn(&&PlaybookDecisionJson) -> bool| format_plans(plans.iter().filter(filter));
     // Playbooks that only save logs repair nothing.
     let unblocked = format_matching_plans(|plan| plan.blockers.is_empty() && !is_read_only(plan));
@@ -132,7 +132,7 @@ pub(super) fn playbook_awaiting_recover_command(mode: OperatingMode, status: &Cl
     {
         return None;
     }
-    let plans = blockers::plans_by_readiness(status, status.evaluated_at.monotonic);
+    let plans = blockers::playbooks_by_readiness(status, status.evaluated_at.monotonic);
     let mut ready = plans.iter().filter(|plan| plan.lacks_only_operator_permission && !is_read_only(plan));
     let runs_automatically = mode == OperatingMode::Act && ready.clone().any(|plan| plan.blockers.is_empty());
     let plan = ready.next()?;
@@ -141,11 +141,11 @@ pub(super) fn playbook_awaiting_recover_command(mode: OperatingMode, status: &Cl
 
 /// Describes the plan for a one-off check, which never acts: what `recover` would run, or the nearest playbook and its
 /// blocker.
-pub(in crate::api) fn describe_single_check_plan(
+pub(in crate::api) fn describe_one_off_check_activity(
     context: ClusterWithOperatingMode<'_>,
     status: &ClusterStatus,
 ) -> String {
-    let plans = blockers::plans_by_readiness(status, status.evaluated_at.monotonic);
+    let plans = blockers::playbooks_by_readiness(status, status.evaluated_at.monotonic);
     let runnable = format_plans(plans.iter().filter(|plan| plan.lacks_only_operator_permission && !is_read_only(plan)));
     if !runnable.is_empty() {
         return context.add_cluster_flag_to_commands(&format!(

@@ -52,16 +52,17 @@ pub(super) fn describe_cause(status: &ClusterStatus) -> Option<(CauseParts, Caus
         && rule.severity.is_failure()
         && rule.failure_mode != FailureMode::Exited
         && health_level::all_apiservers_down(status);
-    if only_restates_cluster_state(rule.name) || all_apiservers_down {
+    if is_symptom_only_finding(rule.name) || all_apiservers_down {
         let hint = unchecked_hint.unwrap_or_else(|| symptom_hint(rule).to_owned());
         return Some(unidentified_cause(describe_root_cause(status, root), hint));
     }
     let description = describe_root_cause(status, root);
-    let is_confirmed =
-        status.present_findings().any(|finding| finding.key == *root && is_confirmed_by_probes(status, finding));
+    let is_confirmed = status
+        .currently_occurring_findings()
+        .any(|finding| finding.key == *root && is_confirmed_by_probes(status, finding));
     Some(match unchecked_hint {
         Some(hint) => (CauseParts { hint: Some(hint), ..description }, CauseConfidence::Unsure),
-        None if is_confirmed && rule.failure_mode == FailureMode::ExpiredCorruptOrRemoved => {
+        None if is_confirmed && rule.failure_mode == FailureMode::OwnRootCause => {
             (description, CauseConfidence::Certain)
         }
         None => (description, CauseConfidence::Likely),
@@ -153,11 +154,11 @@ fn risk_hint(rule: &DiagnosisRule) -> Option<&'static str> {
 }
 
 /// Returns whether the finding only restates the cluster's state, so that it explains nothing as a root cause.
-pub(crate) fn only_restates_cluster_state(finding: &str) -> bool {
+pub(crate) fn is_symptom_only_finding(finding: &str) -> bool {
     let restates_state =
         |rule: &DiagnosisRule| rule.severity == Severity::Outage || rule.component == Component::DefibNetwork;
     diagnosis::find_rule(finding)
-        .is_some_and(|rule| restates_state(rule) && rule.failure_mode != FailureMode::ExpiredCorruptOrRemoved)
+        .is_some_and(|rule| restates_state(rule) && rule.failure_mode != FailureMode::OwnRootCause)
 }
 
 fn impact_of(finding: &str) -> Option<OutageImpact> {

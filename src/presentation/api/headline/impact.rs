@@ -27,8 +27,10 @@ pub(super) fn describe_impact(level: HealthLevel, status: &ClusterStatus) -> Opt
         HealthLevel::Unknown => return Some(UNKNOWN_IMPACT_TEXT.to_owned()),
         HealthLevel::Risk | HealthLevel::Degraded | HealthLevel::Outage => {}
     }
-    let active_rules: Vec<&DiagnosisRule> =
-        status.present_findings().filter_map(|finding| diagnosis::find_rule(finding.key.rule_name)).collect();
+    let active_rules: Vec<&DiagnosisRule> = status
+        .currently_occurring_findings()
+        .filter_map(|finding| diagnosis::find_rule(finding.key.rule_name))
+        .collect();
     Some(match (pod_impact(status, &active_rules), control_plane_impact(status, &active_rules)) {
         (None, None) => {
             format!("nothing right now. Workloads and kubectl are working normally.{}", describe_ended_outage(status))
@@ -68,8 +70,9 @@ fn pod_impact(status: &ClusterStatus, active_rules: &[&DiagnosisRule]) -> Option
     }
     // Small clusters run applications on their control-plane nodes. In an outage, the outage matters more.
     let is_machine = |layer| matches!(layer, StackLayer::Host | StackLayer::Machine);
-    let machine_failures =
-        status.present_findings().filter(|finding| finding.severity.is_failure() && is_machine(finding.layer));
+    let machine_failures = status
+        .currently_occurring_findings()
+        .filter(|finding| finding.severity.is_failure() && is_machine(finding.layer));
     let nodes = machine_failures.filter_map(|finding| finding.key.subject.node()).map(String::as_str);
     let nodes: BTreeSet<&str> = nodes.filter(|node| status.topology.runs_apiserver(node)).collect();
     if nodes.is_empty() || control_plane_impact(status, active_rules).is_some() {

@@ -88,7 +88,7 @@ fn wait_step(status: &ClusterStatus, node: &str) -> String {
 /// Returns the approval step for a proposed playbook. Playbooks tested only in simulation are never recommended.
 fn approval_step(status: &ClusterStatus) -> Option<String> {
     let proposal = status.proposed_run.as_ref()?;
-    let plans = blockers::plans_by_readiness(status, status.evaluated_at.monotonic);
+    let plans = blockers::playbooks_by_readiness(status, status.evaluated_at.monotonic);
     let is_lab_tested =
         plans.iter().any(|plan| plan.playbook == proposal.playbook && !plan.is_only_tested_in_simulation);
     if !is_lab_tested {
@@ -104,7 +104,7 @@ fn repair_step(playbook: &str, instruction: &str) -> String {
 }
 
 /// Returns the steps for an open finding, or none for a risk that is currently absent.
-pub(in crate::api) fn next_steps_unless_risk_absent(
+pub(in crate::api) fn next_steps_unless_stale_risk(
     context: ClusterWithOperatingMode<'_>,
     status: &ClusterStatus,
     finding: &Finding,
@@ -154,6 +154,6 @@ pub(in crate::api) fn outstanding_next_steps(
         ..configured
     };
     let Some(rule) = diagnosis::find_rule(key.rule_name) else { return Vec::new() };
-    let templates = rule.next_steps(context.cluster.environment_at(status), &vars);
+    let templates = rule.next_steps(context.cluster.detected_environment(status), &vars);
     templates.into_iter().map(|step| (step, vars.render(step))).collect()
 }

@@ -50,7 +50,7 @@ pub(super) fn describe_state(
             });
             let mut parts = SentenceParts::of_statement("defib cannot tell whether the cluster is available");
             parts.reason = unknown.map(|unknown| unknown.reason.to_string());
-            parts.first.extend(parts.reason.iter().map(|reason| format!(" ({reason})")));
+            parts.full_sentence.extend(parts.reason.iter().map(|reason| format!(" ({reason})")));
             parts
         }
         HealthLevel::Risk => {
@@ -70,7 +70,7 @@ fn with_notes(statement: &str, notes: impl IntoIterator<Item = String>) -> Sente
 
 fn api_is_up(problem: Option<String>, notes: [Option<String>; 2]) -> SentenceParts {
     let mut parts = with_notes("The API is up", notes.into_iter().flatten());
-    parts.first.extend(problem.iter().map(|problem| format!(", but {problem}")));
+    parts.full_sentence.extend(problem.iter().map(|problem| format!(", but {problem}")));
     SentenceParts { problem, ..parts }
 }
 
@@ -106,7 +106,7 @@ fn describe_redundancy(status: &ClusterStatus) -> Option<String> {
     if quorum_at_risk {
         return Some("etcd has no failure tolerance.".to_owned());
     }
-    let has_failure = status.present_findings().any(|finding| finding.severity.is_failure());
+    let has_failure = status.currently_occurring_findings().any(|finding| finding.severity.is_failure());
     if !has_failure || health_level::has_unknown_apiserver(status) {
         return None;
     }
@@ -128,7 +128,9 @@ fn describe_redundancy(status: &ClusterStatus) -> Option<String> {
 
 /// Describes the impact that users notice first, and its reason. The reason is never an effect of that impact.
 fn describe_outage(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> SentenceParts {
-    let is_open = |rule: &&&DiagnosisRule| status.present_findings().any(|finding| finding.key.rule_name == rule.name);
+    let is_open = |rule: &&&DiagnosisRule| {
+        status.currently_occurring_findings().any(|finding| finding.key.rule_name == rule.name)
+    };
     // Of two reasons for one impact, the higher component is closer to what users see.
     let mut open_rules: Vec<&DiagnosisRule> = diagnosis::ALL_RULES.iter().rev().filter(is_open).copied().collect();
     open_rules.sort_by_key(|rule| Reverse(rule.component));
@@ -146,8 +148,12 @@ fn describe_outage(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus
         "" => finding.severity == Severity::Degraded(NodeImpact::LosesApiServer),
         rule => finding.key.rule_name == rule,
     };
-    let is_cause =
-        |rule| status.present_findings().filter(is_primary).any(|finding| is_explained_by(status, &finding.key, rule));
+    let is_cause = |rule| {
+        status
+            .currently_occurring_findings()
+            .filter(is_primary)
+            .any(|finding| is_explained_by(status, &finding.key, rule))
+    };
     let vip = context.cluster.control_plane_endpoint(status).unwrap_or_else(|| "the VIP".to_owned());
     let impact = match impact {
         OutageImpact::ClientsRejectApiServers => "The Kubernetes API is unusable",
@@ -161,7 +167,7 @@ fn describe_outage(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus
     };
     match impacts.iter().find(|((_, reason), rule)| !reason.is_empty() && is_cause(rule)) {
         Some(((_, reason), _)) => SentenceParts {
-            first: format!("{impact} because {reason}"),
+            full_sentence: format!("{impact} because {reason}"),
             reason: Some((*reason).to_owned()),
             ..SentenceParts::of_statement(impact)
         },
@@ -172,7 +178,7 @@ fn describe_outage(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus
 /// Returns a clause that names the unhealthy nodes, the cluster-wide degradations and the flapping nodes.
 fn describe_degradation(status: &ClusterStatus) -> Option<String> {
     let degraded = status
-        .present_findings()
+        .currently_occurring_findings()
         .filter(|finding| HealthLevel::from_rule_name(finding.key.rule_name) == Some(HealthLevel::Degraded));
     let mut nodes = BTreeSet::new();
     let mut titles = BTreeSet::new();
@@ -205,7 +211,7 @@ fn flapping_nodes(status: &ClusterStatus) -> BTreeSet<&str> {
         .iter()
         .filter(|key| HealthLevel::from_rule_name(key.rule_name) == Some(HealthLevel::Degraded));
     let unhealthy: Vec<_> = status
-        .present_findings()
+        .currently_occurring_findings()
         .filter(|finding| finding.severity.is_failure())
         .map(|finding| &finding.key.subject)
         .collect();
@@ -230,8 +236,9 @@ fn describe_risks(status: &ClusterStatus) -> Option<(String, Option<String>)> {
 
 /// The present findings of a level, each as one sentence with all its nodes.
 fn finding_titles(status: &ClusterStatus, level: HealthLevel) -> Vec<String> {
-    let of_level =
-        status.present_findings().filter(|finding| HealthLevel::from_rule_name(finding.key.rule_name) == Some(level));
+    let of_level = status
+        .currently_occurring_findings()
+        .filter(|finding| HealthLevel::from_rule_name(finding.key.rule_name) == Some(level));
     let by_rule = group_by_key(of_level.map(|finding| (finding.key.rule_name, &finding.key)));
     by_rule.iter().map(|(_, keys)| finding_title(keys)).collect()
 }

@@ -36,7 +36,7 @@ fn commands_name_the_cluster_if_several_are_configured() {
             test_evidence: PlaybookTestEvidence::LabTested { test_name: "", success_rate: "" },
         }];
         build_headline(
-            cluster_info.context_for_output_text(OperatingMode::Ask),
+            cluster_info.with_operating_mode(OperatingMode::Ask),
             Some(&ClusterStatus { playbook_decisions, proposed_run, ..ClusterStatus::default() }),
         )
         .current_activity_text
@@ -158,7 +158,7 @@ fn incident_status(finding_specs: &[&'static str]) -> ClusterStatus {
 }
 
 fn headline_of(status: &ClusterStatus) -> ClusterHeadline {
-    build_headline(MonitoredClusterInfo::default().context_for_output_text(OperatingMode::Observe), Some(status))
+    build_headline(MonitoredClusterInfo::default().with_operating_mode(OperatingMode::Observe), Some(status))
 }
 
 #[test]
@@ -318,7 +318,7 @@ fn title_and_steps_use_the_same_risk_and_workers_rank_first() {
         let cluster_info = MonitoredClusterInfo::default();
         assert!(
             next_steps[0].ends_with(
-                &next_steps_for_finding(cluster_info.context_for_output_text(OperatingMode::Observe), status, &key)[0]
+                &next_steps_for_finding(cluster_info.with_operating_mode(OperatingMode::Observe), status, &key)[0]
             ),
             "{next_steps:?}"
         );
@@ -453,7 +453,7 @@ fn recover_step_is_not_duplicated() {
                 environment: defib_engine::diagnosis::ClusterEnvironment::TALOS_ON_PROXMOX,
                 ..MonitoredClusterInfo::default()
             }
-            .context_for_output_text(OperatingMode::Observe),
+            .with_operating_mode(OperatingMode::Observe),
             Some(&status),
         )
         .next_steps;

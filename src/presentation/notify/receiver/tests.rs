@@ -109,7 +109,7 @@ fn quiet_hours_do_not_silence_outages_or_operator_requests() {
         duration: day,
         utc_offset_minutes: 0,
         utc_offset_transitions: Vec::new(),
-        min_blocked_action_class: ActionRiskLevel::ReadOnly,
+        min_blocked_risk_level: ActionRiskLevel::ReadOnly,
         description: String::new(),
     };
     let receiver = NotificationReceiverConfig {

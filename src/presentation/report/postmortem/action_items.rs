@@ -56,12 +56,9 @@ impl<'a> PostmortemBuilder<'a> {
 
     /// Returns the item that asks for an acknowledgement, if an action made things worse.
     fn harmful_repair_action_item(&self) -> Option<ReportStatement> {
-        let (row, harmful_repair) = self
-            .history
-            .unacknowledged_harmful_repairs
-            .values()
-            .find(|(row, _)| row.at_ms >= self.incident_began_at_ms)?;
-        let text = format!("defib has stopped acting. Check the cluster, then run `{}`", harmful_repair.ack_command);
+        let (row, repair_regression) =
+            self.history.unacknowledged_regressions.values().find(|(row, _)| row.at_ms >= self.incident_began_at_ms)?;
+        let text = format!("defib has stopped acting. Check the cluster, then run `{}`", repair_regression.ack_command);
         Some(statement_citing_journal_rows(text, [row.seq]))
     }
 

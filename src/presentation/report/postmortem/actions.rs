@@ -99,7 +99,7 @@ impl IncidentRun<'_> {
             },
             None => nested("The journal has no result for this run".to_owned(), row),
         });
-        if let Some((row, harm)) = &self.history.harmful_repair {
+        if let Some((row, harm)) = &self.history.repair_regression {
             lines.push(nested(format!("The cluster got worse afterward: {}", harm.text), row));
         }
         lines

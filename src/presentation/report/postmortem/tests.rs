@@ -38,7 +38,7 @@ fn postmortem_from_rows(rows: &[RecordRow], corrupt_row_seqs: &[i64]) -> Option<
         ..MonitoredClusterInfo::default()
     };
     let postmortem = build_postmortem(PostmortemInput {
-        context: cluster.context_for_output_text(OperatingMode::Act),
+        context: cluster.with_operating_mode(OperatingMode::Act),
         incident: "I-1",
         rows,
         unreadable_journal_row_ids: corrupt_row_seqs,

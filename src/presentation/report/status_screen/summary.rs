@@ -23,20 +23,22 @@ impl ClusterStateJson {
         };
         let prefix = format!("{} {} {}{when}", level.symbol(), title.to_uppercase(), self.cluster);
         let line = |sentence: &str| format!("{prefix}: {}", self.uncapitalize(sentence));
-        let Some(parts) = self.headline.displayed_parts() else { return (line(sentences.trim_end_matches('.')), None) };
-        let is_long = line(&parts.first).chars().count() > TERMINAL_COLUMNS;
+        let Some(parts) = self.headline.displayed_sentence_parts() else {
+            return (line(sentences.trim_end_matches('.')), None);
+        };
+        let is_long = line(&parts.full_sentence).chars().count() > TERMINAL_COLUMNS;
         match (&parts.problem, &parts.reason) {
             // Keep the risk, and drop the statement that the API is up.
             (Some(problem), _) if is_long && level == HealthLevel::Risk => (line(problem), None),
             (Some(problem), _) if is_long => (line(&parts.statement), Some(("problem", problem))),
             (_, Some(reason)) if is_long => (line(&parts.statement), Some(("reason", reason))),
-            _ => (line(&parts.first), None),
+            _ => (line(&parts.full_sentence), None),
         }
     }
 
     /// Returns the sentences of the summary that the [status line](Self::status_line) omits.
     pub(super) fn summary_after_status_line(&self) -> Option<String> {
-        let notes = &self.headline.displayed_parts()?.notes;
+        let notes = &self.headline.displayed_sentence_parts()?.notes;
         if notes.is_empty() { None } else { Some(notes.join(" ")) }
     }
 

@@ -59,7 +59,7 @@ fn outage_report(nodes: &[&str]) -> CheckReport {
     let vip = Some("10.0.0.100:6443".to_owned());
     let cluster = MonitoredClusterInfo { name: "prod".to_owned(), nodes, vip, ..MonitoredClusterInfo::default() };
     let mut report = crate::api::build_check_report(
-        cluster.context_for_output_text(OperatingMode::Observe),
+        cluster.with_operating_mode(OperatingMode::Observe),
         &ClusterStatus::default(),
         &[],
         Vec::new(),

@@ -56,7 +56,7 @@ impl PlanDescription {
     /// Omits the step that saves logs, unless the plan does nothing else.
     pub(super) fn new(plan: &RecoveryPlan) -> PlanDescription {
         let is_relevant =
-            |step: &&String| plan.action_class == ActionRiskLevel::ReadOnly || !step.starts_with(ACTION_TEXTS[0].0);
+            |step: &&String| plan.risk_level == ActionRiskLevel::ReadOnly || !step.starts_with(ACTION_TEXTS[0].0);
         let steps = || plan.steps.iter().filter(is_relevant);
         let texts = || steps().filter_map(|step| ACTION_TEXTS.iter().find(|(name, ..)| step.starts_with(name)));
         let titles: Vec<String> = texts().map(|(_, title, _)| title.replace("{node}", &plan.node)).collect();

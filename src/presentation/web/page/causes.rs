@@ -5,7 +5,7 @@ use maud::{Markup, html};
 
 use super::{ClusterPageContext, auto_updated_collapsed_section, components, empty_section_placeholder};
 use crate::api::{
-    ClusterStateJson, FindingKeyJson, HealthLevel, IncidentJson, OpenFindingJson, only_restates_cluster_state,
+    ClusterStateJson, FindingKeyJson, HealthLevel, IncidentJson, OpenFindingJson, is_symptom_only_finding,
 };
 use crate::report::status_screen::CauseTree;
 
@@ -27,7 +27,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
                     @if let Some(recurrence) = &incident.recurrence_text { ", " (recurrence) }
                 }
             }
-            @let root = Some(&incident.root_cause).filter(|root| !only_restates_cluster_state(&root.finding));
+            @let root = Some(&incident.root_cause).filter(|root| !is_symptom_only_finding(&root.finding));
             (render_trees(state, &incident.findings, root))
         }
         @if !risks.is_empty() {

@@ -42,7 +42,7 @@ pub(in super::super) fn render_recovery_page(
 ) -> String {
     let recovery_page = RecoveryPage {
         cluster: &cluster.name,
-        context: cluster.context_for_output_text(settings.mode),
+        context: cluster.with_operating_mode(settings.mode),
         engine_time: timestamps.monotonic_now,
         options,
         token,
@@ -98,17 +98,17 @@ fn best_plan(plans: &[RecoveryPlan], options: RecoverOptions) -> Option<IndexedP
             .check_results
             .blockers
             .iter()
-            .any(|blocker| blocker.unblock_condition == UnblockCondition::NeverOnThisNode);
+            .any(|blocker| blocker.unblock_condition == UnblockCondition::NotApplicableToNode);
         plan.trigger_finding.is_some()
             && !not_applicable
-            && ![ActionRiskLevel::ReadOnly, ActionRiskLevel::ErasesMachine].contains(&plan.action_class)
+            && ![ActionRiskLevel::ReadOnly, ActionRiskLevel::ErasesMachine].contains(&plan.risk_level)
     };
     // `None` sorts first, so a plan that would run wins.
     let distance_from_running = |(_, plan): &IndexedPlan<'_>| {
         if plan.has_no_blockers() {
             return None;
         }
-        Some((unblocking_options(plan, options).is_none(), plan.action_class, plan.check_results.blockers.len()))
+        Some((unblocking_options(plan, options).is_none(), plan.risk_level, plan.check_results.blockers.len()))
     };
     plans.iter().enumerate().filter(is_repair).min_by_key(distance_from_running)
 }
@@ -168,7 +168,7 @@ impl RecoveryPage<'_> {
                 dt { "Effect" }
                 dd { @for effect in effects { (components::render_inline_code(&components::capitalize(effect))) ". " } }
                 dt { "Can it be undone?" } dd { (components::render_inline_code(&undo.join(" "))) }
-                @if !plan.playbook_test_evidence.is_tested_or_harmless() {
+                @if !plan.playbook_test_evidence.is_lab_tested_or_read_only() {
                     dt { "Warning" }
                     dd.warning { "This playbook has been tested only in simulation, not against a real etcd, kubelet \
                                   and API server." }
@@ -195,7 +195,7 @@ impl RecoveryPage<'_> {
         let text = condition.describe(self.engine_time);
         match condition {
             UnblockCondition::TargetNodeStateChange | UnblockCondition::ProbeReturnsResult(_) => String::new(),
-            UnblockCondition::NeverOnThisNode => format!(" {}", components::to_sentence(&text)),
+            UnblockCondition::NotApplicableToNode => format!(" {}", components::to_sentence(&text)),
             UnblockCondition::ProbeConfigured(probe) if probe.enabling_config_keys().is_none() => {
                 format!(" {}", components::to_sentence(&text))
             }

@@ -507,7 +507,7 @@ fn clusters_are_sorted_worst_first() {
 fn a_pause_is_shown_with_its_author_its_reason_and_its_end() {
     let pause = defib_engine::safety::pause::ClusterPause {
         kind: defib_engine::safety::pause::PauseKind::OperatorCommand,
-        min_blocked_action_class: defib_engine::action::ActionRiskLevel::ReadOnly,
+        min_blocked_risk_level: defib_engine::action::ActionRiskLevel::ReadOnly,
         paused_by: "ann@ops <b>".to_owned(),
         reason: "host <i>maintenance</i>".to_owned(),
         started_at: UnixMs(NOW_MS - 60_000),
@@ -529,7 +529,7 @@ fn restart_kubelet_plan(node: &str, blocked_by: Option<(&'static str, UnblockCon
         node: node.to_owned(),
         trigger_finding: Some(finding_key("apiserver-crash-looping", Some(node))),
         steps: vec!["collect-evidence".to_owned(), "restart-service kubelet".to_owned()],
-        action_class: defib_engine::action::ActionRiskLevel::AffectsOneService,
+        risk_level: defib_engine::action::ActionRiskLevel::AffectsOneService,
         playbook_test_evidence: PlaybookTestEvidence::SimulatedOnly,
         check_results: SafetyCheckResults {
             passed_checks: vec![("fresh", reason("7 probes"))],
@@ -680,7 +680,7 @@ fn activity_text_reflects_blockers() {
         let mut status = outage_status();
         status.playbook_decisions.truncate(1);
         status.playbook_decisions[0].check_results.blockers = blockers;
-        build_headline(prod_cluster().context_for_output_text(OperatingMode::Act), Some(&status)).current_activity_text
+        build_headline(prod_cluster().with_operating_mode(OperatingMode::Act), Some(&status)).current_activity_text
     };
     let blocker = |check_name| Blocker {
         check_name,
@@ -701,7 +701,7 @@ fn activity_text_reflects_blockers() {
 fn live_sections_are_stable_and_contain_no_token() {
     let pause = defib_engine::safety::pause::ClusterPause {
         kind: defib_engine::safety::pause::PauseKind::OperatorCommand,
-        min_blocked_action_class: defib_engine::action::ActionRiskLevel::ReadOnly,
+        min_blocked_risk_level: defib_engine::action::ActionRiskLevel::ReadOnly,
         paused_by: "ann@ops".to_owned(),
         reason: "racks".to_owned(),
         started_at: UnixMs(NOW_MS),

@@ -138,7 +138,7 @@ pub fn run_client_disconnect_drill(
             .and_then(|()| artifacts::save_timeline_and_verdict(dir, &timeline.text(), None))
     });
     if started_lab {
-        lab.tear_down_self()?
+        lab.tear_down()?
     } else {
         lab.clear_faults_and_recover()?
     }

@@ -21,7 +21,7 @@ use super::verdict::MutatingCall;
 use crate::fault::{FaultError, LabFault};
 use crate::https::{LabHttpsClient, LabHttpsError};
 use crate::layout::{
-    API_SERVER_PORT, FALLBACK_API_PROXY_ADDRESS, LabComponent, LabLayout, LabNamespace, LabNode, TALOS_PORT, VIP,
+    API_FALLBACK_ADDRESS, API_SERVER_PORT, LabComponent, LabLayout, LabNamespace, LabNode, TALOS_PORT, VIP,
 };
 use crate::proxmox::{HypervisorFault, InventoryFile};
 use crate::system::namespace;
@@ -155,7 +155,7 @@ impl<'a> DrillContext<'a> {
     pub(super) fn start_fallback_client(&self) -> Result<FallbackClient, DrillError> {
         let defib_host_namespace = self.layout.namespace_file(LabNamespace::DefibHost);
         Ok(FallbackClient::start(
-            FALLBACK_API_PROXY_ADDRESS.into(),
+            API_FALLBACK_ADDRESS.into(),
             admin_client(&self.layout)?,
             Arc::clone(&self.timeline),
             defib_host_namespace,

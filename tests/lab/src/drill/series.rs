@@ -92,7 +92,7 @@ pub fn run_series(options: &DrillSeriesOptions, report: fn(&str)) -> Result<Dril
         }
     }
     if let Some(lab) = started_lab {
-        lab.tear_down_self()?;
+        lab.tear_down()?;
     }
     Ok(series)
 }

@@ -33,7 +33,7 @@ impl ProxmoxRequestContext {
                 config.insert("digest".to_owned(), guest.config_digest().into());
                 Ok(Value::Object(config).into())
             }
-            GuestRoute::Pending => {
+            GuestRoute::PendingConfig => {
                 let guest = self.guest_on_requested_host(kind, vm_id)?;
                 let row = |(key, value): (&String, &Value)| json!({ "key": key, "value": value });
                 let digest = json!({ "key": "digest", "value": guest.config_digest() });

@@ -44,7 +44,7 @@ pub(super) enum HostRoute {
 pub(super) enum GuestRoute {
     CurrentStatus,
     Config,
-    Pending,
+    PendingConfig,
     Power(PowerOperation),
     /// Updates the configuration synchronously.
     UpdateConfig,
@@ -86,7 +86,7 @@ impl ProxmoxRoute {
             Self::Host(name, HostRoute::Status) => Some((format!("/nodes/{name}"), AUDIT)),
             Self::Host(_, HostRoute::Guest(_, vm_id, route)) => {
                 let privileges: &[&str] = match route {
-                    GuestRoute::CurrentStatus | GuestRoute::Config | GuestRoute::Pending => &["VM.Audit"],
+                    GuestRoute::CurrentStatus | GuestRoute::Config | GuestRoute::PendingConfig => &["VM.Audit"],
                     GuestRoute::Power(_) => &["VM.PowerMgmt"],
                     GuestRoute::UpdateConfig | GuestRoute::UpdateConfigAsync => &CONFIG_PRIVILEGES,
                 };
@@ -100,7 +100,7 @@ impl ProxmoxRoute {
     pub(super) fn needs_root_daemon(&self) -> bool {
         match self {
             Self::Cluster(route) => matches!(route, ClusterRoute::Status | ClusterRoute::NotBackedUp),
-            Self::Host(_, HostRoute::Guest(_, _, GuestRoute::Config | GuestRoute::Pending)) => false,
+            Self::Host(_, HostRoute::Guest(_, _, GuestRoute::Config | GuestRoute::PendingConfig)) => false,
             Self::Host(_, route) => {
                 matches!(
                     route,
@@ -157,7 +157,7 @@ impl GuestRoute {
         match (method, path) {
             ("GET", ["status", "current"]) => Some(Self::CurrentStatus),
             ("GET", ["config"]) => Some(Self::Config),
-            ("GET", ["pending"]) => Some(Self::Pending),
+            ("GET", ["pending"]) => Some(Self::PendingConfig),
             ("PUT", ["config"]) => Some(Self::UpdateConfig),
             ("POST", ["config"]) => Some(Self::UpdateConfigAsync),
             ("POST", ["status", operation]) => PowerOperation::from_path_segment(operation).map(Self::Power),

@@ -119,7 +119,7 @@ impl LeaseCandidate {
     }
 
     /// Gives up the lease if the renew deadline has passed. Returns whether this candidate still holds it.
-    pub fn expire_and_check_holder(&mut self, now: Duration) -> bool {
+    pub fn still_holds_lease(&mut self, now: Duration) -> bool {
         if self.lease_held_until().is_some_and(|until| now >= until) {
             self.renewed_at = None;
         }
@@ -154,7 +154,7 @@ mod tests {
         let mut cp1 = candidate("cp1");
         let record = cp1.propose_lease_spec(None, secs(0), "t0").expect("the lease has no holder");
         assert_eq!((record.holder(), record.lease_transitions), ("cp1", Some(0)));
-        assert!(!cp1.expire_and_check_holder(secs(0)), "a proposal does not count until it is stored");
+        assert!(!cp1.still_holds_lease(secs(0)), "a proposal does not count until it is stored");
         cp1.on_lease_stored(record, secs(0), secs(1));
         assert_eq!(cp1.lease_held_until(), Some(secs(10)), "counted from when the attempt began");
     }
@@ -198,9 +198,9 @@ mod tests {
     fn gives_up_when_renewal_fails_for_the_deadline() {
         let mut cp1 = candidate("cp1");
         cp1.on_lease_stored(held_by("cp1", "r"), secs(4), secs(5));
-        assert!(cp1.expire_and_check_holder(secs(13)));
-        assert!(!cp1.expire_and_check_holder(secs(14)));
-        assert!(!cp1.expire_and_check_holder(secs(5)), "an expired lease stays expired if the clock goes back");
+        assert!(cp1.still_holds_lease(secs(13)));
+        assert!(!cp1.still_holds_lease(secs(14)));
+        assert!(!cp1.still_holds_lease(secs(5)), "an expired lease stays expired if the clock goes back");
     }
 
     #[test]
@@ -208,6 +208,6 @@ mod tests {
         let mut cp1 = candidate("cp1");
         cp1.on_lease_stored(held_by("cp1", "r"), secs(4), secs(5));
         assert_eq!(cp1.propose_lease_spec(Some(&held_by("cp2", "r2")), secs(6), "t"), None);
-        assert!(!cp1.expire_and_check_holder(secs(6)));
+        assert!(!cp1.still_holds_lease(secs(6)));
     }
 }

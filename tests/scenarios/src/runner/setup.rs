@@ -49,7 +49,7 @@ impl ClusterSetup {
             ["logs"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::Logs)),
             ["snapshots"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::Snapshots)),
             // defib checks the health of its own subsystems, such as alerting.
-            ["safety", "nets"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::SafetyNets)),
+            ["safety", "nets"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::DefibSubsystems)),
             // The configuration lists the playbook, but does not allow it to run.
             ["in", "vain", name] => {
                 cluster_settings.disallowed_playbook_reasons.push(format!("defib will not run {name} automatically"))
@@ -108,7 +108,8 @@ impl ClusterSetup {
     fn set_credentials(&mut self, names: &[&str]) -> Result<(), String> {
         self.configured_credentials = credentials::parse_credentials(names)?;
         self.queries_etcd_through_talos = !names.contains(&"etcd") && names.contains(&"talos");
-        let is_possible = |kind: &ProbeKind| credentials::meet_probe_requirement(names, kind.spec().config_requirement);
+        let is_possible =
+            |kind: &ProbeKind| credentials::satisfy_probe_prerequisite(names, kind.spec().config_requirement);
         for kind in &self.cluster_settings.enabled_probes {
             if kind.works_without_credential() && !is_possible(kind) {
                 self.connect_only_probes.push(*kind);
@@ -163,7 +164,7 @@ fn parse_window(day: &str, from: &str, to: &str, scope: &str) -> Result<Maintena
         duration: Duration::from_secs((end_min - start_min) * 60),
         utc_offset_minutes: 0,
         utc_offset_transitions: Vec::new(),
-        min_blocked_action_class: match scope {
+        min_blocked_risk_level: match scope {
             "everything" => ActionRiskLevel::AffectsOneService,
             "disruptive" => ActionRiskLevel::InterruptsMachine,
             _ => return Err(invalid()),

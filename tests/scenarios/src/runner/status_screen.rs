@@ -19,7 +19,7 @@ impl ScenarioRunner {
         let cluster_info = self.build_cluster_info();
         let state = api::build_cluster_state(
             ClusterStateContext::without_daemon(
-                cluster_info.context_for_output_text(self.settings.mode),
+                cluster_info.with_operating_mode(self.settings.mode),
                 self.clock_reading(),
             ),
             self.status(),

@@ -193,7 +193,7 @@ impl InvariantChecker {
                         JournalRecord::OperatorCommand { command: RecordedCommand::Resume, .. } => {
                             self.paused_until = None
                         }
-                        JournalRecord::RunSelected { run_id, operator: Some(_), .. } => {
+                        JournalRecord::RunStarting { run_id, operator: Some(_), .. } => {
                             self.operator_runs.insert(run_id.clone());
                         }
                         JournalRecord::OperatorCommand {

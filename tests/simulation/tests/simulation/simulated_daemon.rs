@@ -234,8 +234,8 @@ impl SimulatedDaemon {
         let saved = restore_state(&self.stored_batches, self.now);
         let recorder = self.recordings_dir.as_ref().and_then(|dir| RecordingWriter::start(dir).ok());
         let recorder = recorder.map(|writer| FlightRecorder::new(&self.settings, &saved, self.now(), true, writer));
-        let ports = BufferedEngineIo { recorder, ..BufferedEngineIo::default() };
-        let driver = EngineDriver::new(&self.settings, &saved, self.now(), ports);
+        let io = BufferedEngineIo { recorder, ..BufferedEngineIo::default() };
+        let driver = EngineDriver::new(&self.settings, &saved, self.now(), io);
         self.driver = Some(driver);
         self.push_trace(TraceEntry::ProcessStarted);
         self.next_engine_wakeup_at = Some(self.now);
@@ -262,8 +262,8 @@ impl SimulatedDaemon {
             return at < end;
         };
         self.next_engine_wakeup_at = driver.run_iteration(events, now).map(|wake| wake.max(MonotonicTime(at.0 + 1)));
-        let mut output = std::mem::take(&mut driver.ports);
-        driver.ports.recorder = output.recorder.take();
+        let mut output = std::mem::take(&mut driver.io);
+        driver.io.recorder = output.recorder.take();
         self.dispatch(output);
         true
     }

@@ -286,7 +286,7 @@ async fn an_encrypted_node_is_unreadable_and_not_absent() {
     assert!(
         matches!(
             &response,
-            Err(ProbeError::ServerStateUnknown(UnknownStateCause::UnreadableData(reason)))
+            Err(ProbeError::ServerStateUnknown(UnknownStateCause::UnsupportedStorage(reason)))
                 if reason.contains("encrypted")
         ),
         "{response:?}"

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
 use defib_formats::sanitize::sanitize_server_text;
-use defib_system::stall_free_time::{StallExcludingInstant, sleep_until};
+use defib_system::timeout_clock::{TimeoutInstant, sleep_until};
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::TlsConfigAndAuthHeader;
 use hyper::Method;
@@ -117,7 +117,7 @@ impl ProxmoxClient {
         send_before: Instant,
         timeout: Duration,
     ) -> Result<VmCommandStatus, VmCommandError> {
-        let now = StallExcludingInstant::now();
+        let now = TimeoutInstant::now();
         let deadline = now + timeout;
         let connect_deadline = deadline.min(now + send_before.saturating_duration_since(Instant::now()));
         let write_credential = self
@@ -156,8 +156,8 @@ impl ProxmoxClient {
         vm: VmRef<'_>,
         command: VmCommand<'_>,
         send_before: Instant,
-        connect_deadline: StallExcludingInstant,
-        deadline: StallExcludingInstant,
+        connect_deadline: TimeoutInstant,
+        deadline: TimeoutInstant,
     ) -> Result<Result<ProxmoxResponse, ProbeError>, VmCommandError> {
         let (method, path, form) = command.request_parts(vm);
         let endpoints = self.endpoints_by_preference(Some(vm.host));
@@ -197,7 +197,7 @@ impl ProxmoxClient {
         auth: &TlsConfigAndAuthHeader,
         vm: VmRef<'_>,
         command: VmCommand<'_>,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Result<Vec<Upid>, ProbeError> {
         let (_, response) =
             self.get_with_failover(auth, &tasks_api_path(vm.host, Some(vm.id)), Some(vm.host), deadline).await?;
@@ -214,9 +214,9 @@ impl ProxmoxClient {
         vm: VmRef<'_>,
         command: VmCommand<'_>,
         earlier_tasks: &[Upid],
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Result<VmCommandStatus, VmCommandError> {
-        while StallExcludingInstant::now() < deadline {
+        while TimeoutInstant::now() < deadline {
             let tasks = self.list_own_tasks(auth, vm, command, deadline).await.unwrap_or_default();
             if let Some(task) = tasks.iter().find(|task| !earlier_tasks.contains(task)) {
                 return self.await_task(auth, task, deadline).await;
@@ -231,10 +231,10 @@ impl ProxmoxClient {
         &self,
         auth: &TlsConfigAndAuthHeader,
         upid: &Upid,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Result<VmCommandStatus, VmCommandError> {
         let path = format!("nodes/{}/tasks/{}/status", percent_encode(&upid.host), percent_encode(&upid.to_string()));
-        while StallExcludingInstant::now() < deadline {
+        while TimeoutInstant::now() < deadline {
             let response = self.get_with_failover(auth, &path, Some(&upid.host), deadline).await;
             if let Ok(task) = response.and_then(|(_, response)| response.parse_data::<ProxmoxTask>())
                 && let Some(succeeded) = task.succeeded()
@@ -259,9 +259,9 @@ impl ProxmoxClient {
         auth: &TlsConfigAndAuthHeader,
         vm: VmRef<'_>,
         cpu_units: u64,
-        deadline: StallExcludingInstant,
+        deadline: TimeoutInstant,
     ) -> Result<VmCommandStatus, VmCommandError> {
-        while StallExcludingInstant::now() < deadline {
+        while TimeoutInstant::now() < deadline {
             let response =
                 self.get_with_failover(auth, &vm.api_path("config?current=1"), Some(vm.host), deadline).await;
             let config = response.and_then(|(_, response)| response.parse_data::<ProxmoxVmConfig>());
@@ -274,8 +274,8 @@ impl ProxmoxClient {
     }
 }
 
-async fn wait_for_next_poll(deadline: StallExcludingInstant) {
-    sleep_until(deadline.min(StallExcludingInstant::now() + TASK_POLL_INTERVAL)).await;
+async fn wait_for_next_poll(deadline: TimeoutInstant) {
+    sleep_until(deadline.min(TimeoutInstant::now() + TASK_POLL_INTERVAL)).await;
 }
 
 /// Returns the error for a task that failed with this exit status.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownStateCause};
 use defib_formats::sanitize::sanitize_server_text;
-use defib_system::stall_free_time::{StallExcludingInstant, timeout_at};
+use defib_system::timeout_clock::{TimeoutInstant, timeout_at};
 use defib_transport::ProbeError;
 use defib_transport::http_request::{classify_hyper_error, send_single_request};
 use http_body_util::{BodyExt, Full};
@@ -52,7 +52,7 @@ struct ProxmoxEnvelope<T> {
 pub(super) async fn send_request(
     stream: TlsStream<TcpStream>,
     request: Request<Full<Bytes>>,
-    deadline: StallExcludingInstant,
+    deadline: TimeoutInstant,
 ) -> Result<ProxmoxResponse, ProbeError> {
     let result = timeout_at(deadline, send_single_request(stream, request, read_response)).await;
     result.unwrap_or(Err(ProbeFailure::Timeout(TimeoutStage::Response).into()))

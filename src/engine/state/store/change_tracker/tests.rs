@@ -20,7 +20,7 @@ fn changes_after(changes: &mut ChangeTracker, at_s: u64, node: &str, data: Probe
     let outcome = ProbeOutcome::Healthy(data);
     let observation = Observation {
         target,
-        path: ProbeAccessRoute::NodeAddress,
+        access_route: ProbeAccessRoute::NodeAddress,
         kind: ProbeKind::EtcdStatus,
         sent_at: at,
         finished_at: at,
@@ -123,7 +123,7 @@ fn records_log_line_or_task_once_within_an_hour() {
 #[test]
 fn keeps_pre_fault_changes_during_a_flood() {
     let workload = |name: String| {
-        ProbeData::EtcdWorkloads(NewWorkloads {
+        ProbeData::NewWorkloads(NewWorkloads {
             names: vec![name],
             omitted_name_count: 2,
             created_within: Duration::from_secs(60),

@@ -223,7 +223,7 @@ fn top_card_is_a_repair_and_states_reversibility() {
         node: node.to_owned(),
         trigger_finding: Some(finding_key("host-starved", Some(node))),
         steps: vec![format!("collect-evidence on {node}"), format!("{step} on {node}")],
-        action_class: risk_level,
+        risk_level,
         playbook_test_evidence: PlaybookTestEvidence::SimulatedOnly,
         check_results: SafetyCheckResults::default(),
         remaining_runs_text: String::new(),

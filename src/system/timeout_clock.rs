@@ -51,14 +51,14 @@ impl ClockSample {
 }
 
 /// Samples the clock, lets `update` modify the stored sample, and returns the time.
-fn sample_clock(update: impl FnOnce(&mut ClockSample)) -> StallExcludingInstant {
+fn sample_clock(update: impl FnOnce(&mut ClockSample)) -> TimeoutInstant {
     let now = std::time::Instant::now();
     let mut clock = CLOCK.lock().unwrap_or_else(PoisonError::into_inner);
     let mut sample =
         clock.unwrap_or(ClockSample { at: now, running_time: Duration::ZERO, last_heartbeat: None }).advance(now);
     update(&mut sample);
     *clock = Some(sample);
-    StallExcludingInstant(sample.running_time)
+    TimeoutInstant(sample.running_time)
 }
 
 /// Runs the heartbeat until the future is dropped.
@@ -78,38 +78,38 @@ pub async fn run_stall_detection_timer() -> Infallible {
 
 /// An instant on a clock that stops while defib is stalled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct StallExcludingInstant(Duration);
+pub struct TimeoutInstant(Duration);
 
 /// The timeout has expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimeoutError;
 
-impl StallExcludingInstant {
-    pub fn now() -> StallExcludingInstant {
+impl TimeoutInstant {
+    pub fn now() -> TimeoutInstant {
         sample_clock(|_| ())
     }
 
     /// Returns the time since this instant. Exact only if all waiting since then went through this module.
     pub fn elapsed(self) -> Duration {
-        StallExcludingInstant::now().saturating_duration_since(self)
+        TimeoutInstant::now().saturating_duration_since(self)
     }
 
     /// The time between the two; zero if `earlier` is later.
-    pub fn saturating_duration_since(self, earlier: StallExcludingInstant) -> Duration {
+    pub fn saturating_duration_since(self, earlier: TimeoutInstant) -> Duration {
         self.0.saturating_sub(earlier.0)
     }
 
     /// Returns the instant `duration` earlier, or `None` if that precedes the clock's origin.
-    pub fn checked_sub(self, duration: Duration) -> Option<StallExcludingInstant> {
-        self.0.checked_sub(duration).map(StallExcludingInstant)
+    pub fn checked_sub(self, duration: Duration) -> Option<TimeoutInstant> {
+        self.0.checked_sub(duration).map(TimeoutInstant)
     }
 }
 
-impl Add<Duration> for StallExcludingInstant {
-    type Output = StallExcludingInstant;
+impl Add<Duration> for TimeoutInstant {
+    type Output = TimeoutInstant;
 
-    fn add(self, duration: Duration) -> StallExcludingInstant {
-        StallExcludingInstant(self.0.saturating_add(duration))
+    fn add(self, duration: Duration) -> TimeoutInstant {
+        TimeoutInstant(self.0.saturating_add(duration))
     }
 }
 
@@ -119,9 +119,9 @@ fn counted_time(gap: Duration) -> Duration {
 }
 
 /// Waits until `deadline`.
-pub async fn sleep_until(deadline: StallExcludingInstant) {
+pub async fn sleep_until(deadline: TimeoutInstant) {
     loop {
-        let remaining = deadline.saturating_duration_since(StallExcludingInstant::now());
+        let remaining = deadline.saturating_duration_since(TimeoutInstant::now());
         if remaining.is_zero() {
             return;
         }
@@ -131,7 +131,7 @@ pub async fn sleep_until(deadline: StallExcludingInstant) {
 
 /// Waits for `duration`.
 pub async fn sleep(duration: Duration) {
-    sleep_until(StallExcludingInstant::now() + duration).await;
+    sleep_until(TimeoutInstant::now() + duration).await;
 }
 
 /// Awaits `future` until `deadline` at the latest. A future that is already complete never times out.
@@ -139,7 +139,7 @@ pub async fn sleep(duration: Duration) {
 /// # Errors
 /// [`TimeoutError`]; `future` is dropped.
 pub fn timeout_at<F: Future>(
-    deadline: StallExcludingInstant,
+    deadline: TimeoutInstant,
     future: F,
 ) -> impl Future<Output = Result<F::Output, TimeoutError>> {
     // Boxed: waits are nested, and each would store its inner ones twice.
@@ -158,7 +158,7 @@ pub fn timeout_at<F: Future>(
 /// # Errors
 /// [`TimeoutError`]; `future` is dropped.
 pub fn timeout<F: Future>(duration: Duration, future: F) -> impl Future<Output = Result<F::Output, TimeoutError>> {
-    timeout_at(StallExcludingInstant::now() + duration, future)
+    timeout_at(TimeoutInstant::now() + duration, future)
 }
 
 #[cfg(test)]
