@@ -168,6 +168,14 @@ pub async fn discover(
 }
 
 impl DiscoveredCluster {
+    /// Returns whether a provider runs the control plane.
+    pub fn is_managed(&self) -> bool {
+        matches!(
+            self.endpoint_only,
+            Some(EndpointOnlyReason::ManagedCluster(_) | EndpointOnlyReason::HostedControlPlane)
+        )
+    }
+
     fn without_nodes(client: &KubectlClient, now_ms: i64) -> DiscoveredCluster {
         // The users of kubeadm's admin.conf and super-admin.conf.
         let is_kubeadm = matches!(client.user_name(), Some("kubernetes-admin" | "kubernetes-super-admin"));

@@ -199,7 +199,7 @@ pub enum KubernetesCredential {
 }
 
 /// The kubeconfig files and the context that `kubectl` would use.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KubeconfigSelection {
     /// In order of precedence, as in `$KUBECONFIG`.
     pub files: Vec<PathBuf>,
@@ -208,6 +208,8 @@ pub struct KubeconfigSelection {
     /// The cluster has one node, which stands for the kubeconfig's server. Every request goes to that server as
     /// `kubectl` would send it, and no other port is probed.
     pub is_endpoint_only: bool,
+    /// Discovery found that a provider runs the control plane, so an unreachable endpoint does not prove an outage.
+    pub is_managed_cluster: bool,
 }
 
 impl From<PemFilePaths> for KubernetesCredential {

@@ -27,4 +27,35 @@ impl HostedService {
     pub fn from_plugin(command: &str) -> Option<HostedService> {
         if command.ends_with("gke-gcloud-auth-plugin") { Some(HostedService::Gke) } else { None }
     }
+
+    /// Recognizes the name that `aws`, `eksctl` or `gcloud` gives a kubeconfig's cluster entry. The name survives when
+    /// a user points the entry at a tunnel or replaces the credential plugin with a token.
+    pub fn from_cluster_name(name: &str) -> Option<HostedService> {
+        let is_eks_arn = name.starts_with("arn:aws") && name.split(':').nth(2) == Some("eks");
+        if is_eks_arn || name.ends_with(".eksctl.io") {
+            return Some(HostedService::Eks);
+        }
+        // gke_PROJECT_LOCATION_CLUSTER
+        if name.starts_with("gke_") && name.split('_').count() == 4 { Some(HostedService::Gke) } else { None }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recognizes_only_generated_cluster_names() {
+        for (name, service) in [
+            ("arn:aws:eks:eu-west-1:111122223333:cluster/prod", Some(HostedService::Eks)),
+            ("arn:aws-cn:eks:cn-north-1:111122223333:cluster/prod", Some(HostedService::Eks)),
+            ("prod.eu-west-1.eksctl.io", Some(HostedService::Eks)),
+            ("gke_shop_europe-west1-b_prod", Some(HostedService::Gke)),
+            ("gke_replacement", None),
+            ("eks-anywhere", None),
+            ("kubernetes", None),
+        ] {
+            assert_eq!(HostedService::from_cluster_name(name), service, "{name}");
+        }
+    }
 }

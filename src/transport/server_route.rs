@@ -78,7 +78,8 @@ pub(crate) fn split_host_port(text: &str) -> Option<(String, Option<u16>)> {
     Some((host.to_ascii_lowercase(), port))
 }
 
-pub(crate) fn join_host_port(host: &str, port: u16) -> String {
+/// Returns `HOST:PORT`, with brackets around an IPv6 address.
+pub fn join_host_port(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
@@ -92,7 +93,10 @@ pub struct KubeconfigRoute {
     pub is_endpoint_only: bool,
     /// The server is a reverse proxy, such as Rancher. An API server has no path prefix.
     pub is_reverse_proxy: bool,
+    /// The service that the kubeconfig itself names.
     pub hosted_service: Option<HostedService>,
+    /// Discovery found that a provider runs the control plane.
+    pub is_managed_cluster: bool,
     /// Further headers for every request.
     pub headers: HeaderMap,
     proxy: Option<Arc<ProxyClient>>,
@@ -120,6 +124,7 @@ impl KubeconfigRoute {
             server,
             tls_name,
             is_endpoint_only: false,
+            is_managed_cluster: false,
             headers: HeaderMap::new(),
             proxy_tls_config: anonymous_client_config(Arc::clone(&verifier))?,
             verifier,
@@ -139,7 +144,8 @@ impl KubeconfigRoute {
     pub async fn dial_server(&self, deadline: TimeoutInstant) -> Result<BoxedStream, ProbeError> {
         let ServerUrl { host, port, .. } = &self.server;
         if let Some(proxy) = &self.proxy {
-            return proxy.connect((host, *port), &self.proxy_tls_config, deadline).await;
+            let tunnel = proxy.connect((host, *port), &self.proxy_tls_config, deadline).await;
+            return tunnel.map_err(|error| self.reclassify_proxy_failure(error));
         }
         match self.dns_cache.dial(host, *port, deadline).await {
             Ok(stream) => Ok(Box::new(stream)),
@@ -149,17 +155,16 @@ impl KubeconfigRoute {
 
     /// Returns whether the server can fail, or reject this host, while the cluster is healthy.
     pub fn can_fail_independently(&self) -> bool {
-        self.is_reverse_proxy || self.hosted_service.is_some()
+        self.is_reverse_proxy || self.is_managed_cluster || self.hosted_service.is_some()
     }
 
     /// Converts a failure of the kubeconfig's server, if that leaves the cluster's state unknown.
     pub fn reclassify_proxy_failure(&self, error: ProbeError) -> ProbeError {
         match error {
             ProbeError::ServerFailed(failure) if self.can_fail_independently() => {
-                let server = match self.hosted_service {
-                    None | Some(HostedService::Omni) => "proxy",
-                    Some(_) => "its provider's endpoint",
-                };
+                let is_provider = self.is_managed_cluster
+                    || self.hosted_service.is_some_and(|service| service != HostedService::Omni);
+                let server = if is_provider { "its provider's endpoint" } else { "proxy" };
                 let text = format!("cannot reach the cluster through {server} {} ({failure})", self.server.authority());
                 ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(text))
             }

@@ -259,6 +259,27 @@ fn an_unreachable_managed_cluster_is_unknown_and_init_refuses_it() {
 }
 
 #[test]
+fn a_cluster_that_an_earlier_run_found_to_be_managed_is_unknown_when_unreachable() {
+    for (version, is_node_list_forbidden, explanation) in [
+        ("v1.33.5-eks-113cf36", false, "Amazon EKS manages"),
+        ("v1.33.5-gke.1080000", true, "Google GKE manages"),
+        ("v1.33.5", false, "hosted and has no visible nodes"),
+    ] {
+        let mut cluster = FakeCluster::start();
+        cluster.hide_control_plane();
+        cluster.set_version(version);
+        if is_node_list_forbidden {
+            cluster.forbid(NODES_PATH);
+        }
+        assert_endpoint_only(&cluster, explanation);
+        cluster.stop_apiservers(&[VIP_HOST]);
+        let (code, report, stderr) = check(&cluster, &[]);
+        assert_eq!((code, &report["state"]), (4, &json!("unknown")), "{version}: {report:#}");
+        assert!(stderr.contains(explanation), "{stderr}");
+    }
+}
+
+#[test]
 fn the_suggested_init_command_ignores_a_talosconfig() {
     let cluster = FakeCluster::start();
     std::fs::create_dir(cluster.home.path().join(".talos")).unwrap();

@@ -234,7 +234,7 @@ mod tests {
             let user = format!("client-certificate: own.crt\n    client-key: {value}");
             let mut errors = load_errors(directory.path(), &kubeconfig_yaml("certificate-authority-data: YQ==", &user));
             let files = vec![directory.path().join("admin.conf")];
-            let selection = defib_config::KubeconfigSelection { files, context: None, is_endpoint_only: false };
+            let selection = defib_config::KubeconfigSelection { files, ..Default::default() };
             let text = std::fs::read_to_string(&selection.files[0]).unwrap();
             let text = text.replace("certificate-authority-data: YQ==", "insecure-skip-tls-verify: true");
             write_file(directory.path(), "admin.conf", &text);

@@ -157,7 +157,10 @@ impl LoadedContext {
             KubeconfigRoute::new(cluster.server.clone(), cluster.tls_name.clone(), Arc::clone(&verifier), proxy)?;
         route.headers = user.impersonation_headers.clone();
         let exec_command = user.exec_plugin.as_ref().map(|plugin| plugin.command.display().to_string());
-        route.hosted_service = route.hosted_service.or(exec_command.as_deref().and_then(HostedService::from_plugin));
+        route.hosted_service = route
+            .hosted_service
+            .or(exec_command.as_deref().and_then(HostedService::from_plugin))
+            .or(HostedService::from_cluster_name(&cluster.name));
         Ok(LoadedContext {
             name: context.name.to_owned(),
             user_name: context.user.map(|user| user.name.to_owned()),
@@ -167,12 +170,13 @@ impl LoadedContext {
         })
     }
 
-    fn routed_credential(&self, is_endpoint_only: bool) -> RoutedCredential {
+    fn routed_credential(&self, selection: &KubeconfigSelection) -> RoutedCredential {
         let mut route = self.route.clone();
-        route.is_endpoint_only = is_endpoint_only;
+        route.is_endpoint_only = selection.is_endpoint_only;
+        route.is_managed_cluster = selection.is_managed_cluster;
         // API servers have a private CA. A self-hosted Omni has a public one.
         let has_public_ca = self.cluster.ca_pem.is_none() && !self.cluster.skips_tls_verification;
-        route.is_reverse_proxy |= is_endpoint_only && has_public_ca;
+        route.is_reverse_proxy |= selection.is_endpoint_only && has_public_ca;
         RoutedCredential { user: Arc::clone(&self.credential), route: Arc::new(route) }
     }
 }
@@ -195,7 +199,7 @@ fn proxy_from_environment(
 /// Returns the credential for probes. If the kubeconfig is unusable, every request reports why.
 pub(super) fn credential_cache(selection: &KubeconfigSelection) -> CredentialCache {
     match LoadedContext::get_or_load(selection) {
-        Ok(context) => CredentialCache::new(context.routed_credential(selection.is_endpoint_only)),
+        Ok(context) => CredentialCache::new(context.routed_credential(selection)),
         Err(error) => CredentialCache::new(FailedCredential(ProbeError::from_local_error(error))),
     }
 }
@@ -223,7 +227,7 @@ impl KubectlClient {
     /// certificates, which have probably expired too, can be probed without it.
     pub fn load(selection: &KubeconfigSelection) -> Result<KubectlClient, KubectlError> {
         let context = LoadedContext::get_or_load(selection)?;
-        let source = context.routed_credential(selection.is_endpoint_only);
+        let source = context.routed_credential(selection);
         let route = Arc::clone(&source.route);
         Ok(KubectlClient { context, route, credential: Arc::new(CredentialCache::new(source)) })
     }

@@ -67,12 +67,15 @@ impl DiscoveryCache {
         serde_json::from_value(cluster).ok().filter(is_plausible).map(Some).ok_or(DiscoveryCacheError::Corrupt)
     }
 
-    /// Replaces the file atomically, if the API listed the cluster's nodes.
+    /// Replaces the file atomically, if the API listed the cluster's nodes or the cluster is managed.
     ///
     /// # Errors
     /// The file cannot be written.
     pub fn store(&self, cluster: &DiscoveredCluster) -> io::Result<()> {
-        if cluster.node_source != NodeSource::Api {
+        // A restricted user takes a self-managed cluster with a provider's build for a managed one, and must not erase
+        // the nodes that another user has listed.
+        let is_new_managed_cluster = cluster.is_managed() && !self.file.exists();
+        if cluster.node_source != NodeSource::Api && !is_new_managed_cluster {
             return Ok(());
         }
         let dir = private_files::parent_dir(&self.file);

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use defib_system::timeout_clock::timeout;
 use defib_transport::dns::resolve_host;
 use defib_transport::hosted_service::HostedService;
+use defib_transport::server_route::join_host_port;
 use serde::{Deserialize, Serialize};
 
 use super::{DiscoveredCluster, EndpointOnlyReason, REQUEST_TIMEOUT};
@@ -66,11 +67,7 @@ impl DiscoveredEndpoint {
 
     /// Returns `HOST:PORT`, with brackets around an IPv6 address.
     pub fn authority(&self) -> String {
-        if self.host.contains(':') {
-            format!("[{}]:{}", self.host, self.port)
-        } else {
-            format!("{}:{}", self.host, self.port)
-        }
+        join_host_port(&self.host, self.port)
     }
 
     /// Returns whether the cluster's clients share this endpoint, so that it is the `vip` of a configuration.

@@ -71,7 +71,7 @@ fn each_node_is_probed_only_for_its_roles() {
 
 #[test]
 fn endpoint_only_cluster_has_no_probe_of_another_port() {
-    let selection = KubeconfigSelection { files: Vec::new(), context: None, is_endpoint_only: true };
+    let selection = KubeconfigSelection { is_endpoint_only: true, ..Default::default() };
     let kubernetes_credential = Some(KubernetesCredential::Kubectl(selection));
     let cluster = ClusterConfig { kubernetes_credential, ..parse(STACKED, &["datastore: etcd"]).unwrap() };
     let kinds = probe_kinds(&cluster);

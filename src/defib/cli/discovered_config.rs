@@ -95,7 +95,11 @@ fn build_config(cluster: &DiscoveredCluster, selection: KubeconfigSelection) -> 
         print_error(&format!("defib: the discovered cluster is not a valid configuration\n{text}{problems}"));
         CliExit::StateUnknown
     })?;
-    let selection = KubeconfigSelection { is_endpoint_only: cluster.endpoint_only.is_some(), ..selection };
+    let selection = KubeconfigSelection {
+        is_endpoint_only: cluster.endpoint_only.is_some(),
+        is_managed_cluster: cluster.is_managed(),
+        ..selection
+    };
     for entry in &mut config.clusters {
         entry.kubernetes_credential = Some(KubernetesCredential::Kubectl(selection.clone()));
         // The YAML has short names, but leases, pods and printed commands need the Node's full name.

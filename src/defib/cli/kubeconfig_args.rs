@@ -92,7 +92,7 @@ impl KubeconfigArgs {
 
     pub(super) fn selection(&self) -> KubeconfigSelection {
         let files = kubeconfig_files(self.kubeconfig.as_deref());
-        KubeconfigSelection { files, context: self.context.clone(), is_endpoint_only: false }
+        KubeconfigSelection { files, context: self.context.clone(), ..Default::default() }
     }
 
     /// An inaccessible file counts as existing, so that the error says why it cannot be read.

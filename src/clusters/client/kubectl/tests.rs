@@ -46,7 +46,7 @@ impl KubeconfigFixture {
              clusters: [{{ name: prod, cluster: {{ {cluster} }} }}]\nusers: [{{ name: admin, user: {{ {user} }} }}]\n"
         );
         let name = format!("config-{}", std::fs::read_dir(self.dir.path()).unwrap().count());
-        KubeconfigSelection { files: vec![self.write(&name, &text)], context: None, is_endpoint_only: false }
+        KubeconfigSelection { files: vec![self.write(&name, &text)], ..Default::default() }
     }
 
     fn client(&self, cluster: &str, user: &str) -> KubectlClient {

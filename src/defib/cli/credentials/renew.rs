@@ -55,7 +55,7 @@ fn load_and_renew(args: &RenewArgs, config: &Config) -> Result<(), CliExit> {
     let selection = KubeconfigSelection {
         files: kubeconfig_files(args.kubeconfig.as_deref()),
         context: args.context.clone(),
-        is_endpoint_only: false,
+        ..Default::default()
     };
     let client = KubectlClient::load(&selection).map_err(|error| report_usage_error(&error.to_string()))?;
     let runtime = build_tokio_runtime()?;
