@@ -154,7 +154,6 @@ impl ClusterClients {
             .talos_credential
             .as_ref()
             .map(|credential| Arc::new(CredentialCache::new(ConfigFileCredential::from_talosconfig(credential))));
-        let control_plane_endpoint = ControlPlaneEndpoint::new(cluster, kubernetes_credential.clone()).map(Arc::new);
         let mut clients = ClusterClients {
             config: cluster.clone(),
             kubernetes_credential,
@@ -162,7 +161,7 @@ impl ClusterClients {
             talos_credential,
             hypervisor,
             cluster_api: cluster.cluster_api.as_ref().map(|config| Arc::new(ClusterApiClient::new(config))),
-            control_plane_endpoint,
+            control_plane_endpoint: None,
             nodes: BTreeMap::new(),
         };
         clients.nodes = cluster
@@ -170,6 +169,9 @@ impl ClusterClients {
             .iter()
             .map(|node| (node.name.clone(), clients.build_node_clients(node, disconnect_tx)))
             .collect();
+        let apiservers = clients.nodes.values().filter_map(|node| node.apiserver.clone()).collect();
+        clients.control_plane_endpoint = ControlPlaneEndpoint::new(cluster, clients.kubernetes_credential.clone())
+            .map(|endpoint| Arc::new(endpoint.with_backends(apiservers)));
         let etcd_clients: Vec<_> = clients.nodes.values().filter_map(|node| node.etcd_member.clone()).collect();
         for node in &cluster.nodes {
             let Some(driver) = clients.hypervisor.clone() else { break };

@@ -23,7 +23,7 @@ use defib_transport::server_route::KubeconfigRoute;
 use tokio::task::JoinSet;
 
 use super::kubeadm_cluster_info;
-use super::kubernetes::{ApiServerConnection, connect_by_route, connect_to_host};
+use super::kubernetes::{ApiServerClient, ApiServerConnection, connect_by_route, connect_to_host};
 
 /// The maximum number of extra connections that test for a load balancer. Other clients' connections are interleaved,
 /// so the first extra connection may reach the same API server.
@@ -32,6 +32,8 @@ const MAX_TEST_CONNECTIONS: usize = 2;
 const PORT_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// If no API server answered that request, it is repeated after this time.
 const PORT_LOOKUP_INTERVAL: Duration = Duration::from_secs(60);
+/// While TLS fails at the endpoint, each API server gets a new handshake at most this often.
+const CERTIFICATE_RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The control plane endpoint of one cluster.
 #[derive(Debug)]
@@ -40,6 +42,8 @@ pub struct ControlPlaneEndpoint {
     apiserver_port: u16,
     nodes: Vec<IpAddr>,
     credential: Option<Arc<CredentialCache>>,
+    /// The clients of the API servers behind the endpoint.
+    backends: Vec<Arc<ApiServerClient>>,
     dns_cache: DnsCache,
     state: Mutex<EndpointState>,
 }
@@ -77,9 +81,22 @@ impl ControlPlaneEndpoint {
             apiserver_port: cluster.ports.apiserver,
             nodes: cluster.apiserver_nodes().map(|node| node.address).collect(),
             credential,
+            backends: Vec::new(),
             dns_cache: DnsCache::default(),
             state: Mutex::new(state),
         })
+    }
+
+    pub fn with_backends(self, backends: Vec<Arc<ApiServerClient>>) -> ControlPlaneEndpoint {
+        ControlPlaneEndpoint { backends, ..self }
+    }
+
+    /// Makes the API servers' clients reconnect. An API server loads a new certificate without closing its
+    /// connections, so a bad one would otherwise fail only at the endpoint, and look like the endpoint's fault.
+    pub fn recheck_backend_certificates(&self) {
+        for backend in &self.backends {
+            backend.close_connection_older_than(CERTIFICATE_RECHECK_INTERVAL);
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, EndpointState> {

@@ -231,6 +231,12 @@ impl ApiServerClient {
         establish_connection(stream, tls_name, host, auth, started_at, deadline, disconnect_notifier).await
     }
 
+    /// Closes the persistent connection if it is idle and at least `min_age` old, so that the next request verifies
+    /// the certificate that the server presents now.
+    pub(super) fn close_connection_older_than(&self, min_age: Duration) {
+        self.lock_connection().take_if(|connection| connection.established_at.elapsed() >= min_age);
+    }
+
     fn lock_connection(&self) -> std::sync::MutexGuard<'_, Option<ApiServerConnection>> {
         self.connection.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -280,6 +286,7 @@ pub struct ApiServerConnection {
     routing: Option<ConnectionRouting>,
     sender: SendRequest<Full<Bytes>>,
     driver: AbortHandle,
+    established_at: TimeoutInstant,
     disconnect_notifier: DisconnectNotifier,
     expiry: ConnectionExpiry,
     /// Whether a request is awaiting its response.
@@ -373,6 +380,7 @@ async fn establish_connection(
         host: HeaderValue::from_maybe_shared(Bytes::from(host)).map_err(ProbeError::from_local_error)?,
         auth,
         routing: None,
+        established_at: TimeoutInstant::now(),
         sender,
         driver: driver.abort_handle(),
         disconnect_notifier,

@@ -174,3 +174,43 @@ async fn uses_first_address_that_accepts_a_connection() {
     let stream = dial_first_reachable(&addresses, TimeoutInstant::now() + Duration::from_secs(20)).await.unwrap();
     assert_eq!(stream.peer_addr().unwrap(), server.address);
 }
+
+#[tokio::test]
+async fn tls_failure_at_the_endpoint_reveals_the_replaced_certificate_of_an_apiserver() {
+    let fixture = EndpointFixture::new();
+    let original = tls_acceptor(&fixture.ca.issue_for_names(&["127.0.0.1"], None));
+    let replacement = tls_acceptor(&fixture.ca.issue_for_names(&["wrong.example.org"], None));
+    let connections = Arc::clone(&fixture.connections);
+    let server = LoopbackServer::start_tcp(move |stream| {
+        let is_first = connections.fetch_add(1, Ordering::SeqCst) == 0;
+        let acceptor = if is_first { original.clone() } else { replacement.clone() };
+        tokio::spawn(async move {
+            let mut lines = BufReader::new(acceptor.accept(stream).await.ok()?).lines();
+            while let Some(line) = lines.next_line().await.ok()? {
+                if line.is_empty() {
+                    lines.get_mut().write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await.ok()?;
+                }
+            }
+            Some(())
+        });
+        async {}
+    })
+    .await;
+    let cluster = EndpointFixture::cluster(&format!("vip: \"{}\"", server.address), server.address.port());
+    let endpoint = fixture.endpoint(&cluster);
+    let apiserver = Arc::new(ApiServerClient::new(server.address, endpoint.credential.clone().unwrap()));
+    let endpoint = endpoint.with_backends(vec![Arc::clone(&apiserver)]);
+    let request = || apiserver.get("/readyz", TimeoutInstant::now() + Duration::from_secs(20));
+
+    let started = TimeoutInstant::now();
+    let error = loop {
+        if let Err(error) = request().await {
+            break error;
+        }
+        assert!(matches!(probe(&endpoint).await.0, ProbeOutcome::Unhealthy(ProbeFailure::Tls { .. })));
+        assert!(started.elapsed() < Duration::from_secs(60), "the client still uses its first connection");
+        defib_system::timeout_clock::sleep(Duration::from_millis(100)).await;
+    };
+    assert!(matches!(error, ProbeError::ServerFailed(ProbeFailure::Tls { .. })), "{error}");
+    assert!(started.elapsed() >= CERTIFICATE_RECHECK_INTERVAL, "a recent handshake must not be repeated");
+}

@@ -20,6 +20,10 @@ pub async fn probe_control_plane_endpoint(
 ) -> ProbeOutcome {
     match probe_vip(client, kind, timeouts).await {
         Ok(status) => ProbeOutcome::Healthy(ProbeData::Vip(status)),
+        Err(error @ ProbeError::ServerFailed(ProbeFailure::Tls { .. })) => {
+            client.recheck_backend_certificates();
+            error.into()
+        }
         Err(error) => error.into(),
     }
 }
