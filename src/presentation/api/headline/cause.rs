@@ -283,17 +283,7 @@ fn describe_root_cause(status: &ClusterStatus, root: &FindingKey) -> CauseParts 
     if keys.is_empty() {
         keys.push(root);
     }
-    // The evidence is from the root cause's node, which may not be the first in the list.
-    let node_prefix = match root.subject.node() {
-        Some(node) if keys.first() != Some(&root) => format!("on {node}, "),
-        _ => String::new(),
-    };
-    let evidence = match root_finding.map(|finding| finding.evidence_with_age(status.evaluated_at)) {
-        Some(text) if !text.is_empty() => {
-            describe_oom_kills(status, root).into_iter().chain([format!("{node_prefix}{text}")]).collect()
-        }
-        _ => Vec::new(),
-    };
+    let evidence = root_finding.map(|finding| root_cause_evidence(status, finding, &keys)).unwrap_or_default();
     let title = match status.api_route.ready_apiserver_nodes.len() {
         // The rule's title is already the first sentence. Saying what still works narrows down the cause.
         ready @ 1.. if impact_of(root.rule_name) == Some(OutageImpact::VipUnreachable) => {
@@ -308,6 +298,40 @@ fn describe_root_cause(status: &ClusterStatus, root: &FindingKey) -> CauseParts 
     };
     let notes = absence_note.map(str::to_owned).into_iter().chain(simultaneous_onset_note).collect();
     CauseParts { title: Some(title), evidence, notes, ..CauseParts::default() }
+}
+
+/// Returns the evidence of `root`. `keys` has the same finding on all affected nodes. If one of those nodes failed for
+/// another reason, its evidence follows.
+fn root_cause_evidence(status: &ClusterStatus, root: &Finding, keys: &[&FindingKey]) -> Vec<String> {
+    let root_text = root.evidence_with_age(status.evaluated_at);
+    if root_text.is_empty() {
+        return Vec::new();
+    }
+    let differing = status.findings.iter().find(|finding| {
+        finding.severity.is_failure()
+            && keys.contains(&&finding.key)
+            && !finding.evidence_text.is_empty()
+            && evidence_wording(finding).ne(evidence_wording(root))
+    });
+    let with_node =
+        |finding: &Finding| format!("on {}, {}", finding.key.subject, finding.evidence_with_age(status.evaluated_at));
+    let mut evidence = Vec::from_iter(describe_oom_kills(status, &root.key));
+    if differing.is_none() && keys.first() == Some(&&root.key) {
+        evidence.push(root_text.into_owned());
+    } else {
+        evidence.push(with_node(root));
+        evidence.extend(differing.map(with_node));
+    }
+    evidence
+}
+
+/// Returns the words of a finding's first clause of evidence, without measurements and the node's name.
+fn evidence_wording(finding: &Finding) -> impl Iterator<Item = &str> {
+    let node = finding.key.subject.node();
+    let first_clause = finding.evidence_text.split([';', '(']).next().unwrap_or_default();
+    first_clause.split_whitespace().filter(move |word| {
+        !word.contains(|character: char| character.is_ascii_digit()) && node.is_none_or(|node| !word.contains(node))
+    })
 }
 
 /// Describes the OOM kills of a memory shortage. Precedes the metrics, which look harmless after a kill frees memory.
