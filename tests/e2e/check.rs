@@ -29,25 +29,6 @@ pub(crate) fn unknown_without_credentials(e2e: &E2eContext) {
     assert!(reasons.contains("no-such.key"), "the missing file is named: {reasons}");
 }
 
-/// As on a kubeadm cluster: no Talos lists containers, so only the lease in etcd shows the fault.
-pub(crate) fn finds_stale_lease_without_talos(e2e: &E2eContext) {
-    let config = e2e.write_config("kubeadm", &[("    talos: { talosconfig: talosconfig, context: lab }\n", "")]);
-    let is_healthy = |report: &serde_json::Value| ["well", "risk"].iter().any(|state| report["state"] == *state);
-    wait_until("the cluster is healthy without Talos", Duration::from_secs(60), || {
-        is_healthy(&e2e.run_check_json(&config).1)
-    });
-    let faults =
-        LabNode::CONTROL_PLANES.map(|node| LabFault::Hang(node, Some(defib_lab::LabComponent::KubeControllerManager)));
-    faults.iter().for_each(|hung| e2e.lab.inject_fault(*hung).unwrap());
-    let root_cause = serde_json::json!({"finding": "controller-manager-down", "scope": "cluster"});
-    wait_until("the controller manager's lease is stale", Duration::from_secs(120), || {
-        let (code, report) = e2e.run_check_json(&config);
-        (code, &report["root"]) == (1, &root_cause)
-    });
-    faults.iter().for_each(|hung| e2e.lab.remove_fault(*hung).unwrap());
-    wait_until("the lease is renewed again", Duration::from_secs(60), || is_healthy(&e2e.run_check_json(&config).1));
-}
-
 pub(crate) fn finds_hung_etcd_member(e2e: &E2eContext) {
     let config = e2e.write_config("hung", &[]);
     let hung = LabFault::Hang(LabNode::Cp2, Some(defib_lab::LabComponent::Etcd));
@@ -119,40 +100,4 @@ pub(crate) fn reports_apiserver_exit_reason(e2e: &E2eContext) {
     }));
     write_manifest(&valid);
     assert!(wait_result.is_ok(), "{last_report:#}");
-}
-
-/// As on kubeadm: the runtime stops, while the kubelet renews its lease and the API server runs on.
-pub(crate) fn finds_not_ready_node(e2e: &E2eContext) {
-    let remove_talos = ("    talos: { talosconfig: talosconfig, context: lab }\n", "");
-    let config = e2e.write_config("not-ready", &[remove_talos]);
-    let only_kubernetes = e2e.write_config("only-kubernetes", &[remove_talos, ("    etcd: {", "    # etcd: {")]);
-    wait_until("the cluster is healthy without a credential for etcd", Duration::from_secs(60), || {
-        let (code, report) = e2e.run_check_json(&only_kubernetes);
-        let mentions_etcd =
-            report["sentence"].as_str().is_some_and(|text| text.contains("etcd is not monitored directly"));
-        (code, &report["state"]) == (0, &"well".into()) && mentions_etcd
-    });
-    // containerd cannot start while a directory has its socket's name. A hung runtime would not do: the kubelet sends
-    // no status until its request times out, after two minutes.
-    let socket = e2e.lab.layout().containerd_socket(LabNode::Cp2);
-    std::fs::remove_file(&socket).unwrap();
-    std::fs::create_dir(&socket).unwrap();
-    let root_cause = serde_json::json!({"finding": "node-not-ready", "scope": "cp2"});
-    let mut report = serde_json::Value::Null;
-    let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        e2e.lab.inject_fault(LabFault::Kill(LabNode::Cp2, defib_lab::LabComponent::Containerd)).unwrap();
-        wait_until("the node is NotReady", Duration::from_secs(180), || {
-            // Each check makes new connections, and the kubelet reports only every 10 s.
-            std::thread::sleep(Duration::from_secs(1));
-            let code;
-            (code, report) = e2e.run_check_json(&config);
-            (code, &report["root"]) == (5, &root_cause)
-        });
-    }));
-    std::fs::remove_dir(&socket).unwrap();
-    assert!(outcome.is_ok(), "{report:#}");
-    wait_until("the node is Ready again", Duration::from_secs(180), || {
-        std::thread::sleep(Duration::from_secs(1));
-        e2e.run_check_json(&config).0 == 0
-    });
 }

@@ -2,6 +2,7 @@
 //! with the credential from `defib init`. Each case starts its own cluster.
 
 mod cluster;
+mod etcd_credential;
 mod faults;
 mod host_state;
 mod setup;
@@ -20,9 +21,11 @@ pub(crate) fn sets_up_and_diagnoses() {
         setup::init_creates_read_only_credential(cluster);
         let mut daemon = setup::start_healthy_daemon(cluster);
         setup::renew_credential(cluster);
+        etcd_credential::set_up(cluster);
         faults::kubelet_and_containerd_stopped(cluster);
         faults::pod_commands_work(cluster);
         faults::controller_managers_crash(cluster);
+        etcd_credential::await_recovery(cluster);
         faults::endpoint_services_stopped(cluster);
         faults::two_nodes_powered_off(cluster);
         assert!(daemon.terminate().success());

@@ -90,8 +90,6 @@ const DESTRUCTIVE: &[TestCase] = &[
     ("proxmox::tasks_affect_machine", proxmox::tasks_affect_machine),
     ("metrics::detects_clock_skew", metrics::detects_clock_skew),
     ("metrics::detects_cpu_steal", metrics::detects_cpu_steal),
-    ("check::finds_stale_lease_without_talos", check::finds_stale_lease_without_talos),
-    ("check::finds_not_ready_node", check::finds_not_ready_node),
     ("check::finds_hung_etcd_member", check::finds_hung_etcd_member),
     ("check::reports_apiserver_exit_reason", check::reports_apiserver_exit_reason),
     ("check::finds_frozen_machine", check::finds_frozen_machine),

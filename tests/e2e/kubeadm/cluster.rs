@@ -129,6 +129,9 @@ impl KubeadmCluster {
             let json: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
             let report = &json.get("clusters").unwrap_or(&json)[0];
             if condition(report) {
+                if command.get_args().any(|argument| argument == "check") {
+                    assert_eq!(output.status.code(), Some(check_exit_code(report)), "{report:#}");
+                }
                 return report.clone();
             }
             let stderr = String::from_utf8_lossy(&output.stderr);
@@ -233,11 +236,21 @@ pub(super) fn stdout_and_stderr(output: &Output) -> String {
     [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes)).concat()
 }
 
+/// Returns the documented exit code of `defib check` for this report.
+fn check_exit_code(report: &Value) -> i32 {
+    match report["state"].as_str() {
+        Some("well" | "risk") => 0,
+        Some("outage") => 1,
+        Some("degraded") => 5,
+        _ => 4,
+    }
+}
+
 fn is_finding(finding: &Value, name: &str, scope: &str) -> bool {
     finding["finding"] == name && finding["scope"] == scope
 }
 
-fn find_finding<'a>(report: &'a Value, name: &str, scope: &str) -> Option<&'a Value> {
+pub(super) fn find_finding<'a>(report: &'a Value, name: &str, scope: &str) -> Option<&'a Value> {
     report["findings"].as_array()?.iter().find(|finding| is_finding(finding, name, scope) && finding["passing"] != true)
 }
 

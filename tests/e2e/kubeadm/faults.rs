@@ -6,6 +6,7 @@ use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 use serde_json::json;
 
 use super::cluster::{KubeadmCluster, stdout_and_stderr};
+use super::etcd_credential;
 use crate::printed_commands::needs_kubeadm_pods;
 
 /// Returns the shell expression for the ID of a static pod's process.
@@ -32,6 +33,7 @@ pub(super) fn kubelet_and_containerd_stopped(cluster: &KubeadmCluster) {
     let report = cluster.await_diagnosis("degraded", &not_ready);
     cluster.assert_suggested_commands_show(&report, not_ready[0], Cp2, "Stopped kubelet.service");
     cluster.assert_suggested_commands_show(&report, not_ready[1], Cp3, "active\ninactive");
+    etcd_credential::await_root_cause(cluster, "degraded", "node-not-ready", "cp3");
     cluster.run_on_node(Cp3, "systemctl start containerd");
 
     cluster.run_on_node(Cp2, &format!("kill -KILL {}", container_pid("kube-apiserver")));
@@ -66,6 +68,7 @@ pub(super) fn controller_managers_crash(cluster: &KubeadmCluster) {
     let report = cluster.await_diagnosis("outage", &[down, cp1, cp2, cp3]);
     cluster.assert_suggested_commands_show(&report, down, Cp1, "unknown flag: --leader-elekt");
     cluster.assert_suggested_commands_show(&report, cp2, Cp2, "unknown flag: --leader-elekt");
+    etcd_credential::await_root_cause(cluster, "outage", "controller-manager-down", "cluster");
 
     // The controller manager is also the signer of certificates.
     let mut renew = cluster.defib_command(&["credentials", "renew", "--timeout", "2s"]);
