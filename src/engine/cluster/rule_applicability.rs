@@ -1,19 +1,14 @@
 //! Turns off the rules about servers that a cluster or a node does not run. Their findings are absent, not unknown.
 
-use crate::diagnosis::{Component, DiagnosisRule};
+use crate::diagnosis::{Component, DiagnosisRule, RuleTag};
 use crate::finding::{FindingSubject, StackLayer};
 use crate::interface::settings::{Datastore, NodeRoles, queries_etcd};
 use crate::reason::UnknownVerdictReason;
 use crate::state::view::ClusterView;
 
-/// Covers the certificates of etcd as well as those of the API server.
-const ANY_SERVER_FINDING: &str = "certificate-expiring";
-/// Needs two servers on one node that are unresponsive at once.
-const TWO_SERVERS_FINDING: &str = "machine-frozen";
-
 /// Whether the component that a rule is about exists in the cluster, or on the subject's node.
 pub(super) fn is_rule_applicable(view: &ClusterView<'_>, rule: &DiagnosisRule, subject: &FindingSubject) -> bool {
-    let needs_etcd = rule.layer() == StackLayer::Etcd || rule.name == TWO_SERVERS_FINDING;
+    let needs_etcd = rule.layer() == StackLayer::Etcd || rule.has_tag(RuleTag::RequiresStackedEtcd);
     if needs_etcd && view.datastore() != Datastore::Etcd {
         return false;
     }
@@ -22,17 +17,17 @@ pub(super) fn is_rule_applicable(view: &ClusterView<'_>, rule: &DiagnosisRule, s
 
 /// Whether a node with these roles can have the rule's finding.
 pub(super) fn applies_to_roles(rule: &DiagnosisRule, roles: NodeRoles) -> bool {
-    match roles {
-        NodeRoles::Stacked => true,
-        _ if rule.name == ANY_SERVER_FINDING => true,
-        _ if rule.name == TWO_SERVERS_FINDING => false,
-        NodeRoles::ApiserverOnly => rule.layer() != StackLayer::Etcd,
-        // An etcd machine need not be a Kubernetes node.
-        NodeRoles::EtcdOnly => {
-            rule.layer() <= StackLayer::Etcd
-                && !matches!(rule.component, Component::Kubelet | Component::ContainerRuntime)
-        }
+    if roles == NodeRoles::Stacked || rule.has_tag(RuleTag::AppliesToAllNodeRoles) {
+        return true;
     }
+    if rule.has_tag(RuleTag::RequiresStackedEtcd) {
+        return false;
+    }
+    if roles == NodeRoles::ApiserverOnly {
+        return rule.layer() != StackLayer::Etcd;
+    }
+    // An etcd machine need not be a Kubernetes node.
+    rule.layer() <= StackLayer::Etcd && !matches!(rule.component, Component::Kubelet | Component::ContainerRuntime)
 }
 
 /// Whether a verdict is unknown only for lack of a result from a server that does not exist.
@@ -68,8 +63,8 @@ mod tests {
             ("node-not-ready", true, false),
             ("machine-unreachable", true, true),
             ("vm-stopped", true, true),
-            (ANY_SERVER_FINDING, true, true),
-            (TWO_SERVERS_FINDING, false, false),
+            ("certificate-expiring", true, true),
+            ("machine-frozen", false, false),
         ] {
             let actual = (applies(name, NodeRoles::ApiserverOnly), applies(name, NodeRoles::EtcdOnly));
             assert_eq!(actual, (on_apiserver_node, on_etcd_machine), "{name}");

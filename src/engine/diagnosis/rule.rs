@@ -55,6 +55,10 @@ pub enum RuleTag {
     NotEtcdMember,
     /// The finding cannot open without Talos, although not all of its probes use Talos.
     RequiresTalos,
+    /// The rule compares etcd and the API server on one node.
+    RequiresStackedEtcd,
+    /// The rule covers etcd as well as the API server, so it applies to a node that runs either.
+    AppliesToAllNodeRoles,
     /// The title for several nodes. Every rule whose title starts with the node or its VM has this tag.
     PluralTitle(&'static str),
     /// The title is about the node's host. Several nodes may or may not share it, so the others follow in parentheses.

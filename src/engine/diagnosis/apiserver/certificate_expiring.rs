@@ -7,7 +7,7 @@
 
 use crate::diagnosis::defib_self::credential_expiring::describe_upcoming_expiry;
 use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS_STEP, RESTART_STATIC_PODS_STEP};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, tls_endpoints};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, ProbeKind, ServerCertificate, TlsServer, certificate_renewal_margin};
@@ -29,7 +29,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::ApiserverCerts,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::AppliesToAllNodeRoles],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::Certificates, ProbeKind::EtcdStatus],
     // Allows time to detect that defib's own clock is wrong.

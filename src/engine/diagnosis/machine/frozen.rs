@@ -34,7 +34,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Machine,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[RuleTag::PluralTitle("{node} accept TCP connections but are unresponsive")],
+    tags: &[RuleTag::RequiresStackedEtcd, RuleTag::PluralTitle("{node} accept TCP connections but are unresponsive")],
     scope: RuleScope::Node,
     probe_kinds: PROCESS_PROBES,
     debounce_timing: DebounceTiming::open_after_ms(1_000).close_after_ms(2_000),
