@@ -950,7 +950,7 @@ groups:
       - alert: ControlPlaneVipLost
         expr: defib:incident{root="vip-lost"}
         annotations:
-          summary: '{{ $labels.cluster }}: the Kubernetes API is unreachable at the VIP'
+          summary: '{{ $labels.cluster }}: the Kubernetes API is unreachable through the VIP'
           description: |-
             On Talos:
             As a workaround, connect directly to a control plane node: `kubectl -s https://ADDRESS:6443 get nodes`.

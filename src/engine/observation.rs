@@ -286,7 +286,7 @@ impl fmt::Display for ProbeFailure {
             ProbeFailure::Unreachable => f.write_str("no route to host"),
             ProbeFailure::Timeout(TimeoutStage::Connect) => f.write_str("connection timed out"),
             ProbeFailure::Timeout(TimeoutStage::Handshake) => f.write_str("TLS handshake timed out"),
-            ProbeFailure::Timeout(TimeoutStage::Response) => f.write_str("response timed out"),
+            ProbeFailure::Timeout(TimeoutStage::Response) => f.write_str("request timed out"),
             ProbeFailure::Tls { detail, .. } => write!(f, "TLS error \"{detail}\""),
             ProbeFailure::ResponseTooLarge => f.write_str("response too large"),
             ProbeFailure::MalformedResponse(detail) => write!(f, "malformed response \"{detail}\""),

@@ -33,7 +33,7 @@ impl fmt::Display for ModelEvent {
             ModelEvent::VipApiAvailabilityChanged(Some(holder)) => {
                 write!(f, "the API is up at the VIP again, served by {holder}")
             }
-            ModelEvent::VipApiAvailabilityChanged(None) => f.write_str("the API is down at the VIP"),
+            ModelEvent::VipApiAvailabilityChanged(None) => f.write_str("the API is unreachable through the VIP"),
             ModelEvent::ApiserverBackOff(node, wait) => {
                 write!(f, "the API server on {node} is in CrashLoopBackOff (next restart in {})", HumanDuration(*wait))
             }

@@ -223,7 +223,7 @@ fn rehearsal_is_notified_to_its_end_and_labelled() {
     for request in &requests {
         assert!(request.headers["title"].chars().count() + request.body.chars().count() <= 500, "{request:#?}");
     }
-    let symptom = "the Kubernetes API is unreachable at the VIP";
+    let symptom = "the Kubernetes API is unreachable through the VIP";
     let outage = &requests[0];
     assert_eq!(outage.headers["title"], format!("REHEARSAL model: Outage - {symptom} (cause unknown)"));
     assert_eq!(outage.body.matches("Next step → ").count(), 1, "{outage:#?}");

@@ -425,7 +425,7 @@ mod tests {
         );
         rows.remove(0);
         let text = rendered(&rows, Platform::Talos);
-        assert!(text.starts_with("✗ OUTAGE prod") && text.contains("is unreachable at the VIP"), "{text}");
+        assert!(text.starts_with("✗ OUTAGE prod") && text.contains("is unreachable through the VIP"), "{text}");
     }
 
     #[test]

@@ -19,6 +19,9 @@ fn titles_that_start_with_the_node_have_a_plural() {
         if starts_with_node(rule.title) {
             assert!(rule.plural_title().is_some_and(starts_with_node), "{} needs a `PluralTitle`", rule.name);
         }
+        if rule.title.starts_with("the API server on {node}") {
+            assert!(rule.plural_title().is_some(), "{} needs a `PluralTitle`", rule.name);
+        }
     }
 }
 

@@ -61,7 +61,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     CHECK.fail_with_blocker(
         reason!(
-            "the restart backoff ends in {remaining}, and this playbook needs at least {asked} left",
+            "the restart backoff ends in {remaining} anyway (the playbook runs only if {asked} or more remain)",
             remaining = back_off.remaining,
             asked = ctx.check_duration_argument
         ),

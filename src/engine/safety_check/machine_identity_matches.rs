@@ -82,7 +82,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         }
         Err(cause) => {
             return CHECK.fail_with_blocker(
-                reason!("{patient} could not be verified ({why})", patient = target_node, why = cause),
+                reason!("the identity of {patient} is unconfirmed ({why})", patient = target_node, why = cause),
                 UnblockCondition::ProbeReturnsResult(PROBE),
             );
         }

@@ -423,12 +423,12 @@ fn unhealthy_talos_service_counts_as_an_independent_source() {
         ));
         with_cp2_context(&store, |ctx| run_check(&two_sources_confirm_fault::CHECK, ctx))
     };
-    let both = "the etcd.status probe failed with \"response timed out\"; Talos reports etcd as unhealthy (the \
+    let both = "the etcd.status probe failed with \"request timed out\"; Talos reports etcd as unhealthy (the \
                 hypervisor is not monitored)";
     assert_eq!(evaluate(Some(false)), Ok(both.to_owned()));
     for healthy in [Some(true), None] {
         let text = evaluate(healthy).unwrap_err().text;
-        let single_source = "only one does (the etcd.status probe failed with \"response timed out\"). Other results: \
+        let single_source = "only one does (the etcd.status probe failed with \"request timed out\"). Other results: \
             Talos reports no fault;";
         assert!(text.contains(single_source), "{text}");
     }

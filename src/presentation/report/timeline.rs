@@ -146,9 +146,9 @@ impl TimelineBuilder {
         let Some(node) = node else { return self.push(at, TimelineEvent::ApiLost) };
         match self.retract(&TimelineEvent::ApiLost) {
             None => self
-                .push(at, TimelineEvent::Text("cluster", format!("✓ the API is back up at the VIP, served by {node}"))),
+                .push(at, TimelineEvent::Text("cluster", format!("✓ the API is reachable through the VIP on {node}"))),
             Some(since) if self.reported_since_scenario_event.insert("brief outage".to_owned()) => {
-                let text = format!("✗ the API was down at the VIP for {}", HumanDuration(at.duration_since(since)));
+                let text = format!("✗ the VIP was unreachable for {}", HumanDuration(at.duration_since(since)));
                 self.insert(since, TimelineEvent::Text("cluster", text));
             }
             Some(since) if self.reported_since_scenario_event.insert("intermittent outages".to_owned()) => {
@@ -249,9 +249,9 @@ impl TimelineBuilder {
             RecordBody::ApiRoute(route) => {
                 let text = match route.ready_apiservers.first() {
                     Some(node) if route.bypasses_vip => {
-                        format!("detected that the API is reachable on {node} but not at the VIP")
+                        format!("detected that the API is reachable on {node} but not through the VIP")
                     }
-                    _ => "confirmed that the API has been up at the VIP for 30s".to_owned(),
+                    _ => "confirmed that the VIP has been healthy for 30s".to_owned(),
                 };
                 // The change to the direct route gets one sentence, and so does the change back.
                 let is_first =
@@ -435,7 +435,7 @@ fn render_entry(PendingEntry { at, event, cited_row_seqs }: PendingEntry) -> Tim
     };
     let (actor, text) = match event {
         TimelineEvent::Text(actor, text) => (actor, text),
-        TimelineEvent::ApiLost => ("cluster", "✗ the API is down at the VIP".to_owned()),
+        TimelineEvent::ApiLost => ("cluster", "✗ the API is unreachable through the VIP".to_owned()),
         TimelineEvent::QuorumLost => ("cluster", "✗ etcd lost quorum; writes are failing".to_owned()),
         TimelineEvent::Finding(finding, nodes) if is_about_defib(&finding) => {
             ("defib", format!("reported a problem: {}", title(&finding, &nodes)))
@@ -488,7 +488,11 @@ mod tests {
         }
         timeline.on_vip_service_change(UnixMs(30_000), None);
         let lines = texts(timeline.drain_all());
-        assert_eq!(lines.last().map(String::as_str), Some("cluster ✗ the API is down at the VIP"), "{lines:?}");
+        assert_eq!(
+            lines.last().map(String::as_str),
+            Some("cluster ✗ the API is unreachable through the VIP"),
+            "{lines:?}"
+        );
         assert_eq!(timeline.omitted_event_count, 1);
     }
 

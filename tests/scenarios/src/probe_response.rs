@@ -67,7 +67,7 @@ fn parse_tls_failure(text: &str) -> Result<Option<ProbeFailure>, String> {
         let expired_at = UnixMs(START_UNIX_MS).earlier_by(parse_duration(age)?);
         (TlsFault::Expired(Some(expired_at)), "has expired".to_owned())
     } else if let Some(name) = text.strip_prefix("tls of ") {
-        (TlsFault::UnknownAuthority(name.to_owned()), format!("is signed by unknown CA {name}"))
+        (TlsFault::UnknownAuthority(name.to_owned()), format!("is signed by an unknown CA ({name})"))
     } else {
         return Ok(None);
     };

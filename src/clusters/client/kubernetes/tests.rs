@@ -320,7 +320,7 @@ async fn distinguishes_certificate_errors() {
     let cases = [
         (fixture.acceptor(expired, None), "the server certificate expired"),
         (fixture.acceptor(wrong_address, None), "the server certificate is not valid for this address"),
-        (TlsFixture::new().acceptor(loopback_params(), None), "the server certificate is signed by unknown CA"),
+        (TlsFixture::new().acceptor(loopback_params(), None), "the server certificate is signed by an unknown CA"),
     ];
     for (acceptor, expected) in cases {
         let (address, _) = serve_tls(acceptor, async |stream| respond_to_all(stream, OK_RESPONSE).await).await;

@@ -71,7 +71,7 @@ pub(crate) fn inaction_and_proposal_notices(state: &ClusterStateJson) -> Vec<Str
         lines.push(if state.vip_holder.is_some() {
             "  route   the VIP is working again".to_owned()
         } else if let Some(address) = state.api_route.describe_apiserver_access() {
-            format!("  route   the API is reachable at {address} but not at the VIP{since}")
+            format!("  route   the API is reachable at {address} but not through the VIP{since}")
         } else {
             format!("  route   no API server is ready{since}")
         });

@@ -236,7 +236,7 @@ fn direct_route_fails_over_and_ends_once_the_vip_is_healthy() {
     let RouteUpdate { bypasses_vip, message, .. } = fixture.update(NO_VIP_FINDING);
     assert_eq!(
         (bypasses_vip, message.as_deref()),
-        (false, Some("defib uses the configured endpoint again because the VIP is healthy"))
+        (false, Some("defib switched back to the VIP, which is healthy again"))
     );
 }
 

@@ -3,7 +3,7 @@
 //! If most API servers are affected, that is `no-apiserver-ready`.
 
 use crate::diagnosis::kubeadm_steps::READ_APISERVER_LOG_STEP;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
 use crate::reason::UnknownVerdictReason;
@@ -31,7 +31,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Apiserver,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("the API servers on {node} cannot connect to etcd, although etcd is healthy")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::EtcdReadLinearizable],
     debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(1_000),

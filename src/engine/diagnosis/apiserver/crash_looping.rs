@@ -9,7 +9,7 @@
 
 use super::down::{describe_exit_cause, reports_cause_besides_cpu_memory};
 use crate::diagnosis::kubeadm_steps::READ_APISERVER_LOG_STEP;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{APISERVER_POD_NAME, ProbeKind};
@@ -38,7 +38,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Apiserver,
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("the API servers on {node} are in CrashLoopBackOff")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::NodeContainers, ProbeKind::KubeletLog],
     debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(3_000),

@@ -2,7 +2,7 @@
 
 use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF_STEP, READ_APISERVER_LOG_STEP};
 use crate::diagnosis::machine::cpu_starved_by_host::cpu_starvation;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ExitCause, NodeName, PodStartFailureKind, ProbeFailure, ProbeKind};
 use crate::state::apiserver_failures::ApiserverFailure;
@@ -27,7 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Apiserver,
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("the API servers on {node} are not running")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver, ProbeKind::NodeContainers],
     // A crash-looping API server runs briefly. It counts as down until it has run for 3 s.

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use crate::diagnosis::kubeadm_steps::READ_APISERVER_LOG_STEP;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
 use crate::state::view::ClusterView;
@@ -30,7 +30,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Apiserver,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("the API servers on {node} are unresponsive")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver],
     // By then defib has probed twice, because the first timeout starts a burst.

@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Apiserver,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[RuleTag::MayFlap],
+    tags: &[RuleTag::PluralTitle("the API servers on {node} are not ready"), RuleTag::MayFlap],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver],
     // An API server that starts is not ready for about 3 s.

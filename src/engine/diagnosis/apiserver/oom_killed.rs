@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use super::mirror_pods::current_mirror_pods;
 use crate::diagnosis::memory::{self, MIB};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, etcd};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, etcd};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{APISERVER_POD_NAME, ProbeKind};
@@ -55,7 +55,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::ApiserverMemory,
     failure_mode: FailureMode::Exited,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("the API servers on {node} were OOM-killed")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::KernelLog, ProbeKind::ControlPlaneObjects],
     debounce_timing: DebounceTiming::IMMEDIATE,

@@ -1,7 +1,7 @@
 //! An API server, or a proxy in front of it, that responds with an error: it is overloaded, it has no backend, or the
 //! request timed out. The server is still responding, so a restart would only interrupt what still works.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeFailure, ProbeKind};
 use crate::state::view::{ClusterView, ProbeLookup};
@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Apiserver,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("the API servers on {node} are rejecting requests")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver],
     debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(5_000),

@@ -3,7 +3,7 @@
 //!
 //! A restore is detected by a lower raft index or a different cluster ID on most members.
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{APISERVER_POD_NAME, EtcdStatus, ProbeKind};
 use crate::state::view::ClusterView;
@@ -28,7 +28,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Apiserver,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("the API servers on {node} have stale caches because etcd was rolled back")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::Apiserver],
     debounce_timing: DebounceTiming::open_after_ms(10_000),

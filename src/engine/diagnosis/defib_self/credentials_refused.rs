@@ -14,7 +14,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     title: "defib's client certificate is being rejected",
     troubleshooting_steps: &[
         "Issue a new Talos certificate: `talosctl -n {any} config new new-config --roles=os:reader --crt-ttl 8760h`. \
-         If repairs are allowed, or on Talos 1.9.0 to 1.9.5 and 1.10.0, use `--roles=os:operator`.",
+         Use `--roles=os:operator` if you allow repairs or run Talos 1.9.0 to 1.9.5 or 1.10.0.",
         "Issue new Kubernetes and etcd certificates: `defib credentials issue --from controlplane.yaml --out pki \
          --force`.",
         "Replace the old files with the new ones. If defib runs as a service, restart it: `sudo systemctl restart \

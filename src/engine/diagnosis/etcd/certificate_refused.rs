@@ -4,7 +4,7 @@
 //! The node's certificates were reissued by another CA or were not renewed.
 
 use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS_STEP, RESTART_STATIC_PODS_STEP};
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode, tls_endpoints};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, NodeName, ProbeKind, TlsFault};
 use crate::reason::UnknownVerdictReason;
@@ -30,7 +30,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::EtcdCerts,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
-    tags: &[],
+    tags: &[RuleTag::PluralTitle("the API servers on {node} reject the local etcd certificate")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::Apiserver, ProbeKind::Certificates],
     // Same as `apiserver-not-ready`.

@@ -73,7 +73,7 @@ fn assess_halted(view: &ClusterView<'_>, node: &NodeName) -> Option<RuleVerdict>
         return None;
     }
     Some(RuleVerdict::raised(format!(
-        "Talos was last in the {stage} stage, and the node now refuses connections on all ports. Check the node's \
+        "the last reported Talos stage was {stage}, and all ports now refuse connections. Check the node's \
          console"
     )))
 }

@@ -56,12 +56,12 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
         None if !failures.is_empty() => {
             let stage_note = match view.last_known_boot_stage(node) {
                 Some(BootStage::Running) | None => String::new(),
-                Some(stage) => format!("; Talos was last in the {stage} stage"),
+                Some(stage) => format!("; the last reported Talos stage was {stage}"),
             };
             let is_planned = !stage_note.is_empty();
             failures.sort_unstable();
             failures.dedup();
-            RuleVerdict::raised(format!("no probed port responds ({}){stage_note}", failures.join(", ")))
+            RuleVerdict::raised(format!("all port probes failed ({}){stage_note}", failures.join(", ")))
                 .mark_cause_known_if(is_planned)
         }
         None => RuleVerdict::Unknown(reason!("defib has no credentials to probe the node").into()),

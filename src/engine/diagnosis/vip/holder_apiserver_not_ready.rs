@@ -66,7 +66,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
     match (ready.as_slice(), view.observations.sample_windows.last_vip_holder_by_certificate()) {
         ([], _) => RuleVerdict::ConditionAbsent,
         ([ready_node, ..], Some(holder)) if !ready.contains(&holder) => {
-            RuleVerdict::raised(format!("{holder} holds the VIP, while the API server on {ready_node} is ready"))
+            RuleVerdict::raised(format!("the VIP is on {holder}, although {ready_node} has a ready API server"))
         }
         ([ready_node, ..], None) => RuleVerdict::raised(format!("/readyz fails at the VIP but passes on {ready_node}")),
         // The node's API server became ready between the two probes.

@@ -11,7 +11,7 @@ use crate::time::debounce::DebounceTiming;
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vip-lost",
     description: "no API server responds at the VIP. Clients that use the VIP cannot reach the Kubernetes API",
-    title: "the Kubernetes API is unreachable at the VIP",
+    title: "the Kubernetes API is unreachable through the VIP",
     troubleshooting_steps: &[
         USE_NODE_ADDRESS_STEP,
         "Check which node holds the VIP: `talosctl -n {addresses} get addresses | grep -F ' {vip-address}/'`.",

@@ -174,7 +174,7 @@ fn describe_proposal(status: &ClusterStatus, plans: &[PlaybookDecisionJson]) -> 
 fn describe_plan_closest_to_running(plans: &[PlaybookDecisionJson]) -> PredicateAndNote {
     let Some((plan, blocker)) = first_applicable_plan(plans) else {
         let hint = "`defib explain --all` lists all playbooks.";
-        return ("has no allowed playbook for this problem.".to_owned(), Some(hint.to_owned()));
+        return ("has no playbook enabled for this problem.".to_owned(), Some(hint.to_owned()));
     };
     let needs_only_wait_or_permission = plan.blockers.iter().all(|blocker| {
         [TRIGGER_FINDING_CHECK_NAME, OPERATOR_PERMISSION_CHECK_NAME].contains(&blocker.safety_check_name.as_str())

@@ -227,7 +227,7 @@ fn how_to_check(unknown: &UnevaluableRule, rule: &DiagnosisRule, distribution: O
         {
             match distribution {
                 Some(Platform::Talos) => format!("add `talos` to defib.yaml so that defib can check {component}"),
-                _ => format!("log in to the node. defib cannot inspect {component} without node access"),
+                _ => format!("log in to an affected node. defib cannot inspect {component} without node access"),
             }
         }
         // A check from a kubeconfig has no defib.yaml.

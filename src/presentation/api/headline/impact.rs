@@ -113,11 +113,11 @@ fn control_plane_impact(status: &ClusterStatus, active_rules: &[&DiagnosisRule])
     } else if has(OutageImpact::NodesNotReady) {
         "the API is up"
     } else if status.recent_outage_count > 1 || flapping.any(|rule| fails_requests(rule.severity)) {
-        "deployments and kubectl, which may fail intermittently"
+        "rollouts and kubectl, which may fail intermittently"
     } else if active_rules.iter().any(|rule| rule.has_tag(RuleTag::RoutesAroundVip)) {
         "access to the VIP from defib's host and possibly from other clients"
     } else if has_slow_apiserver {
-        "deployments and kubectl, which may be slow"
+        "rollouts and kubectl, which may be slow"
     } else {
         return None;
     })

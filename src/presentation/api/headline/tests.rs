@@ -84,7 +84,7 @@ fn cause_lists_all_nodes_with_the_unexplained_finding() {
         cause_text(&cause)
     };
     let cause_for_root = |root_cause| cause_of(incident(root_cause));
-    let down = "the API server on cp1 and cp3 is not running";
+    let down = "the API servers on cp1 and cp3 are not running";
     assert_eq!(cause_for_root(key("apiserver-down", "cp1")), format!("{down}: the port of cp1 is closed"));
     assert_eq!(cause_for_root(key("apiserver-down", "cp3")), format!("{down}: on cp3, the port of cp3 is closed"));
     let incident_with_resolved_cause = || incident(key("machine-memory-short", "cp2"));
@@ -210,7 +210,7 @@ fn impact_text_matches_open_findings() {
     };
     assert_eq!(
         headline_of(&flapping).impact.unwrap(),
-        "deployments and kubectl, which may fail intermittently. Existing pods keep running."
+        "rollouts and kubectl, which may fail intermittently. Existing pods keep running."
     );
 }
 
@@ -237,7 +237,7 @@ fn outage_is_its_own_cause_only_if_it_states_a_reason() {
     assert!(
         hung.cause_description
             .unwrap()
-            .starts_with("root cause not identified yet: the API server on cp1, cp2 and cp3 is unresponsive")
+            .starts_with("root cause not identified yet: the API servers on cp1, cp2 and cp3 are unresponsive")
     );
 }
 

@@ -41,7 +41,7 @@ impl<'a> PostmortemBuilder<'a> {
             let is_risk = diagnosis::find_rule(key.rule_name).is_some_and(|rule| rule.severity == Severity::Risk);
             let purpose = if is_risk { "To prevent a recurrence" } else { "If the problem returns" };
             push_item(
-                format!("{purpose} ({}), follow these steps", self.root_cause_title(root)),
+                format!("Finding: {}. {purpose}, follow these steps", self.root_cause_title(root)),
                 &key,
                 self.row_seqs_that_raised_finding(key.rule_name),
             );

@@ -154,7 +154,7 @@ fn residual_finding_is_not_the_root_cause() {
     let postmortem = postmortem_from_rows(&rows, &[]).unwrap();
     assert!(joined_text(&postmortem.summary).contains("Root cause: cp3 is unreachable."), "{postmortem:#?}");
     assert!(
-        joined_text(&postmortem.follow_ups).starts_with("If the problem returns (cp3 is unreachable), follow"),
+        joined_text(&postmortem.follow_ups).starts_with("Finding: cp3 is unreachable. If the problem returns, follow"),
         "{postmortem:#?}"
     );
 }

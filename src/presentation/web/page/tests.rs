@@ -297,7 +297,7 @@ fn an_outage_names_its_root_since_when_and_why_nothing_is_done() {
         "cp2 2 of 2 per 1h used; for another 24m",
         "▼ crash-looping",
         "? unknown",
-        "The apiserver-down check could not run (cp3): response timed out while checking the containers",
+        "The apiserver-down check could not run (cp3): request timed out while checking the containers",
     ] {
         assert!(text.contains(expected), "{expected:?} is not in {text}");
     }
@@ -325,7 +325,7 @@ fn unevaluated_or_unknown_is_never_green() {
     let text = strip_tags(&page);
     assert!(
         text.contains(
-            "? Unknown defib cannot tell whether the cluster is available (response timed out while \
+            "? Unknown defib cannot tell whether the cluster is available (request timed out while \
         checking the containers)"
         ),
         "{text}"
