@@ -66,6 +66,7 @@ pub struct NodeClients {
     pub etcd_member: Option<Arc<EtcdMemberClient>>,
     /// The client for that member's metrics.
     pub etcd_metrics: Option<Arc<EtcdMetricsClient>>,
+    /// Probes and repairs the node's operating system.
     pub node_driver: Option<Arc<dyn NodeDriver>>,
     /// The client behind `node_driver`, for operations that only Talos offers.
     pub talos: Option<Arc<TalosClient>>,

@@ -6,7 +6,7 @@ use super::UnvalidatedConfig;
 
 const EXAMPLE: &str = include_str!("../../deploy/defib.example.yaml");
 /// The keys of these maps are findings and their thresholds, which docs/reference/findings.md lists.
-const LISTED_ELSEWHERE: [&str; 2] = ["thresholds", "a finding"];
+const SECTIONS_DOCUMENTED_ELSEWHERE: [&str; 2] = ["thresholds", "a finding"];
 
 #[test]
 fn example_documents_every_key() {
@@ -16,7 +16,7 @@ fn example_documents_every_key() {
     let maps = parsed.reader.allowed_and_present_keys.take();
     assert!(maps.len() > 10, "too few maps were parsed: {:?}", maps.keys());
     for (section, [allowed_keys, present_keys]) in
-        maps.iter().filter(|(section, _)| !LISTED_ELSEWHERE.contains(section))
+        maps.iter().filter(|(section, _)| !SECTIONS_DOCUMENTED_ELSEWHERE.contains(section))
     {
         assert_eq!(present_keys, allowed_keys, "{section}");
         let undocumented: Vec<_> = allowed_keys.iter().filter(|key| !is_documented(key)).collect();

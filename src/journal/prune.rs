@@ -23,7 +23,8 @@ pub(super) struct RetentionLimits {
     pub(super) max_records: i64,
     /// The number of commands and regressions. The same limit applies separately to renames.
     pub(super) max_operator_commands: i64,
-    /// The number of intents. It is enough for every limit of five hundred clusters that each use seven intents a day.
+    /// The number of intents, the rows written before repair steps. Rate limits are counted from them, and this is
+    /// enough for five hundred clusters that each run seven steps a day.
     pub(super) max_step_intents: i64,
     /// The number of daily uptime rows: more than a year for five hundred clusters.
     pub(super) max_uptime_rows: i64,

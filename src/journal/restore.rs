@@ -4,7 +4,7 @@
 //! or regression record still applies.
 //!
 //! An *intent* is the row written before a playbook step runs. It is restored as a *reservation*, which counts against
-//! the rate limits.
+//! the rate limits. An *escalation* moves on to another playbook after a run has left its findings open.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -82,7 +82,7 @@ fn restore_reservation(
         node: intent.node.clone(),
         playbook: intent.playbook.clone(),
         run_id: intent.run_id.clone(),
-        // An unknown class counts as the most severe one.
+        // An unknown risk level counts as the most severe one.
         risk_level: ActionRiskLevel::from_name(&intent.risk_level).unwrap_or(ActionRiskLevel::InterruptsMachine),
         reserved_at: UnixMs(intent.reserved_at_ms),
         age_at_journal_load: age_between(intent.reserved_at_uptime.as_ref(), current_uptime),

@@ -1,6 +1,8 @@
 //! Reads the lines of a [`NodeLogDirectory`] while the receiver appends to its files and deletes the old ones.
 //!
 //! Only complete lines are read. A line truncated by a crash is skipped.
+//!
+//! A node's log has a *stream* for the kernel and one for its services. Each is stored in numbered files (*segments*).
 
 use std::collections::VecDeque;
 use std::fs::File;

@@ -17,9 +17,9 @@ const DEFAULT_FAULT_DURATION: Duration = Duration::from_secs(120);
 
 /// The duration of faults that defib detects or repairs late, such as those that need the hypervisor. Longer than a
 /// playbook's longest wait, its cancellation window and a reboot together.
-const SLOW_REPAIR_DURATION: Duration = Duration::from_secs(900);
+const SLOW_REPAIR_FAULT_DURATION: Duration = Duration::from_secs(900);
 /// The duration if defib first tries restarts that do not help. The reboot after them must wait for its cooldown.
-const ESCALATION_DURATION: Duration = Duration::from_secs(1_500);
+const ESCALATED_REPAIR_FAULT_DURATION: Duration = Duration::from_secs(1_500);
 
 #[derive(Clone, Debug)]
 pub struct ScenarioEvent {
@@ -209,10 +209,10 @@ fn vip_lost() -> Scenario {
 fn fault_duration(kind: FaultKind) -> Duration {
     match kind {
         FaultKind::VmStopped | FaultKind::VmPaused | FaultKind::VmPrelaunch | FaultKind::GuestBusyLoop => {
-            SLOW_REPAIR_DURATION
+            SLOW_REPAIR_FAULT_DURATION
         }
-        FaultKind::StallKubeletReportingHealthy | FaultKind::HangContainerRuntime => SLOW_REPAIR_DURATION,
-        FaultKind::StaticPodsNotRestarted => ESCALATION_DURATION,
+        FaultKind::StallKubeletReportingHealthy | FaultKind::HangContainerRuntime => SLOW_REPAIR_FAULT_DURATION,
+        FaultKind::StaticPodsNotRestarted => ESCALATED_REPAIR_FAULT_DURATION,
         _ => DEFAULT_FAULT_DURATION,
     }
 }

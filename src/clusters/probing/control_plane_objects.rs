@@ -44,7 +44,7 @@ struct ApiServerNode {
 pub(super) struct ControlPlaneObjectsProbe {
     apiservers: Vec<ApiServerNode>,
     readiness: watch::Sender<ReadinessByNode>,
-    /// The source, and the index of the API server to try first.
+    /// The poller, and the index of the API server to try first.
     state: Mutex<(ObjectPoller, usize)>,
 }
 
@@ -78,8 +78,8 @@ impl ControlPlaneObjectsProbe {
     /// Runs the probe once.
     pub(super) async fn probe_objects(&self, timeout: Duration) -> ProbeOutcome {
         let started = TimeoutInstant::now();
-        let (source, first_index) = &mut *self.state.lock().await;
-        if source.is_denied(Instant::now()) {
+        let (poller, first_index) = &mut *self.state.lock().await;
+        if poller.is_denied(Instant::now()) {
             return ProbeOutcome::Healthy(ProbeData::ControlPlaneObjects(ControlPlaneObjects::default()));
         }
         let readiness = self.wait_for_readiness(started, timeout).await;
@@ -98,7 +98,7 @@ impl ControlPlaneObjectsProbe {
                 is_apiserver_ready: is_ready(name),
             })
             .collect();
-        let result = source.read_objects(&mut ObjectReader::new(client, started + timeout), &nodes).await;
+        let result = poller.read_objects(&mut ObjectReader::new(client, started + timeout), &nodes).await;
         *first_index = if result.is_ok() { index } else { index + 1 };
         result.map(ProbeData::ControlPlaneObjects).map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
     }

@@ -52,8 +52,8 @@ pub fn parse_playbook(file: &Path, text: &str) -> Result<Playbook, YamlErrors> {
     parse_playbook_with_source(file, text, PlaybookOrigin::Current).map(|source| source.playbook)
 }
 
-/// Like [`parse_playbook`], with the source positions that the cross-playbook lint needs. The timing values of a
-/// recorded playbook are not linted.
+/// Like [`parse_playbook`], with the source positions that the cross-playbook lint needs. The timing values are
+/// linted only for `PlaybookOrigin::Current`, not for a playbook that is replayed from a recording.
 pub(super) fn parse_playbook_with_source(
     file: &Path,
     text: &str,

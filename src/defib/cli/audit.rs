@@ -70,6 +70,7 @@ pub(super) fn main_with_kubeconfig(args: &AuditArgs) -> CliExit {
         runtime.shutdown_background();
         reports.iter_mut().for_each(|report| discovered.adapt_report(report));
         let exit = print_reports(&reports, args.output, &discovered.command_prefix);
+        // A managed or proxied cluster exposes only its endpoint, so more credentials would not help.
         if args.output == OutputFormat::Text && !discovered.is_endpoint_only() {
             let init = super::init::command_for_kubeconfig();
             let text = &format!(

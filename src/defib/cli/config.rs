@@ -61,8 +61,8 @@ pub(super) fn main(args: &ConfigArgs, default_file: &Path) -> CliExit {
 }
 
 fn validate_config(config: &Config, playbooks: &[Playbook], without_credentials: bool) -> CliExit {
-    let faults = if without_credentials { Vec::new() } else { config_file_checks::check_referenced_files(config) };
-    faults.iter().for_each(|fault| print_error(&fault.to_string()));
+    let problems = if without_credentials { Vec::new() } else { config_file_checks::check_referenced_files(config) };
+    problems.iter().for_each(|problem| print_error(&problem.to_string()));
     engine_settings_from_config::config_warnings(config, playbooks)
         .iter()
         .for_each(|text| print_error(&format!("defib: {text}")));
@@ -72,7 +72,7 @@ fn validate_config(config: &Config, playbooks: &[Playbook], without_credentials:
             "defib: to fix this, review the playbooks with `defib playbook list`. Then, {correction}"
         ));
     }
-    if !corrections.is_empty() || faults.iter().any(|fault| !fault.is_warning) {
+    if !corrections.is_empty() || problems.iter().any(|problem| !problem.is_warning) {
         return CliExit::UsageError;
     }
     let describe_cluster = |cluster: &defib_config::ClusterConfig| {

@@ -98,9 +98,9 @@ pub(super) fn main(args: &CredentialsArgs, file: &Path) -> CliExit {
     }
 }
 
-/// Prints every fault. Returns the names of the clusters in which an unusable credential disables repairs.
+/// Prints every problem. Returns the names of the clusters in which an unusable credential disables repairs.
 pub(super) fn report_credential_faults(config: &Config) -> BTreeSet<String> {
-    let faults = config_file_checks::check_referenced_files(config);
-    faults.iter().for_each(|fault| print_error(&fault.to_string()));
-    faults.into_iter().filter_map(|fault| fault.cluster_with_repairs_disabled).collect()
+    let problems = config_file_checks::check_referenced_files(config);
+    problems.iter().for_each(|problem| print_error(&problem.to_string()));
+    problems.into_iter().filter_map(|problem| problem.cluster_with_repairs_disabled).collect()
 }

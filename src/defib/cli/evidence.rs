@@ -179,6 +179,7 @@ fn collect_evidence(incident: &LoadedIncident, journal_dir: &Path) -> Vec<Eviden
     let history = JournalHistory::from_rows(&incident.rows);
     let runs = history.cluster(&incident.cluster).runs.iter();
     for run in runs.filter(|run| run.decision.1.incident.as_ref() == Some(&incident.id)) {
+        let (_, run_start) = &run.decision;
         for (row, step) in &run.step_outcomes {
             let name = evidence_file_stem(&step.step);
             for file in files.iter().filter(|file| file.file_stem().is_some_and(|stem| *stem == *name)) {
@@ -187,7 +188,7 @@ fn collect_evidence(incident: &LoadedIncident, journal_dir: &Path) -> Vec<Eviden
                 } else {
                     EvidenceKind::EtcdSnapshot
                 };
-                evidence.extend(describe_file(kind, Some(&run.decision.1.node), row.at_ms, file));
+                evidence.extend(describe_file(kind, Some(&run_start.node), row.at_ms, file));
             }
         }
     }

@@ -3,6 +3,9 @@
 //!
 //! Queries the daemon first, because only the daemon knows when a finding began. Without a daemon it probes once and
 //! says so. After a rehearsal has ended there is no cluster to probe, so nothing is explained.
+//!
+//! A *plan* is what one playbook would do on one node if an operator started it. A *proposal* is a playbook run that is
+//! waiting for an operator's approval.
 
 use defib_config::Config;
 use defib_engine::playbook::Playbook;

@@ -34,7 +34,7 @@ pub(super) struct DaemonInputs<'a> {
     pub(super) journal_dir: &'a Path,
     /// The dashboard's listener, if there is one.
     pub(super) dashboard_listener: Option<WebServerSetup>,
-    /// The printer thread's queue.
+    /// The queue of the thread that prints journal records for the operator.
     pub(super) printer_tx: SyncSender<UnsavedRecord>,
     pub(super) start_record: ProcessStartBody,
 }
@@ -43,6 +43,7 @@ pub(super) struct AssembledDaemon<B> {
     /// Shares the current status with the dashboard and the control socket.
     pub(super) status_hub: Arc<StatusHub>,
     pub(super) operator_command_rx: mpsc::Receiver<QueuedCommand>,
+    /// Reports whether the journal has stored each batch of records.
     pub(super) journal_ack_rx: mpsc::Receiver<EngineEvent>,
     pub(super) engine_driver: EngineDriver<DaemonEngineIo<B>>,
     /// When the engine started.

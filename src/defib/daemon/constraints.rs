@@ -32,6 +32,7 @@ pub(super) struct PauseAndLimitStore {
     known_machines: Vec<EverMonitoredNode>,
     /// Whether `known_machines` has a host name or UUID that the journal lacks.
     has_unsaved_machine_identities: bool,
+    /// When the current iteration of the engine's main loop began.
     pub(super) iteration_started_at: ClockReading,
 }
 
@@ -42,7 +43,7 @@ impl PauseAndLimitStore {
         known_machines: Vec<EverMonitoredNode>,
         now: ClockReading,
     ) -> PauseAndLimitStore {
-        // Fix the ages now, so that later wall clock changes do not affect them.
+        // Compute the ages once, so that later wall clock changes do not affect them.
         for (age, at) in restore::ages_mut(&mut saved) {
             age.get_or_insert_with(|| now.wall.duration_since(at));
         }
@@ -55,7 +56,7 @@ impl PauseAndLimitStore {
         }
     }
 
-    /// Returns the state, aged to `now`.
+    /// Returns the state, with the ages of its entries as of `now`.
     pub(super) fn saved_state_at(&mut self, now: ClockReading) -> &SavedState {
         restore::advance_ages(&mut self.saved, now.monotonic.duration_since(self.ages_computed_at.monotonic));
         self.ages_computed_at = now;

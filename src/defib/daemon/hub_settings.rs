@@ -1,4 +1,7 @@
 //! Converts the current settings for the status hub and for the journal's `start` row.
+//!
+//! The status hub shares the current status with the dashboard and the control socket. The fleet is all monitored
+//! clusters.
 
 use defib_config::{ClusterConfig, Config};
 use defib_engine::fleet::FleetSettings;

@@ -1,9 +1,11 @@
 //! Applies new settings to a running cluster engine. Observations, run history and operator commands are kept.
 //!
 //! If the cluster's machines or their addresses have changed, all observations are discarded. The cluster then starts
-//! as after a restart of defib: limits, pauses, a tripped breaker and escalations stay in force. A run whose step has
-//! started finishes as it began. A run that has not started is evaluated with the new settings (`recover`). The binary
-//! decides whether settings may change now.
+//! as after a restart of defib: rate limits and pauses stay in force, as do escalations (moving on from a playbook
+//! that failed) and the circuit breaker (no repairs after one has made the cluster worse).
+//!
+//! A playbook run whose step has started finishes with the old settings. One that has not started is evaluated with the
+//! new settings. The daemon decides whether settings may change now.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -88,7 +90,9 @@ impl ClusterEngine {
         // These findings are no longer evaluated.
         for (key, _) in previous.into_iter().filter(|(_, entry)| entry.open_since().is_some()) {
             let text = "no longer monitored after a configuration change".to_owned();
-            self.journal_outbox.pending_records.push(finding_record(&key, false, false, text));
+            let is_open = false;
+            let is_flapping = false;
+            self.journal_outbox.pending_records.push(finding_record(&key, is_open, is_flapping, text));
         }
         self.settings = settings;
         self.action_policy.mode = mode;
@@ -96,6 +100,7 @@ impl ClusterEngine {
         self.withdraw_disallowed_proposal();
         // Limit usage depends on the playbooks.
         self.status.rate_limit_usage = Arc::default();
+        // Evaluate the cluster again, without waiting for the next regular poll.
         self.poll_schedule.has_new_event = true;
         self.poll_schedule.can_defer_minor_observations = false;
     }

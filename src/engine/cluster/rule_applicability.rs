@@ -1,4 +1,5 @@
-//! Turns off the rules about servers that a cluster or a node does not run. Their findings are absent, not unknown.
+//! Turns off the diagnosis rules about servers that a cluster or a node does not run. Their findings are absent, not
+//! unknown. A *stacked* node runs both an API server and etcd.
 
 use crate::diagnosis::{Component, DiagnosisRule, RuleTag};
 use crate::finding::{FindingSubject, StackLayer};

@@ -10,8 +10,8 @@ use std::time::Duration;
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
 
-/// Names the limit that evidence cites. A finding stays open between its two limits, where the opening threshold would
-/// contradict the value next to it.
+/// Describes the threshold to show next to a measured value. A finding stays open until the value falls below the clear
+/// threshold, so that one is shown once the value is under the opening threshold.
 pub(crate) fn describe_open_or_clear_threshold(
     is_threshold_reached: bool,
     threshold: impl fmt::Display,

@@ -1,6 +1,9 @@
 //! Journal records: what the engine observed, decided and did.
 //!
 //! The row format is defined in `journal` and is versioned separately.
+//!
+//! A *finding* is a diagnosed problem, and a *run* is one execution of a repair playbook. Before a step executes, it is
+//! *reserved*: written to the journal and counted against the rate limits.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -139,7 +142,7 @@ pub enum RecordedCommand {
     },
     /// Ends the pause.
     Resume,
-    /// An exhausted playbook may run again on a node.
+    /// A playbook that has used up its runs on a node may run there again.
     Ack { playbook: String, node: NodeName },
     /// An operator started a run.
     Recover {

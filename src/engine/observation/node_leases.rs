@@ -5,9 +5,9 @@ use std::time::Duration;
 
 /// Leases that stop at the same moment can appear to stop this far apart: each was renewed within 10 s, and defib reads
 /// them every 10 s.
-const SIMULTANEOUS_WINDOW: Duration = Duration::from_secs(30);
+const SIMULTANEOUS_STOP_WINDOW: Duration = Duration::from_secs(30);
 /// The largest number of names that are kept.
-const MAX_NAMES: usize = 5;
+const MAX_STALE_NODE_NAMES: usize = 5;
 
 /// The leases of the cluster's nodes, as one member of etcd has them. Only leases that defib saw being renewed count,
 /// because the lease of a machine that was switched off long ago still exists.
@@ -36,7 +36,7 @@ impl NodeLeases {
         // The largest group that stopped together. Leases that stopped before it were already gone.
         let group_starting_at = |start: usize| {
             let rest = stale.get(start..).unwrap_or_default();
-            let max_age = rest.first().map_or(Duration::ZERO, |(age, _)| *age + SIMULTANEOUS_WINDOW);
+            let max_age = rest.first().map_or(Duration::ZERO, |(age, _)| *age + SIMULTANEOUS_STOP_WINDOW);
             (start, rest.partition_point(|(age, _)| *age <= max_age))
         };
         let (start, stopped_count) =
@@ -46,7 +46,11 @@ impl NodeLeases {
             renewing_or_stopped_count: (renewing.len() + start + stopped_count) as u64,
             stale_lease_count: stopped_count as u64,
             time_since_renewals_stopped: largest_group.first().map_or(Duration::ZERO, |(age, _)| *age),
-            nodes_with_stale_lease: largest_group.iter().take(MAX_NAMES).map(|(_, name)| (*name).to_owned()).collect(),
+            nodes_with_stale_lease: largest_group
+                .iter()
+                .take(MAX_STALE_NODE_NAMES)
+                .map(|(_, name)| (*name).to_owned())
+                .collect(),
         }
     }
 

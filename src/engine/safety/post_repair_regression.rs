@@ -1,7 +1,7 @@
 //! A regression after one of defib's steps. defib then takes no further action in that cluster until an operator
 //! acknowledges it.
 //!
-//! `cluster` detects regressions.
+//! The `cluster` module detects regressions.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use crate::observation::NodeName;
 /// What got worse after a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PostRepairRegression {
-    /// The run of the step.
+    /// The playbook run to which the step belongs.
     pub run_id: String,
     pub playbook: String,
     pub node: NodeName,

@@ -1,7 +1,8 @@
 //! Requirement: every etcd member answers, and none reports corrupt data. If the members' data differs, a change to it
 //! may leave the wrong copy.
 //!
-//! The value names in `reason!` are stable JSON keys: `mute` is what does not respond.
+//! The value names in `reason!` are stable JSON keys: `mute` is the node that does not respond, and `asked` is the
+//! number of members that were queried.
 
 use super::no_corruption_or_full_storage::check_no_etcd_alarm;
 use super::{Blocker, SafetyCheck, SafetyCheckContext};

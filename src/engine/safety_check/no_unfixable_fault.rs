@@ -23,7 +23,8 @@
 //! proceeds without them because it cannot lose the machine.
 //!
 //! The value names in `reason!` are stable JSON keys: `patient` is the target node, `said` is a quoted message,
-//! `way_out` is the advice.
+//! `way_out` is the advice, `moved` is the number of leases that were being renewed, `still_for` is the time since they
+//! stopped, and `is` describes the server that responds at the VIP.
 
 pub(crate) mod correlated_faults;
 

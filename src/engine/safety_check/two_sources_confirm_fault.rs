@@ -19,7 +19,8 @@
 //! data is corrupt. The step then acts as the second source: it compares the data of all members before it changes
 //! anything.
 //!
-//! The value names in `reason!` are stable JSON keys: `patient` is the target node, `ill` is the evidence of failure.
+//! The value names in `reason!` are stable JSON keys: `patient` is the target node, `ill` is the evidence of failure,
+//! `not` lists the results that confirm no failure, `seen` says how many sources do, and `silent` is a failing peer.
 
 use super::etcd_member_lost::confirm_etcd_member_lost;
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};

@@ -61,16 +61,16 @@ impl ApiserverExits {
         self.0.get(node).is_some_and(|recorded| recorded.is_repeated)
     }
 
-    /// Returns a node's last API server exit and its age. `pod_since` is when the current pod first appeared.
+    /// Returns a node's last API server exit and its age. Ignores the exits of earlier pods.
     pub fn last_exit(
         &self,
         node: &NodeName,
-        pod_since: Option<MonotonicTime>,
+        pod_first_seen_at: Option<MonotonicTime>,
         now: MonotonicTime,
     ) -> Option<(&ContainerExit, Duration)> {
         let RecordedExit { exit, read_at, .. } = self.0.get(node)?;
         // A new manifest may have fixed it.
-        if pod_since.is_some_and(|since| *read_at < since) {
+        if pod_first_seen_at.is_some_and(|since| *read_at < since) {
             return None;
         }
         let age = exit.age + now.duration_since(*read_at);

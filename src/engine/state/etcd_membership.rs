@@ -24,7 +24,7 @@ pub struct EtcdMemberReport {
 }
 
 /// A raft index never falls, but a member that crashes may forget which of its last entries were committed.
-const MAX_INDEX_REGRESSION: u64 = 500;
+const MAX_RAFT_INDEX_DROP_AFTER_CRASH: u64 = 500;
 
 /// The history of etcd's members.
 #[derive(Clone, Debug, Default)]
@@ -80,7 +80,7 @@ impl EtcdMembership {
             old.cluster_id != report.cluster_id && old.cluster_id != 0 && report.cluster_id != 0
         };
         if let Some(old) = self.reports.get(node)
-            && (is_other_cluster(old) || report.raft_index + MAX_INDEX_REGRESSION < old.raft_index)
+            && (is_other_cluster(old) || report.raft_index + MAX_RAFT_INDEX_DROP_AFTER_CRASH < old.raft_index)
         {
             self.rollbacks.insert(node.clone(), (*old, report.reported_at));
         }

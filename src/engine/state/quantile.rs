@@ -2,7 +2,7 @@
 //! `histogram_quantile` gives for the difference of the two.
 //!
 //! Interpolates linearly inside a bucket. If the rank lies above the highest finite bound, the result is that bound.
-//! There is no result if there was no observation between the scrapes, or if the scrapes do not match. `sample_windows`
+//! There is no result if there was no observation between the scrapes, or if the scrapes do not match. The caller
 //! selects the two scrapes.
 
 use crate::observation::HistogramSample;

@@ -3,7 +3,8 @@
 //!
 //! The third short flap within ten minutes opens the finding. The finding closes when fewer than three are left in that
 //! window. It is informational and triggers no playbook, because each flap ended by itself. After the third recurrence
-//! within half an hour the finding stays a risk in between. Bounded to [`MAX_HISTORY`] of each.
+//! within half an hour, the finding is reported as a risk even while its condition is absent. At most [`MAX_HISTORY`]
+//! flaps and as many recurrences are remembered.
 
 use std::collections::VecDeque;
 use std::time::Duration;

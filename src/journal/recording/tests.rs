@@ -44,7 +44,8 @@ fn simulated_probe_events() -> Vec<EngineEvent> {
         if let (Some((kind, _)), 0) = (NON_HYPERVISOR_FAULTS.get(index), second % 8) {
             world.model.inject_fault(&Fault { kind: *kind, node: format!("cp{}", second % 3 + 1) });
         }
-        events.extend(world.advance_to(MonotonicTime(second * 1_000), true));
+        let is_daemon_running = true;
+        events.extend(world.advance_to(MonotonicTime(second * 1_000), is_daemon_running));
     }
     events
 }

@@ -59,11 +59,11 @@ const REDUCTIONS: [Reduction; 25] = [
     Reduction::DropLong(NotificationLineKind::Summary, 200),
 ];
 
-/// Returns `notice` within [`MAX_MESSAGE_CHARS`], less the `reserved_chars` that the receiver adds.
-pub(super) fn fit_to_message_limit(notice: &NotificationBody, reserved_chars: usize) -> NotificationBody {
-    let (title, moved_cause) = fit_title(notice);
+/// Returns `notification` within [`MAX_MESSAGE_CHARS`], less the `reserved_chars` that the receiver adds.
+pub(super) fn fit_to_message_limit(notification: &NotificationBody, reserved_chars: usize) -> NotificationBody {
+    let (title, moved_cause) = fit_title(notification);
     let budget = MAX_MESSAGE_CHARS.saturating_sub(reserved_chars + title.chars().count());
-    let mut lines = notice.typed_lines();
+    let mut lines = notification.typed_lines();
     if let Some(cause) = moved_cause {
         lines.insert(0, NotificationLine::new(NotificationLineKind::Summary, to_sentence(cause)));
     }
@@ -78,11 +78,11 @@ pub(super) fn fit_to_message_limit(notice: &NotificationBody, reserved_chars: us
         lines.remove(last_other.unwrap_or(0));
     }
     // Some receivers reject an empty text.
-    if lines.is_empty() && !notice.text.is_empty() && FALLBACK_NEXT_STEP.chars().count() <= budget {
+    if lines.is_empty() && !notification.text.is_empty() && FALLBACK_NEXT_STEP.chars().count() <= budget {
         lines.push(NotificationLine::new(NotificationLineKind::NextStep, FALLBACK_NEXT_STEP));
     }
-    let title_cause = if moved_cause.is_some() { None } else { notice.title_cause.clone() };
-    NotificationBody { title, title_cause, ..notice.clone() }.with_lines(lines)
+    let title_cause = if moved_cause.is_some() { None } else { notification.title_cause.clone() };
+    NotificationBody { title, title_cause, ..notification.clone() }.with_lines(lines)
 }
 
 fn char_count(line: &NotificationLine) -> usize {
@@ -91,12 +91,12 @@ fn char_count(line: &NotificationLine) -> usize {
 
 /// Returns a title within [`MAX_TITLE_CHARS`], and its root cause if that must move into the text. Only extremely long
 /// names are truncated.
-fn fit_title(notice: &NotificationBody) -> (String, Option<&str>) {
-    if notice.title.chars().count() <= MAX_TITLE_CHARS {
-        return (notice.title.clone(), None);
+fn fit_title(notification: &NotificationBody) -> (String, Option<&str>) {
+    if notification.title.chars().count() <= MAX_TITLE_CHARS {
+        return (notification.title.clone(), None);
     }
-    let short_title = title_without_cause(notice);
-    let cause = notice.title_cause.as_deref();
+    let short_title = title_without_cause(notification);
+    let cause = notification.title_cause.as_deref();
     if short_title.chars().count() <= MAX_TITLE_CHARS {
         return (short_title.to_owned(), cause);
     }
@@ -140,7 +140,7 @@ mod tests {
 
     const STEP: &str = "Next step → Restart the VM: `qm stop 101`, then `qm start 101`. Do not use `talosctl reset`.";
 
-    fn notice(lines: &[(NotificationLineKind, &str)]) -> NotificationBody {
+    fn notification(lines: &[(NotificationLineKind, &str)]) -> NotificationBody {
         let title = "prod: Outage - cp1's VM has crashed".to_owned();
         let lines = lines.iter().map(|(kind, text)| NotificationLine::new(*kind, *text)).collect();
         NotificationBody { title, ..NotificationBody::default() }.with_lines(lines)
@@ -156,16 +156,17 @@ mod tests {
             (DefibActivity, "defib is monitoring."),
             (Owner, "Owner: @platform"),
         ];
-        assert_eq!(fit_to_message_limit(&notice(&essential), 0), notice(&essential));
+        assert_eq!(fit_to_message_limit(&notification(&essential), 0), notification(&essential));
         let other = format!("Other problem: {}", "x".repeat(150));
         let changes = format!("Recent changes: {}", "x".repeat(150));
-        let full =
-            notice(&[&essential[..], &[(OtherProblem, other.as_str()), (RecentChanges, changes.as_str())]].concat());
+        let full = notification(
+            &[&essential[..], &[(OtherProblem, other.as_str()), (RecentChanges, changes.as_str())]].concat(),
+        );
         assert_eq!(
             fit_to_message_limit(&full, 0),
-            notice(&[&essential[..], &[(OtherProblem, other.as_str())]].concat())
+            notification(&[&essential[..], &[(OtherProblem, other.as_str())]].concat())
         );
-        assert_eq!(fit_to_message_limit(&full, 150), notice(&essential));
+        assert_eq!(fit_to_message_limit(&full, 150), notification(&essential));
     }
 
     #[test]
@@ -173,7 +174,7 @@ mod tests {
         for repeats in 0..80 {
             let filler = "é `qm config 101` ".repeat(repeats);
             let lines = ["", "Impact: ", "Evidence: ", "defib: ", "Failed: "].map(|label| format!("{label}{filler}"));
-            let mut long = notice(&[
+            let mut long = notification(&[
                 (Summary, &lines[0]),
                 (Impact, &lines[1]),
                 (Evidence, &lines[2]),
@@ -196,26 +197,26 @@ mod tests {
     fn replaces_a_long_step_instead_of_dropping_its_warning() {
         let step = format!("Next step → Run `qm stop 101`. {}Do not do this on the leader.", "Wait. ".repeat(80));
         assert_eq!(
-            fit_to_message_limit(&notice(&[(Summary, "Down."), (NextStep, &step)]), 0),
-            notice(&[(Summary, "Down."), (NextStep, FALLBACK_NEXT_STEP)])
+            fit_to_message_limit(&notification(&[(Summary, "Down."), (NextStep, &step)]), 0),
+            notification(&[(Summary, "Down."), (NextStep, FALLBACK_NEXT_STEP)])
         );
     }
 
     #[test]
     fn drops_only_whole_sentences() {
         let sentences = vec!["Steal is 40%.".to_owned(), format!("Load is {}.", "high. ".repeat(90))];
-        let long = notice(&[]).with_lines(vec![NotificationLine { kind: Evidence, sentences }]);
+        let long = notification(&[]).with_lines(vec![NotificationLine { kind: Evidence, sentences }]);
         assert_eq!(fit_to_message_limit(&long, 0).text, "Steal is 40%.");
         let evidence = format!("Evidence: {}.", "slow, ".repeat(90));
         assert_eq!(
-            fit_to_message_limit(&notice(&[(Summary, "Down."), (Evidence, &evidence), (NextStep, STEP)]), 0),
-            notice(&[(Summary, "Down."), (NextStep, STEP)])
+            fit_to_message_limit(&notification(&[(Summary, "Down."), (Evidence, &evidence), (NextStep, STEP)]), 0),
+            notification(&[(Summary, "Down."), (NextStep, STEP)])
         );
     }
 
     #[test]
     fn stored_text_without_kinds_loses_its_last_lines() {
-        let stored = NotificationBody { text: format!("Down.\n{STEP}\n{}", "x".repeat(500)), ..notice(&[]) };
+        let stored = NotificationBody { text: format!("Down.\n{STEP}\n{}", "x".repeat(500)), ..notification(&[]) };
         assert_eq!(fit_to_message_limit(&stored, 0).text, format!("Down.\n{STEP}"));
     }
 
@@ -225,7 +226,7 @@ mod tests {
         let long = NotificationBody {
             title: format!("prod: Outage - {cause}"),
             title_cause: Some(cause.clone()),
-            ..notice(&[(NextStep, STEP)])
+            ..notification(&[(NextStep, STEP)])
         };
         let NotificationBody { title, text, .. } = fit_to_message_limit(&long, 0);
         assert_eq!((title.as_str(), text), ("prod: Outage", format!("{cause}.\n{STEP}")));

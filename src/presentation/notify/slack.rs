@@ -11,7 +11,7 @@ use super::text::{TextSpan, spans_by_line, to_ascii_href, truncate};
 
 const MAX_HEADER_LEN: usize = 150;
 
-pub(super) fn build_request(notice: &NotificationBody, ack_link: Option<&str>) -> NotificationHttpRequest {
+pub(super) fn build_request(notification: &NotificationBody, ack_link: Option<&str>) -> NotificationHttpRequest {
     let plain = |text: &str| json!({ "type": "text", "text": text });
     let element = |span: TextSpan<'_>| match span {
         TextSpan::Plain(text) => plain(text),
@@ -20,13 +20,13 @@ pub(super) fn build_request(notice: &NotificationBody, ack_link: Option<&str>) -
     };
 
     let mut elements: Vec<Value> =
-        spans_by_line(notice).flat_map(|line| line.into_iter().map(element).chain([plain("\n")])).collect();
+        spans_by_line(notification).flat_map(|line| line.into_iter().map(element).chain([plain("\n")])).collect();
     // A button would need an app that answers Slack's request about each click.
     elements.extend(ack_link.map(|url| json!({ "type": "link", "url": url, "text": ACK_BUTTON_LABEL })));
-    let header = json!({ "type": "plain_text", "text": truncate(&notice.title, MAX_HEADER_LEN), "emoji": false });
+    let header = json!({ "type": "plain_text", "text": truncate(&notification.title, MAX_HEADER_LEN), "emoji": false });
     NotificationHttpRequest::json(&json!({
         // A phone's notification shows this.
-        "text": notice.title.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;"),
+        "text": notification.title.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;"),
         "mrkdwn": false,
         "unfurl_links": false,
         "unfurl_media": false,

@@ -10,7 +10,7 @@ use super::acknowledge::ACK_BUTTON_LABEL;
 use super::http::NotificationHttpRequest;
 use super::text::{TextSpan, spans_by_line, to_ascii_href};
 
-pub(super) fn build_request(notice: &NotificationBody, ack_link: Option<&str>) -> NotificationHttpRequest {
+pub(super) fn build_request(notification: &NotificationBody, ack_link: Option<&str>) -> NotificationHttpRequest {
     let open_url = |title: &str, url: &str| json!({ "type": "Action.OpenUrl", "title": title, "url": url });
     let text_run = |span: TextSpan<'_>| match span {
         TextSpan::Plain(text) => json!({ "type": "TextRun", "text": text }),
@@ -20,15 +20,16 @@ pub(super) fn build_request(notice: &NotificationBody, ack_link: Option<&str>) -
         }
     };
     let block = |inlines: Vec<Value>| json!({ "type": "RichTextBlock", "inlines": inlines });
-    let color = if matches!(notice.event, NotificationEvent::Recovered | NotificationEvent::Test) {
+    let color = if matches!(notification.event, NotificationEvent::Recovered | NotificationEvent::Test) {
         "Good"
-    } else if notice.is_outage() {
+    } else if notification.is_outage() {
         "Attention"
     } else {
         "Warning"
     };
-    let title = json!({ "type": "TextRun", "text": notice.title, "size": "Large", "weight": "Bolder", "color": color });
-    let lines = spans_by_line(notice).filter(|line| !line.is_empty());
+    let title =
+        json!({ "type": "TextRun", "text": notification.title, "size": "Large", "weight": "Bolder", "color": color });
+    let lines = spans_by_line(notification).filter(|line| !line.is_empty());
     let lines = lines.map(|line| block(line.into_iter().map(text_run).collect()));
     let card = json!({
         "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",

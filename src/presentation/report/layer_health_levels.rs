@@ -1,4 +1,5 @@
-//! The cluster-wide level of each layer, for the journal. The dashboard plots it over time.
+//! The cluster-wide health level of each layer (such as machine, etcd or API server), for the journal. The dashboard
+//! plots it over time.
 //!
 //! *Unknown is never healthy*: a layer is healthy only if its own probe succeeds, it has no finding, and none of its
 //! outage rules is unknown.

@@ -544,6 +544,7 @@ fn quoted(sentence: &str) -> String {
 
 /// Whether API requests fail while this finding is open. A failed scheduler does not fail any.
 fn fails_requests(key: &FindingKey) -> bool {
+    // Components are ordered from the bottom of the stack up.
     diagnosis::find_rule(key.rule_name)
         .is_some_and(|rule| rule.severity.is_failure() && rule.component <= Component::Apiserver)
 }

@@ -1,4 +1,6 @@
 //! Writes a file atomically, readable only by its owner: a temporary file is written next to it and then renamed.
+//!
+//! The file is the fallback kubeconfig, with which operators reach the API servers while the VIP is down.
 
 use std::io::ErrorKind;
 use std::path::Path;

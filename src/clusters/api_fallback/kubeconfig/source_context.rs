@@ -1,5 +1,5 @@
-//! The source of a written kubeconfig: one context of an existing kubeconfig with everything that it needs, or only the
-//! cluster.
+//! The input for the fallback kubeconfig, with which operators reach the API servers while the VIP is down. It is
+//! either one context of an existing kubeconfig, with its cluster and user, or only a cluster.
 //!
 //! Paths in the source are made absolute, because the written file is in another directory. The CA certificate is
 //! embedded in the file.
@@ -19,7 +19,7 @@ use defib_transport::certificate::public_key;
 use super::yaml_emitter::{self, YamlOutputMap, YamlOutputValue};
 use super::{FallbackKubeconfigError, MAX_KUBECONFIG_BYTES};
 
-const SERVER_NAME_KEY: &str = "tls-server-name";
+const TLS_SERVER_NAME_KEY: &str = "tls-server-name";
 const PROXY_KEY: &str = "proxy-url";
 const CA_KEY: &str = "certificate-authority";
 const CA_DATA_KEY: &str = "certificate-authority-data";
@@ -128,13 +128,13 @@ impl SourceKubeconfigContext {
 
     /// Sets the name against which certificates are checked.
     pub(super) fn set_tls_server_name(&mut self, name: &str) {
-        self.cluster_fields.retain(|(key, _)| key != SERVER_NAME_KEY);
-        self.cluster_fields.insert(0, (SERVER_NAME_KEY.to_owned(), YamlOutputValue::Text(name.to_owned())));
+        self.cluster_fields.retain(|(key, _)| key != TLS_SERVER_NAME_KEY);
+        self.cluster_fields.insert(0, (TLS_SERVER_NAME_KEY.to_owned(), YamlOutputValue::Text(name.to_owned())));
     }
 
     /// Whether the kubeconfig sets a name against which certificates are checked.
     pub(super) fn has_tls_server_name(&self) -> bool {
-        self.cluster_fields.iter().any(|(key, _)| key == SERVER_NAME_KEY)
+        self.cluster_fields.iter().any(|(key, _)| key == TLS_SERVER_NAME_KEY)
     }
 
     /// Renders the kubeconfig as YAML.

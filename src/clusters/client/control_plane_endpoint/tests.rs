@@ -13,7 +13,7 @@ use super::*;
 use crate::probing::adaptive_timeout::ProbeTimeouts;
 use crate::probing::protocol_probes;
 
-const UNUSED_PUBLISHED_PORT: u16 = 1;
+const UNUSED_CLUSTER_INFO_PORT: u16 = 1;
 
 struct EndpointFixture {
     ca: TestCa,
@@ -26,9 +26,9 @@ impl EndpointFixture {
         EndpointFixture { ca: TestCa::new(), dir: tempfile::tempdir().unwrap(), connections: Arc::default() }
     }
 
-    /// A port at which `backends` API servers answer in turn. `cluster-info` names `published_port`. With
+    /// A port at which `backends` API servers answer in turn. `cluster-info` names `cluster_info_port`. With
     /// `split_brain`, each new connection breaks the earlier ones, as if two nodes claimed one address.
-    async fn start_backends(&self, backends: usize, published_port: u16, split_brain: bool) -> LoopbackServer {
+    async fn start_backends(&self, backends: usize, cluster_info_port: u16, split_brain: bool) -> LoopbackServer {
         let certificates =
             (0..backends).map(|_| tls_acceptor(&self.ca.issue_for_names(&["127.0.0.1", "localhost"], None)));
         let acceptors = Vec::from_iter(certificates);
@@ -44,7 +44,7 @@ impl EndpointFixture {
                 if split_brain && connections.load(Ordering::SeqCst) != number + 1 {
                     return None;
                 }
-                let kubeconfig = format!("clusters:\n- cluster:\n    server: https://127.0.0.1:{published_port}\n");
+                let kubeconfig = format!("clusters:\n- cluster:\n    server: https://127.0.0.1:{cluster_info_port}\n");
                 let body = serde_json::json!({ "data": { "kubeconfig": kubeconfig } }).to_string();
                 let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
                 stream.write_all(response.as_bytes()).await.ok()?;
@@ -87,7 +87,7 @@ fn is_ready(outcome: &ProbeOutcome) -> bool {
 #[tokio::test]
 async fn round_robin_is_detected_at_the_first_probe_and_then_costs_one_connection_a_probe() {
     let fixture = EndpointFixture::new();
-    let server = fixture.start_backends(3, UNUSED_PUBLISHED_PORT, false).await;
+    let server = fixture.start_backends(3, UNUSED_CLUSTER_INFO_PORT, false).await;
     let port = server.address.port();
     let endpoint = fixture.endpoint(&EndpointFixture::cluster(&format!("vip: \"127.0.0.1:{port}\""), port));
     for connections in [2, 3, 4] {
@@ -104,7 +104,7 @@ async fn round_robin_is_detected_at_the_first_probe_and_then_costs_one_connectio
 async fn floating_address_claimed_by_two_nodes_is_not_a_load_balancer() {
     for (backends, split_brain) in [(1, false), (2, true)] {
         let fixture = EndpointFixture::new();
-        let server = fixture.start_backends(backends, UNUSED_PUBLISHED_PORT, split_brain).await;
+        let server = fixture.start_backends(backends, UNUSED_CLUSTER_INFO_PORT, split_brain).await;
         let port = server.address.port();
         let endpoint = fixture.endpoint(&EndpointFixture::cluster(&format!("vip: \"127.0.0.1:{port}\""), port));
         for _ in 0..4 {
@@ -159,7 +159,7 @@ async fn without_a_configured_port_the_probe_goes_to_the_port_that_kubeadm_publi
 #[tokio::test]
 async fn dns_name_that_resolves_to_a_node_counts_as_load_balancer() {
     let fixture = EndpointFixture::new();
-    let server = fixture.start_backends(1, UNUSED_PUBLISHED_PORT, false).await;
+    let server = fixture.start_backends(1, UNUSED_CLUSTER_INFO_PORT, false).await;
     let port = server.address.port();
     let mut cluster = EndpointFixture::cluster(&format!("vip: \"localhost:{port}\""), port);
     cluster.nodes[0].address = server.address.ip();

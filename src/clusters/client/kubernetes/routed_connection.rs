@@ -42,6 +42,7 @@ impl ConnectionRouting {
         route: Arc<KubeconfigRoute>,
         node: Option<SocketAddr>,
     ) -> ConnectionRouting {
+        // Only the endpoint of a managed or proxied cluster is reachable, not its nodes.
         let node = if route.is_endpoint_only { None } else { node };
         ConnectionRouting { credential: Arc::clone(credential), route, node }
     }

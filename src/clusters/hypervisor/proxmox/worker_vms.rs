@@ -18,7 +18,8 @@ impl ProxmoxDriver {
         bypass_cache: bool,
         deadline: TimeoutInstant,
     ) -> Option<WorkerVm> {
-        let inventory = self.current_inventory(false, deadline).await.ok()?;
+        let bypass_inventory_cache = false;
+        let inventory = self.current_inventory(bypass_inventory_cache, deadline).await.ok()?;
         let guest = self.find_worker_guest(&inventory, name, uuid, deadline).await?;
         let id = guest.id;
         let host = guest.host.as_str();

@@ -17,11 +17,11 @@ use super::lease_ages::{ControlPlaneLeases, LeaseAgeTracker, LeaseKind};
 use crate::client::object_reads::ObjectReader;
 use crate::probing::api_permissions::DENIED_RETRY_DELAY;
 
-const SYSTEM_LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
-const NODE_LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
-const NODES: &str = "/api/v1/nodes";
-const PODS: &str = "/api/v1/namespaces/kube-system/pods";
-const EVENTS: &str = "/api/v1/namespaces/kube-system/events";
+const KUBE_SYSTEM_LEASES_PATH: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
+const NODE_LEASES_PATH: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+const NODES_PATH: &str = "/api/v1/nodes";
+const PODS_PATH: &str = "/api/v1/namespaces/kube-system/pods";
+const EVENTS_PATH: &str = "/api/v1/namespaces/kube-system/events";
 
 // With `resourceVersion=0`, the API server responds from its watch cache, without a request to etcd.
 const APISERVER_LEASES_QUERY: &str =
@@ -73,7 +73,7 @@ impl ObjectPoller {
 
     /// Whether the first request was denied recently. No other request is sent then.
     pub(super) fn is_denied(&self, now: Instant) -> bool {
-        self.denied_until.get(SYSTEM_LEASES).is_some_and(|until| now < *until)
+        self.denied_until.get(KUBE_SYSTEM_LEASES_PATH).is_some_and(|until| now < *until)
     }
 
     /// Reads everything that defib is allowed to read.
@@ -82,19 +82,19 @@ impl ObjectPoller {
         reader: &mut ObjectReader<'_>,
         configured: &[ConfiguredNode<'_>],
     ) -> Result<ControlPlaneObjects, ProbeError> {
-        let Some(apiservers) = self.list(reader, SYSTEM_LEASES, APISERVER_LEASES_QUERY).await? else {
+        let Some(apiservers) = self.list(reader, KUBE_SYSTEM_LEASES_PATH, APISERVER_LEASES_QUERY).await? else {
             return Ok(ControlPlaneObjects::default());
         };
         let mut leases = ControlPlaneLeases { apiservers, ..ControlPlaneLeases::default() };
         if !self.has_etcd_credential {
             for name in [CONTROLLER_MANAGER_POD_NAME, SCHEDULER_POD_NAME] {
-                leases.leaders.extend(self.get_lease(reader, SYSTEM_LEASES, name).await?);
+                leases.leaders.extend(self.get_lease(reader, KUBE_SYSTEM_LEASES_PATH, name).await?);
             }
         }
-        let node_objects: Vec<Node> = self.list(reader, NODES, NODES_QUERY).await?.unwrap_or_default();
+        let node_objects: Vec<Node> = self.list(reader, NODES_PATH, NODES_QUERY).await?.unwrap_or_default();
         let nodes: Vec<_> = configured.iter().filter_map(|node| match_node(node, &node_objects)).collect();
         for node in &nodes {
-            leases.kubelets.extend(self.get_lease(reader, NODE_LEASES, node.name).await?);
+            leases.kubelets.extend(self.get_lease(reader, NODE_LEASES_PATH, node.name).await?);
         }
         let ready: Vec<&str> =
             nodes.iter().filter(|node| node.configured.is_apiserver_ready).map(|node| node.name).collect();
@@ -140,7 +140,7 @@ impl ObjectPoller {
         if !self.has_etcd_credential {
             objects.node_leases = self.summarize_node_leases(reader, nodes).await?;
         }
-        let pods: Vec<Pod> = self.list(reader, PODS, PODS_QUERY).await?.unwrap_or_default();
+        let pods: Vec<Pod> = self.list(reader, PODS_PATH, PODS_QUERY).await?.unwrap_or_default();
         let mut failing = Vec::new();
         for node in nodes {
             let Some(report) = objects.kubelets.get_mut(node.configured.name) else { continue };
@@ -158,7 +158,7 @@ impl ObjectPoller {
             // A request that fails is not repeated sooner.
             self.warnings.insert(name.clone(), (Instant::now(), None));
             let query = format!("?limit=50&fieldSelector=type%3DWarning,involvedObject.name%3D{name}");
-            let events: Vec<Event> = self.list(reader, EVENTS, &query).await?.unwrap_or_default();
+            let events: Vec<Event> = self.list(reader, EVENTS_PATH, &query).await?.unwrap_or_default();
             let warning = newest_warning(&events, *node_time, RECENT_FAILURE_WINDOW);
             self.warnings.insert(name.clone(), (Instant::now(), warning));
         }
@@ -186,7 +186,7 @@ impl ObjectPoller {
         let Some(oldest) = ages.iter().map(|(age, _)| *age).max() else { return Ok(None) };
         let stale_count = ages.iter().filter(|(age, _)| *age >= NodeLeases::STALE_AFTER).count();
         if stale_count * 3 >= ages.len() * 2 {
-            let sample = self.list::<Lease>(reader, NODE_LEASES, NODE_LEASE_SAMPLE_QUERY).await?;
+            let sample = self.list::<Lease>(reader, NODE_LEASES_PATH, NODE_LEASE_SAMPLE_QUERY).await?;
             let cluster_time = nodes.iter().filter_map(|node| self.lease_ages.time_on_node(node.name)).min();
             let (Some(sample), Some(cluster_time)) = (sample, cluster_time) else { return Ok(None) };
             for lease in sample.iter().filter(|lease| nodes.iter().all(|node| node.name != lease.metadata.name)) {

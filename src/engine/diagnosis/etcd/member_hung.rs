@@ -34,7 +34,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     tags: &[RuleTag::MayFlap],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::NodeServices],
-    // By then defib has probed twice, because the first timeout starts a burst.
+    // By then defib has probed twice, because the first timeout starts a burst of rapid probes.
     debounce_timing: DebounceTiming::open_after_ms(1_000).close_after_ms(1_000),
     thresholds: &[],
     assess,

@@ -3,7 +3,7 @@
 
 use super::topic::StepTopic;
 
-/// Has every topic. Also applies where a distribution has no step of its own.
+/// A troubleshooting step for every topic. Also the fallback where a distribution has no step of its own.
 pub(super) static STEPS: &[(StepTopic, &str)] = &[
     (
         StepTopic::CheckServices,

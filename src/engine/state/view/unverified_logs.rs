@@ -23,7 +23,7 @@ impl<'a> ClusterView<'a> {
         }
         let ProbeLookup::Fresh(Observation {
             outcome: ProbeOutcome::Healthy(ProbeData::Logs(logs)),
-            access_route: path,
+            access_route,
             sent_at,
             finished_at,
             ..
@@ -34,8 +34,14 @@ impl<'a> ClusterView<'a> {
         let outcome = ProbeOutcome::Healthy(ProbeData::KernelLog(logs.unverified_kernel_logs.get(node)?.clone()));
         let target = self.node_probe_target(node);
         let kind = ProbeKind::KernelLog;
-        let observation =
-            Observation { target, access_route: *path, kind, sent_at: *sent_at, finished_at: *finished_at, outcome };
+        let observation = Observation {
+            target,
+            access_route: *access_route,
+            kind,
+            sent_at: *sent_at,
+            finished_at: *finished_at,
+            outcome,
+        };
         read(&ClusterView { unverified_kernel_log: Some(&observation), ..*self })
     }
 

@@ -11,7 +11,7 @@ const OUTAGE_MERGE_GAP_MS: i64 = 2 * 60 * 1_000;
 
 /// defib detects a failure of its own network at most this long after the first failed probe, because it must wait for
 /// the network checks.
-const ISOLATION_DETECTION_MS: i64 = 15 * 1_000;
+const OWN_NETWORK_FAILURE_DETECTION_MS: i64 = 15 * 1_000;
 
 /// A period in which the cluster was in one state. Times are Unix milliseconds.
 #[derive(Clone, Debug, PartialEq)]
@@ -152,10 +152,12 @@ fn unobserved_period(at_ms: i64, seq: i64) -> ClusterStatePeriod {
 /// Starts the next period, ending the last one at this record unless both are the same. Failures that appeared just
 /// before defib detected its own network fault are not attributed to the cluster.
 fn start_period(periods: &mut Vec<ClusterStatePeriod>, mut next: ClusterStatePeriod, seq: i64) {
-    let isolation_detected_at_ms = next.from_ms;
+    let failure_detected_at_ms = next.from_ms;
     let is_false_alarm = |last: &mut ClusterStatePeriod| {
         let unhealthy = [HealthLevel::Outage, HealthLevel::Degraded].map(Some).contains(&last.level);
-        unhealthy && !last.is_own_network_down && isolation_detected_at_ms - last.from_ms <= ISOLATION_DETECTION_MS
+        unhealthy
+            && !last.is_own_network_down
+            && failure_detected_at_ms - last.from_ms <= OWN_NETWORK_FAILURE_DETECTION_MS
     };
     while next.is_own_network_down
         && let Some(last) = periods.pop_if(is_false_alarm)

@@ -1,4 +1,6 @@
 //! The status table: layers as rows from the bottom up, nodes as columns, and the VIP below them.
+//!
+//! A layer is one level of the control plane stack: hypervisor host, machine, etcd or API server.
 
 use defib_engine::diagnosis;
 use defib_engine::finding::StackLayer;
@@ -13,7 +15,7 @@ const MAX_NODE_COLUMNS: usize = 4;
 const MIN_COLUMN_WIDTH: usize = 16;
 
 impl ClusterStateJson {
-    /// Adds the nodes × layers table. A full page shows only the unhealthy rows, and then none.
+    /// Adds the nodes × layers table. If the page lacks room, it shows only the unhealthy rows, or no table.
     pub(super) fn push_layer_table(&self, page: &mut TerminalPage) {
         let (header, rows) = self.table_rows();
         let layout = |include: fn(bool) -> bool| {

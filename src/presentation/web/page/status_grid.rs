@@ -1,5 +1,7 @@
 //! The status grid: layers as rows from the bottom up, nodes as columns, and the VIP below them. Color marks only each
 //! node's worst cell, the root cause's row, and cluster-wide findings.
+//!
+//! A layer is one level of the control plane stack: hypervisor host, machine, etcd or API server.
 
 use defib_engine::finding::StackLayer;
 use defib_system::wall_clock;

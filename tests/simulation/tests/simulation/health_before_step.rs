@@ -9,9 +9,9 @@ use defib_simulator::ClusterModel;
 /// A loss this soon after a step is not caused by it.
 const MIN_STEP_EFFECT_DELAY: Duration = Duration::from_millis(200);
 /// A loss counts once defib must have seen it: defib waits 10 s for a loss to persist, and its observations lag.
-const HARM_DETECTION_LAG: Duration = Duration::from_secs(45);
+const REGRESSION_DETECTION_LAG: Duration = Duration::from_secs(45);
 /// How long after a step this test attributes a loss to it. The engine's window is longer if the run takes longer.
-const HARM_WINDOW: Duration = Duration::from_secs(5 * 60);
+const REGRESSION_WINDOW: Duration = Duration::from_secs(5 * 60);
 
 pub(crate) struct PreStepHealthBaseline {
     step_started_at: MonotonicTime,
@@ -44,10 +44,15 @@ impl PreStepHealthBaseline {
         }
     }
 
-    /// Returns whether something has been lost for so long that defib must know. `observable`: every response reaches
-    /// defib.
-    pub(crate) fn is_loss_detectable(&mut self, model: &ClusterModel, observable: bool, now: MonotonicTime) -> bool {
-        if now.duration_since(self.step_started_at) > HARM_WINDOW {
+    /// Returns whether something has been lost for so long that defib must know. `can_defib_observe`: every
+    /// response reaches defib.
+    pub(crate) fn is_loss_detectable(
+        &mut self,
+        model: &ClusterModel,
+        can_defib_observe: bool,
+        now: MonotonicTime,
+    ) -> bool {
+        if now.duration_since(self.step_started_at) > REGRESSION_WINDOW {
             return false;
         }
         for (name, node) in &model.nodes {
@@ -77,11 +82,11 @@ impl PreStepHealthBaseline {
         let operator_broke_quorum =
             any_stopped && self.serving_voter_count <= model.nodes.len() / 2 + self.stopped_by_operator.len();
         let operator_broke_service = any_stopped && self.ready_apiserver_nodes.is_subset(&self.stopped_by_operator);
-        let lost = observable
+        let lost = can_defib_observe
             && !operator_broke_quorum
             && (serving_voter_count < self.serving_voter_count
                 || (self.was_any_apiserver_ready && !is_any_apiserver_ready && !operator_broke_service));
         self.lost_since = lost.then(|| self.lost_since.unwrap_or(now));
-        self.lost_since.is_some_and(|since| now.duration_since(since) > HARM_DETECTION_LAG)
+        self.lost_since.is_some_and(|since| now.duration_since(since) > REGRESSION_DETECTION_LAG)
     }
 }

@@ -46,7 +46,7 @@ enum RepairedBy {
 const MAX_BACK_OFF_S: u64 = 310;
 /// A machine's boot, including its services.
 const BOOT_S: u64 = 60;
-/// Until a kubelet is diagnosed as wedged and `unwedge-kubelet` starts.
+/// Until a kubelet is diagnosed as wedged (stuck, but reporting healthy) and `unwedge-kubelet` starts.
 const WEDGED_KUBELET_DETECTION_S: u64 = 210;
 /// A reboot waits this long after any run on the machine, including its one-minute announcement.
 const REBOOT_COOLDOWN_S: u64 = 660 + 60;
