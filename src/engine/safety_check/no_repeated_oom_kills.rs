@@ -4,6 +4,8 @@
 //!
 //! Source: incident B of 2025-04. An API server grew beyond 1.5 GiB within a minute on a 3 GiB machine that also ran
 //! etcd and the kubelet. With 5 GiB it kept running. Only a known kill counts: an unreadable log proves nothing.
+//!
+//! The value names in `reason!` are stable JSON keys: `revived` is the time since the playbook last ran.
 
 use std::time::Duration;
 
@@ -29,7 +31,7 @@ const KILL_THRESHOLD: usize = 2;
 /// Without a run, kills count for this long: twice the longest back-off of a kubelet.
 const RECENT_WINDOW: Duration = Duration::from_secs(600);
 
-/// The probe must be repeated, but need not succeed.
+/// The kernel log probe must have a recent result, even if that result is a failure.
 fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
     vec![(ctx.target_node_probe_target(), PROBE)]
 }
@@ -56,7 +58,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             times = since_run.len(),
             playbook,
             revived = run_ago,
-            size = size_suffix(&since_run),
+            size = rss_suffix(&since_run),
             advice = memory_advice(ctx, &since_run)
         );
         return CHECK.fail_with_blocker(reason, UnblockCondition::AtTime(view.now + (AFTER_RUN_WINDOW - run_ago)));
@@ -67,7 +69,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             process = killed_processes(&recent),
             times = recent.len(),
             within = RECENT_WINDOW,
-            size = size_suffix(&recent),
+            size = rss_suffix(&recent),
             advice = memory_advice(ctx, &recent)
         );
         return CHECK.fail_with_blocker(reason, UnblockCondition::AtTime(view.now + (RECENT_WINDOW - *ago)));
@@ -100,7 +102,7 @@ fn killed_processes(kills: &[(&OomKill, Duration)]) -> String {
 }
 
 /// Formats the RSS of the last killed process as a sentence suffix.
-fn size_suffix(kills: &[(&OomKill, Duration)]) -> String {
+fn rss_suffix(kills: &[(&OomKill, Duration)]) -> String {
     match kills.last() {
         Some((kill, _)) if kill.rss_bytes > 0 => format!(", most recently at {} MiB", kill.rss_bytes / MIB),
         _ => String::new(),

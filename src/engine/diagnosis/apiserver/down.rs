@@ -67,7 +67,7 @@ pub(super) fn reports_cause_besides_cpu_memory(view: &ClusterView<'_>, node: &No
     let problem = view.apiserver_pod_start_failure(node).map(|(problem, _)| problem.kind);
     matches!(problem, Some(PodStartFailureKind::ImageUnavailable | PodStartFailureKind::AdmissionRejected))
         || view.last_apiserver_exit(node).is_some_and(|(exit, _)| exit.cause.recurs_after_restart())
-        // A CPU-starved API server is also stuck at its checks.
+        // A CPU-starved API server also fails its `/readyz` checks, so they count only without severe starvation.
         || !describe_last_failed_checks(view, node).is_empty()
             && !cpu_starvation(view, node).is_ok_and(|starvation| starvation.is_severe(view))
 }

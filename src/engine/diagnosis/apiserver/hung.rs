@@ -33,13 +33,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     tags: &[RuleTag::PluralTitle("the API servers on {node} are unresponsive")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::Apiserver],
-    // By then defib has probed twice, because the first timeout starts a burst.
+    // By then defib has probed twice, because the first timeout starts a burst of more frequent probes.
     debounce_timing: DebounceTiming::open_after_ms(1_000).close_after_ms(1_000),
     thresholds: &[],
     assess,
 };
 
-/// A healthy server responds long before the deadline, so a hang is at least this old when it is detected.
+/// A healthy server responds long before the probe timeout, so a hang is at least this old when it is detected.
 const MIN_HANG_AGE: Duration = Duration::from_secs(2);
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {

@@ -1,4 +1,5 @@
-//! Workers that are NotReady or flapping while their hypervisor host (`{own-host}`) gives them too little CPU time.
+//! Workers that are NotReady or flapping while their hypervisor host gives them too little CPU time.
+//! In the troubleshooting steps, `{own-host}` is the placeholder for that host.
 //!
 //! Shares its threshold with `host-starved`, the same finding for control plane nodes. Source: incident A in
 //! `docs/incidents`.
