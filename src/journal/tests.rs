@@ -1,4 +1,6 @@
 //! Tests the journal against crashes, a full disk, corruption, a second writer and concurrent readers.
+//!
+//! An *intent* is the journal entry that defib writes before it starts a repair step.
 
 mod cluster_and_node_renames;
 mod corruption;

@@ -1,4 +1,6 @@
 //! Resolves and connects to host names. The system resolver runs outside the main loop.
+//!
+//! `TimeoutInstant` is an instant on a clock that stops while defib is stalled.
 
 use std::fmt::Display;
 use std::io::{Error, ErrorKind};

@@ -7,6 +7,8 @@
 //!
 //! A target that responds with 429 (Too Many Requests) gets a backoff: the requested delay or an exponential one,
 //! capped at [`MAX_BACKOFF`] so that its observations stay recent.
+//!
+//! *Network checks* probe addresses outside the cluster to test defib's own connectivity.
 
 use std::time::Duration;
 

@@ -11,6 +11,8 @@
 //! The kubelet log is expensive, so it is scheduled only while the node's API server container is known not to run,
 //! starting as soon as the container is gone. Requested probes always run. Timing is in `probe_schedule`, and the
 //! protocols are in `protocol_probes`.
+//!
+//! A `ClusterObserver` holds the clients that send the probes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};

@@ -1,4 +1,6 @@
 //! `defib report`: writes an incident's postmortem. Reads only the journal, so it needs no running daemon.
+//!
+//! *Network checks* probe addresses outside the cluster to test defib's own connectivity.
 
 use std::collections::BTreeSet;
 

@@ -7,6 +7,8 @@
 //! after five minutes.
 //!
 //! Does not simulate API fallbacks, cached connections or timer lag.
+//!
+//! *Network checks* probe addresses outside the cluster to test defib's own connectivity.
 
 mod progress;
 

@@ -1,6 +1,8 @@
 //! Starts the servers: the socket next to the journal, and the configured listeners.
 //!
 //! Each has its own thread, so a large request delays no probe, and HTTP load delays no command.
+//!
+//! The `StatusHub` gives the servers each cluster's latest status, and queues their commands for the engine.
 
 use std::path::Path;
 use std::sync::Arc;

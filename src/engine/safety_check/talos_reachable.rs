@@ -1,4 +1,6 @@
 //! Requirement: the node's Talos API responds, so that defib can request the step.
+//!
+//! The `NodeServices` probe lists the node's services through that API.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext};
 use crate::observation::{ProbeKind, ProbeTarget};

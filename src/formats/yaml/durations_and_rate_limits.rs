@@ -1,4 +1,6 @@
 //! Quantities with the same syntax in every file: durations, and counts per duration.
+//!
+//! A `label` names the setting in error messages.
 
 use std::time::Duration;
 

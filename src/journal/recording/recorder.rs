@@ -4,6 +4,9 @@
 //! an incident opens, the [`RecordingWriter`] receives the buffered lines, and every following line until the cluster
 //! has been quiet for a while. The reservations, pauses and routes from before the first line are kept as well, so a
 //! recording always has the engine's initial state.
+//!
+//! A *reservation* is a repair step that counts against the rate limits.
+//! An *intent* is the journal entry that defib writes before it starts a repair step.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};

@@ -3,6 +3,8 @@
 //!
 //! State that blocks an action goes to every possible successor. State that allows one (an acknowledgement or the next
 //! escalation level) goes only to a node that is certainly the same.
+//!
+//! A playbook is *exhausted* on a node after too many ineffective runs, until an operator acknowledges that.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};

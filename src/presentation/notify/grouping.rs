@@ -5,6 +5,8 @@
 //! with the same timestamp and event whose titles differ only in the cluster name and the root cause. The same records
 //! therefore produce the same notification after a crash. Alertmanager and PagerDuty group alerts themselves, and get
 //! each one separately.
+//!
+//! `title_cause` is the root cause as it appears in a notification's title.
 
 use defib_journal::{NotificationBody, NotificationEvent, NotificationLine, NotificationLineKind};
 

@@ -4,6 +4,8 @@
 //! still runs its guests, and the endpoint may just be slow. The resources allocated to guests are known only if
 //! defib's token may see all guests. While the host is busy, defib also queries its background work and the CPU
 //! pressure of its busiest guests, which Proxmox VE reports since version 9.
+//!
+//! `TimeoutInstant` is an instant on a clock that stops while defib is stalled. A `upid` is a Proxmox task ID.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

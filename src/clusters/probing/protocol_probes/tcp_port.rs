@@ -2,6 +2,8 @@
 //!
 //! The connection is closed immediately, without TLS: etcd logs a warning for every handshake without a client
 //! certificate, but none for a plain connection.
+//!
+//! `TimeoutInstant` is an instant on a clock that stops while defib is stalled.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -3,6 +3,8 @@
 //! Each stage is timed separately. The certificate identifies the node that responded, because each node has its own.
 //! `/readyz` may wait for etcd, and the node may lose the VIP meanwhile, so while the response is pending, the VIP is
 //! checked for accepting connections at its normal probe interval.
+//!
+//! `TimeoutInstant` is an instant on a clock that stops while defib is stalled.
 
 use defib_engine::observation::{ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, VipStatus};
 use defib_system::timeout_clock::{TimeoutInstant, sleep};

@@ -1,4 +1,6 @@
 //! Decides whether the limits allow one more run, and explains which of them block it.
+//!
+//! A *run* is one execution of a playbook. A *reservation* is a repair step that counts against the rate limits.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
 //! Tests which notifications a cluster causes, second by second.
+//!
+//! A *thread* is the sequence of notifications about one cluster, not an OS thread.
 
 use defib_engine::time::MonotonicTime;
 use serde_json::json;

@@ -1,6 +1,8 @@
 //! One API endpoint: a host of the Proxmox cluster, by name or by address.
 //!
 //! An outage may include DNS, so the last resolved addresses are cached and used while the name does not resolve.
+//!
+//! `TimeoutInstant` is an instant on a clock that stops while defib is stalled.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
