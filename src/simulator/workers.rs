@@ -3,6 +3,8 @@
 //! Workers always report, unless the control plane machines are too small. Then the workers are too small as well, as
 //! in the scenario `incident-b`: the first worker's kubelet is OOM-killed every few minutes. The node status version
 //! is from the real outage; the sizes and the timing are made up.
+//!
+//! A worker is *lost* while it is NotReady or does not renew its lease.
 
 use std::time::Duration;
 

@@ -39,7 +39,7 @@ use crate::daemon::{InProcessMonitor, listen_for_signals};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A slow daemon is polled less often, with a delay of at most this.
 const MAX_POLL_DELAY: Duration = Duration::from_secs(3);
-/// Often enough that the duration skips no second. Only cells that have changed are sent.
+/// Short enough that displayed durations count every second. Only cells that have changed are sent.
 const REDRAW_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, clap::Args)]

@@ -2,6 +2,8 @@
 //!
 //! Each cluster has its own probes and connections. A reload replaces only those that it changes. An action in progress
 //! keeps the old connections.
+//!
+//! *Network checks* dial addresses outside all clusters, to test defib's own connectivity.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

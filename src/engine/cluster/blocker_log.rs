@@ -11,7 +11,7 @@ use crate::observation::NodeName;
 use crate::safety::blocker::{Blocker, UnblockCondition};
 use crate::time::MonotonicTime;
 
-/// How often journal blockers are recorded again while the journal is unresponsive, to detect its recovery.
+/// While the journal is unresponsive, the resulting blockers are rewritten this often, to detect its recovery.
 const JOURNAL_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// (playbook, node, check)

@@ -11,7 +11,7 @@ const RETENTION: Duration = Duration::from_secs(3_600);
 #[derive(Default)]
 pub(super) struct OutageTracker {
     newest: Option<OutagePeriod>,
-    /// When the last outage ended, or defib was last cut off. No later outage began before that.
+    /// When the last outage ended, or defib last lost its network. No later outage began before that.
     earliest_next_outage_start: Option<(UnixMs, MonotonicTime)>,
 }
 

@@ -3,7 +3,7 @@
 //!
 //! A dropped connection starts a *narrow* burst, which repeats one probe. A failure makes it *wide*. A wide burst
 //! probes the failed target again, and everything related whose last result is older than [`REPROBE_AGE`]: the target's
-//! other probe kinds, its peers, the VIP, and the network checks, because defib itself may be cut off. A successful
+//! other probe kinds, its peers, the VIP, and defib's own connectivity, in case defib is cut off. A successful
 //! result ends the burst. Only a change starts one, so a lasting outage costs no more than the regular probes.
 //!
 //! The hypervisor of a failed machine is probed once: it responds when the machine does not, but is itself under load

@@ -21,9 +21,9 @@ pub enum OperatingMode {
     /// Shows what defib would do and changes nothing.
     #[default]
     Observe,
-    /// Proposes the allowed playbooks and runs one after an operator's approval, subject to all guards and limits.
+    /// Proposes the allowed playbooks and runs one after an operator's approval, subject to all safety checks.
     Ask,
-    /// Runs the allowed playbooks, subject to all guards and limits.
+    /// Runs the allowed playbooks, subject to all safety checks.
     Act,
 }
 

@@ -1,7 +1,7 @@
 //! Changes made to a cluster, and the facts that only serve to detect them.
 //!
 //! A change opens no finding and starts no action. `store` detects changes; the code that displays one decides whether
-//! it is a suspect.
+//! it may have caused a fault.
 
 use std::time::Duration;
 

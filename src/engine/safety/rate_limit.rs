@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-/// How often a playbook may run. Every limit is a sliding window over the ledger.
+/// How often a playbook may run. Every limit is a sliding window over the recorded runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlaybookLimits {
     /// Runs on one node.
@@ -37,7 +37,7 @@ pub struct RateLimit {
 pub struct DisruptionLimits {
     /// On one node.
     pub per_node: RateLimit,
-    /// In all clusters together. The limit is the same for each of them.
+    /// In all clusters together. Every cluster's settings hold the same value.
     pub per_fleet: RateLimit,
 }
 

@@ -101,7 +101,7 @@ pub enum UnknownReasonJson {
 }
 
 impl UnknownReasonJson {
-    /// Returns the reason without the node wrapper.
+    /// Returns the reason inside any `ForNode` wrappers.
     pub fn without_node_wrapper(&self) -> &UnknownReasonJson {
         match self {
             UnknownReasonJson::ForNode { reason, .. } => reason.without_node_wrapper(),

@@ -2,6 +2,8 @@
 //!
 //! Each line is a paragraph, and has a kind. Text that may come from a cluster passes through
 //! [`defang`] once, here, so that no receiver, not even one behind a `command`, renders it as a mention or link.
+//!
+//! The *headline* summarizes a cluster. It holds the texts of its state and root cause both whole and in parts.
 
 use defib_formats::sanitize::escape_invisible_chars;
 use defib_journal::{
@@ -148,7 +150,7 @@ fn defanged_line(kind: NotificationLineKind, sentences: &[String]) -> Notificati
 }
 
 /// Gives each fact of the cause its own sentence, so that a long line can lose its last facts. Omits the root cause's
-/// title, which the notification's title has, and the hint, which would be a second step.
+/// title (already in the notification's title) and the hint (it would be a second next step).
 fn evidence_line(state: &ClusterStateJson) -> Option<NotificationLine> {
     let cause = state.headline.cause_parts.as_ref()?;
     let title = cause.title.iter().filter(|_| cause.title != root_cause_title(state));

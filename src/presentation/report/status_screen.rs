@@ -350,7 +350,7 @@ pub fn render_check_screen(report: &CheckReport, invocation: &str, daemon_runnin
     state.push_layer_table(&mut page);
     page.push_list(state.unchecked_list());
     if unhealthy {
-        state.push_visibility_findings(&mut page);
+        state.push_monitoring_gaps(&mut page);
     }
     if state.api_route.bypasses_vip
         && let Some(target) = state.api_route.describe_apiserver_access()
@@ -473,7 +473,7 @@ impl ClusterStateJson {
 
     /// Adds the findings that keep defib from observing part of the cluster. They are always shown, because nothing
     /// else says why something is unknown. During an outage there is no room for their steps.
-    fn push_visibility_findings(&self, page: &mut TerminalPage) {
+    fn push_monitoring_gaps(&self, page: &mut TerminalPage) {
         for finding in
             self.open_findings.iter().filter(|finding| diagnosis::finding_hides_cluster_state(&finding.key.finding))
         {

@@ -15,7 +15,7 @@ use prost::Message;
 use super::{EtcdMemberClient, ProbeError, storage_encoding, to_grpc_status};
 
 /// Where Kubernetes keeps the leases of its own components.
-const PREFIX: &str = "/registry/leases/kube-system/";
+const LEASE_KEY_PREFIX: &str = "/registry/leases/kube-system/";
 /// The leases of API servers (`apiserver-…`) come first, the scheduler's last.
 const RANGE_START: &str = "/registry/leases/kube-system/apiserver-";
 /// The first key after the scheduler's.
@@ -116,7 +116,7 @@ impl EtcdMemberClient {
                 let spec =
                     storage_encoding::decode_stored_object::<LeaseProto>(kv.value()).and_then(|lease| lease.spec);
                 Some(LeaderLease {
-                    name: kv.key_str().ok()?.strip_prefix(PREFIX)?.to_owned(),
+                    name: kv.key_str().ok()?.strip_prefix(LEASE_KEY_PREFIX)?.to_owned(),
                     revision: kv.mod_revision(),
                     renewed_unix_s: spec.and_then(|spec| spec.renew_time).map(|time| time.seconds),
                 })

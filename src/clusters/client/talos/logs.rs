@@ -1,4 +1,6 @@
 //! Fetches the current service, container and kernel logs of a machine, each with a size limit.
+//!
+//! `wire` holds the protobuf messages of the Talos API.
 
 use std::time::Duration;
 

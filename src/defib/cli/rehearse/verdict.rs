@@ -98,7 +98,7 @@ pub(super) struct RehearsalVerdict {
     /// How to prevent a recurrence, if there was a problem.
     #[serde(rename = "prevention")]
     prevention_advice: Option<String>,
-    /// The same under its old name, for programs that still read it.
+    /// `prevention_advice` under its old key, for programs that still read it.
     #[serde(rename = "person")]
     legacy_prevention_advice: Option<String>,
     /// The findings that are open at the end, each with its node: `apiserver-down cp1`.

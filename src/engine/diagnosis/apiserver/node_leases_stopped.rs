@@ -4,6 +4,8 @@
 //! write, requests wait in a queue forever, or their endpoint is unreachable. After 40 to 50 s Kubernetes
 //! marks all of these nodes NotReady, and takes their pods out of Services. If one lease alone stops, only that kubelet
 //! has a fault, and this rule does not report it.
+//!
+//! In the steps, `{any}` is the address of any node.
 
 use std::time::Duration;
 

@@ -3,6 +3,8 @@
 //!
 //! Talos lets `os:operator` (and `os:admin`) restart services and machines; `os:reader` may see everything and change
 //! nothing. If no playbook is allowed, that is enough.
+//!
+//! In the steps, `{any}` is the address of any node.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};

@@ -1,4 +1,6 @@
 //! The control plane load balancer does not forward to a ready API server, although at least one is ready.
+//!
+//! `Vip` in a name means the control plane endpoint, even if that is a load balancer.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
 //! Describes the root cause, defib's confidence in it, and how to confirm it.
+//!
+//! [`CauseParts`] is that description before rendering: a title, evidence, notes and a hint.
 
 use std::time::Duration;
 
