@@ -35,10 +35,10 @@ pub(super) fn check_no_vm_maintenance(ctx: &SafetyCheckContext<'_>, node: &NodeN
         Err(_) => return Ok(()),
     };
     // Only a resume is allowed during a backup, and not in `prelaunch`, where the backup itself started the VM.
-    let resumes =
+    let resumes_vm =
         matches!(ctx.playbook.mutating_step(), Some(Action::OperateVm { operation: VmOperation::Resume, .. }))
             && vm.state != VmState::Prelaunch;
-    if let Some(activity) = vm.active_operations().find(|activity| !(resumes && activity.is_backup())) {
+    if let Some(activity) = vm.active_operations().find(|activity| !(resumes_vm && activity.is_backup())) {
         let reason =
             reason!("{node}'s VM on {host} is busy ({what})", node, host = vm.host, what = activity.to_string());
         return CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves(vm_under_maintenance::RULE.name));

@@ -1,8 +1,8 @@
-//! Requirement: a larger CPU share would help the node's VM, and nothing rules it out.
+//! Requirement: a higher CPU weight would help the node's VM, and nothing rules it out.
 //!
-//! The hypervisor must report CPU pressure for the VM, because what the guest reports may have other causes. A share
-//! has no effect while a CPU limit throttles the VM. defib raises the share to at most [`CONTROL_PLANE_CPU_WEIGHT`],
-//! and never again after an operator has lowered it. That is derived from the reservations, so it survives a restart of
+//! The hypervisor must report CPU pressure for the VM, because what the guest reports may have other causes. A weight
+//! has no effect while a CPU limit throttles the VM. defib raises the weight to at most [`CONTROL_PLANE_CPU_WEIGHT`],
+//! and never again after an operator has lowered it. The run history records the raise, so this survives a restart of
 //! defib.
 //!
 //! The value names in `reason!` are stable JSON keys: `patient` is the target node.
@@ -92,7 +92,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     ))
 }
 
-/// Returns the VM's current CPU share, or blocks if defib may not raise it.
+/// Returns the VM's current CPU weight, or blocks if defib may not raise it.
 fn raisable_cpu_units(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> Result<u64, Blocker> {
     let target_node = ctx.target_node;
     let max_units = CONTROL_PLANE_CPU_WEIGHT;
