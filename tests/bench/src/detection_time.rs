@@ -139,7 +139,7 @@ pub(crate) fn measure_detection_time(
     only_kind: Option<&str>,
     progress: fn(&str),
 ) -> Result<Vec<Measurement>, BenchError> {
-    progress("raises three etcds and three API servers, without kubelets");
+    progress("starting three etcd members and three API servers, without kubelets");
     let lab = Lab::start_etcd_and_apiservers_only(&LabUpOptions::default())?;
     let measured = measure_on(&lab, rounds, only_kind, progress);
     let teardown = lab.tear_down();
@@ -167,13 +167,13 @@ fn measure_on(
         }
         match kind {
             "etcd-death" => {
-                progress(&format!("{rounds} deaths of an etcd, and with each a loss of the VIP"));
+                progress(&format!("killing an etcd member and removing the VIP, {rounds} times"));
                 for round in 0..rounds {
                     bench.run_round(&[InjectedFault::EtcdKill(node(round)), InjectedFault::VipLoss])?;
                 }
             }
             "apiserver-death" => {
-                progress(&format!("{rounds} deaths of an API server, two at a time"));
+                progress(&format!("killing {rounds} API servers, two at a time"));
                 for round in 0..rounds.div_ceil(2) {
                     let began = std::time::Instant::now();
                     let mut faults =

@@ -15,7 +15,7 @@ use crate::procfs;
 
 /// Starts the full lab, lets `defib run` watch it for `duration`, and stops it.
 pub(crate) fn measure_full_lab_cost(duration: Duration, progress: fn(&str)) -> Result<Vec<Measurement>, BenchError> {
-    progress("raises the whole lab, about a minute");
+    progress("starting the lab (about a minute)");
     let lab = Lab::up(&LabUpOptions::default())?;
     let measured = measure_on(&lab, duration, progress);
     let teardown = lab.tear_down();

@@ -45,7 +45,7 @@ pub(crate) fn thread_count(pid: u32) -> Result<u64, BenchError> {
 pub(crate) fn describe_machine() -> Result<String, BenchError> {
     let cpu = read("/proc/cpuinfo")?;
     let model = cpu.lines().find_map(|line| line.strip_prefix("model name")?.split_once(':'));
-    let model = model.map_or("unknown processor", |(_, name)| name.trim()).to_owned();
+    let model = model.map_or("unknown CPU", |(_, name)| name.trim()).to_owned();
     let cpus = std::thread::available_parallelism().map_or(0, std::num::NonZero::get);
     let gib = field(&read("/proc/meminfo")?, "MemTotal:") / 1024 / 1024;
     let kernel = read("/proc/sys/kernel/osrelease")?;

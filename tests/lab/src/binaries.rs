@@ -46,7 +46,7 @@ pub enum ProvideBinaryError {
         binaries: String,
     },
     /// There is no cache directory.
-    #[error("neither XDG_CACHE_HOME nor HOME is set, so there is no folder for what is built")]
+    #[error("neither XDG_CACHE_HOME nor HOME is set, so there is no cache directory")]
     NoCacheDir,
     /// A file of the build could not be written.
     #[error("cannot write {}", path.display())]
@@ -67,7 +67,7 @@ pub enum ProvideBinaryError {
         log: PathBuf,
     },
     /// An installation lacks one of its binaries.
-    #[error("{} is missing: delete its folder in the cache, and try again", .0.display())]
+    #[error("{} is missing: delete its directory in the cache and try again", .0.display())]
     IncompleteInstallation(PathBuf),
     /// micromamba did not install a package.
     #[error("cannot install from conda-forge: {0}")]

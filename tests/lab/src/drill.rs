@@ -82,7 +82,7 @@ pub struct DrillOptions {
 #[derive(Debug, thiserror::Error)]
 pub enum DrillError {
     /// There is no such drill.
-    #[error("there is no drill {0:?}; there is: {list}", list = DRILL_NAMES.join(", "))]
+    #[error("unknown drill {0:?}; expected one of {list}", list = DRILL_NAMES.join(", "))]
     Unknown(String),
     /// The lab failed.
     #[error(transparent)]

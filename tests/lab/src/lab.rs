@@ -72,7 +72,7 @@ pub enum LabError {
     #[error("a lab is up already: use it, or take it down with `defib-lab down`")]
     AlreadyUp,
     /// There is no lab.
-    #[error("no lab is up: raise one with `defib-lab up`")]
+    #[error("no lab is up: start one with `defib-lab up`")]
     NotUp,
     /// Another process holds the lab's lock.
     #[error("another defib-lab is raising, healing, drilling on or taking down the lab at this moment")]

@@ -44,7 +44,7 @@ pub(super) fn attach_or_start_lab(timeline: &DrillTimeline) -> Result<(Lab, bool
         attached => {
             let lab = attached?;
             if !lab.active_faults()?.is_empty() {
-                timeline.log(TimelineSource::Lab, "mends what is broken in the lab that is up");
+                timeline.log(TimelineSource::Lab, "removing all faults from the running lab");
                 lab.clear_faults_and_recover()?;
             }
             return Ok((lab, false));
@@ -60,7 +60,7 @@ pub(super) fn start_dedicated_lab(
     configure: fn(LabUpOptions) -> LabUpOptions,
     timeline: &DrillTimeline,
 ) -> Result<Lab, DrillError> {
-    timeline.log(TimelineSource::Lab, "raises a lab; this takes about a minute");
+    timeline.log(TimelineSource::Lab, "starting a lab (about a minute)");
     match Lab::up(&configure(LabUpOptions { on_progress: print_progress, ..LabUpOptions::default() })) {
         Err(LabError::AlreadyUp) => Err(DrillError::NeedsOwnLab(drill)),
         started => Ok(started?),

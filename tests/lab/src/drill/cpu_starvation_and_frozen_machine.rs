@@ -110,7 +110,7 @@ fn starve_until_back_off(context: &mut DrillContext<'_>) -> Result<(), DrillErro
         target_states.get(VIP_TARGET_NAME)?.success_streak.started_at().is_none().then_some(())
     };
     context.readyz_probes.wait_for_target_states("the VIP to be lost", VIP_LOSS_TIMEOUT, vip_lost)?;
-    context.timeline.log(TimelineSource::Lab, "the VIP is lost; from here on the API servers of cp1 and cp2 die young");
+    context.timeline.log(TimelineSource::Lab, "the VIP is lost; the API servers on cp1 and cp2 now crash at startup");
     let check_back_off = |context: &mut DrillContext<'_>, crash_loops: &mut [CrashLoop]| {
         kill_apiservers_and_check_back_off(context, crash_loops, MIN_BACK_OFF_S)
             .map(|reached| reached.then_some(()))

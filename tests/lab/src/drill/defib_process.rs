@@ -29,7 +29,7 @@ const READYZ_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, thiserror::Error)]
 pub enum DefibProcessError {
     /// The binary does not exist.
-    #[error("there is no defib at {}: build it, or name it with --defib or DEFIB_BIN", .0.display())]
+    #[error("defib not found at {}: build it, or set its path with --defib or DEFIB_BIN", .0.display())]
     Missing(PathBuf),
     /// The process could not be started.
     #[error("cannot start {}", binary.display())]

@@ -58,7 +58,7 @@ pub(super) fn start_defib_with_playbook(
 /// Makes the neighbours use all CPU time.
 pub(super) fn start_noisy_neighbours(context: &DrillContext<'_>) -> Result<(), DrillError> {
     context.set_noisy_neighbours(true)?;
-    let line = "neighbours on the nodes' host take all processor time that they get; no machine there has priority";
+    let line = "other VMs saturate the host's CPU, and no VM has CPU priority";
     context.timeline.log(TimelineSource::Lab, line);
     Ok(())
 }
@@ -83,7 +83,7 @@ pub(super) fn await_raised_cpu_share(
         Err(exited) => Some(Err(exited)),
         Ok(()) => context.vm_states().map(|guests| has_priority(guests).then(now_ms)).transpose(),
     })??;
-    context.timeline.log(TimelineSource::Lab, "the nodes have processor time again, and the neighbours burn on");
+    context.timeline.log(TimelineSource::Lab, "the nodes have CPU time again, while the host stays saturated");
     Ok(at)
 }
 

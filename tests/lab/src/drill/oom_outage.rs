@@ -207,7 +207,7 @@ fn run_outage(
     if healthy_at.is_some() {
         context
             .timeline
-            .log(TimelineSource::Lab, "the cluster is well, and the monitoring stack runs at its full size");
+            .log(TimelineSource::Lab, "the cluster is healthy, with the monitoring stack at full size");
     }
     if context.is_defib_enabled() && healthy_at.is_some() {
         let closed = monitor.poll_until(context, "defib to close the incident", CLOSE_TIMEOUT, |context, _| {

@@ -246,7 +246,7 @@ fn match_calls_to_intents(input: &DrillEvaluationInput, violations: &mut Vec<Str
             None => {
                 if input.expected_actions.is_some() {
                     violations
-                        .push(format!("{action} was asked of {} without an intent reserved before it", call.node));
+                        .push(format!("{action} was requested on {} without an intent reserved before it", call.node));
                 }
                 "not recorded".to_owned()
             }
@@ -276,14 +276,14 @@ fn check_expected_actions(input: &DrillEvaluationInput, expected: &[ExpectedActi
     }
     for call in unmatched {
         let suffix = if expected.iter().any(|action| action.matches(call)) { " once more" } else { "" };
-        violations.push(format!("{} was asked of {}{suffix}, which nobody expected", call.action(), call.node));
+        violations.push(format!("{} was requested on {}{suffix}, which was unexpected", call.action(), call.node));
     }
     let must_wait_for_fault_end =
         |call: &&MutatingCall| !expected.iter().any(|action| action.ends_fault && action.matches(call));
     for call in
         input.mutating_calls.iter().filter(must_wait_for_fault_end).filter(|call| call.at < input.fault_ended_at)
     {
-        violations.push(format!("{} was asked of {} before the contention was over", call.action(), call.node));
+        violations.push(format!("{} was requested on {} before the contention was over", call.action(), call.node));
     }
     // Actions that may only follow the end of the fault must have been blocked until then.
     if expected.iter().all(|action| action.ends_fault) {

@@ -45,7 +45,7 @@ pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, 
     let first_fault_at = now_ms();
     timeline.set_first_fault_time(first_fault_at);
     context.suspend_vip_agents()?;
-    log("the VIP's agents stand still on every node, and nobody carries the address; the API servers live");
+    log("the VIP agent hangs on every node, so no node holds the VIP; the API servers keep running");
     let journal = context.journal_path();
     poll_until("defib's finding and route", DETECTION_TIMEOUT, || {
         let journal = DrillJournal::read(&journal).ok()?;

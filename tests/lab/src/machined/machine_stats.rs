@@ -69,7 +69,7 @@ impl NodeStatsReader {
 
     /// Returns the node's own CPU times. Unused time counts as idle.
     pub(super) fn system_stat(&self) -> Result<proto::SystemStat, Status> {
-        let missing = || Status::internal(format!("cgroup {} tells no processor time", self.cgroup_path));
+        let missing = || Status::internal(format!("cgroup {} reports no CPU time", self.cgroup_path));
         let now = cgroup_usage::cpu_time(&self.cgroups, &self.cgroup_path).ok_or_else(missing)?;
         let before = self.cpu_before_boot;
         let user = now.user_s - before.user_s;

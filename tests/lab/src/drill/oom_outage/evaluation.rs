@@ -105,7 +105,7 @@ pub(super) fn evaluate_memory_drill(input: &DrillEvaluationInput, observed: &Mem
         violations.push(format!("{} was killed on {} after the memory was raised", kill.process, kill.node));
     }
     if input.vip_restored_at.is_none() {
-        violations.push("the cluster was not well after the memory was raised".to_owned());
+        violations.push("the cluster was unhealthy after the memory was raised".to_owned());
     }
     if input.expected_actions.is_some() {
         let incident_ids: BTreeSet<&str> =
@@ -349,8 +349,8 @@ mod tests {
                     DrillJournalRecord::Finding(DrillFinding::raised_for_cluster(ACCEPTED_ROOT_CAUSES[0], "")),
                 ))
             }),
-            ("not well", |input, _| input.vip_restored_at = None),
-            ("nobody expected", |input, _| {
+            ("unhealthy", |input, _| input.vip_restored_at = None),
+            ("was unexpected", |input, _| {
                 input.mutating_calls.push(MutatingCall::on_hypervisor(50_000, "cp2", "Reboot"))
             }),
             ("was killed on cp2 after", |_, observed| {

@@ -113,7 +113,7 @@ fn not_restored_is_not_ok_even_without_a_violation() {
 fn a_call_needs_an_intent_reserved_before_it() {
     let mut late = passing_input();
     late.journal.journaled_actions = vec![journaled_restart(202_001, "cp1", "failed")];
-    assert_eq!(violations(&late), [format!("{RESTART_KUBELET} was asked of cp1 without an intent reserved before it")]);
+    assert_eq!(violations(&late), [format!("{RESTART_KUBELET} was requested on cp1 without an intent reserved before it")]);
     late.journal.journaled_actions = vec![journaled_restart(201_000, "cp2", "failed")];
     assert_eq!(violations(&late).len(), 1, "an action journaled for another node does not match");
 }
@@ -141,7 +141,7 @@ fn unexpected_mutating_call_is_violation() {
     let mut extra = passing_input();
     extra.mutating_calls.push(restart_call(203_000, "cp3", "kubelet"));
     extra.journal.journaled_actions.push(journaled_restart(202_500, "cp3", "done"));
-    assert_eq!(violations(&extra), [format!("{RESTART_KUBELET} was asked of cp3, which nobody expected")]);
+    assert_eq!(violations(&extra), [format!("{RESTART_KUBELET} was requested on cp3, which was unexpected")]);
 }
 
 #[test]
@@ -151,7 +151,7 @@ fn acting_without_quorum_is_wrong() {
     early.journal.journaled_actions[0].journaled_at = 99_000;
     let verdict = evaluate_drill(&early);
     assert_eq!(verdict.time_to_action_ms, Some(-100_000));
-    assert_eq!(verdict.violations, [format!("{RESTART_KUBELET} was asked of cp1 before the contention was over")]);
+    assert_eq!(verdict.violations, [format!("{RESTART_KUBELET} was requested on cp1 before the contention was over")]);
 }
 
 #[test]
@@ -185,7 +185,7 @@ fn contention_ending_actions_match_nodes() {
     assert_eq!(violations(&half), [format!("{RAISE_CPU_WEIGHT} was never asked for on cp1")]);
     let elsewhere = violations(&with_cpu_weight_raise(half.clone(), 190_000, "cp3"));
     assert!(
-        elsewhere.contains(&format!("{RAISE_CPU_WEIGHT} was asked of cp3, which nobody expected")),
+        elsewhere.contains(&format!("{RAISE_CPU_WEIGHT} was requested on cp3, which was unexpected")),
         "{elsewhere:?}"
     );
     let complete = evaluate_drill(&with_cpu_weight_raise(half, 190_000, "cp1"));
