@@ -41,7 +41,7 @@ use crate::interface::saved_state::OpenIncident;
 use crate::time::{MonotonicTime, SignedMonotonicTime};
 
 /// A change is written when it has lasted this long. If defib's own network is down, every node stops responding within
-/// 1.2 s, and 1.8 s later defib knows that no network check address responds.
+/// 1.2 s, and 1.8 s later defib knows that its own connectivity checks fail too.
 const WRITE_DELAY: Duration = Duration::from_secs(5);
 
 /// A finding that returns within this time, or appears on another node within it, has the same cause. A kubelet waits
@@ -197,7 +197,7 @@ impl IncidentTracker {
         };
         // Most polls change nothing. But a closed root may expire after a while, which requires regrouping.
         if self.last_input.as_ref().is_some_and(is_unchanged)
-            && self.tracked.iter().all(TrackedIncident::is_root_open_or_resolved)
+            && self.tracked.iter().all(TrackedIncident::is_over_or_has_open_root)
         {
             return self.refresh_timestamps(now);
         }
@@ -277,11 +277,11 @@ impl IncidentTracker {
         now: MonotonicTime,
     ) {
         let Some(root) = find_root(&group, graph) else { return };
-        let since = graph.get(&root).copied().unwrap_or(now);
+        let root_opened_at = graph.get(&root).copied().unwrap_or(now);
         let matches_group = |tracked: &TrackedIncident| {
-            let gap = since
+            let gap = root_opened_at
                 .duration_since(tracked.current.last_opened_at)
-                .max(tracked.current.last_opened_at.duration_since(since));
+                .max(tracked.current.last_opened_at.duration_since(root_opened_at));
             let has_same_root_rule = tracked.current.root_cause.rule_name == root.rule_name && gap <= RECURRENCE_WINDOW;
             tracked.preceding_playbook_run_id.is_some() == preceding_run_id.is_some()
                 && (has_same_root_rule || group.iter().any(|key| tracked.had_finding_recently(key, last_grouped_at)))
@@ -457,7 +457,7 @@ impl TrackedIncident {
     }
 
     /// Whether the incident is over, or its root is open.
-    fn is_root_open_or_resolved(&self) -> bool {
+    fn is_over_or_has_open_root(&self) -> bool {
         self.current.open_findings.is_empty() || self.current.open_findings.contains(&self.current.root_cause)
     }
 

@@ -260,7 +260,7 @@ impl SafetyCheckContext<'_> {
     /// Evaluates every check and collects the passes and blockers.
     pub fn evaluate_all_checks(&self) -> SafetyCheckResults {
         let mut results = SafetyCheckResults::default();
-        // The checks count each node as one etcd member and one API server, so their results would be wrong.
+        // The checks count each node as one etcd member and one API server, so they are valid only for stacked etcd.
         if let Err(blocker) = quorum_preserved::check_stacked_etcd(self) {
             results.blockers.push(blocker);
             return results;

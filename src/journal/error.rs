@@ -107,7 +107,7 @@ pub enum JournalError {
         bytes: usize,
         limit: usize,
     },
-    /// An outcome came for a step that has no open intent.
+    /// An outcome came for a playbook step that the journal does not list as in progress.
     #[error("step {0} is not recorded as in progress")]
     StepNotInProgress(String),
 }

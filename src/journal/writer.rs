@@ -1,6 +1,8 @@
 //! The writer thread: takes batches from the queue, commits them in groups, and replies to each batch after its commit.
 //!
-//! An *intent* is the row that must be durable before a playbook step may run.
+//! An *intent* is the row that must be durable before a playbook step may run. Intents, operator commands and
+//! regressions after a repair are *safety entries*: they restrict later actions. The *high-water mark* is a separate
+//! file with their count, which reveals a lost or outdated journal.
 
 use std::path::PathBuf;
 use std::sync::mpsc::Receiver;

@@ -5,6 +5,9 @@
 //! changes only the server and the name that its certificate is verified against. The file is checked whenever the
 //! route changes and every minute, and is written only if it differs. An error is reported as subsystem health and
 //! stops nothing. defib never overwrites a file that it did not write.
+//!
+//! The *route* ranks the ready API servers and says whether to bypass the VIP. The *API fallback* is defib's local TCP
+//! proxy to the best of them.
 
 mod atomic_file;
 mod source_context;

@@ -248,6 +248,7 @@ impl KubectlClient {
         &self.route.server
     }
 
+    /// The provider that the kubeconfig names, if its endpoint can be unreachable while the cluster is healthy.
     pub fn hosted_service(&self) -> Option<HostedService> {
         self.route.hosted_service
     }

@@ -1,5 +1,8 @@
 //! `defib status`: prints the daemon's view of each cluster. If the daemon does not respond, the state is read from its
 //! journal, so the command also works after the daemon has exited.
+//!
+//! A *regression* (stored as `harm`) means that the cluster got worse after a repair. It stops further repairs until an
+//! operator acknowledges it.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

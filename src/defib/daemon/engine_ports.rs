@@ -1,5 +1,9 @@
 //! Connects the engine to the journal, the status hub, the terminal and the clusters. Forwards each engine request
 //! without blocking.
+//!
+//! The *status hub* shares each cluster's latest status and the recent journal records between threads. The *flight
+//! recorder* saves the engine's input and output for `defib replay`. A *step intent* is the journal row that must be
+//! durable before a playbook step may run.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

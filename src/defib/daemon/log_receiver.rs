@@ -1,5 +1,8 @@
 //! Receives machine logs on a dedicated thread. Keeps the receiver's address-to-node map current, and archives the
 //! lines around each incident.
+//!
+//! The *status hub* shares each cluster's latest status and the recent journal records between threads. Its *revision*
+//! is a counter of these updates.
 
 mod rename_dirs;
 

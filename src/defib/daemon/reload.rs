@@ -2,8 +2,8 @@
 //! as a whole.
 //!
 //! The engine keeps its state (`FleetEngine::reconfigure`). The journal, the socket and the dashboard stay up, as do
-//! the probes and API fallback of unchanged clusters, and unchanged receivers. Does not apply settings that need a
-//! restart (`config::config_diff`).
+//! the probes and API fallback of unchanged clusters, and unchanged notification receivers. Does not apply settings
+//! that need a restart (`defib_config::config_diff`).
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};

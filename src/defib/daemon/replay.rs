@@ -8,6 +8,9 @@
 //! Actions are compared from the time the incident opened. Some facts need history, such as rates over minutes and a
 //! pod's age. By then the engine knows them, as far as the recording goes back. The recording lacks other clusters'
 //! observations, which may have proved that defib's own network worked.
+//!
+//! An *iteration* is one pass of the daemon's main loop. A *guard* is a mandatory safety check. An *intent* is the
+//! journal row that is written before a playbook step runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 

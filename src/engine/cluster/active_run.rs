@@ -72,7 +72,7 @@ pub(crate) enum RunPhase {
 }
 
 impl RunPhase {
-    /// Describes the phase as a predicate that follows the run's name.
+    /// Describes the phase as text to append to the run's name.
     pub(crate) fn description(&self) -> &'static str {
         match self {
             RunPhase::InVetoWindow { .. } => "starts soon unless repairs are paused",

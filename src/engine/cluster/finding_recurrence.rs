@@ -2,6 +2,8 @@
 //!
 //! For example, a kubelet restart starts the API server again, but with a slow disk or too little memory it is killed
 //! again before it is useful. Another restart would do the same. `action_ledger` applies the consequences.
+//!
+//! A *run* is one execution of a playbook.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,6 +2,9 @@
 //!
 //! A command takes effect at the next poll, before anything is evaluated. Its reply is sent once the batch that records
 //! it is durable. This module neither reads the pause file (the binary does) nor authorizes commands.
+//!
+//! An acknowledgement (`defib ack`) lifts three kinds of stop: the *circuit breaker* (a repair made the cluster worse),
+//! a failed *escalation* (a chain of playbooks), and the *action ledger*'s limit on ineffective runs.
 
 use super::active_run::ActiveRun;
 use super::circuit_breaker::CircuitBreaker;
@@ -300,7 +303,7 @@ impl ClusterEngine {
         let had_escalated =
             definition.is_some_and(|candidate| self.past_runs.escalations.acknowledge(candidate, &node));
         let had_regression = self.past_runs.circuit_breaker.acknowledge(&playbook, &node);
-        // An empty node name also matches runs on this node, which are what the operator acknowledges.
+        // The backoff ignores ineffective runs on the node that is passed in. An empty name includes this node's runs.
         let ineffective =
             self.past_runs.action_ledger.ineffective_run_backoff(&self.id, &NodeName::new(), &playbook, None, now);
         let needs_ack = ineffective.is_some_and(|(run, _)| run.node == node);

@@ -1,4 +1,6 @@
 //! Verifies a run after its step: whether its findings have cleared and the API is reachable again.
+//!
+//! A *run* is one execution of a playbook. The *action ledger* is the history of runs, on which rate limits are based.
 
 use std::time::Duration;
 
@@ -100,6 +102,7 @@ impl ClusterEngine {
             && require_probe_results_since(&self.observation_state.store, probes.iter(), step_ended_at).is_ok();
         let booted = has_booted(view, &run, step_ended_at);
         if booted && let Some((holder, since)) = self.unhealthy_vip_holder(&run, &view) {
+            // The outage continues, so the repair of the new VIP holder need not wait for its trigger again.
             self.past_runs.partly_repaired_vip_fault_since = Some(since);
             if run.playbook.trigger.rule.layer() != StackLayer::Vip {
                 self.past_runs.recent_repairs.record_successful_run(
@@ -212,7 +215,7 @@ impl ClusterEngine {
     }
 }
 
-/// Returns why the node is not serving although the run's findings may have cleared, as a predicate that follows its
+/// Returns why the node is not serving although the run's findings may have cleared, as text to append to the node's
 /// name. No node can serve without quorum, so that counts only against a repair of the API server itself.
 fn remaining_problem(view: &ClusterView<'_>, run: &ActiveRun) -> Option<&'static str> {
     let has_quorum = view.nodes().iter().any(|node| view.etcd_serves_linearizable_reads(node));

@@ -144,7 +144,7 @@ pub struct RecoveryPlan {
     pub playbook_test_evidence: PlaybookTestEvidence,
     /// The result of each check.
     pub check_results: SafetyCheckResults,
-    /// Describes the remaining budget.
+    /// Describes how many more runs the rate limits allow.
     pub remaining_runs_text: String,
     /// Describes how success would be verified.
     pub verification_text: String,

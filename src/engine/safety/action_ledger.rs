@@ -2,7 +2,7 @@
 //!
 //! A reservation counts from the moment it is written, even if its step failed, was withdrawn or has an unknown result.
 //! While the process runs, everything ages by the monotonic clock, so no wall clock jump frees a window early. The age
-//! at startup has two sources. If the machine has not rebooted since, it is a clock that cannot be set. Otherwise it is
+//! at startup has two sources. If defib's host has not rebooted since, it is the host's uptime. Otherwise it is
 //! the wall clock, and a future timestamp counts as made at startup. A reservation can look older than it is only if
 //! the wall clock was set forward *and* defib's host rebooted. `journal` owns the file.
 
@@ -33,7 +33,7 @@ pub struct StepReservation {
     pub risk_level: ActionRiskLevel,
     /// The wall clock time of the reservation.
     pub reserved_at: UnixMs,
-    /// The age when the journal was read, by a clock that cannot be set. `None` if only the timestamp is known.
+    /// The age when the journal was read, by the host's uptime. `None` if only the timestamp is known.
     pub age_at_journal_load: Option<Duration>,
     /// How its run ended, as far as is known.
     pub run_effect: RunEffectOnFinding,
@@ -147,7 +147,7 @@ pub struct TimestampedRow<T> {
     pub value: T,
     /// When it was written, by the wall clock.
     pub written_at: UnixMs,
-    /// How long ago it was written, by a clock that cannot be set; `None` if only the timestamp is known.
+    /// How long ago it was written, by the host's uptime; `None` if only the timestamp is known.
     pub age: Option<Duration>,
 }
 
@@ -407,7 +407,7 @@ impl ActionLedger {
         now: ClockReading,
     ) -> Option<(&StepReservation, Duration)> {
         let applies = |entry: &&LedgerEntry| match entry.reservation.run_effect {
-            // Each machine has its own CPU share, so a failure on one says nothing about the others.
+            // Each machine has its own CPU weight, so a failure on one says nothing about the others.
             RunEffectOnFinding::Ineffective => entry.reservation.node != *node && !entry.reservation.raises_cpu_share(),
             RunEffectOnFinding::Recurred => true,
             RunEffectOnFinding::Unverified | RunEffectOnFinding::EndedWithoutEscalation => false,

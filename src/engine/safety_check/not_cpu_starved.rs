@@ -2,7 +2,7 @@
 //! can help.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
-use crate::diagnosis::machine::cpu_starved_by_host::{RULE, cpu_starvation};
+use crate::diagnosis::machine::cpu_starved_by_host::{self, cpu_starvation};
 use crate::observation::{ProbeKind, ProbeTarget};
 use crate::reason::{ReasonMessage, UnknownVerdictReason, reason};
 
@@ -38,7 +38,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
                 percent = format_percent(percent),
                 clear = format_percent(clear_threshold)
             );
-            CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves(RULE.name))
+            CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves(cpu_starved_by_host::RULE.name))
         }
         Err(_) if !view.settings.enabled_probes.contains(&PROBE) => {
             Ok(UnknownVerdictReason::NotConfigured(PROBE).into())

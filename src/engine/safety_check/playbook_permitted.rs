@@ -1,4 +1,4 @@
-//! Guard: the configuration or an operator allows this playbook now.
+//! Mandatory safety check: the configuration or an operator allows this playbook now.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition, no_required_probes};
 use crate::action::Action;

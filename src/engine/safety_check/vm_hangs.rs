@@ -155,8 +155,8 @@ fn check_cpu_not_starved(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> R
     }
 }
 
-/// Passes if the leader, which receives messages from every live member, receives none from this one. Otherwise a
-/// serving peer that reaches all members blocks. So do a peer's missing metrics, if metrics are configured.
+/// Passes if the leader, which receives messages from every live member, receives none from this one. Otherwise fails
+/// if a serving peer reaches all members, or if its metrics are configured but missing.
 fn check_peers_lost_contact(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let view = &ctx.view;
     let kind = ProbeKind::EtcdMetrics;

@@ -2,6 +2,8 @@
 //!
 //! If the queue is full, the recording ends there: a recording with a gap would be misleading. Only the owner can read
 //! the files. The newest ones are kept.
+//!
+//! A *recording* holds the engine's input and output around an incident, for `defib replay`.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

@@ -76,12 +76,12 @@ impl NotificationOutbox {
     }
 
     /// Starts a task for each receiver that has none. `rows` are the journal records, oldest first.
-    /// `unresolved_notices` holds the latest notification of each ongoing outage.
+    /// `unresolved_notifications` holds the latest notification of each ongoing outage.
     pub(super) async fn start_missing_receivers(
         &mut self,
         receivers: &[NotificationReceiverConfig],
         rows: &[RecordRow],
-        unresolved_notices: &[NotificationBody],
+        unresolved_notifications: &[NotificationBody],
         hub: &Arc<StatusHub>,
     ) {
         let mut initial_delivery_records = Vec::new();
@@ -92,8 +92,8 @@ impl NotificationOutbox {
             let (queue, queue_rx) = mpsc::channel(QUEUE_CAPACITY);
             match undelivered_notices(rows, &receiver.name) {
                 Some(pending) => {
-                    for notice in group_for_receiver(receiver, pending) {
-                        let _ = queue.try_send(notice);
+                    for notification in group_for_receiver(receiver, pending) {
+                        let _ = queue.try_send(notification);
                     }
                 }
                 // The empty key marks all earlier messages as delivered, so a new receiver gets only later ones.
@@ -101,7 +101,9 @@ impl NotificationOutbox {
             }
             let mut open_alerts = BTreeMap::new();
             if receiver.kind == NotificationReceiverKind::Alertmanager {
-                open_alerts.extend(unresolved_notices.iter().map(|notice| (alert_key(notice), notice.clone())));
+                open_alerts.extend(
+                    unresolved_notifications.iter().map(|notification| (alert_key(notification), notification.clone())),
+                );
             }
             let mut tasks = JoinSet::new();
             tasks.spawn(delivery_loop(receiver.clone(), queue_rx, open_alerts, self.journal.clone(), self.clock));
@@ -114,20 +116,20 @@ impl NotificationOutbox {
     }
 
     /// Writes messages to the journal, and sends them.
-    pub(super) async fn enqueue(&self, mut notices: Vec<NotificationBody>) {
-        if notices.is_empty() {
+    pub(super) async fn enqueue(&self, mut notifications: Vec<NotificationBody>) {
+        if notifications.is_empty() {
             return;
         }
-        grouping::sort_notices_for_grouping(&mut notices);
-        let to_record = |notice: &NotificationBody| UnsavedRecord {
-            at_ms: notice.at_ms,
-            cluster: notice.cluster.clone(),
-            body: RecordBody::Notification(notice.clone()),
+        grouping::sort_notices_for_grouping(&mut notifications);
+        let to_record = |notification: &NotificationBody| UnsavedRecord {
+            at_ms: notification.at_ms,
+            cluster: notification.cluster.clone(),
+            body: RecordBody::Notification(notification.clone()),
         };
-        append_records(&self.journal, notices.iter().map(to_record).collect()).await;
+        append_records(&self.journal, notifications.iter().map(to_record).collect()).await;
         for ReceiverQueue { receiver, queue, .. } in &self.queues {
-            for notice in group_for_receiver(receiver, notices.clone()) {
-                if let Err(error) = queue.try_send(notice) {
+            for notification in group_for_receiver(receiver, notifications.clone()) {
+                if let Err(error) = queue.try_send(notification) {
                     let receiver = &receiver.name;
                     let key = error.into_inner().idempotency_key;
                     tracing::error!(
@@ -143,11 +145,14 @@ impl NotificationOutbox {
 
 /// Groups the notifications for this receiver, unless it is Alertmanager or PagerDuty, which keep one alert per
 /// cluster.
-fn group_for_receiver(receiver: &NotificationReceiverConfig, notices: Vec<NotificationBody>) -> Vec<NotificationBody> {
+fn group_for_receiver(
+    receiver: &NotificationReceiverConfig,
+    notifications: Vec<NotificationBody>,
+) -> Vec<NotificationBody> {
     if matches!(receiver.kind, NotificationReceiverKind::Alertmanager | NotificationReceiverKind::PagerDuty) {
-        notices
+        notifications
     } else {
-        grouping::group_notices(&notices)
+        grouping::group_notices(&notifications)
     }
 }
 
@@ -176,13 +181,13 @@ fn undelivered_notices(rows: &[RecordRow], receiver: &str) -> Option<Vec<Notific
     let mut is_known_receiver = false;
     for row in rows {
         match &row.body {
-            RecordBody::Notification(notice) => pending.push(notice.clone()),
+            RecordBody::Notification(notification) => pending.push(notification.clone()),
             RecordBody::NotificationDelivered(delivery) if delivery.receiver == receiver => {
                 is_known_receiver = true;
                 if delivery.idempotency_key.is_empty() {
                     pending.clear();
                 } else if let Some(index) =
-                    pending.iter().position(|notice| notice.idempotency_key == delivery.idempotency_key)
+                    pending.iter().position(|notification| notification.idempotency_key == delivery.idempotency_key)
                 {
                     pending.drain(..=index);
                 }
@@ -194,8 +199,8 @@ fn undelivered_notices(rows: &[RecordRow], receiver: &str) -> Option<Vec<Notific
 }
 
 /// Identifies the alert of an outage, also after its cluster was renamed.
-fn alert_key(notice: &NotificationBody) -> String {
-    format!("{}/{}", notice.cluster_name_at_outage_start(), notice.outage_id)
+fn alert_key(notification: &NotificationBody) -> String {
+    format!("{}/{}", notification.cluster_name_at_outage_start(), notification.outage_id)
 }
 
 /// Sends notifications in order. Alertmanager alerts are resent periodically until they resolve.
@@ -212,18 +217,19 @@ async fn delivery_loop(
     loop {
         tokio::select! {
             biased;
-            notice = queue.recv() => {
-                let Some(notice) = notice else { return };
-                send_with_retry(&receiver, &notice, &health, clock).await;
-                append_records(&journal, vec![delivery_record(&receiver.name, &notice.idempotency_key, clock)]).await;
-                if notice.is_recovery_or_test() {
-                    open_alerts.remove(&alert_key(&notice));
+            notification = queue.recv() => {
+                let Some(notification) = notification else { return };
+                send_with_retry(&receiver, &notification, &health, clock).await;
+                let record = delivery_record(&receiver.name, &notification.idempotency_key, clock);
+                append_records(&journal, vec![record]).await;
+                if notification.is_recovery_or_test() {
+                    open_alerts.remove(&alert_key(&notification));
                 } else if receiver.kind == NotificationReceiverKind::Alertmanager {
-                    open_alerts.insert(alert_key(&notice), notice);
+                    open_alerts.insert(alert_key(&notification), notification);
                 }
             }
-            _ = resend.tick() => for notice in open_alerts.values() {
-                if let Err(error) = send_once(&receiver, notice, &health, clock.now().wall).await {
+            _ = resend.tick() => for notification in open_alerts.values() {
+                if let Err(error) = send_once(&receiver, notification, &health, clock.now().wall).await {
                     tracing::warn!(to = receiver.name, %error, "failed to resend an alert");
                 }
             }
@@ -234,7 +240,7 @@ async fn delivery_loop(
 /// Retries a notification until it is accepted, permanently rejected, probably delivered, or too old.
 async fn send_with_retry(
     receiver: &NotificationReceiverConfig,
-    notice: &NotificationBody,
+    notification: &NotificationBody,
     health: &SubsystemHealthReporter,
     clock: Clock,
 ) {
@@ -242,25 +248,30 @@ async fn send_with_retry(
     let mut unexpected_responses = 0;
     loop {
         let now = clock.now().wall;
-        if now.duration_since(UnixMs(notice.at_ms)) > MAX_MESSAGE_AGE {
+        if now.duration_since(UnixMs(notification.at_ms)) > MAX_MESSAGE_AGE {
             return tracing::error!(
                 to = receiver.name,
-                key = notice.idempotency_key,
+                key = notification.idempotency_key,
                 "notification dropped after failing to deliver it for 24 hours"
             );
         }
-        let error = match send_once(receiver, notice, health, now).await {
+        let error = match send_once(receiver, notification, health, now).await {
             Ok(body) => {
                 if let Some(warning) = DeliveryConfirmationError::find_warning_only_error(receiver.kind, &body) {
-                    tracing::warn!(to = receiver.name, key = notice.idempotency_key, doubt = %warning, "unexpected response; \
-                        assuming that the notification was delivered");
+                    tracing::warn!(
+                        to = receiver.name, key = notification.idempotency_key, doubt = %warning,
+                        "unexpected response; assuming that the notification was delivered"
+                    );
                 }
                 return;
             }
             Err(error) => error,
         };
         if error.is_permanent(receiver.kind) {
-            return tracing::error!(to = receiver.name, key = notice.idempotency_key, %error, "the notification was rejected");
+            return tracing::error!(
+                to = receiver.name, key = notification.idempotency_key, %error,
+                "the notification was rejected"
+            );
         }
         // An HTML page or an error body means that nothing was delivered, so neither counts here.
         if matches!(
@@ -270,11 +281,16 @@ async fn send_with_retry(
             unexpected_responses += 1;
         }
         if unexpected_responses == MAX_UNEXPECTED_RESPONSES {
-            return tracing::error!(to = receiver.name, key = notice.idempotency_key, %error, "the receiver did not confirm the \
-                notification; giving up");
+            return tracing::error!(
+                to = receiver.name, key = notification.idempotency_key, %error,
+                "the receiver did not confirm the notification; giving up"
+            );
         }
         if backoff == INITIAL_BACKOFF {
-            tracing::warn!(to = receiver.name, key = notice.idempotency_key, %error, "failed to deliver a notification; retrying");
+            tracing::warn!(
+                to = receiver.name, key = notification.idempotency_key, %error,
+                "failed to deliver a notification; retrying"
+            );
         }
         tokio::time::sleep(backoff.mul_f64(random_jitter_factor()).max(error.retry_after())).await;
         backoff = (backoff * 2).min(MAX_BACKOFF);
@@ -284,11 +300,11 @@ async fn send_with_retry(
 /// Sends a notification once. After a failure, the receiver is unhealthy until it accepts one.
 async fn send_once(
     receiver: &NotificationReceiverConfig,
-    notice: &NotificationBody,
+    notification: &NotificationBody,
     health: &SubsystemHealthReporter,
     now: UnixMs,
 ) -> Result<String, NotificationSendError> {
-    let result = send_notification(receiver, notice, now).await;
+    let result = send_notification(receiver, notification, now).await;
     health.set_failure_reason(result.as_ref().err().map(ToString::to_string));
     result
 }

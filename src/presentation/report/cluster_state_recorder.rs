@@ -2,6 +2,9 @@
 //!
 //! Findings alone do not determine the state: no other record says what was unknown, when an intermittent finding was
 //! present, or which incident was the worst. A change of metrics alone is not recorded.
+//!
+//! A *blocker* is a failed safety check that keeps a playbook from running. The *headline* is the summary at the top of
+//! `defib status`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
@@ -134,7 +137,7 @@ fn renders_same(a: &ClusterStatus, b: &ClusterStatus) -> bool {
         })
     }
     fn unknown(status: &ClusterStatus) -> impl Iterator<Item = impl PartialEq> {
-        // An emerging risk lowers the confidence in the cause.
+        // A risk that is about to open matters too, because it lowers the confidence in the root cause.
         let relevant = status
             .findings_with_unknown_state
             .iter()
@@ -154,7 +157,7 @@ fn renders_same(a: &ClusterStatus, b: &ClusterStatus) -> bool {
             .playbook_decisions
             .iter()
             .flat_map(|plan| plan.check_results.blockers.iter().map(move |blocker| (plan, blocker)));
-        // The time at which a blocker expires counts as a metric.
+        // Like a metric, a blocker's expiry time may change without causing a new row.
         pairs.map(|(plan, blocker)| {
             let condition = match &blocker.unblock_condition {
                 UnblockCondition::AtTime(_) => None,

@@ -12,6 +12,9 @@
 //!
 //! A command is a JSON object. Slow responses are built off the server's event loop (`blocking_pool`). Callers check
 //! access: the file mode protects the socket, and the TCP listener's guard runs before [`handle_get`].
+//!
+//! The *status hub* shares each cluster's latest status and the recent journal records between threads. Its *revision*
+//! is a counter of these updates.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -37,6 +40,8 @@ use crate::api::{
 };
 use crate::status_hub::{CommandReplyError, StatusHub};
 
+/// The cluster name that selects every cluster in [`StatusHub::latest_status_revision`].
+const ALL_CLUSTERS: &str = "";
 pub const MAX_COMMAND_BYTES: usize = 16 * 1024;
 /// An event stream sends an event at least this often.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
@@ -80,7 +85,7 @@ pub(super) async fn handle_get(
             respond_on_blocking_pool(hub, blocking_pool, move || json_response(&shared_hub, &records())).await
         }
         ["openapi.json"] => super::openapi::openapi_response(),
-        ["events"] => stream_events(hub, after_revision().unwrap_or_else(|| hub.latest_status_revision(""))),
+        ["events"] => stream_events(hub, after_revision().unwrap_or_else(|| hub.latest_status_revision(ALL_CLUSTERS))),
         _ => not_found(hub),
     }
 }

@@ -550,6 +550,7 @@ impl DashboardSite {
         let filter =
             RecordFilter { cluster: Some(cluster), include_clusterless_records: true, ..RecordFilter::default() };
         let read = |limit, filter| reader.query_records(limit, &filter).map_err(|error| error.to_string());
+        // Also read the last record before the window, which gives the chart its initial state.
         let since = Some((since_ms, layer_health_history::INITIAL_STATE_RECORD_KINDS));
         let kinds = &layer_health_history::LAYER_HISTORY_RECORD_KINDS;
         let layer_history_filter = RecordFilter { kinds, since_ms_and_lookback_kinds: since, ..filter };

@@ -1,4 +1,4 @@
-//! Queries for worker nodes, which a control plane [proxies](TalosClient::with_proxy_target). Each is a single call.
+//! Queries for worker nodes, which a control plane node [proxies](TalosClient::with_proxy_target). Each is one call.
 
 use std::time::Duration;
 

@@ -133,7 +133,7 @@ fn assess_running_container_by_lease(
     assess_lease(view, name, finding_was_open)
 }
 
-/// Raises if no machine runs a container of this name although some list one.
+/// Reports the finding if no machine runs a container of this name although some list one.
 pub(super) fn assess_component_down(view: &ClusterView<'_>, name: &str, finding_was_open: bool) -> RuleVerdict {
     let mut exited = Vec::new();
     let mut runs_elsewhere = false;

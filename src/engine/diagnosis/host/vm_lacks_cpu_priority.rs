@@ -1,7 +1,7 @@
 //! A control-plane machine that gets no more CPU time than any other guest when its host is busy.
 //!
-//! A share (`cpuunits`) counts only against the shares of other guests on the same host. 1024 is no priority if every
-//! guest has 1024, as Terraform's provider wrote it for years. If the other guests' shares are unknown, the default
+//! A weight (`cpuunits`) counts only against the weights of other guests on the same host. 1024 is no priority if every
+//! guest has 1024, as Terraform's provider wrote it for years. If the other guests' weights are unknown, the default
 //! counts (100, or 1024 under cgroup v1). In incident A (see `docs/incidents`) the control planes had 100 like all
 //! others. They were given 1024, and the workers kept 100.
 //!
@@ -37,23 +37,23 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     assess,
 };
 
-/// Returns the CPU share to compare with and its label: the largest of the other guests, or else the default.
-fn competing_share(vm: &VirtualMachine) -> Option<(u64, &'static str)> {
+/// Returns the CPU weight to compare with and its label: the largest of the other guests, or else the default.
+fn competing_weight(vm: &VirtualMachine) -> Option<(u64, &'static str)> {
     match vm.max_neighbour_cpu_units {
         Some(units) => Some((units, "another VM has")),
         None => vm.cpu_units_default.map(|units| (units, "the default is")),
     }
 }
 
-/// Whether the VM has a larger CPU share than any other guest on its host, as far as the host reports.
+/// Whether the VM has a larger CPU weight than any other guest on its host, as far as the host reports.
 pub(crate) fn has_cpu_priority(vm: &VirtualMachine) -> bool {
-    let (Some(units), Some((competing, _))) = (vm.cpu_units, competing_share(vm)) else { return false };
+    let (Some(units), Some((competing, _))) = (vm.cpu_units, competing_weight(vm)) else { return false };
     vm.cpu_limit.is_none() && units > competing
 }
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
-        let (Some(units), Some((competing, label))) = (vm.cpu_units, competing_share(vm)) else {
+        let (Some(units), Some((competing, label))) = (vm.cpu_units, competing_weight(vm)) else {
             let reason = reason!("{host} does not report the VM's CPU weight", host = &vm.host);
             return RuleVerdict::Unknown(UnknownVerdictReason::MissingData(ProbeKind::HypervisorVm, reason));
         };

@@ -1,4 +1,7 @@
-//! Checks the steps of every rule in every environment.
+//! Checks the troubleshooting steps of every rule, for every distribution and set of credentials.
+//!
+//! A step's *topic* is its purpose, by which a distribution substitutes its own command. A *marker* is a substring that
+//! identifies a step.
 
 use super::missing_access::{WITH_KUBECTL_CREDENTIAL, WITHOUT_PROXMOX, WITHOUT_TALOS_CREDENTIAL};
 use super::topic::TOPIC_MARKERS;

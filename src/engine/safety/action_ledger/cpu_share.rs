@@ -1,7 +1,7 @@
-//! The one action with a permanent effect: raising a VM's CPU share on its host.
+//! The one action with a permanent effect: raising a VM's CPU weight on its host.
 //!
-//! The share stays until it is changed again, so its reservation is kept for longer than any limit window. That lets
-//! defib distinguish a share that an operator lowered again from a VM that never had a larger one. The action
+//! The weight stays until it is changed again, so its reservation is kept for longer than any limit window. That lets
+//! defib distinguish a weight that an operator lowered again from a VM that never had a larger one. The action
 //! interrupts nothing, so no other action waits for it.
 
 use std::time::Duration;
@@ -23,7 +23,7 @@ impl StepReservation {
 }
 
 impl ActionLedger {
-    /// Returns how long ago a node's VM last got a larger CPU share, or may have; `None` if never. A running step does
+    /// Returns how long ago a node's VM last got a larger CPU weight, or may have; `None` if never. A running step does
     /// not count yet.
     pub fn cpu_share_raise_age(&self, cluster: &ClusterId, node: &NodeName, now: ClockReading) -> Option<Duration> {
         let node_entries = self

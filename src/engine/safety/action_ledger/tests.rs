@@ -1,4 +1,6 @@
 //! Tests for limit windows, cooldowns and clock handling.
+//!
+//! A *reservation* counts one playbook step against the rate limits. The *fleet* is all monitored clusters.
 
 use super::*;
 use crate::action::{Action, RebootMode, RestartableService};
@@ -369,7 +371,7 @@ fn ledger_is_empty_without_new_or_inherited_reservations() {
 fn cpu_share_raise_is_kept_permanently_and_causes_no_cooldown() {
     let cluster = "c".to_owned();
     let node = "n".to_owned();
-    let cpu_share_raise = |run: &str, wall_s| StepReservation {
+    let cpu_weight_raise = |run: &str, wall_s| StepReservation {
         action_text: "prioritise-vm".into(),
         playbook: "q".into(),
         ..reservation("n", run, wall_s)
@@ -378,12 +380,12 @@ fn cpu_share_raise_is_kept_permanently_and_causes_no_cooldown() {
     let raise_age = |rows: Vec<StepReservation>| {
         ActionLedger::from_saved_reservations(rows, &[], at).cpu_share_raise_age(&cluster, &node, at)
     };
-    assert_eq!(raise_age(vec![cpu_share_raise("a", 10_000)]), Some(Duration::from_secs(2_000)));
+    assert_eq!(raise_age(vec![cpu_weight_raise("a", 10_000)]), Some(Duration::from_secs(2_000)));
     assert_eq!(raise_age(vec![reservation("n", "a", 10_000)]), None);
-    assert_eq!(raise_age(vec![StepReservation { changed_nothing: true, ..cpu_share_raise("a", 10_000) }]), None);
+    assert_eq!(raise_age(vec![StepReservation { changed_nothing: true, ..cpu_weight_raise("a", 10_000) }]), None);
 
     let mut ledger = ActionLedger::from_saved_reservations(Vec::new(), &[], at);
-    ledger.reserve(cpu_share_raise("a", 12_000), at);
+    ledger.reserve(cpu_weight_raise("a", 12_000), at);
     assert_eq!(ledger.cpu_share_raise_age(&cluster, &node, at), None, "the step is still in progress");
     assert_eq!(
         check_limits(&ledger, "n", &restart_playbook(), clocks(5, 12_005)).retry_after,

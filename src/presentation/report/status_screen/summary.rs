@@ -26,6 +26,7 @@ impl ClusterStateJson {
         let Some(parts) = self.headline.displayed_sentence_parts() else {
             return (line(sentences.trim_end_matches('.')), None);
         };
+        // `statement` is the main clause, such as "the API is up". A `problem` or a `reason` may follow it.
         let is_long = line(&parts.full_sentence).chars().count() > TERMINAL_COLUMNS;
         match (&parts.problem, &parts.reason) {
             // Keep the risk, and drop the statement that the API is up.
@@ -88,7 +89,7 @@ impl ClusterStateJson {
         }
     }
 
-    /// The headline names a risk, so the cause of a risk has no title.
+    /// In this state the headline already names the risk, and the cause text holds only its evidence.
     fn cause_is_evidence_of_risk(&self) -> bool {
         self.headline.health_level == HealthLevel::Risk && self.root_cause.is_none()
     }

@@ -107,7 +107,7 @@ impl CaseResult {
         full.open.get(key).is_some_and(|causes| self.diagnosis.health < HealthLevel::Degraded || explained(causes))
     }
 
-    /// The worst findings that are open with all credentials each need one that is missing here.
+    /// Whether each of the worst findings in `full` needs a credential that this result lacks.
     fn lacks_credentials_for_worst_findings(&self, full: &CaseResult) -> bool {
         let level = |key: &FindingName| HealthLevel::from_rule_name(&key.0);
         let worst = full.open.keys().filter_map(level).max().filter(|worst| *worst >= HealthLevel::Degraded);
@@ -125,7 +125,7 @@ impl CaseResult {
     }
 }
 
-/// Plays a case with these credentials, in mode `action` with every playbook allowed.
+/// Plays a case with these credentials, in mode `act` with every playbook allowed.
 pub(crate) fn play_case(text: &str, credentials: &str) -> Result<CaseResult, String> {
     let runner = defib_scenarios::run_scenario_with_cluster_clauses(
         text,

@@ -1,4 +1,6 @@
 //! The diagnosis score as two tables, which `docs/diagnosis.md` shows.
+//!
+//! A *case* is a scenario with an expected diagnosis. A *generator* produces such cases programmatically.
 
 use std::collections::BTreeMap;
 use std::fmt;
