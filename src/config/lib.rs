@@ -128,7 +128,7 @@ pub struct ClusterConfig {
     pub threshold_overrides: ThresholdOverrides,
     /// The schedule and location of etcd snapshots, if enabled.
     pub snapshot_schedule: Option<SnapshotSchedule>,
-    /// The API fallback, if enabled.
+    /// The TCP proxy and kubeconfig that reach the API servers while the VIP is down, if enabled.
     pub api_fallback: Option<ApiFallbackConfig>,
     /// The journal directory, in which defib stores the machines' logs. `None` if the log receiver is disabled.
     pub node_logs_parent_dir: Option<PathBuf>,

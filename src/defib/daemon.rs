@@ -11,6 +11,9 @@
 //! exits, so that the next start reads its contents. defib does not start if another instance has the journal open.
 //! Without a daemon, `defib recover` runs the same loop ([`run_for_recover_command`]) for the duration of its run,
 //! without the listener.
+//!
+//! The *journal* is defib's SQLite database. The *status hub* shares each cluster's latest status with the dashboard,
+//! the CLI and the notifier. The *API fallback* is a TCP proxy to the API servers that works while the VIP is down.
 
 mod assembly;
 mod constraints;
@@ -89,7 +92,7 @@ pub enum DaemonError {
     /// The listener's address is in use, or does not belong to this host.
     #[error("cannot listen on {address}")]
     BindListener { address: std::net::SocketAddr, source: std::io::Error },
-    /// The journal belongs to a rehearsal. Its reservations and times are not those of a real cluster.
+    /// The journal belongs to a rehearsal. Its rate limit usage and times are not those of a real cluster.
     #[error("the journal in {} belongs to a rehearsal; use a different directory", .0.display())]
     JournalBelongsToRehearsal(PathBuf),
     /// Another recorder for metrics is installed already.
@@ -110,7 +113,7 @@ pub enum DaemonError {
     /// The handlers for signals cannot be installed.
     #[error("cannot install signal handlers")]
     InstallSignalHandlers(#[source] std::io::Error),
-    /// `defib recover` needs the socket for its one command.
+    /// The control socket cannot be created, so `defib recover` cannot send its command.
     #[error("cannot create socket {}", path.display())]
     BindUnixSocket { path: PathBuf, source: std::io::Error },
     /// The thread that sends notifications did not start.

@@ -1,4 +1,6 @@
 //! The parts of a headline's sentences, so that each view can lay them out without parsing text.
+//!
+//! The *headline* summarizes a cluster's state and its root cause at the top of every view.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

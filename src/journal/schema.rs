@@ -17,6 +17,7 @@ use super::error::JournalError;
 /// - `intent.boot`: the boot ID of defib's host when the step was reserved, if known.
 /// - `intent.boot_ms`: that host's uptime at the same moment, in milliseconds. Within one boot, it gives the step's age
 ///   even if the wall clock changes.
+/// - `intent.sum`, `record.sum`: the row's checksum.
 /// - `stand`: a single row with the journal's random ID (`journal`) and its write counter (`writes`). Both are compared
 ///   with the high-water mark file to detect a replaced or outdated journal.
 /// - `machine.watched`: 1 if the node is in the current configuration, 0 if it was only monitored in the past.
@@ -126,8 +127,8 @@ pub(super) fn migrate(connection: &mut Connection, file: &Path) -> Result<(), Jo
     create_rename_records_index(connection).map_err(JournalError::sqlite("migrate", file))
 }
 
-/// Indexes the rename records, which every reader of a cluster's rows needs. The index also stays up to date under
-/// older binaries.
+/// Indexes the rename records (stored kind `heirs`), which every reader of a cluster's rows needs. The index also stays
+/// up to date under older binaries.
 fn create_rename_records_index(connection: &Connection) -> rusqlite::Result<()> {
     connection.execute_batch("CREATE INDEX IF NOT EXISTS record_heirs ON record (seq) WHERE kind = 'heirs'")
 }

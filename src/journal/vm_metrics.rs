@@ -23,8 +23,8 @@ pub fn vm_metrics_by_node<'a>(rows: impl Iterator<Item = &'a RecordBody>) -> BTr
                 entry.busiest_guest_id = finding.busiest_guest_id.or(entry.busiest_guest_id);
                 entry.next_step_placeholder_values.extend(finding.template_vars.clone());
             }
-            RecordBody::RunStarting(decision) => {
-                node_by_run_id.insert(&decision.run_id, &decision.node);
+            RecordBody::RunStarting(run) => {
+                node_by_run_id.insert(&run.run_id, &run.node);
             }
             RecordBody::StepOutcome(step) if step.has_raised_vm_priority() => {
                 if let Some(&node) = node_by_run_id.get(step.run_id.as_str()) {

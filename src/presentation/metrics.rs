@@ -34,17 +34,17 @@ const CLUSTER_STATE: &str = "defib_cluster_state";
 pub(crate) const FINDING_METRIC: &str = "defib_finding";
 pub(crate) const INCIDENT_METRIC: &str = "defib_incident";
 const REMAINING_RUNS_METRIC: &str = "defib_budget_remaining";
-const RUNS: &str = "defib_runs_total";
+const PLAYBOOK_RUNS_METRIC: &str = "defib_runs_total";
 const JOURNAL_UP: &str = "defib_journal_up";
 const VIP_BYPASSED_METRIC: &str = "defib_route_direct";
 const READY_APISERVERS_METRIC: &str = "defib_route_ready_apiservers";
 const SNAPSHOT_TIMESTAMP: &str = "defib_snapshot_timestamp_seconds";
 const SNAPSHOT_BYTES: &str = "defib_snapshot_bytes";
-const HOST_MEMORY: &str = "defib_host_memory_percent";
-const HOST_CPU: &str = "defib_host_cpu_percent";
-const HEARTBEAT: &str = "defib_heartbeat_timestamp_seconds";
+const HYPERVISOR_MEMORY_METRIC: &str = "defib_host_memory_percent";
+const HYPERVISOR_CPU_METRIC: &str = "defib_host_cpu_percent";
+const LOOP_HEARTBEAT_METRIC: &str = "defib_heartbeat_timestamp_seconds";
 const BUILD_INFO: &str = "defib_build_info";
-const SIMULATED: &str = "defib_model";
+const SIMULATED_METRIC: &str = "defib_model";
 
 /// Histogram bounds in seconds, with their labels: from a cached loopback connection to the longest timeout.
 const DURATION_BUCKETS: [(f64, &str); 12] = [
@@ -105,7 +105,7 @@ pub fn install_prometheus_recorder() -> Result<PrometheusHandle, BuildError> {
         "Runs left within the playbook's rate limit, for each scope where it has run. NaN while the journal is \
          unavailable."
     );
-    describe_counter!(RUNS, "Number of playbook runs by result.");
+    describe_counter!(PLAYBOOK_RUNS_METRIC, "Number of playbook runs by result.");
     describe_gauge!(JOURNAL_UP, "1 while the journal is writable.");
     describe_gauge!(VIP_BYPASSED_METRIC, "1 while clients are routed directly to a node because the VIP is down.");
     describe_gauge!(READY_APISERVERS_METRIC, "Number of ready API servers.");
@@ -114,9 +114,18 @@ pub fn install_prometheus_recorder() -> Result<PrometheusHandle, BuildError> {
         "Unix time of the newest retained etcd snapshot. Only present if a snapshot schedule is configured."
     );
     describe_gauge!(SNAPSHOT_BYTES, "Size of the newest retained etcd snapshot in bytes.");
-    describe_gauge!(HOST_CPU, "CPU usage of the hypervisor host in percent. NaN if the host does not report it.");
-    describe_gauge!(HOST_MEMORY, "Memory usage of the hypervisor host in percent. NaN if the host does not report it.");
-    describe_gauge!(HEARTBEAT, "Unix time of the main loop's last iteration. Use it for a dead man's switch.");
+    describe_gauge!(
+        HYPERVISOR_CPU_METRIC,
+        "CPU usage of the hypervisor host in percent. NaN if the host does not report it."
+    );
+    describe_gauge!(
+        HYPERVISOR_MEMORY_METRIC,
+        "Memory usage of the hypervisor host in percent. NaN if the host does not report it."
+    );
+    describe_gauge!(
+        LOOP_HEARTBEAT_METRIC,
+        "Unix time of the main loop's last iteration. Use it for a dead man's switch."
+    );
     describe_gauge!(BUILD_INFO, "Always 1. The version label is the defib version.");
     gauge!(BUILD_INFO, "version" => env!("CARGO_PKG_VERSION")).set(1.0);
     Ok(handle)
@@ -125,10 +134,10 @@ pub fn install_prometheus_recorder() -> Result<PrometheusHandle, BuildError> {
 /// Sets the metric that marks all others as simulated. A daemon does not have this metric.
 pub fn mark_simulated() {
     describe_gauge!(
-        SIMULATED,
+        SIMULATED_METRIC,
         "1 during a rehearsal, when the clusters are simulated. The alert rules ignore rehearsals."
     );
-    gauge!(SIMULATED).set(1.0);
+    gauge!(SIMULATED_METRIC).set(1.0);
 }
 
 /// Records an engine input event: a probe result, or a lost connection.
@@ -164,7 +173,9 @@ fn record_observation(observation: &Observation) {
         gauge!(SNAPSHOT_BYTES, "cluster" => cluster.clone()).set(newest.size_bytes as f64);
     }
     if let ProbeOutcome::Healthy(ProbeData::HypervisorHost(host)) = &observation.outcome {
-        for (name, percent) in [(HOST_MEMORY, host.memory_used_percent()), (HOST_CPU, host.cpu_percent)] {
+        for (name, percent) in
+            [(HYPERVISOR_MEMORY_METRIC, host.memory_used_percent()), (HYPERVISOR_CPU_METRIC, host.cpu_percent)]
+        {
             let gauge = gauge!(name, "cluster" => cluster.clone(), "host" => host.name.clone());
             gauge.set(percent.unwrap_or(f64::NAN));
         }
@@ -204,7 +215,8 @@ fn record_latency(labels: &[(&'static str, String); 3], seconds: f64) {
 pub fn count_finished_runs(batch: &JournalBatch) {
     for record in &batch.records {
         if let JournalRecord::RunEnded { outcome, .. } = record {
-            counter!(RUNS, "cluster" => batch.cluster.clone(), "state" => outcome.to_string()).increment(1);
+            counter!(PLAYBOOK_RUNS_METRIC, "cluster" => batch.cluster.clone(), "state" => outcome.to_string())
+                .increment(1);
         }
     }
 }
@@ -212,7 +224,7 @@ pub fn count_finished_runs(batch: &JournalBatch) {
 /// Sets the time of the loop's last iteration, from Unix milliseconds.
 #[expect(clippy::cast_precision_loss, reason = "Unix milliseconds are below 2^53, so the cast is exact")]
 pub fn record_loop_heartbeat(unix_ms: i64) {
-    gauge!(HEARTBEAT).set(unix_ms as f64 / 1000.0);
+    gauge!(LOOP_HEARTBEAT_METRIC).set(unix_ms as f64 / 1000.0);
 }
 
 /// A finding with its scope and severity, or a playbook with its node and the check that blocks it.
@@ -256,7 +268,8 @@ impl ClusterGauges {
         if changed {
             // Prometheus's `increase` needs a first value to count from.
             for outcome in RunOutcome::ALL {
-                counter!(RUNS, "cluster" => cluster.clone(), "state" => outcome.to_string()).increment(0);
+                counter!(PLAYBOOK_RUNS_METRIC, "cluster" => cluster.clone(), "state" => outcome.to_string())
+                    .increment(0);
             }
             for level in HealthLevel::ALL {
                 let value = if level == current_level { 1.0 } else { 0.0 };

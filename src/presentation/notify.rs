@@ -16,7 +16,7 @@
 //! - All of this runs on its own thread and reads from the hub. The main loop never waits for it.
 //! - Addresses and secrets are stored in files. They are read when needed, and never displayed.
 //! - An operator can acknowledge an outage (`acknowledge`). That stops the reminders, and is itself a message.
-//! - A *notification thread* is the series of messages (*notices*) about one outage. It continues when its cluster is
+//! - A *notification thread* is the series of messages about one outage. It continues when its cluster is
 //!   renamed, and ends when the cluster is no longer monitored.
 
 pub mod acknowledge;
@@ -103,7 +103,8 @@ async fn send_notifications(
     journal_dir: &Path,
 ) {
     // Everything up to now is read from the journal, together with the messages about it.
-    let mut last_revision = hub.latest_status_revision("");
+    let all_clusters = "";
+    let mut last_revision = hub.latest_status_revision(all_clusters);
     let journal_rows = load_rows(journal, journal_dir).await;
     let now = hub.clock().now();
     let mut threads = NotificationThreads::default();
@@ -133,7 +134,7 @@ async fn send_notifications(
             if configured.is_empty() {
                 return hub.set_open_outages(&[]);
             }
-            let unresolved = unresolved_notices(hub, threads);
+            let unresolved = unresolved_notifications(hub, threads);
             hub.set_open_outages(&unresolved);
             outbox.stop_outdated_receivers(&configured, monitored_cluster_names(hub));
             let journal_rows = if let Some(journal_rows) = journal_rows.take() {
@@ -143,11 +144,12 @@ async fn send_notifications(
             };
             outbox.start_missing_receivers(&configured, &journal_rows, &unresolved, hub).await;
         }
-        due.extend(due_notices(hub, threads, now, &[]));
+        due.extend(due_notifications(hub, threads, now, &[]));
         if !due.is_empty() {
-            let events_to_send_early: Vec<NotificationEvent> = due.iter().map(|notice| notice.event).collect();
-            due.extend(due_notices(hub, threads, now, &events_to_send_early));
-            hub.set_open_outages(&unresolved_notices(hub, threads));
+            let events_to_send_early: Vec<NotificationEvent> =
+                due.iter().map(|notification| notification.event).collect();
+            due.extend(due_notifications(hub, threads, now, &events_to_send_early));
+            hub.set_open_outages(&unresolved_notifications(hub, threads));
         }
         outbox.enqueue(std::mem::take(&mut due)).await;
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -188,8 +190,11 @@ fn monitored_cluster_names(hub: &StatusHub) -> Vec<String> {
     hub.settings().clusters.iter().map(|cluster| cluster.name.clone()).collect()
 }
 
-/// Returns the latest notice of each watched cluster with an open outage.
-fn unresolved_notices(hub: &StatusHub, threads: &BTreeMap<String, ClusterNotificationState>) -> Vec<NotificationBody> {
+/// Returns the latest notification of each watched cluster with an open outage.
+fn unresolved_notifications(
+    hub: &StatusHub,
+    threads: &BTreeMap<String, ClusterNotificationState>,
+) -> Vec<NotificationBody> {
     hub.settings()
         .clusters
         .iter()
@@ -197,8 +202,8 @@ fn unresolved_notices(hub: &StatusHub, threads: &BTreeMap<String, ClusterNotific
         .collect()
 }
 
-/// Returns the notices that are due now, and those that are due soon for one of the events in `events_to_send_early`.
-fn due_notices(
+/// Returns the notifications that are due now, and those that are due soon for an event in `events_to_send_early`.
+fn due_notifications(
     hub: &StatusHub,
     threads: &mut BTreeMap<String, ClusterNotificationState>,
     now: ClockReading,

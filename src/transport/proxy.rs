@@ -131,7 +131,7 @@ impl ProxyClient {
         self.open_tunnel(target, tls_config, deadline).await.map_err(|error| self.to_probe_error(target, &error))
     }
 
-    /// Like [`ProxyClient::connect`], but a node that the proxy cannot reach, although it reaches another host, fails.
+    /// Like [`ProxyClient::connect`], but reports the node as failed if the proxy can reach another host.
     pub(crate) async fn connect_to_node(
         &self,
         target: (&str, u16),

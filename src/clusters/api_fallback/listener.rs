@@ -1,4 +1,7 @@
 //! One cluster's API fallback listener, and the lifecycle of a forwarded connection.
+//!
+//! The *API fallback* is a TCP proxy to the API servers that works while the VIP is down. The *route* ([`ApiRoute`])
+//! lists the API servers that should get new connections.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -4,6 +4,7 @@
 //! the same loop runs in this process under the journal lock and is reached over the same socket. Every action needs
 //! the operator's consent: an answer on a terminal (default No), or `--yes`. A plan that changes after it was shown is
 //! shown again. See [`consent`] for the scope of a confirmation and [`workflow`] for the control flow.
+//! A *plan* is one playbook on one node. A *blocker* is a failed safety check that keeps a plan from running.
 
 mod consent;
 pub(super) mod plan_display;
@@ -136,6 +137,7 @@ struct RecoverResultJson {
     state: api::HealthLevel,
     #[serde(rename = "sentence")]
     state_description: String,
+    /// An older form of `state`, kept for existing scripts.
     #[serde(rename = "verdict")]
     legacy_health_level: String,
     #[serde(rename = "root")]
@@ -475,12 +477,12 @@ impl<'a> RecoverSession<'a> {
             // The plan follows, so drop next steps that suggest this command.
             state.headline.next_steps.retain(|step| !step.starts_with(api::RECOVER_SUGGESTION_PREFIX));
             // The plan also shows what defib would do or is waiting for.
-            let idle = self.in_process || state.active_run.is_none() && state.repair_regression.is_none();
+            let omit_activity = self.in_process || state.active_run.is_none() && state.repair_regression.is_none();
             status_screen::render_status_header(
                 &state,
                 &plan_display::inaction_and_proposal_notices(&state),
                 self.command_prefix,
-                idle,
+                omit_activity,
             )
             .iter()
             .for_each(|line| print_styled_line(line));

@@ -1,4 +1,7 @@
 //! Follows up on earlier runs: whether a repair lasted, and whether anything regressed since.
+//!
+//! A *recurrence* is a repaired finding that opens again. A *regression* is the loss of an etcd member or of the API
+//! after a repair, which trips the circuit breaker and stops further repairs.
 
 use super::circuit_breaker::is_shut_down_on_request;
 use super::{ClusterEngine, PollContext};

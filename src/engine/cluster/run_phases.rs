@@ -1,5 +1,8 @@
 //! Advances the current playbook run through its phases: waiting for fresh probes (the *preflight*), reserving the step
 //! against the rate limits, and dispatching it. `run_verification` determines the result.
+//!
+//! `poll` holds the time and the output of the current engine iteration. The *action ledger* lists the reserved steps.
+//! The *circuit breaker* stops all repairs after one has made the cluster worse.
 
 use super::active_run::{
     ActiveRun, INFREQUENT_PROBE_INTERVAL, PREFLIGHT_TTL, RunPhase, STEP_REPORT_GRACE_PERIOD, preflight_timeout,
@@ -22,7 +25,7 @@ use crate::safety::blocker::{Blocker, UnblockCondition};
 use crate::safety_check::another_voter_can_lead::choose_next_etcd_leader;
 use crate::time::{ClockReading, HumanDuration, MonotonicTime};
 
-/// After a preflight that did not pass, nothing is chosen for this long.
+/// After a preflight that did not pass, no playbook is selected for this long.
 const PREFLIGHT_RETRY_DELAY: std::time::Duration = std::time::Duration::from_secs(2);
 
 impl ClusterEngine {

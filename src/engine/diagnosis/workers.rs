@@ -1,5 +1,7 @@
 //! Diagnosis rules for workers. Each finding is cluster-scoped and names the workers in its evidence, so no playbook
 //! can target a worker.
+//!
+//! A *lost* worker is NotReady or has stopped renewing its lease.
 
 pub(crate) mod cpu_starved;
 pub(crate) mod flapping;

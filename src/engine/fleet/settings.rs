@@ -15,7 +15,7 @@ pub struct FleetSettings {
     pub mode: OperatingMode,
     /// The clusters by name.
     pub clusters: BTreeMap<ClusterId, ClusterSettings>,
-    /// The network check addresses. If empty, defib assesses its own network only by whether the clusters respond.
+    /// Addresses outside the clusters that test defib's own connectivity. If empty, only the clusters' responses do.
     pub network_check_addresses: Vec<String>,
     /// The playbooks, in the order in which they are considered.
     pub playbooks: Vec<Playbook>,

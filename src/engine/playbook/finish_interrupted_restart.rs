@@ -9,6 +9,8 @@
 //! The repair runs once per restart, and only if there is no other possible cause: the restart is defib's latest action
 //! on the node and at most minutes old, the cluster has not been paused since, the machine has not rebooted since, and
 //! the service has not run since. defib never starts a service that somebody else stopped.
+//!
+//! A step is *reserved* when it is counted against the rate limits. The *action ledger* lists these reservations.
 
 use std::time::Duration;
 

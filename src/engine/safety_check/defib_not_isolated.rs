@@ -2,6 +2,8 @@
 //! unreachable than it can spare. If nothing responds, defib does not act.
 //!
 //! The value names in `reason!` are stable JSON keys: `mute` is what does not respond.
+//!
+//! A *network check address* is an address outside the clusters that defib probes to test its own connectivity.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition, no_required_probes};
 use crate::diagnosis::defib_self::network_isolated::count_recent_probe_responses;

@@ -23,15 +23,15 @@ pub enum ProbeLookup<'a> {
 }
 
 impl<'a> ProbeLookup<'a> {
-    /// Returns the facts, if the target responded.
+    /// Returns the probe's data, if the target responded.
     pub fn probe_data(self) -> Option<&'a ProbeData> {
         match self {
-            ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Healthy(facts), .. }) => Some(facts),
+            ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Healthy(data), .. }) => Some(data),
             _ => None,
         }
     }
 
-    /// Whether the target responded: with facts, or by rejecting defib's credential, which proves that it is running.
+    /// Whether the target responded: with data, or by rejecting defib's credential, which proves that it is running.
     pub fn has_target_process_responded(self) -> bool {
         matches!(
             self,
@@ -96,7 +96,7 @@ impl<'a> ProbeLookup<'a> {
         }
     }
 
-    /// Returns why this probe has no facts: nothing is known, or the target failed.
+    /// Returns why this probe has no data: nothing is known, or the target failed.
     pub fn missing_data_reason(self, probe: ProbeKind) -> UnknownVerdictReason {
         if let Some(reason) = self.unknown_reason(probe) {
             return reason;

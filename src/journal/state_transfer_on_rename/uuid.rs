@@ -32,8 +32,8 @@ impl EverMonitoredNode {
     }
 }
 
-/// Records this UUID for `known[index]`. The node inherits from every other node that had the UUID, and its cluster
-/// from theirs.
+/// Records this UUID for `known_nodes[index]`. The node becomes the *successor* of every other node that had the UUID:
+/// it inherits their rate limit usage, and its cluster inherits the pauses of their clusters.
 pub fn detect_renames_by_uuid(
     known_nodes: &mut [EverMonitoredNode],
     index: usize,

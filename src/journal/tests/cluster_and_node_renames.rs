@@ -80,6 +80,7 @@ impl JournalFixture {
         self.write_record(cluster, "harm", json!({"run": "R-1", "playbook": "reboot", "node": node}))
     }
 
+    /// Records `defib ack`, which unblocks repairs after a regression or after repeated runs (an *exhausted* playbook).
     fn ack(&self, cluster: &str, node: &str) -> &JournalFixture {
         self.write_record(cluster, "command", json!({"command": "ack", "playbook": "reboot", "node": node}))
     }

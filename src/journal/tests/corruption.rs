@@ -1,4 +1,7 @@
-//! Corruption of a bit or a page is reported and never makes the journal forget anything.
+//! Corruption of a bit or a page is reported and never causes data to be discarded.
+//!
+//! A *step intent* is the write-ahead row of a playbook step. It is also a *reservation*: it counts against rate
+//! limits.
 
 use super::*;
 

@@ -1,4 +1,7 @@
 //! Tests what the journal prunes, and that pruning does not depend on any clock.
+//!
+//! A *step intent* is the write-ahead row of a playbook step. It is also a *reservation*: it counts against rate
+//! limits.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Telegram's Bot API: <https://core.telegram.org/bots/api#sendmessage>.
 //!
-//! Telegram finds mentions, commands and host names in any text but code. So such words are sent as code.
+//! Telegram turns mentions, commands and host names into links, except in code spans, so such words are sent as code.
 
 use defib_journal::NotificationBody;
 use serde_json::json;
@@ -12,7 +12,8 @@ use super::text::{TextSpan, spans_by_line, to_ascii_href, truncate};
 const SEND_MESSAGE_PATH: &str = "/sendMessage";
 /// A message has 4,096 characters at most, without its tags.
 const MAX_TITLE_LEN: usize = 500;
-/// Telegram ignores further tags, and the link is the last one. A text that needs more is sent as code as a whole.
+/// Telegram ignores tags beyond this limit, which would drop the acknowledgement link at the end. A text with more tags
+/// is sent as a single code span.
 const MAX_HTML_TAGS: usize = 100;
 
 /// Strips the method from the bot's URL: [`build_request`] appends it, and users often configure it too.
@@ -22,7 +23,7 @@ pub(super) fn base_url(address: &str) -> String {
 }
 
 pub(super) fn build_request(
-    notice: &NotificationBody,
+    notification: &NotificationBody,
     is_silent: bool,
     ack_link: Option<&str>,
     chat_id: &str,
@@ -33,11 +34,11 @@ pub(super) fn build_request(
         TextSpan::Code(text) => code_tag(text),
         TextSpan::Link(url) => anchor(&to_ascii_href(url), url),
     };
-    let mut lines = vec![format!("<b>{}</b>", escape_html(&truncate(&notice.title, MAX_TITLE_LEN)))];
-    lines.extend(spans_by_line(notice).map(|line| line.into_iter().map(span).collect::<String>()));
+    let mut lines = vec![format!("<b>{}</b>", escape_html(&truncate(&notification.title, MAX_TITLE_LEN)))];
+    lines.extend(spans_by_line(notification).map(|line| line.into_iter().map(span).collect::<String>()));
     if lines.concat().matches("</").count() >= MAX_HTML_TAGS {
         lines.truncate(1);
-        lines.push(code_tag(&notice.text));
+        lines.push(code_tag(&notification.text));
     }
     lines.extend(ack_link.map(|url| anchor(url, ACK_BUTTON_LABEL)));
     let message = json!({

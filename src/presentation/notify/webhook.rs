@@ -19,25 +19,28 @@ struct WebhookPayload<'a> {
     #[serde(rename = "seen_link")]
     ack_link: Option<&'a str>,
     #[serde(flatten)]
-    notice: &'a NotificationBody,
+    notification: &'a NotificationBody,
 }
 
-pub(super) fn json_payload(notice: &NotificationBody, is_quiet_hours: bool, ack_link: Option<&str>) -> String {
-    let notice = &NotificationBody { title_cause: None, lines: Vec::new(), ..notice.clone() };
+pub(super) fn json_payload(notification: &NotificationBody, is_quiet_hours: bool, ack_link: Option<&str>) -> String {
+    // `title_cause` (the root cause in the title) and `lines` are internal, and not part of the payload.
+    let notification = &NotificationBody { title_cause: None, lines: Vec::new(), ..notification.clone() };
     // Cannot fail: all keys are strings and all values are JSON types.
-    serde_json::to_string(&WebhookPayload { version: API_VERSION, is_quiet_hours, ack_link, notice })
+    serde_json::to_string(&WebhookPayload { version: API_VERSION, is_quiet_hours, ack_link, notification })
         .unwrap_or_default()
 }
 
 pub(super) fn build_request(
-    notice: &NotificationBody,
+    notification: &NotificationBody,
     is_quiet_hours: bool,
     ack_link: Option<&str>,
     secret: Option<&str>,
 ) -> NotificationHttpRequest {
-    let body = json_payload(notice, is_quiet_hours, ack_link);
-    let mut headers =
-        vec![("content-type", "application/json".to_owned()), ("idempotency-key", notice.idempotency_key.clone())];
+    let body = json_payload(notification, is_quiet_hours, ack_link);
+    let mut headers = vec![
+        ("content-type", "application/json".to_owned()),
+        ("idempotency-key", notification.idempotency_key.clone()),
+    ];
     if let Some(secret) = secret {
         let signature = sign(&Key::new(HMAC_SHA256, secret.as_bytes()), body.as_bytes());
         headers.push(("x-defib-signature", format!("sha256={}", super::to_hex(signature.as_ref()))));
@@ -56,12 +59,12 @@ mod tests {
         if !defib_harness::has_program_or_skip("openssl") {
             return;
         }
-        let notice = NotificationBody {
+        let notification = NotificationBody {
             idempotency_key: "prod/I-1/5".to_owned(),
             cluster: "prod".to_owned(),
             ..NotificationBody::default()
         };
-        let NotificationHttpRequest { headers, body, .. } = build_request(&notice, true, None, Some("secret"));
+        let NotificationHttpRequest { headers, body, .. } = build_request(&notification, true, None, Some("secret"));
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("body");
         std::fs::write(&file, &body).unwrap();
@@ -70,7 +73,7 @@ mod tests {
         let expected = String::from_utf8(output.stdout).unwrap();
         let expected = format!("sha256={}", expected.split(' ').next().unwrap());
         assert!(headers.contains(&("x-defib-signature", expected)), "{headers:?}");
-        assert!(headers.contains(&("idempotency-key", notice.idempotency_key)));
+        assert!(headers.contains(&("idempotency-key", notification.idempotency_key)));
         let parsed: Value = serde_json::from_str(&body).unwrap();
         assert_eq!(
             (&parsed["version"], &parsed["quiet"], &parsed["cluster"]),

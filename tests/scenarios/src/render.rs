@@ -2,6 +2,9 @@
 //!
 //! The text of a finding or check is shown only in the scenarios that are about it ([`VerboseFindingsAndChecks`]).
 //! Elsewhere only its name is shown, so that a change of wording touches few files.
+//!
+//! In the labels, `hold` and `held` mean that a safety check blocks a playbook, and `harm` is a regression after a
+//! repair.
 
 use std::collections::BTreeSet;
 

@@ -11,7 +11,7 @@ use defib_engine::time::MonotonicTime;
 use super::leases::SimNodeLeases;
 
 const MIB: u64 = 1024 * 1024;
-const VERSION: &str = "v1.34.4";
+const HEALTHY_KUBELET_VERSION: &str = "v1.34.4";
 
 /// The state that the scenario set for individual workers.
 #[derive(Default)]
@@ -114,7 +114,7 @@ impl SimWorkers {
             total_count: Some(total),
             lost_count,
             unhealthy_workers,
-            healthy_kubelet_versions: vec![VERSION.to_owned()],
+            healthy_kubelet_versions: vec![HEALTHY_KUBELET_VERSION.to_owned()],
             control_plane_readiness: control_planes.map(is_ready).collect(),
         }
     }

@@ -1,4 +1,5 @@
-//! Tests the file's contents for every route, and which files are never overwritten.
+//! Tests the fallback kubeconfig, which defib writes so that clients reach an API server while the VIP is down: its
+//! contents for every route (through the VIP or direct), and which files are never overwritten.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Which node leases are renewed, by their revisions: every write of a key raises its revision.
+//! Detects node lease renewals by their etcd revisions: every write of a key raises its revision.
 //!
 //! defib reads only keys and revisions, and a quorum confirms each read. The pages are as small as any other response:
 //! [`NODES_MAX`] nodes take 28 of them. Between polls, defib keeps a name, a revision and a time for each lease. The
@@ -17,9 +17,9 @@ use super::{EtcdMemberClient, to_grpc_status};
 use crate::client::node_list::NODES_MAX;
 
 /// Where Kubernetes keeps the node leases; the node's name follows.
-const PREFIX: &str = "/registry/leases/kube-node-lease/";
+const LEASE_KEY_PREFIX: &str = "/registry/leases/kube-node-lease/";
 /// The first key after the node leases.
-const RANGE_END: &str = "/registry/leases/kube-node-lease0";
+const LEASE_KEY_RANGE_END: &str = "/registry/leases/kube-node-lease0";
 /// A node's name has at most 253 bytes, so a page stays below the response size limit.
 const PAGE_SIZE: i64 = 180;
 
@@ -77,7 +77,7 @@ impl EtcdMemberClient {
     pub async fn poll_node_leases(&self, timeout: Duration) -> Result<NodeLeases, ProbeError> {
         let start = Instant::now();
         let mut listed = Vec::new();
-        let mut start_key = PREFIX.as_bytes().to_vec();
+        let mut start_key = LEASE_KEY_PREFIX.as_bytes().to_vec();
         while listed.len() < NODES_MAX {
             let (page, more) = self.fetch_page(&start_key, timeout.saturating_sub(start.elapsed())).await?;
             // A server that returns keys outside the requested range would keep this loop running forever.
@@ -87,7 +87,7 @@ impl EtcdMemberClient {
             }
             start_key = [last.as_slice(), &[0]].concat();
             listed.extend(page.iter().filter_map(|(key, revision)| {
-                let name = key.strip_prefix(PREFIX.as_bytes())?;
+                let name = key.strip_prefix(LEASE_KEY_PREFIX.as_bytes())?;
                 Some((String::from_utf8_lossy(name).into_owned(), *revision))
             }));
             if !more {
@@ -113,7 +113,7 @@ impl EtcdMemberClient {
 
     /// The next keys with their revisions, and whether more follow.
     async fn fetch_page(&self, start_key: &[u8], timeout: Duration) -> Result<(Vec<(Vec<u8>, i64)>, bool), ProbeError> {
-        let options = GetOptions::new().with_range(RANGE_END).with_keys_only().with_limit(PAGE_SIZE);
+        let options = GetOptions::new().with_range(LEASE_KEY_RANGE_END).with_keys_only().with_limit(PAGE_SIZE);
         self.send_request(timeout, |client| {
             let options = Some(options.clone());
             async move {

@@ -1,5 +1,7 @@
 //! The overview of a cluster: its state and duration, the impact, the cause, next steps, defib's next action, and the
 //! nodes. Remaining room is filled with graphs, limits and events.
+//!
+//! This is a view of `defib top`. A *limit* is the rate limit on the runs of a playbook.
 
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
@@ -22,12 +24,11 @@ use crate::cli::recover::plan_display::inaction_and_proposal_notices;
 const MIN_TEXT_ROWS: usize = 6;
 /// A box with one line.
 const MIN_BOX_ROWS: usize = 3;
-/// Per node.
-const MAX_GRAPH_ROWS: usize = 3;
+const MAX_GRAPH_ROWS_PER_NODE: usize = 3;
 /// The minimum width at which rate limits are shown next to the events.
 const WIDE_LAYOUT_WIDTH: usize = 120;
-const LIMITS_WIDTH: usize = 60;
-/// A longer duration has no large digits.
+const RATE_LIMIT_PANEL_WIDTH: usize = 60;
+/// Longer durations are not shown in large digits.
 const MAX_LARGE_DIGITS_DURATION: Duration = Duration::from_secs(100 * 3600);
 
 /// The sections of a view. Only the middle one scrolls.
@@ -65,7 +66,7 @@ impl ClusterRenderer<'_> {
             self.width,
         ));
         if show_graphs {
-            let graph_rows = (spare_rows.saturating_sub(2) / 2 / node_count).clamp(1, MAX_GRAPH_ROWS);
+            let graph_rows = (spare_rows.saturating_sub(2) / 2 / node_count).clamp(1, MAX_GRAPH_ROWS_PER_NODE);
             fixed_bottom.extend(node_view::render_metric_graphs(
                 self.daemon_data,
                 self.cluster_state,
@@ -243,8 +244,8 @@ impl ClusterRenderer<'_> {
         if self.width < WIDE_LAYOUT_WIDTH || limits.is_empty() {
             return panel("events", events, self.width);
         }
-        let left = self.width - LIMITS_WIDTH;
-        side_by_side(panel("events", events, left), left, panel("limits", limits, LIMITS_WIDTH))
+        let left = self.width - RATE_LIMIT_PANEL_WIDTH;
+        side_by_side(panel("events", events, left), left, panel("limits", limits, RATE_LIMIT_PANEL_WIDTH))
     }
 }
 

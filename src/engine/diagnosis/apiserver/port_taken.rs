@@ -23,6 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps_override: &[],
     component: Component::Apiserver,
+    // This finding is its own root cause, like an expiry or corruption.
     failure_mode: FailureMode::OwnRootCause,
     severity: Severity::Risk,
     tags: &[],

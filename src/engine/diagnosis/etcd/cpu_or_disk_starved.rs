@@ -72,5 +72,6 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
          to its peers",
         HumanDuration(window.duration)
     ))
+    // Only the leader sends heartbeats. It handles every write, so this fault affects etcd's clients on all nodes.
     .mark_etcd_leader_fault_if(true)
 }

@@ -24,6 +24,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps_override: &[],
     component: Component::Vm,
+    // This finding is its own root cause, like an expiry or corruption.
     failure_mode: FailureMode::OwnRootCause,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[RuleTag::PluralTitle("the {node} VMs crashed")],

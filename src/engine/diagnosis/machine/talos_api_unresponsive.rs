@@ -21,6 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps_override: &[],
     component: Component::TalosApi,
+    // Other findings can explain this one, but it is never their cause.
     failure_mode: FailureMode::SymptomOnly,
     severity: Severity::Risk,
     tags: &[RuleTag::RequiresTalos],

@@ -3,6 +3,8 @@
 //! The commands are untested. Sources: `reference/cli_tools.md`, `reference/logging.md`, `security/certificates.md` and
 //! `datastore/backup_restore.md` in rancher/rke2-docs, and `pkg/executor/staticpod`, `pkg/podtemplate` and
 //! `rke2-server.service` in rancher/rke2. Pod logs are read from files, because containerd stops with the service.
+//!
+//! A *step* is a troubleshooting instruction for the operator. `restore` lists the steps to restore etcd.
 
 use std::sync::LazyLock;
 

@@ -19,7 +19,7 @@ const BUSY_SNAPSHOT_TTL: Duration = Duration::from_secs(3_600);
 pub(crate) struct HostHistory {
     /// The last known host of each node.
     pub(crate) host_name_by_node: BTreeMap<NodeName, String>,
-    /// The last time the host was busy with a guest that may be limited.
+    /// The last time the host was busy with a guest whose CPU usage can be limited.
     last_busy_snapshot_by_node: BTreeMap<NodeName, (MonotonicTime, HypervisorHost)>,
 }
 

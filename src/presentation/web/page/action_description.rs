@@ -6,7 +6,7 @@ use defib_engine::interface::command::RecoveryPlan;
 const NOTHING_TO_UNDO: &str = "Nothing to undo. No settings or data are changed.";
 const REBOOT_UNDO: &str = "No. The node is down until it has rebooted. No data on its disks is erased.";
 
-/// Each action's step prefix, title, and whether it can be undone.
+/// For each action: the text that its playbook step starts with, its title, and whether it can be undone.
 const ACTION_TEXTS: [(&str, &str, &str); 13] = [
     ("collect-evidence", "Collect logs from {node}", "Nothing to undo. This action is read-only."),
     ("restart-service", "Restart the kubelet on {node}", NOTHING_TO_UNDO),

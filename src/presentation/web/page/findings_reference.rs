@@ -1,5 +1,7 @@
 //! Reference page: what each finding means and what an operator can do. Alerts link here. It works without internet
 //! access, and always matches the running binary.
+//!
+//! A *stack layer* is a level of the control plane, such as the machine, etcd or the VIP.
 
 use defib_engine::diagnosis::{self, ClusterEnvironment, DiagnosisRule, TemplateVars};
 use defib_engine::finding::StackLayer;

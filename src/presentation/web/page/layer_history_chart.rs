@@ -1,5 +1,7 @@
 //! The health history chart: one horizontal strip per stack layer. Shape conveys the same as color: healthy is a thin
 //! line, unhealthy a tall bar, unknown a hollow bar, and unobserved time a hairline.
+//!
+//! The stack layers are the levels of the control plane, such as the machine, etcd, the API server and the VIP.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -56,6 +56,7 @@ fn hang_kubelet(platform: Platform, has_failed_member: bool) -> Result<RunSummar
     for node in model.nodes.values_mut() {
         node.runs_single_process_kubernetes = true;
     }
+    // A group of one simulated defib daemon, which has index 0.
     let mut group = DefibInstanceGroup::new(SimulatedDaemon::new(settings.clone(), model, SEED), None);
     group.instance_mut(0).start_process();
     let mut checker = InvariantChecker::default();
