@@ -129,7 +129,7 @@ fn persist(output: &File, partial: &Path, file: &Path) -> io::Result<()> {
     };
     let synced = std::fs::remove_file(partial).and_then(|()| File::open(dir)?.sync_all());
     if synced.is_err() {
-        // The name may not survive a crash, so the file is removed.
+        // An unsynced directory entry may not survive a crash, so do not leave the file behind.
         let _ = std::fs::remove_file(file);
     }
     synced

@@ -1,5 +1,7 @@
 //! Turns the engine's output into journal rows: each [`JournalRecord`] becomes one row, each intent becomes one row,
 //! and each outcome completes one.
+//!
+//! A *step intent* is the write-ahead row for a repair step. A *blocker* is a failed safety check of a playbook.
 
 use defib_engine::finding::FindingKey;
 use defib_engine::interface::record::{
@@ -106,7 +108,7 @@ fn record_body(record: &JournalRecord, cluster: &str, uptime: Option<&BootRelati
             not_applicable: *not_applicable,
             is_missing_config_permission: *lacks_operator_permission,
         }),
-        JournalRecord::RunScheduled { run_id: run, playbook, node, text } => announced_body(run, playbook, node, text),
+        JournalRecord::RunScheduled { run_id: run, playbook, node, text } => scheduled_body(run, playbook, node, text),
         JournalRecord::RunStarting {
             run_id: run,
             incident_id: incident,
@@ -184,7 +186,7 @@ fn run_end_body(
     })
 }
 
-fn announced_body(run: &str, playbook: &str, node: &str, text: &str) -> RecordBody {
+fn scheduled_body(run: &str, playbook: &str, node: &str, text: &str) -> RecordBody {
     RecordBody::RunScheduled(record_body::RunScheduledBody {
         run_id: run.to_owned(),
         playbook: playbook.to_owned(),

@@ -1,13 +1,14 @@
 //! The durable record: what defib found, decided, reserved and did, and the result.
 //!
 //! The journal is one SQLite file in one directory, with one writer thread. Any number of readers may read it, even
-//! after the writer has exited. An intent's row is also its reservation, so a crash never refunds a limit: the
-//! reservation stays used, and an intent without an outcome becomes *unknown* at the next start. The directory is
-//! locked, so that two processes cannot use the same limits twice.
+//! after the writer has exited. The directory is locked, so that two processes cannot spend the same rate limits.
+//!
+//! A *step intent* is a write-ahead row for a repair step. It also counts against the rate limits, even after a crash.
+//! An intent without an outcome becomes *unknown* at the next start.
 //!
 //! Guarantees:
 //!
-//! - A batch that was answered with `Ok` is on the disk (WAL, `synchronous=FULL`), under the names that the next
+//! - A batch that was answered with `Ok` is on the disk (WAL, `synchronous=FULL`), in the files that the next
 //!   process opens (`open_file_identity_check`, `high_water_mark`).
 //! - A caller never waits for the disk.
 //! - Nothing is deleted because it cannot be read, or because a clock says that it is old (`prune`).

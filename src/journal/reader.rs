@@ -3,6 +3,8 @@
 //! A WAL reader needs the shared-memory file, so the database is opened read-write with writes disabled. In a read-only
 //! directory it is opened as immutable, which is only correct if there is no WAL. Closing does not checkpoint the WAL:
 //! what a crash left there stays as evidence.
+//!
+//! A *record* is one logged event. A *step intent* is the write-ahead row for a repair step.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -19,11 +21,11 @@ use super::row::{self, INTENT_READ_COLUMNS, RECORD_READ_COLUMNS, RecordRow, Step
 use super::state_transfer_on_rename::{EverMonitoredNode, machine_table};
 use super::{JOURNAL_FILE, schema};
 
-/// The most rows of a page, even if the caller asks for more.
+/// Maximum rows per page, even if the caller asks for more.
 const MAX_PAGE_ROWS: usize = 100_000;
-/// Unreadable rows are counted, and the newest of them are named, up to this number.
+/// Maximum number of unreadable rows whose IDs are listed.
 const MAX_LISTED_ROWS: usize = 5;
-/// The most names of one cluster whose rows are selected. SQLite limits the depth of a condition.
+/// Maximum number of former and current cluster names in a query. SQLite limits the depth of a condition.
 const MAX_STORED_NAMES: usize = 200;
 /// How long a reader waits for a writer's checkpoint or recovery.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -264,7 +266,7 @@ impl JournalReader {
         machine_table::load_machines(&self.connection).map_err(JournalError::sqlite("read", &self.file))
     }
 
-    /// The days of a cluster, the oldest first, from the day `since` on (see
+    /// A cluster's daily uptime, oldest first, from the day `since` on (see
     /// [`DailyClusterAvailability::days_since_epoch`]). A day on which defib never knew the cluster's state has no row.
     /// The daemon adds to the current day once a minute.
     ///
@@ -331,6 +333,7 @@ impl JournalReader {
 
 /// The error if there is no journal: it never existed, or it is lost.
 fn missing_error(dir: &Path, file: PathBuf) -> JournalError {
+    // This file, kept outside the database, shows whether rows were ever written.
     match HighWaterMarkFile::for_journal_dir(dir).detect_loss(None) {
         Ok(Some(loss)) => JournalError::Lost { dir: dir.to_owned(), loss },
         _ => JournalError::Missing(file),

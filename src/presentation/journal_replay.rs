@@ -4,6 +4,9 @@
 //! notifications all use this replay, so they agree. The daemon writes what it shows to `state` records, which are
 //! authoritative. Only a journal from an older version is re-evaluated from its findings (`state`). Limits and
 //! escalations are not replayed here: `journal::restore` reads them for the engine.
+//!
+//! A *layer* is one level of the stack, such as etcd or the VIP. A *successor* is the cluster or node that inherits
+//! state after a rename.
 
 mod state;
 

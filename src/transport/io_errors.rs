@@ -3,6 +3,8 @@
 //! Every client connects through [`dial`] and converts its I/O errors through [`classify_io_error`], so that the same
 //! cause is reported the same way for every protocol. rustls errors are classified in `tls`, HTTP and gRPC errors in
 //! their clients.
+//!
+//! Deadlines use [`TimeoutInstant`], whose clock stops while defib itself is stalled.
 
 use std::io::{Error, ErrorKind};
 use std::net::SocketAddr;

@@ -1,5 +1,7 @@
 //! Connects to the best API server that accepts. If one is slow, the next is tried concurrently. The total time is
 //! limited.
+//!
+//! Deadlines use [`TimeoutInstant`], whose clock stops while defib itself is stalled.
 
 use std::net::SocketAddr;
 use std::time::Duration;

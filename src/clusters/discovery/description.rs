@@ -1,4 +1,6 @@
 //! Describes a discovered cluster to the operator: what was found, and what defib cannot see.
+//!
+//! `endpoint_only` is the reason, if any, why defib can probe only the kubeconfig's server and no nodes.
 
 use std::fmt;
 

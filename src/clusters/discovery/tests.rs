@@ -11,6 +11,7 @@ use super::*;
 
 const HOUR_MS: i64 = 3_600_000;
 
+/// Builds a Node object. `host` is the last octet of its addresses.
 fn node(name: &str, host: u8, labels: &[&str]) -> Value {
     let labels: serde_json::Map<_, _> = labels.iter().map(|label| ((*label).to_owned(), json!(""))).collect();
     let addresses = json!([
@@ -27,12 +28,13 @@ fn kubeadm_pod(node: &str, advertised: &str, etcd_servers: &str) -> Value {
     })
 }
 
-fn objects(version: &str, nodes: Vec<Value>, published_hosts: &[u8]) -> ClusterObjects {
-    let service_endpoints = published_hosts.iter().map(|host| SocketAddr::from(([192, 0, 2, *host], 6443))).collect();
+fn objects(version: &str, nodes: Vec<Value>, endpoint_slice_hosts: &[u8]) -> ClusterObjects {
+    let service_endpoints =
+        endpoint_slice_hosts.iter().map(|host| SocketAddr::from(([192, 0, 2, *host], 6443))).collect();
     ClusterObjects { git_version: version.to_owned(), nodes, service_endpoints, ..ClusterObjects::default() }
 }
 
-fn interpret_at(objects: &ClusterObjects, remembered: Option<&DiscoveredCluster>, now_ms: i64) -> DiscoveredCluster {
+fn interpret_at(objects: &ClusterObjects, cached: Option<&DiscoveredCluster>, now_ms: i64) -> DiscoveredCluster {
     let blank = DiscoveredCluster {
         name: "prod".to_owned(),
         nodes: Vec::new(),
@@ -49,10 +51,11 @@ fn interpret_at(objects: &ClusterObjects, remembered: Option<&DiscoveredCluster>
         is_etcd_reachable: false,
         endpoint_only: None,
         endpoint_error: None,
+        // The nodes come from `--node` flags, of which there are none.
         node_source: NodeSource::Caller,
         discovered_at_ms: now_ms,
     };
-    let mut cluster = control_plane::interpret_objects(blank, objects, remembered);
+    let mut cluster = control_plane::interpret_objects(blank, objects, cached);
     cluster.is_etcd_reachable = matches!(cluster.datastore, DatastoreKind::StackedEtcd | DatastoreKind::ExternalEtcd);
     control_plane::omit_unsupported_nodes(&mut cluster);
     cluster.endpoint.kind = endpoint::classify(&cluster);

@@ -19,7 +19,7 @@ use super::parse::{
 /// The schema, as JSON Schema 2020-12.
 pub fn playbook_schema() -> Value {
     let findings: Vec<&str> = diagnosis::ALL_RULES.iter().map(|rule| rule.name).collect();
-    let requirements: Vec<Value> = OPT_IN_SAFETY_CHECKS.iter().map(|check| requirement_schema(check)).collect();
+    let requirements: Vec<Value> = OPT_IN_SAFETY_CHECKS.iter().map(|check| safety_check_schema(check)).collect();
     let required: Vec<&str> = PLAYBOOK_KEYS
         .into_iter()
         .filter(|key| !["require", "limits", "veto", "verify", "on-failure"].contains(key))
@@ -130,7 +130,7 @@ fn string_schema(pattern: &str, description: &str) -> Value {
     json!({ "type": "string", "pattern": pattern, "description": description })
 }
 
-fn requirement_schema(check: &SafetyCheck) -> Value {
+fn safety_check_schema(check: &SafetyCheck) -> Value {
     if check.takes_duration_argument {
         single_key_schema(check.name, check.description, &json!({ "$ref": "#/$defs/duration" }))
     } else {

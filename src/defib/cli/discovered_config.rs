@@ -26,6 +26,7 @@ pub(super) struct DiscoveredConfig {
     /// What defib cannot see, and why.
     pub(super) notes: Vec<String>,
     kubectl_flags: String,
+    /// Why defib can probe only the kubeconfig's server and no nodes.
     endpoint_only: Option<EndpointOnlyReason>,
 }
 

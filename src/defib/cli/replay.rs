@@ -1,4 +1,6 @@
 //! `defib replay`: what defib would have done with other playbooks or limits.
+//!
+//! A *recording* holds the engine's inputs during one incident. A *blocker* is a failed safety check of a playbook.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -122,7 +124,7 @@ fn apply_overrides(args: &ReplayArgs, header: &RecordingHeader) -> Result<Replay
         header.settings.cluster.allowed_playbooks.iter().chain(&args.extra_allowed_playbooks).cloned().collect();
     let existing_problems = lint_playbooks(&playbooks, &allowed, &thresholds);
     for assignment in &args.set {
-        match apply_assignment(assignment, &mut playbooks, &mut thresholds, &mut disruption_limits) {
+        match apply_set_flag(assignment, &mut playbooks, &mut thresholds, &mut disruption_limits) {
             Ok(change) => changes.push(change),
             Err(problem) => problems.push(problem),
         }
@@ -215,7 +217,7 @@ fn lint_playbooks(playbooks: &[Playbook], allowed: &BTreeSet<String>, thresholds
 }
 
 /// Applies one `--set NAME.KEY=VALUE` and describes the change.
-fn apply_assignment(
+fn apply_set_flag(
     assignment: &str,
     playbooks: &mut [Playbook],
     thresholds: &mut ThresholdOverrides,

@@ -1,6 +1,8 @@
 //! Runs the probes and the engine inside another command, for `defib top` without a daemon.
 //!
 //! It has no playbooks, journal, socket, listener or notifications. Its state is lost when it is dropped.
+//!
+//! The engine publishes cluster states and recent records to a [`StatusHub`], the in-memory store that the UI reads.
 
 use std::sync::Arc;
 

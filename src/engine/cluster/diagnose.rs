@@ -1,4 +1,7 @@
 //! Evaluates the diagnosis rules and links the resulting findings by cause.
+//!
+//! A *finding* is a problem that a rule detected. A *poll* is one evaluation of the cluster. A *probe burst* briefly
+//! probes a suspect target more often.
 
 use std::time::Duration;
 
@@ -49,9 +52,9 @@ fn evaluate_rule(
     }
 }
 
-/// Returns evidence from a node's unverified log lines for a risk that is unknown because its kernel log is
-/// unavailable.
-fn unverified_evidence(
+/// Returns evidence for a risk from the log lines that a node forwarded, if defib cannot read its kernel log directly.
+/// The sender of these lines is not authenticated.
+fn evidence_from_forwarded_logs(
     view: &ClusterView<'_>,
     rule: &DiagnosisRule,
     subject: &FindingSubject,
@@ -74,7 +77,7 @@ impl ClusterEngine {
     /// Re-evaluates every rule.
     pub(super) fn diagnose(&mut self, poll: &mut PollContext) {
         let now = poll.now;
-        let first = poll.journal_batch.records.len();
+        let first_new_record = poll.journal_batch.records.len();
         let mut tracker = std::mem::take(&mut self.tracked_findings);
         for (key, tracked) in tracker.iter_mut_lowest_layer_first() {
             let rule = tracked.rule;
@@ -90,21 +93,22 @@ impl ClusterEngine {
                 self.observation_state.probe_bursts.on_rule_raised(target, now.monotonic);
             }
             // The machine was given more memory. Only what happens from then on shows whether that helped.
-            let enlarged_at = key
+            let memory_increased_at = key
                 .subject
                 .node()
                 .and_then(|node| self.observation_state.store.memory_histories.get(node)?.memory_increased_at());
-            if let Some(at) = enlarged_at {
+            if let Some(at) = memory_increased_at {
                 tracked.forget_flaps_before(at);
             }
-            let unverified = unverified_evidence(&self.cluster_view(poll), rule, &key.subject, &verdict);
-            if let Some(record) = tracked.apply_verdict(key, (verdict, unverified), timing, now) {
+            let forwarded_log_evidence =
+                evidence_from_forwarded_logs(&self.cluster_view(poll), rule, &key.subject, &verdict);
+            if let Some(record) = tracked.apply_verdict(key, (verdict, forwarded_log_evidence), timing, now) {
                 poll.journal_batch.records.push(record);
             }
         }
         poll.journal_batch.records.extend(tracker.open_warnings_that_explain_failures(now));
         self.tracked_findings = tracker;
-        for index in first..poll.journal_batch.records.len() {
+        for index in first_new_record..poll.journal_batch.records.len() {
             let Some(JournalRecord::FindingChanged { key, is_open: true, .. }) = poll.journal_batch.records.get(index)
             else {
                 continue;
@@ -137,7 +141,10 @@ impl ClusterEngine {
             open_entries().map(|(key, tracked, _)| tracked.causal_node(key)).collect();
         let open = FindingGraph::new(
             open_entries().map(|(key, _, since)| (key.clone(), since)).collect(),
-            self.tracked_findings.contradicted_findings().map(|(key, hides)| (key.clone(), hides.cloned())).collect(),
+            self.tracked_findings
+                .contradicted_findings()
+                .map(|(key, masked_by)| (key.clone(), masked_by.cloned()))
+                .collect(),
             open_entries()
                 .filter(|(_, tracked, _)| tracked.is_flapping_and_absent())
                 .map(|(key, ..)| key.clone())
@@ -172,7 +179,7 @@ impl ClusterEngine {
     /// Returns the findings for the status: the open ones, and recurring ones as risks.
     pub(super) fn findings_for_status(&self, open: &FindingGraph, now: ClockReading) -> Vec<status::Finding> {
         let finding = |(key, tracked): (&FindingKey, &TrackedFinding)| {
-            let (class, text, explained_by) = match tracked.open_since() {
+            let (severity, text, explained_by) = match tracked.open_since() {
                 Some(_) => (tracked.rule.severity, tracked.evidence_text(), open.direct_causes(key)),
                 None => {
                     let text = tracked.evidence_if_recurring(now.monotonic)?;
@@ -186,7 +193,7 @@ impl ClusterEngine {
             Some(status::Finding {
                 key: key.clone(),
                 layer: tracked.rule.layer(),
-                severity: class,
+                severity,
                 started_at: tracked.started_at,
                 last_observed_at_if_stale: tracked.last_seen_if_stale().map(|time| time.wall),
                 evidence_text: text,

@@ -1,4 +1,5 @@
-//! Decides whether an observation is significant enough to trigger an immediate poll.
+//! Decides whether an observation is significant enough to trigger an immediate *poll* (a re-evaluation of the
+//! cluster by the engine).
 //!
 //! While no outage is pending and nothing is in progress, only a significant observation does. Otherwise the cluster is
 //! polled when a timer expires, or after a second. A lasting outage therefore costs little more than a healthy cluster.

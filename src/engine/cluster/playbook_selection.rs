@@ -1,4 +1,8 @@
 //! Evaluates every playbook on every node that an open finding names, and chooses one to run.
+//!
+//! A *run* is one execution of a playbook. A *blocker* is a failed safety check. An *escalation* is a chain of
+//! playbooks, each tried after its predecessor has failed. A *proposal* is a run that awaits an operator's approval.
+//! During the *veto window*, an operator can still cancel an announced run. *Guards* are the mandatory safety checks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

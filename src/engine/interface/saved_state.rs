@@ -15,20 +15,20 @@ use crate::state::apiserver_route::ApiRoute;
 /// The state that an earlier process left in the journal.
 #[derive(Clone, Debug, Default)]
 pub struct SavedState {
-    /// All reservations that still count toward a limit.
+    /// The repair steps that still count toward a rate limit.
     pub rate_limit_reservations: Vec<StepReservation>,
     /// The highest incident number ever used, by cluster.
     pub last_incident_number: BTreeMap<ClusterId, u64>,
     /// The highest run number ever used, by cluster.
     pub last_run_number: BTreeMap<ClusterId, u64>,
-    /// The last written route, by cluster.
+    /// Whether defib was bypassing the VIP, and through which API servers, by cluster.
     pub api_routes: BTreeMap<ClusterId, ApiRoute>,
     /// Each cluster's latest manual pause, even if it has expired, unless the cluster was resumed since.
     pub per_cluster_pauses: BTreeMap<ClusterId, TimestampedRow<ClusterPause>>,
     /// The latest pause of all clusters, for each monitored cluster that was not resumed since. Also applies to newly
     /// added clusters.
     pub global_pauses: BTreeMap<ClusterId, TimestampedRow<ClusterPause>>,
-    /// The newest acknowledgement of each playbook on each node.
+    /// The newest `defib ack` of each playbook on each node. It lets a playbook that defib gave up on run again.
     pub exhausted_playbook_acks: Vec<TimestampedRow<ExhaustedPlaybookAck>>,
     /// The incidents that were open, by cluster, the oldest first.
     pub open_incidents: BTreeMap<ClusterId, Vec<OpenIncident>>,

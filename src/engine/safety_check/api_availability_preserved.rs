@@ -1,4 +1,4 @@
-//! Guard: no step disrupts the last working API server or a working VIP that cannot fail over.
+//! Mandatory safety check: no step disrupts the last working API server or a working VIP that cannot fail over.
 //!
 //! `Platform::disruption_caused_by` says whether a step takes down the node's API server or makes the node release the
 //! VIP. If either is working, another ready API server must be able to take over. The VIP holder is identified by its

@@ -1,4 +1,4 @@
-//! Requirement: enough of the kubelet's back-off is left, so that a restart saves time.
+//! Opt-in safety check: enough of the kubelet's back-off is left, so that a restart saves time.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::observation::{NodeServices, ProbeKind, ProbeTarget};

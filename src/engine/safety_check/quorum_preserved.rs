@@ -1,4 +1,4 @@
-//! Guard: no step makes quorum worse.
+//! Mandatory safety check: no step makes quorum worse.
 //!
 //! A member is *serving* if a linearizable read through it succeeded. A member is *proven stopped* in one of two ways:
 //!
@@ -12,7 +12,8 @@
 //! unconfigured ones. This guard blocks if members disagree about their cluster ID. Before a member is taken down, it
 //! also blocks if the member list is unknown, disputed or contains a learner.
 //!
-//! The value names in `reason!` are stable JSON keys: `way_out` is the advice.
+//! The value names in `reason!` are stable JSON keys: `way_out` is the advice, `yet` is a caveat and `without` is the
+//! number of serving members besides the target.
 
 use std::collections::BTreeSet;
 

@@ -1,11 +1,12 @@
-//! Requirement: a higher CPU weight would help the node's VM, and nothing rules it out.
+//! Opt-in safety check: a higher CPU weight would help the node's VM, and nothing rules it out.
 //!
 //! The hypervisor must report CPU pressure for the VM, because what the guest reports may have other causes. A weight
 //! has no effect while a CPU limit throttles the VM. defib raises the weight to at most [`CONTROL_PLANE_CPU_WEIGHT`],
 //! and never again after an operator has lowered it. The run history records the raise, so this survives a restart of
 //! defib.
 //!
-//! The value names in `reason!` are stable JSON keys: `patient` is the target node.
+//! The value names in `reason!` are stable JSON keys: `patient` is the target node, `own` is its VM's weight, `most`
+//! is the maximum weight and `least` is the pressure threshold.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::action::CONTROL_PLANE_CPU_WEIGHT;

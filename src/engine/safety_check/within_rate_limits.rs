@@ -1,4 +1,4 @@
-//! Guard: no limit is reached, and defib can write its journal.
+//! Mandatory safety check: no rate limit is reached, and defib can write its journal.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition, no_required_probes};
 use crate::observation::NodeName;
@@ -45,7 +45,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
 }
 
-/// Builds the budget request for one more run of a playbook on a node.
+/// Builds the rate limit request for one more run of a playbook on a node.
 pub(crate) fn rate_limit_request<'a>(
     view: &ClusterView<'a>,
     playbook: &'a Playbook,

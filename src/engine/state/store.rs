@@ -41,6 +41,7 @@ pub struct ObservationStore {
     pub(crate) apiserver_pods: BTreeMap<NodeName, ApiserverPodState>,
     /// The last known Cluster API state of each node, and when it was reported.
     cluster_api: BTreeMap<NodeName, (ClusterApiState, MonotonicTime)>,
+    /// Detects recent changes to the cluster, such as upgrades, that may explain an outage.
     pub(crate) change_tracker: ChangeTracker,
     /// The last known boot stage of each machine. A machine that is off cannot report how it shut down.
     pub(crate) last_boot_stages: BTreeMap<NodeName, BootStage>,
@@ -65,7 +66,7 @@ pub struct ObservationStore {
     pub(crate) last_readable_kernel_logs: BTreeMap<NodeName, Observation>,
     /// The foreign machine that last responded at a node's address, and when.
     pub(crate) last_wrong_host_by_node: BTreeMap<NodeName, (String, MonotonicTime)>,
-    /// Values that need more than one observation.
+    /// Recent metric samples, for rates and percentiles.
     pub sample_windows: SampleWindows,
     pub etcd_membership: EtcdMembership,
     /// Why kubelets do not run their API servers' pods.
@@ -115,12 +116,12 @@ impl ObservationStore {
         }
         let unchanged = known.is_some_and(|known| known.outcome == observation.outcome);
         if let ProbeTarget::Node(_, node) = &observation.target
-            && let ProbeOutcome::Healthy(facts) = &observation.outcome
+            && let ProbeOutcome::Healthy(probe_data) = &observation.outcome
         {
-            if !unchanged && let ProbeData::NodeContainers(containers) = facts {
+            if !unchanged && let ProbeData::NodeContainers(containers) = probe_data {
                 self.track_pod(node, containers, observation.finished_at);
             }
-            self.retain_last_known_state(node, facts, observation.finished_at);
+            self.retain_last_known_state(node, probe_data, observation.finished_at);
         }
         self.change_tracker.observe(
             &observation,
@@ -202,8 +203,8 @@ impl ObservationStore {
     }
 
     /// Stores the facts that remain relevant after the node stops reporting them.
-    fn retain_last_known_state(&mut self, node: &NodeName, facts: &ProbeData, at: MonotonicTime) {
-        match facts {
+    fn retain_last_known_state(&mut self, node: &NodeName, probe_data: &ProbeData, at: MonotonicTime) {
+        match probe_data {
             ProbeData::BootStage(stage) => {
                 if self.last_boot_stages.get(node) != Some(stage) {
                     self.last_boot_stages.insert(node.clone(), stage.clone());

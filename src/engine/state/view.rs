@@ -78,9 +78,9 @@ pub struct ClusterView<'a> {
     pub wall_clock_now: UnixMs,
     /// A one-shot check: all probes are sent at once and evaluated after the last response, so nothing is stale.
     pub is_one_shot_check: bool,
-    /// Whether observations become stale. `false` only in tests that disable the guard *fresh*.
+    /// Whether observations become stale. `false` only in tests that disable the safety check `fresh`.
     pub enforce_freshness: bool,
-    /// Received log lines that substitute for one node's kernel log; `None` except within
+    /// Forwarded, unauthenticated lines that substitute for one node's kernel log; `None` except within
     /// [`ClusterView::with_unverified_kernel_log`].
     pub unverified_kernel_log: Option<&'a Observation>,
 }
@@ -116,7 +116,7 @@ impl<'a> ClusterView<'a> {
         self.check_freshness(self.unverified_kernel_log_for(node, kind).or(latest), kind)
     }
 
-    /// Returns a node's facts of type `T`.
+    /// Returns a node's probe data of type `T`.
     ///
     /// # Errors
     /// Fails if no source is configured, nothing was observed, the result is stale, or the probe failed.
@@ -238,7 +238,7 @@ impl<'a> ClusterView<'a> {
         Some(log.oom_kills.iter().map(|kill| (kill, kill.age + elapsed)).collect())
     }
 
-    /// Returns the stalls in a node's kernel log with their ages.
+    /// Returns the faults, such as hung tasks and CPU lockups, in a node's kernel log with their ages.
     pub fn kernel_log_faults(&self, node: &NodeName) -> Option<Vec<(&'a KernelLogFault, Duration)>> {
         let (log, elapsed) = self.fresh_kernel_log(node)?;
         Some(log.stalls.iter().map(|stall| (stall, stall.age + elapsed)).collect())
@@ -352,7 +352,7 @@ impl<'a> ClusterView<'a> {
             .ok_or(UnknownVerdictReason::SingleSample(ProbeKind::MachineMetrics))
     }
 
-    /// Returns why this probe of a node yielded no facts: the result is unknown, or the probe failed.
+    /// Returns why this probe of a node yielded no data: the result is unknown, or the probe failed.
     pub fn missing_data_reason(&self, node: &NodeName, kind: ProbeKind) -> UnknownVerdictReason {
         self.lookup_node_probe(node, kind).missing_data_reason(kind)
     }

@@ -1,5 +1,7 @@
 //! The keys under which a recording stores the variants of the engine's enums. A released key never changes, so many
 //! keys differ from the current Rust names.
+//!
+//! Each entry is `Variant(field: "stored field key"): "stored variant key"`.
 
 use defib_engine::action::{ActionRiskLevel, RestartableService};
 use defib_engine::interface::command::OperatorCommandPayload;

@@ -70,6 +70,7 @@ pub struct ClusterNotificationState {
     health_level_and_since: Option<(HealthLevel, MonotonicMs)>,
     /// The root cause, and since when.
     root_cause: (Option<FindingRef>, MonotonicMs),
+    /// The root cause and the actions that the final "recovered" notification lists.
     recovery_summary: RecoverySummary,
 }
 
@@ -85,7 +86,7 @@ impl ClusterNotificationState {
         let acted = matches!(significance, Some(RecordSignificance::ActionTaken | RecordSignificance::RunFailed));
         self.recovery_summary.apply_record(body, acted.then_some(at));
         let event = match (body, significance) {
-            (RecordBody::Notification(notice), _) => return self.replay_notice(at, notice),
+            (RecordBody::Notification(notice), _) => return self.replay_notification(at, notice),
             (_, Some(RecordSignificance::ActionTaken)) => NotificationEvent::ActionTaken,
             (_, Some(RecordSignificance::RunFailed)) => NotificationEvent::RepairFailed,
             (_, Some(RecordSignificance::NeedsOperator)) => NotificationEvent::NeedsOperator,
@@ -102,7 +103,7 @@ impl ClusterNotificationState {
     }
 
     /// Applies a notification from the journal. After a restart, it is the only source of the root cause.
-    fn replay_notice(&mut self, at: MonotonicMs, notice: &NotificationBody) {
+    fn replay_notification(&mut self, at: MonotonicMs, notice: &NotificationBody) {
         let is_known =
             self.last_notice.as_ref().is_some_and(|(_, last)| last.idempotency_key == notice.idempotency_key);
         if !is_known && let Some(FindingRef { finding, scope }) = &notice.root_cause {
@@ -193,7 +194,7 @@ impl ClusterNotificationState {
                 due_soon
             }
         };
-        let notice = self.build_notice(event, state, at, now.wall);
+        let notice = self.build_notification(event, state, at, now.wall);
         self.record_sent(at, &notice);
         Some(notice)
     }
@@ -277,19 +278,19 @@ impl ClusterNotificationState {
     }
 
     /// Returns the latest notification, if one sent at `at` would continue its thread.
-    fn continued_notice(&self, at: MonotonicMs) -> Option<&NotificationBody> {
+    fn previous_in_thread(&self, at: MonotonicMs) -> Option<&NotificationBody> {
         let (sent_at, notice) = self.last_notice.as_ref()?;
         if notice.is_recovery_or_test() && at - sent_at > THREAD_REOPEN_WINDOW { None } else { Some(notice) }
     }
 
-    fn build_notice(
+    fn build_notification(
         &self,
         event: NotificationEvent,
         state: &ClusterStateJson,
         at: MonotonicMs,
         wall: UnixMs,
     ) -> NotificationBody {
-        let previous = self.continued_notice(at);
+        let previous = self.previous_in_thread(at);
         let incident = state.incidents.iter().find(|incident| Some(&incident.root_cause) == state.root_cause.as_ref());
         let outage_id = match (previous, incident) {
             (Some(notice), _) => notice.outage_id.clone(),

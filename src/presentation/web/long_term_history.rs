@@ -40,21 +40,21 @@ pub(super) fn read_incidents(
 pub(super) fn build_incident_report(
     reader: &JournalReader,
     cluster: &MonitoredClusterInfo,
-    settings: &StatusHubSettings,
+    daemon_settings: &StatusHubSettings,
     incident: &IncidentListEntry,
     now_ms: i64,
 ) -> Result<Option<IncidentReport>, JournalError> {
     let records = incidents::read_incident_records(reader, incident)?;
     Ok(postmortem::build_postmortem(PostmortemInput {
-        context: cluster.with_operating_mode(settings.mode),
+        context: cluster.with_operating_mode(daemon_settings.mode),
         incident: &incident.id,
         rows: &records.rows,
         unreadable_journal_row_ids: &records.unreadable_rows.newest_row_ids,
         journal_end_ms: records.rows.last().map_or(now_ms, |row| row.at_ms.max(now_ms)),
         daemon_running: true,
-        simulated: settings.simulated,
-        has_network_checks: settings.has_network_checks,
-        read_only_playbooks: &settings.read_only_playbooks,
+        simulated: daemon_settings.simulated,
+        has_network_checks: daemon_settings.has_network_checks,
+        read_only_playbooks: &daemon_settings.read_only_playbooks,
     }))
 }
 
@@ -79,7 +79,7 @@ impl LastOutageReportCache {
         &self,
         reader: &JournalReader,
         cluster: &MonitoredClusterInfo,
-        settings: &StatusHubSettings,
+        daemon_settings: &StatusHubSettings,
         now_ms: i64,
     ) -> Result<OptionalIncidentReport, JournalError> {
         let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -94,11 +94,11 @@ impl LastOutageReportCache {
             return Ok(cached.report);
         }
         let report = match read_incidents(reader, cluster)?.iter().find(|incident| incident.had_outage) {
-            Some(incident) => build_incident_report(reader, cluster, settings, incident, now_ms)?.map(Arc::new),
+            Some(incident) => build_incident_report(reader, cluster, daemon_settings, incident, now_ms)?.map(Arc::new),
             None => None,
         };
         let mut cache = lock();
-        cache.retain(|name, _| settings.clusters.iter().any(|monitored| monitored.name == *name));
+        cache.retain(|name, _| daemon_settings.clusters.iter().any(|monitored| monitored.name == *name));
         cache.insert(cluster.name.clone(), CachedReport { newest_incident_seq, report: report.clone() });
         Ok(report)
     }

@@ -12,8 +12,8 @@ const SERVERS: [TlsServer; 4] = [TlsServer::Apiserver, TlsServer::Etcd, TlsServe
 /// The lifetime of the certificate of Talos's API.
 const TALOS_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
 
-/// The certificates that are not renewed in time. Talos renews its own after half of its lifetime, and the others last
-/// for a year.
+/// The expiry times that a scenario has overridden. By default, Talos renews its own certificate at half of its
+/// lifetime, and the others last for a year.
 #[derive(Clone, Default)]
 pub(crate) struct SimCertificates(Vec<(TlsServer, UnixMs)>);
 

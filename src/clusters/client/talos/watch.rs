@@ -3,6 +3,8 @@
 //! A stream costs Talos one call, however long it lasts. It uses the cached connection, so every response on that
 //! connection shows that the stream still works; Talos sends no heartbeats. The caller queries *what* changed, and
 //! `probing::watch_cache` decides when to reopen a stream.
+//!
+//! COSI is Talos's resource API, which `talosctl get` reads.
 
 use std::time::{Duration, Instant};
 

@@ -3,6 +3,8 @@
 //! A host that shuts down stops its guests as `root@pam`, which may also be an operator. So the user is not decisive:
 //! what matters is whether the whole host was shutting down. A VM that was shut down from inside, crashed or was killed
 //! leaves no task.
+//!
+//! A task's `upid` is its parsed Proxmox ID, which includes its type, user and start time.
 
 use std::time::Duration;
 
@@ -13,7 +15,7 @@ use super::api::ProxmoxTask;
 /// The HA states in which the resource manager keeps a VM stopped.
 const HA_STOPPED_STATES: [&str; 3] = ["stopped", "disabled", "request_stop"];
 /// A host that shuts down gives its guests three minutes each. Guests with a start order stop one after another.
-const HOST_SHUTDOWN_MAX: Duration = Duration::from_secs(15 * 60);
+const MAX_HOST_SHUTDOWN_DURATION: Duration = Duration::from_secs(15 * 60);
 
 /// Returns what stopped the VM. `vm_tasks` must be ordered newest first.
 pub(super) fn find_stop_initiator(
@@ -43,9 +45,10 @@ pub(super) fn find_stop_initiator(
             .any(|task| task.upid.task_type == "startall" && task.upid.started_at > stopped.upid.started_at)
     };
     let is_host_shutdown = |task: &ProxmoxTask| {
-        let lead_ms = last_stop.upid.started_at.0 - task.upid.started_at.0;
+        let ms_before_vm_stop = last_stop.upid.started_at.0 - task.upid.started_at.0;
         task.upid.task_type == "stopall"
-            && (0..=HOST_SHUTDOWN_MAX.as_millis()).contains(&u128::try_from(lead_ms).unwrap_or(u128::MAX))
+            && (0..=MAX_HOST_SHUTDOWN_DURATION.as_millis())
+                .contains(&u128::try_from(ms_before_vm_stop).unwrap_or(u128::MAX))
     };
     if host_tasks.iter().any(|task| is_host_shutdown(task) && booted_since(task)) {
         VmStopInitiator::Host

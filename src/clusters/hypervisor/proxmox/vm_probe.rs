@@ -1,4 +1,7 @@
 //! Probes a node's virtual machine through Proxmox.
+//!
+//! The *inventory* is the cached list of all guests and hosts. A [`Upid`] is a Proxmox task ID, which includes the
+//! task's type and guest. *CPU units* are Proxmox's name for the cgroup CPU weight.
 
 use defib_engine::observation::{VirtualMachine, VmState, VmStopInitiator};
 use defib_system::timeout_clock::TimeoutInstant;
@@ -49,8 +52,8 @@ impl ProxmoxVmHandle {
         self.detailed_state(&inventory, id, deadline).await
     }
 
-    /// Returns the node's former VM if Proxmox no longer lists it, although the token may see every VM and no other VM
-    /// is this node now.
+    /// Returns the node's last known VM if it has disappeared: Proxmox no longer lists it, the token may see every VM,
+    /// and no other VM matches the node.
     async fn unlisted_vm(
         &self,
         inventory: &ProxmoxClusterInventory,

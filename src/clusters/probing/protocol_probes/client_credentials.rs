@@ -1,4 +1,6 @@
 //! Checks defib's client certificates for one cluster: their expiry, their roles, and why one is unusable.
+//!
+//! Deadlines use [`TimeoutInstant`], whose clock stops while defib itself is stalled.
 
 use std::net::IpAddr;
 use std::sync::Arc;

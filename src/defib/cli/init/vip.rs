@@ -80,6 +80,7 @@ async fn fetch_node_addresses(
         let client =
             talos::TalosClient::new(Arc::clone(&credential), SocketAddr::new(node.address, control_plane.talos_port));
         queries.spawn(async move {
+            // COSI is the resource API of Talos: this is `talosctl get nodeaddresses current`.
             let resource =
                 timeout_at(deadline, client.read_cosi_resource::<NodeAddresses>("current", DISCOVERY_TIMEOUT))
                     .await

@@ -112,8 +112,8 @@ impl OperatorConsent {
 
     /// Returns `None` while the consent is still valid.
     pub(super) fn revocation_reason(&self, state: &ClusterStateJson) -> Option<ConsentRevocation> {
-        if let Some(harm) = &state.repair_regression {
-            return Some(ConsentRevocation::Regression(harm.text.clone()));
+        if let Some(regression) = &state.repair_regression {
+            return Some(ConsentRevocation::Regression(regression.text.clone()));
         }
         if let Some(pause) = state.pauses.iter().find(|pause| !self.pauses.contains(pause)) {
             return Some(ConsentRevocation::Paused { by: pause.requested_by.clone(), reason: pause.reason.clone() });
@@ -145,7 +145,7 @@ pub(super) fn is_read_only(plan: &OnDemandPlanJson) -> bool {
     plan.risk_level == ActionRiskLevel::ReadOnly.name()
 }
 
-/// Returns whether the operator must type the node name. Unknown action classes require it too.
+/// Returns whether the operator must type the node name. Unknown risk levels require it too.
 fn requires_node_name(args: &RecoverArgs, plan: &OnDemandPlanJson) -> bool {
     let low_risk = [ActionRiskLevel::ReadOnly, ActionRiskLevel::AffectsOneService, ActionRiskLevel::ModifiesEtcdData];
     args.ignore_limits || low_risk.iter().all(|class| class.name() != plan.risk_level)

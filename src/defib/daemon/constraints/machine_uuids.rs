@@ -32,35 +32,42 @@ impl<Backend: ClusterBackend> EngineDriver<DaemonEngineIo<Backend>> {
         };
         let Some(uuid) = machine_uuid(outcome, node) else { return };
         let has_active_run = self.cluster_status(cluster).is_some_and(|status| status.active_run.is_some());
-        let constraints = &mut self.io.pauses_and_limits;
+        let pauses_and_limits = &mut self.io.pauses_and_limits;
         let is_new_uuid = |machine: &EverMonitoredNode| {
             machine.is_in_current_config
                 && machine.cluster == *cluster
                 && machine.node_name == *node
                 && machine.is_new_uuid(&uuid)
         };
-        let Some(index) = constraints.known_machines.iter().position(is_new_uuid) else { return };
+        let Some(index) = pauses_and_limits.known_machines.iter().position(is_new_uuid) else { return };
         // The engine cannot switch limits during a run. Withholding the observation keeps defib from acting on the
         // node.
-        if has_active_run && constraints.known_machines.iter().any(|machine| machine.firmware_uuids.contains(&uuid)) {
+        if has_active_run
+            && pauses_and_limits.known_machines.iter().any(|machine| machine.firmware_uuids.contains(&uuid))
+        {
             let reason =
                 format!("{node} was renamed; its rate limits will be transferred when the current run finishes");
             *outcome = ProbeOutcome::Unknown(UnknownStateCause::LocalError(reason));
             return;
         }
-        let last_run = constraints.last_run_number();
-        let renames =
-            state_transfer_on_rename::detect_renames_by_uuid(&mut constraints.known_machines, index, &uuid, last_run);
+        let last_run = pauses_and_limits.last_run_number();
+        let renames = state_transfer_on_rename::detect_renames_by_uuid(
+            &mut pauses_and_limits.known_machines,
+            index,
+            &uuid,
+            last_run,
+        );
         if renames.is_empty() {
-            constraints.has_unsaved_machine_identities = true;
+            pauses_and_limits.has_unsaved_machine_identities = true;
             return;
         }
-        let batch = constraints.transfer_pauses_and_limits(&renames, now);
+        let batch = pauses_and_limits.transfer_pauses_and_limits(&renames, now);
         self.io.append_to_journal(batch);
-        // A cluster that is still monitored only passed constraints on and received none.
+        // A cluster that is still monitored only passed its pauses and limits on, and inherited none.
         let inherits_state = |id: &&ClusterId| *id == cluster || self.cluster_status(id).is_none();
         let clusters_inheriting_state = renames.affected_clusters().filter(inherits_state).cloned().collect();
-        self.apply_settings(&settings(), (&BTreeSet::new(), &clusters_inheriting_state), now);
+        let clusters_with_new_addresses = BTreeSet::new();
+        self.apply_settings(&settings(), (&clusters_with_new_addresses, &clusters_inheriting_state), now);
     }
 }
 

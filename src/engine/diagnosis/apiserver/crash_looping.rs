@@ -1,5 +1,5 @@
-//! A kubelet in back-off: it waits, longer each time, before it restarts its API server (KEP-4603: 10 s doubling to 300
-//! s, kept in the kubelet's memory).
+//! An API server in CrashLoopBackOff: the kubelet waits longer before each restart (KEP-4603: 10 s doubling to 300 s,
+//! kept in the kubelet's memory).
 //!
 //! kubernetes-mixin's `KubePodCrashLooping` alerts on the same state: a container waiting with the reason
 //! `CrashLoopBackOff`. defib reads it from the kubelet's log. If the kubelet does not report its back-off, or has

@@ -1,7 +1,9 @@
-//! An even number of voters: one more voter can fail, but etcd survives no more failures than without it.
+//! An even number of voters: the extra voter can fail too, but adds no failure tolerance.
 //!
 //! Four voters need three for quorum, so they survive the loss of one, as three voters do (etcd's FAQ, "why an odd
 //! number"). defib counts the members' own list, because it may contain a voter that is not configured here.
+//!
+//! In the steps, `{any}` is the address of any control plane node.
 
 use crate::diagnosis::kubeadm_steps::SET_UP_ETCDCTL_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};

@@ -102,7 +102,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
             HumanDuration(window.duration),
             iowait
         ))
-        // A write is counted when it ends.
+        // etcd records a write only when it ends, so the slowdown began that much earlier.
         .with_time_since_onset(view.lookup_node_probe(node, ProbeKind::EtcdMetrics).request_age(view.now) + longest)
         .mark_explains_new_faults_if(
             fsync_p99 >= Some(view.threshold_duration(&FSYNC_LATENCY_THRESHOLD) * SEVERE_FACTOR),

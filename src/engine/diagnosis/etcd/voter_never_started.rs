@@ -2,6 +2,8 @@
 //!
 //! A cluster of one member stops at that moment, for example if the new node names a wrong address (kubernetes/kubeadm
 //! 2275). A member gets its name when it first starts. So one without a name has no data.
+//!
+//! In the steps, `{any}` is the address of any control plane node.
 
 use crate::diagnosis::kubeadm_steps::SET_UP_ETCDCTL_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};

@@ -2,6 +2,8 @@
 //!
 //! `kubelet-down` reports the same a little sooner, without the reason. [`crate::playbook::finish_interrupted_restart`]
 //! starts the kubelet again.
+//!
+//! A *reservation* is the journal row that defib writes just before a step. The `action_ledger` holds these rows.
 
 use std::time::Duration;
 

@@ -4,6 +4,8 @@
 //! port is closed, Talos reports which machine has the address. Without Talos, the holder is the only node whose own
 //! port is closed. Neither kube-vip nor Talos checks the API server behind the VIP, so a node whose API server is in
 //! CrashLoopBackOff keeps the VIP for up to five minutes (seen on Talos 1.13.9).
+//!
+//! In the steps, `{holder}` is the address of the node that holds the VIP.
 
 use crate::diagnosis::kubeadm_steps::{FIND_VIP_HOLDER_STEP, USE_NODE_ADDRESS_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};

@@ -27,6 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Vip,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Outage,
+    // The outage reason is empty because the impact already says it.
     tags: &[RuleTag::Outage(OutageImpact::VipUnreachable, ""), RuleTag::RoutesAroundVip],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver, ProbeKind::NodeServices, ProbeKind::EtcdStatus],

@@ -1,5 +1,8 @@
 //! Postmortem sections on what defib did and did not do: the runs with their steps and results, and what blocked the
 //! other playbooks.
+//!
+//! A *run* is one execution of a playbook on a node. Its `decision` is the journal record that started it. A `seq` is a
+//! journal row's sequence number.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -99,8 +102,8 @@ impl IncidentRun<'_> {
             },
             None => nested("The journal has no result for this run".to_owned(), row),
         });
-        if let Some((row, harm)) = &self.history.repair_regression {
-            lines.push(nested(format!("The cluster got worse afterward: {}", harm.text), row));
+        if let Some((row, regression)) = &self.history.repair_regression {
+            lines.push(nested(format!("The cluster got worse afterward: {}", regression.text), row));
         }
         lines
     }
@@ -258,7 +261,7 @@ pub(super) fn blocked_playbook_statements(
     lines.collect()
 }
 
-/// The `lifts` texts that older records have instead of the `not_applicable` field.
+/// The `unblock_condition` texts that older records have instead of the `not_applicable` field.
 const LEGACY_NOT_APPLICABLE: [&str; 2] = ["as long as that is so", "nothing to do on this node"];
 
 /// Whether the playbook had nothing to do on this node.

@@ -1,4 +1,4 @@
-//! Renders each incident as a cause tree, and lists what is unknown. A reason shared by many unknowns is shown once.
+//! Renders each incident as a cause tree, and lists the checks that could not be completed.
 
 use defib_engine::finding::Severity;
 use maud::{Markup, html};

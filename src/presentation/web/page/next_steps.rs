@@ -84,11 +84,11 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
     let state = ctx.state;
     let headline = &ctx.state.headline;
     let journal_down = state.is_evaluated() && !state.journal_writable && state.no_journal_reason.is_none();
-    let observe_reasons: Vec<&String> = state.no_journal_reason.iter().chain(&state.observe_only_reason).collect();
+    let observe_only_reasons: Vec<&String> = state.no_journal_reason.iter().chain(&state.observe_only_reason).collect();
     if headline.health_level == HealthLevel::Healthy
         && state.active_run.is_none()
         && !journal_down
-        && observe_reasons.is_empty()
+        && observe_only_reasons.is_empty()
         && !state.api_route.bypasses_vip
     {
         return empty_section_placeholder(SECTION_ID);
@@ -111,11 +111,11 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
                     (components::render_operator_steps(&headline.next_steps))
                 }
             }
-            @if state.api_route.bypasses_vip { (route(&state.api_route)) }
+            @if state.api_route.bypasses_vip { (render_vip_bypass(&state.api_route)) }
             div.defib {
                 h2 { "What defib is doing" }
                 p.doing { (components::render_operator_step(&headline.activity_sentences.join(" "))) }
-                @for reason in observe_reasons {
+                @for reason in observe_only_reasons {
                     p.warning { "! defib is only observing. " (components::capitalize(reason)) }
                 }
                 @if journal_down { p.warning { "! The journal is unavailable, so defib takes no action until it \
@@ -126,7 +126,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
 }
 
 /// Renders the direct route to use while the VIP is down.
-fn route(route: &ApiRouteJson) -> Markup {
+fn render_vip_bypass(route: &ApiRouteJson) -> Markup {
     html! {
         p.route {
             "defib has been bypassing the VIP"
@@ -138,7 +138,8 @@ fn route(route: &ApiRouteJson) -> Markup {
             }
             @let access = route.describe_apiserver_access();
             @if let Some(command) = access.as_deref().and_then(|access| access.split('`').nth(1)) {
-                (components::render_copyable_command(command, true))
+                @let on_own_line = true;
+                (components::render_copyable_command(command, on_own_line))
             }
         }
     }

@@ -1,5 +1,5 @@
-//! Generates noise cases: every known outage combined with every unrelated lasting weakness. The root cause must not
-//! change.
+//! Generates noise cases: every known outage combined with every unrelated *weakness* (a mild, permanent fault).
+//! The diagnosed root cause must not change.
 //!
 //! The weakness exists from the start, minutes before the outage. It is on the root cause's own node, where it misleads
 //! most. It is mild, because a severe one could be the cause.

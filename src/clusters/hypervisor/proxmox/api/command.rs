@@ -1,11 +1,13 @@
 //! Sends VM commands to Proxmox, each at most once.
 //!
-//! A POST starts a task and returns its ID. The task's exit status is the result, because many rejections appear only
+//! A POST starts a task and returns its ID ([`Upid`]). Its exit status is the result, as many rejections appear only
 //! there. If the response to a POST is lost, defib does not resend it, but looks for a task that did not exist before,
 //! which does not depend on any clock. Changing the CPU weight starts no task, so the configuration shows that result.
 //! If defib finds nothing, the result is unknown and the command may have been executed.
 //!
 //! Does not check whether the command helped. A VM may still be paused after a successful reset.
+//!
+//! Deadlines use [`TimeoutInstant`], whose clock stops while defib itself is stalled.
 
 use std::time::Duration;
 
