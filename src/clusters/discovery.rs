@@ -142,17 +142,17 @@ pub async fn discover(
     remembered: Option<&DiscoveredCluster>,
     now_ms: i64,
 ) -> DiscoveredCluster {
-    let mut blank = DiscoveredCluster::without_nodes(client, now_ms);
+    let mut kubeconfig_only_cluster = DiscoveredCluster::without_nodes(client, now_ms);
     if given.is_empty()
         && let Some(reason) = endpoint::detect_proxy_or_provider(client).or(endpoint::detect_unverified_tls(client))
     {
-        blank.endpoint_only = Some(reason);
-        return blank;
+        kubeconfig_only_cluster.endpoint_only = Some(reason);
+        return kubeconfig_only_cluster;
     }
     let (addresses, objects) = tokio::join!(endpoint::resolve(client), api_objects::fetch(client, None));
-    blank.endpoint.addresses = addresses;
+    kubeconfig_only_cluster.endpoint.addresses = addresses;
     let remembered = remembered.filter(|_| !client.skips_tls_verification());
-    let discovery = DiscoveryRun { client, given, remembered, blank };
+    let discovery = DiscoveryRun { client, given, remembered, kubeconfig_only_cluster };
     let mut cluster = match objects {
         Ok(objects) => discovery.with_objects(&objects, None).await,
         Err(error) => DiscoveredCluster { endpoint_error: Some(error), ..discovery.without_endpoint().await },
@@ -210,7 +210,7 @@ impl DiscoveredCluster {
         let is_given = |node: &DiscoveredNode| given.iter().any(|given| given.address == node.address);
         let (kept, dropped): (Vec<_>, Vec<_>) = std::mem::take(&mut self.nodes).into_iter().partition(is_given);
         self.nodes = kept;
-        // As many unknown addresses as dropped API servers lead to the same machines through NAT.
+        // If there is a new address for every dropped API server, assume the same machines behind NAT.
         if added_count < dropped.len() || dropped.iter().any(|node| !node.runs_apiserver) {
             self.omitted_nodes.extend(dropped.into_iter().map(|node| node.name));
             self.is_limited_to_given_nodes = true;
@@ -259,13 +259,14 @@ struct DiscoveryRun<'a> {
     given: &'a [UserSpecifiedNode],
     remembered: Option<&'a DiscoveredCluster>,
     /// What the kubeconfig alone shows.
-    blank: DiscoveredCluster,
+    kubeconfig_only_cluster: DiscoveredCluster,
 }
 
 impl DiscoveryRun<'_> {
     /// Builds the cluster from the objects that `source` returned. `None` is the kubeconfig's server.
     async fn with_objects(&self, objects: &ClusterObjects, source: Option<SocketAddr>) -> DiscoveredCluster {
-        let mut cluster = control_plane::interpret_objects(self.blank.clone(), objects, self.remembered);
+        let mut cluster =
+            control_plane::interpret_objects(self.kubeconfig_only_cluster.clone(), objects, self.remembered);
         if cluster.endpoint_only.is_some() && self.given.is_empty() {
             return cluster;
         }
@@ -304,12 +305,12 @@ impl DiscoveryRun<'_> {
     async fn without_endpoint(&self) -> DiscoveredCluster {
         let mut cluster = match self.remembered {
             Some(remembered) => DiscoveredCluster {
-                name: self.blank.name.clone(),
-                endpoint: self.blank.endpoint.clone(),
+                name: self.kubeconfig_only_cluster.name.clone(),
+                endpoint: self.kubeconfig_only_cluster.endpoint.clone(),
                 node_source: NodeSource::Cache,
                 ..remembered.clone()
             },
-            None => self.blank.clone(),
+            None => self.kubeconfig_only_cluster.clone(),
         };
         if !self.given.is_empty() && cluster.endpoint_only.take().is_some() {
             // These nodes were unreachable while the cluster was healthy.

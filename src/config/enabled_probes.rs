@@ -1,4 +1,4 @@
-//! Which kinds of probe a cluster's configuration allows. The engine's settings and the observer both use this.
+//! Which kinds of probe a cluster's configuration allows. The engine's settings and the probing code both use this.
 
 use defib_engine::observation::{PROBES, ProbeConfigPrerequisite, ProbeKind, ProbeScope, ProbeSpec};
 use defib_engine::platform::Platform;

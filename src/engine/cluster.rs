@@ -5,6 +5,10 @@
 //! operator commands and the ledger persist between polls. Events only update state; [`ClusterEngine::poll`] makes the
 //! decisions: `operator_commands` applies commands, `diagnose` evaluates the rules, `playbook_selection` evaluates and
 //! chooses playbooks, and `run_phases` advances the current run.
+//!
+//! A *run* is one execution of a repair playbook. Before it acts, it writes a *reservation* to the journal, which the
+//! *action ledger* counts against the rate limits. A *blocker* is a failed safety check. A *probe burst* is a series
+//! of extra probes after a change. The *route* is how to reach the API: through the VIP or directly.
 
 mod active_run;
 mod api_route_selection;
@@ -150,7 +154,7 @@ struct PollSchedule {
 /// The external inputs and the accumulated outputs of one poll.
 struct PollContext {
     now: ClockReading,
-    /// What the network checks and the other clusters show about defib itself.
+    /// What the connectivity checks and the other clusters show about defib itself.
     fleet: CrossClusterContext,
     /// The records to write to the journal.
     journal_batch: JournalBatch,
@@ -223,16 +227,16 @@ impl ClusterEngine {
         if self.poll_schedule.has_new_event { MonotonicTime(0) } else { self.poll_schedule.wake_at }
     }
 
-    /// Whether a probe just failed here and a wide burst is active.
+    /// Whether a probe just failed here and triggered extra probes of the whole cluster.
     pub(crate) fn has_cluster_wide_probe_burst(&self) -> bool {
         self.observation_state.probe_bursts.has_burst_after_failure()
     }
 
     pub(crate) fn handle_event(&mut self, event: EngineEvent, now: ClockReading) {
-        let dirty = std::mem::replace(&mut self.poll_schedule.has_new_event, true);
+        let had_new_event = std::mem::replace(&mut self.poll_schedule.has_new_event, true);
         match event {
             EngineEvent::ProbeCompleted(observation) => {
-                self.poll_schedule.has_new_event = self.observe(observation, now) || dirty
+                self.poll_schedule.has_new_event = self.observe(observation, now) || had_new_event
             }
             EngineEvent::JournalBatchStored { batch_id: batch, result, .. } => self.on_batch_stored(batch, result, now),
             EngineEvent::StepEnded { step_id: step, outcome, .. } => self.on_step_ended(step, outcome, now),
@@ -492,11 +496,11 @@ impl ClusterEngine {
                 lost_nodes.extend(key.subject.node().cloned());
             }
         }
-        let mut router = std::mem::take(&mut self.route_selector);
-        let before = router.current_route().clone();
-        let message = router.update(self.cluster_view(poll), vip_lost, &lost_nodes);
-        let route = router.current_route().clone();
-        self.route_selector = router;
+        let mut route_selector = std::mem::take(&mut self.route_selector);
+        let before = route_selector.current_route().clone();
+        let message = route_selector.update(self.cluster_view(poll), vip_lost, &lost_nodes);
+        let route = route_selector.current_route().clone();
+        self.route_selector = route_selector;
         if let Some(text) = message {
             poll.journal_batch.records.push(JournalRecord::RouteChanged { route: route.clone(), text });
         }

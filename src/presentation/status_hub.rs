@@ -22,11 +22,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
 use crate::api::{self, ClusterStateJson, HealthLevel, MonitoredClusterInfo};
 
-/// Number of records buffered for followers. Older ones are in the journal.
+/// Number of records buffered for streaming readers. Older ones are in the journal.
 const MAX_RECORDS: usize = 500;
 /// Capacity of the command queue.
 const MAX_QUEUED_COMMANDS: usize = 64;
-/// Maximum number of queued previews. Further ones wait outside the queue.
+/// Maximum number of queued previews (dry runs of `defib recover`). Further ones wait outside the queue.
 const MAX_QUEUED_RECOVERY_PREVIEWS: usize = 2;
 /// How long a command waits for its reply. Longer than the engine waits for the journal before it reports a failure.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
@@ -58,7 +58,7 @@ pub struct StatusHubSettings {
     pub no_journal_reason: Option<String>,
     /// Whether the clusters are simulated. Every reader is informed of this.
     pub simulated: bool,
-    /// Network check addresses are configured.
+    /// Addresses for testing defib's own connectivity are configured.
     pub has_network_checks: bool,
     /// The playbooks that change nothing.
     pub read_only_playbooks: BTreeSet<String>,

@@ -126,6 +126,7 @@ async fn replace(
     Ok(())
 }
 
+/// Formats the actor ID, with which Talos tags the events of one operation.
 fn actor_suffix(actor_id: &str) -> String {
     if actor_id.is_empty() { String::new() } else { format!(" (actor ID {actor_id})") }
 }

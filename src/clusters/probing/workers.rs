@@ -4,6 +4,8 @@
 //! response. Only a worker that is or recently was lost is queried: one per run, through a healthy control plane node,
 //! within a budget shared by all workers ([`talos_query`]). A failing source leaves the known state unchanged; the
 //! control plane's own probes report the failure.
+//!
+//! A worker is *lost* if it is NotReady or does not renew its lease, and *unstable* if it is or recently was lost.
 
 mod registry;
 mod talos_query;

@@ -36,8 +36,7 @@ impl SystemdNotifier {
         }
     }
 
-    /// Called after each iteration. The daemon is ready once the state of every cluster is known, or known to be
-    /// unknown.
+    /// Called after each iteration. The daemon is ready once every cluster has been evaluated.
     pub(super) fn notify_after_loop_iteration(
         &mut self,
         now: MonotonicTime,

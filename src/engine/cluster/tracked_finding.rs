@@ -1,5 +1,8 @@
 //! The state of one rule for one subject over time: its debouncer, and its latest evidence or the reason why it is
 //! unknown. Also the table of all such states in a cluster.
+//!
+//! A *warning* is a finding that is not a failure. Log lines that nodes forward to defib are *unauthenticated*:
+//! anybody could have sent them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,8 +24,8 @@ pub(crate) struct TrackedFinding {
     pub(crate) debouncer: Debouncer,
     /// Opens a warning ahead of `debouncer` when something that it explains has failed. Not read by playbooks.
     explanatory_warning_debouncer: Debouncer,
-    /// Since when the finding has been shown only because of unverified log lines. Not read by playbooks.
-    open_from_unverified_logs_since: Option<MonotonicTime>,
+    /// Since when the finding has been shown only because of unauthenticated log lines. Not read by playbooks.
+    open_from_unauthenticated_logs_since: Option<MonotonicTime>,
     /// The wall-clock start time, fixed when the finding opened.
     pub(crate) started_at: UnixMs,
     /// When the condition began according to its evidence, and when it was last severe. `None` unless open or pending.
@@ -55,7 +58,7 @@ impl TrackedFinding {
             rule,
             debouncer: Debouncer::default(),
             explanatory_warning_debouncer: Debouncer::default(),
-            open_from_unverified_logs_since: None,
+            open_from_unauthenticated_logs_since: None,
             started_at: UnixMs::default(),
             onset_and_last_severe_at: None,
             causal_flags: CausalLinkModifiers::default(),
@@ -81,7 +84,7 @@ impl TrackedFinding {
         [
             self.debouncer.open_since(),
             self.explanatory_warning_debouncer.open_since(),
-            self.open_from_unverified_logs_since,
+            self.open_from_unauthenticated_logs_since,
             flapping_since,
         ]
         .into_iter()
@@ -94,7 +97,7 @@ impl TrackedFinding {
         self.debouncer
             .open_since()
             .or(self.explanatory_warning_debouncer.open_since())
-            .or(self.open_from_unverified_logs_since)
+            .or(self.open_from_unauthenticated_logs_since)
             .is_some()
     }
 
@@ -135,7 +138,7 @@ impl TrackedFinding {
     pub(crate) fn last_seen_if_stale(&self) -> Option<ClockReading> {
         let is_unobserved = self.is_open_ignoring_flapping()
             && self.last_unknown_reason.is_some()
-            && self.open_from_unverified_logs_since.is_none();
+            && self.open_from_unauthenticated_logs_since.is_none();
         if is_unobserved { Some(self.last_seen_at) } else { None }
     }
 
@@ -160,9 +163,9 @@ impl TrackedFinding {
         self.is_raised && self.rule.severity != Severity::Advice && self.open_since().is_none()
     }
 
-    /// Whether the finding is open only because of unverified log lines.
+    /// Whether the finding is open only because of unauthenticated log lines.
     pub(crate) fn has_only_unverified_evidence(&self) -> bool {
-        self.open_from_unverified_logs_since.is_some()
+        self.open_from_unauthenticated_logs_since.is_some()
     }
 
     /// Whether the finding is open, pending or unknown.
@@ -183,12 +186,12 @@ impl TrackedFinding {
         self.recurrences.forget_before(at);
     }
 
-    /// Applies a verdict, and the evidence from unverified logs if it is unknown. Returns a record if the finding
+    /// Applies a verdict, and the evidence from unauthenticated logs if it is unknown. Returns a record if the finding
     /// opened or closed.
     pub(crate) fn apply_verdict(
         &mut self,
         key: &FindingKey,
-        (verdict, unverified): (RuleVerdict, Option<Evidence>),
+        (verdict, log_evidence): (RuleVerdict, Option<Evidence>),
         timing: DebounceTiming,
         now: ClockReading,
     ) -> Option<JournalRecord> {
@@ -212,11 +215,11 @@ impl TrackedFinding {
         // defib's own observations take precedence.
         let is_observed =
             self.debouncer.open_since().is_some() || self.explanatory_warning_debouncer.open_since().is_some();
-        if !is_observed && let Some(evidence) = unverified {
+        if !is_observed && let Some(evidence) = log_evidence {
             self.apply_evidence(evidence, now);
-            self.open_from_unverified_logs_since.get_or_insert(now.monotonic);
+            self.open_from_unauthenticated_logs_since.get_or_insert(now.monotonic);
         } else {
-            self.open_from_unverified_logs_since = None;
+            self.open_from_unauthenticated_logs_since = None;
         }
         if self.debouncer.update(signal, timing, now.monotonic) == Some(DebounceTransition::Closed) {
             self.closed_at = Some(now);

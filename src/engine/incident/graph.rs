@@ -1,4 +1,5 @@
-//! The causal graph of a cluster's open findings: the causal map, applied to actual nodes and times.
+//! The causal graph of a cluster's open findings: the causal map, applied to actual nodes and times. The causal map
+//! is the static table of which kind of fault can cause which.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,7 +11,7 @@ use crate::interface::settings::{ControlPlaneTopology, NodeRoles};
 use crate::observation::NodeName;
 use crate::time::{MonotonicTime, SignedMonotonicTime};
 
-/// A cause may be observed this much later than its effect: a probe burst queries the machine when the effect appears.
+/// A cause may be observed this much later than its effect: the effect triggers the probes that find the cause.
 const DETECTION_LAG: Duration = Duration::from_millis(500);
 /// A warning explains what begins within this time after its onset, or after it was last severe. Equals the kubelet's
 /// longest back-off.

@@ -37,7 +37,7 @@ pub struct ClusterStatus {
     pub currently_clear_flapping_findings: BTreeSet<FindingKey>,
     /// Set if the root cause is a fault that most nodes share.
     pub fault_on_node_majority: Option<FaultOnSeveralNodes>,
-    /// Neither a target nor a network check address responds, so defib's own network is down, not the clusters.
+    /// Neither a cluster nor an outside test address responds, so defib's own network is down, not the clusters.
     pub is_own_network_down: bool,
     /// The conditions that are unknown.
     pub findings_with_unknown_state: Vec<UnevaluableRule>,
@@ -53,7 +53,7 @@ pub struct ClusterStatus {
     pub findings_from_unverified_logs: BTreeSet<FindingKey>,
     /// What defib would do about the open findings, or why it is blocked.
     pub playbook_decisions: Vec<PlaybookDecision>,
-    /// Every window of every playbook's limits, from the ledger.
+    /// How much of each playbook's rate limits is used.
     pub rate_limit_usage: Arc<[RateLimitUsage]>,
     /// The current run.
     pub active_run: Option<RunStatus>,
@@ -70,6 +70,7 @@ pub struct ClusterStatus {
     pub vip_holder: Option<NodeName>,
     /// The port of the control plane endpoint, if the endpoint is a load balancer.
     pub load_balancer_port: Option<u16>,
+    /// How to reach the Kubernetes API: through the VIP or directly.
     pub api_route: ApiRoute,
     /// Each node's metrics. All are `None` for a node that was never probed.
     pub node_metrics: BTreeMap<NodeName, NodeMetrics>,
@@ -100,7 +101,7 @@ pub struct FaultOnSeveralNodes {
     pub onset_window: Duration,
 }
 
-/// The metrics of one node. Metrics that need two samples cover the window. `None` means unknown, never zero.
+/// The metrics of one node. Rates and percentiles cover a recent time window. `None` means unknown, never zero.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NodeMetrics {
     /// etcd's WAL fsync latency, 99th percentile.

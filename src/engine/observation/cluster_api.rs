@@ -16,7 +16,7 @@ pub struct ClusterApiState {
 /// Why a Machine will be replaced or changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MachineReplacement {
-    /// It was being deleted, and is gone. Only the engine sets this, because it takes two responses.
+    /// It was being deleted, and is gone. Only the engine sets this, by comparing two responses.
     Deleted,
     /// It has a `deletionTimestamp`.
     Deleting,

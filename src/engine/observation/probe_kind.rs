@@ -400,7 +400,7 @@ impl ProbeKind {
         PROBES.iter().filter(move |spec| spec.config_requirement == requirement).map(|spec| spec.kind)
     }
 
-    /// The kinds that the three credentials of a cluster make possible, and the network check addresses, in order.
+    /// The kinds that need no optional feature beyond the Kubernetes, etcd and Talos credentials, in order.
     pub fn kinds_enabled_by_default() -> impl Iterator<Item = ProbeKind> {
         let is_common = |spec: &&ProbeSpec| {
             !matches!(

@@ -6,12 +6,12 @@
 //! new connection. Its host name must be the node's, its certificate must be its own, and the etcd member at that
 //! address must be the one that its Talos reports. If one node's address leads to another node, defib changes neither.
 //! Any machine that responded at the address within five minutes also counts, because a load balancer sometimes picks
-//! the right machine. If a node's name is not a host name, the binary has replaced the machine's first host name with
+//! the right machine. If a node's name is not a host name, the first host name that its machine reported counts as
 //! the node's name.
 //!
 //! A frozen or CPU-starved machine cannot identify itself. defib then acts through the hypervisor, which addresses the
 //! machine by VM ID. A missing response therefore does not block, unless that ID comes only from the configuration.
-//! This guard does not check that the action itself reaches the same machine: `client::talos_client` checks that on the
+//! This guard does not check that the action itself reaches the same machine: `client::talos` checks that on the
 //! connection that carries the request.
 //!
 //! The value names in `reason!` are stable JSON keys: `patient` is the target node, `way_out` is the advice.

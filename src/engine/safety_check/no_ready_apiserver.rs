@@ -1,4 +1,4 @@
-//! Requirement: no API server is ready anywhere. While one is ready, the API is usable, and the node's own API server
+//! Opt-in check: no API server is ready anywhere. While one is ready, the API is usable, and the node's own API server
 //! recovers by itself.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};

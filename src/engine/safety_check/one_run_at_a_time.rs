@@ -1,4 +1,4 @@
-//! Guard: only one run per cluster at a time, until it has finished and been verified.
+//! Guard: only one playbook run per cluster at a time, until it has finished and been verified.
 
 use std::time::Duration;
 

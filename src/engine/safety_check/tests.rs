@@ -1,4 +1,4 @@
-//! Tests which probes the preflight repeats for each check, and how checks evaluate boundary values.
+//! Tests boundary values of the safety checks (guards are mandatory, requirements opt-in) and their pre-run probes.
 
 use std::collections::BTreeSet;
 

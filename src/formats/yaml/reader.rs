@@ -1,4 +1,6 @@
 //! Reads values from a YAML tree: valid values are returned, and every error is collected.
+//!
+//! A `label` argument names the value in error messages: its key, or a phrase such as `a node`.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;

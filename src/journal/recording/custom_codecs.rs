@@ -1,4 +1,5 @@
-//! The encodings of the engine's types that a list of keys cannot describe.
+//! Custom JSON encodings for recordings (the engine's inputs, saved for replay). These types need more than a mapping
+//! from fields to keys.
 
 use std::time::Duration;
 

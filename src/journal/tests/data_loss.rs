@@ -1,4 +1,6 @@
 //! A journal that is removed, replaced, restored from an old copy, or writable by other users.
+//!
+//! A *step intent* is the row that defib writes before it executes a repair step.
 
 use std::os::unix::fs::PermissionsExt;
 

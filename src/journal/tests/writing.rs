@@ -1,4 +1,6 @@
 //! Tests the writer: one per directory, atomic batches, a bounded queue and a full disk.
+//!
+//! A *step intent* is the row that defib writes before it executes a repair step.
 
 use super::*;
 

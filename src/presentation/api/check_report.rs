@@ -56,14 +56,14 @@ pub struct ProbeResultJson {
 
 /// Builds the result of a one-off check. The engine's clock must have started with the check.
 pub fn build_check_report(
-    context: ClusterWithOperatingMode<'_>,
+    cluster_and_mode: ClusterWithOperatingMode<'_>,
     status: &ClusterStatus,
     probes: &[&Observation],
     mut missing_credentials: Vec<MissingCredential>,
 ) -> CheckReport {
     let state_context = ClusterStateContext {
         no_journal_reason: Some("a one-time check does not read the journal".to_owned()),
-        ..ClusterStateContext::without_daemon(context, status.evaluated_at)
+        ..ClusterStateContext::without_daemon(cluster_and_mode, status.evaluated_at)
     };
     let mut state = ClusterStateJson {
         source: ClusterStateSource::OneOffCheck,
@@ -72,7 +72,7 @@ pub fn build_check_report(
     };
     // A check prints its own follow-up command.
     state.headline.next_steps.retain(|step| !step.starts_with(super::RECOVER_SUGGESTION_PREFIX));
-    state.headline.current_activity_text = headline::describe_one_off_check_activity(context, status);
+    state.headline.current_activity_text = headline::describe_one_off_check_activity(cluster_and_mode, status);
     state.headline.activity_sentences.clear();
     missing_credentials.retain(|credential| credential.config_key != "etcd" || status.topology.has_etcd());
     CheckReport {
@@ -80,9 +80,9 @@ pub fn build_check_report(
         at_ms: status.evaluated_at.wall.0,
         took_ms: status.evaluated_at.monotonic.0,
         probe_results: probes.iter().map(|observation| probe_to_json(observation)).collect(),
-        advice: audit::build_advice(context, status),
+        advice: audit::build_advice(cluster_and_mode, status),
         missing_credentials,
-        has_other_clusters: context.cluster.has_other_clusters,
+        has_other_clusters: cluster_and_mode.cluster.has_other_clusters,
         next_command_override: None,
     }
 }

@@ -47,20 +47,21 @@ pub(super) fn new_ack_token(at_ms: i64, status: &str) -> String {
 }
 
 /// Joins the tokens of these notifications into one string, which [`StatusHub::acknowledge_outages`] splits again.
-pub(super) fn join_ack_tokens(notices: &[NotificationBody]) -> String {
-    let tokens: BTreeSet<&str> = notices.iter().filter_map(pending_ack_token).collect();
+pub(super) fn join_ack_tokens(notifications: &[NotificationBody]) -> String {
+    let tokens: BTreeSet<&str> = notifications.iter().filter_map(pending_ack_token).collect();
     Vec::from_iter(tokens.into_iter().take(MAX_ACK_TOKENS)).join("-")
 }
 
 /// Returns the notification's token, if its outage can still be acknowledged.
-pub(super) fn pending_ack_token(notice: &NotificationBody) -> Option<&str> {
-    let is_open = !notice.is_recovery_or_test() && notice.ack.is_none() && !notice.ack_token.is_empty();
-    if is_open { Some(notice.ack_token.as_str()) } else { None }
+pub(super) fn pending_ack_token(notification: &NotificationBody) -> Option<&str> {
+    let is_open =
+        !notification.is_recovery_or_test() && notification.ack.is_none() && !notification.ack_token.is_empty();
+    if is_open { Some(notification.ack_token.as_str()) } else { None }
 }
 
 /// Returns the acknowledgement link, if a reverse proxy for the dashboard is configured.
-pub(super) fn ack_link(receiver: &NotificationReceiverConfig, notice: &NotificationBody) -> Option<String> {
-    Some(format!("https://{}{ACK_PATH_PREFIX}{}", receiver.ack_link_host.as_ref()?, pending_ack_token(notice)?))
+pub(super) fn ack_link(receiver: &NotificationReceiverConfig, notification: &NotificationBody) -> Option<String> {
+    Some(format!("https://{}{ACK_PATH_PREFIX}{}", receiver.ack_link_host.as_ref()?, pending_ack_token(notification)?))
 }
 
 /// Strips possible mentions, links and markup from a user-supplied name. `None` if nothing is left.

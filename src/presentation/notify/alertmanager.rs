@@ -29,14 +29,15 @@ pub(super) fn base_url(address: &str) -> String {
     format!("{}{query}", stripped.unwrap_or(url))
 }
 
-pub(super) fn build_request(notice: &NotificationBody, now: UnixMs) -> NotificationHttpRequest {
+pub(super) fn build_request(notification: &NotificationBody, now: UnixMs) -> NotificationHttpRequest {
     // Messages from older journals lack `is_critical`.
-    let is_critical = notice.is_critical || notice.is_outage() || notice.event == NotificationEvent::NeedsOperator;
-    let starts_at = UnixMs(notice.outage_started_at_ms.min(now.0));
+    let is_critical =
+        notification.is_critical || notification.is_outage() || notification.event == NotificationEvent::NeedsOperator;
+    let starts_at = UnixMs(notification.outage_started_at_ms.min(now.0));
     let alert = |severity: &str, firing: bool| {
-        let ends_at = if !firing || notice.event == NotificationEvent::Recovered {
+        let ends_at = if !firing || notification.event == NotificationEvent::Recovered {
             now.earlier_by(RESOLVE_BACKDATE)
-        } else if notice.event == NotificationEvent::Test {
+        } else if notification.event == NotificationEvent::Test {
             now.later_by(RESEND_INTERVAL)
         } else {
             now.later_by(ALERT_TTL)
@@ -44,11 +45,11 @@ pub(super) fn build_request(notice: &NotificationBody, now: UnixMs) -> Notificat
         json!({
             "labels": {
                 "alertname": "ControlPlane",
-                "cluster": notice.cluster_name_at_outage_start(),
-                "incident": notice.outage_id,
+                "cluster": notification.cluster_name_at_outage_start(),
+                "incident": notification.outage_id,
                 "severity": severity,
             },
-            "annotations": { "summary": notice.title, "description": notice.text },
+            "annotations": { "summary": notification.title, "description": notification.text },
             "startsAt": format_utc_date_time(starts_at.min(ends_at).0),
             "endsAt": format_utc_date_time(ends_at.0),
         })
@@ -67,13 +68,13 @@ mod tests {
     fn later_notification_keeps_critical_alert_firing() {
         let now = UnixMs(1_800_000_000_000);
         let firing_severities = |event, is_critical| {
-            let notice = NotificationBody {
+            let notification = NotificationBody {
                 event,
                 is_critical,
                 health_level: "degraded".to_owned(),
                 ..NotificationBody::default()
             };
-            let alerts: Vec<Value> = serde_json::from_str(&build_request(&notice, now).body).unwrap();
+            let alerts: Vec<Value> = serde_json::from_str(&build_request(&notification, now).body).unwrap();
             let firing = alerts.iter().filter(|alert| alert["endsAt"].as_str() > Some(&format_utc_date_time(now.0)));
             firing.map(|alert| alert["labels"]["severity"].clone()).collect::<Vec<_>>()
         };

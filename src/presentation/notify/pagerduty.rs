@@ -13,47 +13,50 @@ use super::text::{TextSpan, spans_by_line, to_ascii_href, truncate};
 
 const MAX_SUMMARY_LEN: usize = 1_024;
 
-/// The links come from `unshortened`, because the length limit may have dropped the runbook from `notice`.
+/// The links come from `unshortened`, because the length limit may have dropped the runbook from `notification`.
 pub(super) fn build_requests(
-    notice: &NotificationBody,
+    notification: &NotificationBody,
     unshortened: &NotificationBody,
     ack_link: Option<&str>,
     routing_key: &str,
 ) -> Vec<NotificationHttpRequest> {
     // The key without its timestamp identifies the cluster and the outage, and distinguishes rehearsals.
-    let outage_key =
-        notice.idempotency_key.rsplit_once('/').map_or(notice.idempotency_key.as_str(), |(outage_key, _)| outage_key);
+    let outage_key = notification
+        .idempotency_key
+        .rsplit_once('/')
+        .map_or(notification.idempotency_key.as_str(), |(outage_key, _)| outage_key);
     let event = |action: &str, critical: bool| {
-        let key = digest(&SHA256, format!("{outage_key}/{}/{critical}", notice.outage_started_at_ms).as_bytes());
+        let key = digest(&SHA256, format!("{outage_key}/{}/{critical}", notification.outage_started_at_ms).as_bytes());
         json!({ "routing_key": routing_key, "event_action": action, "dedup_key": super::to_hex(key.as_ref()) })
     };
-    let trigger = || add_trigger_payload(event("trigger", notice.is_critical), notice, unshortened, ack_link);
+    let trigger =
+        || add_trigger_payload(event("trigger", notification.is_critical), notification, unshortened, ack_link);
     let resolve_critical = event("resolve", true);
     let resolve_warning = event("resolve", false);
-    let mut events = if notice.event == NotificationEvent::Recovered {
+    let mut events = if notification.event == NotificationEvent::Recovered {
         vec![resolve_critical, resolve_warning]
-    } else if notice.event == NotificationEvent::Acknowledged {
+    } else if notification.event == NotificationEvent::Acknowledged {
         Vec::new()
-    } else if notice.is_critical {
+    } else if notification.is_critical {
         vec![trigger(), resolve_warning]
     } else {
         vec![trigger()]
     };
-    if notice.ack.is_some() && !notice.is_recovery_or_test() {
-        events.push(event("acknowledge", notice.is_critical));
+    if notification.ack.is_some() && !notification.is_recovery_or_test() {
+        events.push(event("acknowledge", notification.is_critical));
     }
     events.iter().map(NotificationHttpRequest::json).collect()
 }
 
 fn add_trigger_payload(
     mut event: Value,
-    notice: &NotificationBody,
+    notification: &NotificationBody,
     unshortened: &NotificationBody,
     ack_link: Option<&str>,
 ) -> Value {
-    let severity = if notice.event == NotificationEvent::Test {
+    let severity = if notification.event == NotificationEvent::Test {
         "info"
-    } else if notice.is_critical {
+    } else if notification.is_critical {
         "critical"
     } else {
         "warning"
@@ -66,15 +69,15 @@ fn add_trigger_payload(
         .chain(ack_link.map(|url| (url, ACK_BUTTON_LABEL)))
         .map(|(url, text)| json!({ "href": to_ascii_href(url), "text": text }));
     // A call or an SMS has only the summary.
-    let first_lines: Vec<&str> = notice.text.lines().take(3).collect();
+    let first_lines: Vec<&str> = notification.text.lines().take(3).collect();
     event["client"] = json!("defib");
     event["links"] = links.collect();
     event["payload"] = json!({
-        "summary": truncate(&format!("{}. {}", notice.title, first_lines.join(" ")), MAX_SUMMARY_LEN),
-        "source": if notice.cluster.is_empty() { "defib" } else { &notice.cluster },
+        "summary": truncate(&format!("{}. {}", notification.title, first_lines.join(" ")), MAX_SUMMARY_LEN),
+        "source": if notification.cluster.is_empty() { "defib" } else { &notification.cluster },
         "severity": severity,
         "component": "control plane",
-        "custom_details": { "message": notice.text, "incident": notice.outage_id },
+        "custom_details": { "message": notification.text, "incident": notification.outage_id },
     });
     event
 }

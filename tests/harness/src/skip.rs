@@ -1,4 +1,4 @@
-//! Skipping a test that lacks root or a program: `if !has_program("openssl") { return; }`.
+//! Skipping a test that lacks root or a program: `if !has_program_or_skip("openssl") { return; }`.
 //!
 //! Rust's test harness cannot skip a test at run time. So each check prints a line with the reason, and `defib-test`
 //! reports the test as skipped. If the variable `CI` is set, the check fails the test instead.

@@ -41,6 +41,7 @@ pub(crate) struct ScenarioWorld {
     vip: SimResponse,
     /// Set if the endpoint is a load balancer instead of a VIP.
     pub(super) load_balancer_port: Option<u16>,
+    /// The response of the outside addresses with which defib tests its own connectivity.
     network_checks: SimResponse,
     pub(super) is_quorum_lost: bool,
     pub(super) node_leases: SimNodeLeases,

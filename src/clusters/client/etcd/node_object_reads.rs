@@ -12,7 +12,7 @@ use super::{EtcdMemberClient, ProbeError, sanitize_server_text, storage_encoding
 use crate::client::node_list;
 
 /// Where Kubernetes keeps its nodes.
-const PREFIX: &str = "/registry/minions/";
+const NODE_KEY_PREFIX: &str = "/registry/minions/";
 const UNREADABLE_MESSAGE: &str =
     "the Node objects in etcd are encrypted or not protobuf, so defib needs RBAC permission to list nodes";
 
@@ -99,7 +99,7 @@ impl EtcdMemberClient {
     }
 
     async fn read_raw_node_object(&self, node: &str, timeout: Duration) -> Result<Option<Vec<u8>>, ProbeError> {
-        let key = format!("{PREFIX}{node}");
+        let key = format!("{NODE_KEY_PREFIX}{node}");
         let start = Instant::now();
         let response = self.send_request(timeout, |client| {
             let key = key.clone();

@@ -38,7 +38,7 @@ pub use self::wire::{
 };
 
 /// At most this many ZFS pools of a host are checked.
-const POOLS_MAX: usize = 4;
+const MAX_ZFS_POOLS: usize = 4;
 
 #[derive(Debug)]
 pub struct ProxmoxClient {
@@ -218,7 +218,7 @@ impl ProxmoxClient {
         self.get(&path, Some(host), deadline).await.map(|wire::ReplicatingGuests(guests)| guests)
     }
 
-    /// Returns the host's ZFS pool that is being scrubbed or resilvered. Checks at most [`POOLS_MAX`] pools.
+    /// Returns the host's ZFS pool that is being scrubbed or resilvered. Checks at most [`MAX_ZFS_POOLS`] pools.
     ///
     /// # Errors
     /// As [`ProxmoxClient::host_status`]. A host without ZFS rejects the request.
@@ -229,7 +229,7 @@ impl ProxmoxClient {
     ) -> Result<Option<String>, ProbeError> {
         let path = format!("nodes/{}/disks/zfs", percent_encode(host));
         let wire::ZfsPoolNames(pools) = self.get_once(&path, host, deadline).await?;
-        for name in pools.into_iter().take(POOLS_MAX) {
+        for name in pools.into_iter().take(MAX_ZFS_POOLS) {
             let pool: wire::ZfsPoolStatus =
                 self.get_once(&format!("{path}/{}", percent_encode(&name)), host, deadline).await?;
             if pool.is_scanning {

@@ -1,4 +1,6 @@
 //! Prints a diagnosis and a plan, and asks the operator.
+//!
+//! A *plan* is one playbook on one node. Its *blockers* are the safety checks that fail.
 
 use std::io::Write;
 
@@ -30,13 +32,13 @@ pub(crate) fn inaction_and_proposal_notices(state: &ClusterStateJson) -> Vec<Str
         .iter()
         .filter(|finding| finding.key.finding == defib_engine::diagnosis::ALERTING_OR_FALLBACK_BROKEN_FINDING);
     lines.extend(broken.map(|finding| format!("  ! {}", finding.evidence)));
-    if let Some(harm) = &state.repair_regression {
-        let run = &harm.run;
-        let playbook = &harm.playbook;
-        let node = &harm.node;
+    if let Some(regression) = &state.repair_regression {
+        let run = &regression.run;
+        let playbook = &regression.playbook;
+        let node = &regression.node;
         lines.push(format!(
             "  ! DEFIB HAS STOPPED ACTING on this cluster after {run} ({playbook} on {node}): {}",
-            harm.text
+            regression.text
         ));
     }
     for pause in &state.pauses {

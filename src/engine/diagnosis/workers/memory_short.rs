@@ -37,7 +37,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 /// Returns the newest OOM kill that shows a shortage at the machine's current size. Only one kill per process has a
-/// report, which stands for the others.
+/// kernel report, so that report is used for all kills of the process.
 pub(super) fn last_oom_kill(machine: &WorkerTalosReport) -> Option<&OomKill> {
     let total = machine.memory_total_bytes;
     let is_machine_shortage = |report: &OomReport| {

@@ -18,7 +18,7 @@ const READYZ_COMMAND: &str = "`kubectl get --raw /readyz`";
 /// Returns the first step for each cause, then the remaining steps for the root cause. Omits the steps for a node that
 /// a playbook is repairing.
 pub(super) fn build_next_steps(
-    context: ClusterWithOperatingMode<'_>,
+    cluster_and_mode: ClusterWithOperatingMode<'_>,
     health_level: HealthLevel,
     status: &ClusterStatus,
     root_cause: Option<&FindingKey>,
@@ -34,7 +34,7 @@ pub(super) fn build_next_steps(
             Some(node) if !other_problems.is_empty() && !template.contains("{node}") => format!("[{node}] {step}"),
             _ => step,
         };
-        outstanding_next_steps(context, status, key).into_iter().map(with_node_prefix).collect()
+        outstanding_next_steps(cluster_and_mode, status, key).into_iter().map(with_node_prefix).collect()
     };
     let mut root_steps: Vec<String> = match root_cause {
         Some(root_cause) => steps_for(root_cause),
@@ -61,7 +61,7 @@ pub(super) fn build_next_steps(
         steps.push(wait_step(status, node));
     } else if let Some(step) = approval_step(status) {
         steps.push(step);
-    } else if !names_playbook && let Some(playbook) = playbook_awaiting_recover_command(context.mode, status) {
+    } else if !names_playbook && let Some(playbook) = playbook_awaiting_recover_command(cluster_and_mode.mode, status) {
         steps.push(repair_step(&playbook, "Review and confirm: `defib recover`"));
     }
     if status.fault_on_node_majority.is_some() && node_under_repair.is_none() {
@@ -105,41 +105,41 @@ fn repair_step(playbook: &str, instruction: &str) -> String {
 
 /// Returns the steps for an open finding, or none for a risk that is currently absent.
 pub(in crate::api) fn next_steps_unless_stale_risk(
-    context: ClusterWithOperatingMode<'_>,
+    cluster_and_mode: ClusterWithOperatingMode<'_>,
     status: &ClusterStatus,
     finding: &Finding,
 ) -> Vec<String> {
     let is_absent = finding.severity == Severity::Risk && finding.last_observed_at_if_stale.is_some();
-    if is_absent { Vec::new() } else { next_steps_for_finding(context, status, &finding.key) }
+    if is_absent { Vec::new() } else { next_steps_for_finding(cluster_and_mode, status, &finding.key) }
 }
 
 /// Returns the steps for a finding, with the commands.
 pub fn next_steps_for_finding(
-    context: ClusterWithOperatingMode<'_>,
+    cluster_and_mode: ClusterWithOperatingMode<'_>,
     status: &ClusterStatus,
     key: &FindingKey,
 ) -> Vec<String> {
-    outstanding_next_steps(context, status, key)
+    outstanding_next_steps(cluster_and_mode, status, key)
         .iter()
-        .map(|(_, step)| context.add_cluster_flag_to_commands(step))
+        .map(|(_, step)| cluster_and_mode.add_cluster_flag_to_commands(step))
         .collect()
 }
 
 /// Returns a finding's outstanding steps, each as the rule's template and as rendered text.
 pub(in crate::api) fn outstanding_next_steps(
-    context: ClusterWithOperatingMode<'_>,
+    cluster_and_mode: ClusterWithOperatingMode<'_>,
     status: &ClusterStatus,
     key: &FindingKey,
 ) -> Vec<(&'static str, String)> {
-    let address = |node: &str| context.cluster.node_address(node);
+    let address = |node: &str| cluster_and_mode.cluster.node_address(node);
     let node = key.subject.node().map(String::as_str);
     let metrics = key.subject.node().and_then(|node| status.node_metrics.get(node));
-    let addresses = context.cluster.node_addresses.join(",");
+    let addresses = cluster_and_mode.cluster.node_addresses.join(",");
     let worker_values =
         status.workers.as_ref().and_then(|workers| diagnosis::worker_placeholder_values(workers, key.rule_name));
     // The values of a finding about the whole cluster are the same on every node.
     let value_source = if node.is_some() { metrics } else { status.node_metrics.values().next() };
-    let configured = context.cluster.template_vars(node, &addresses);
+    let configured = cluster_and_mode.cluster.template_vars(node, &addresses);
     let vars = TemplateVars {
         vip_port: status.load_balancer_port.or(configured.vip_port),
         extra_placeholder_values: worker_values
@@ -154,6 +154,6 @@ pub(in crate::api) fn outstanding_next_steps(
         ..configured
     };
     let Some(rule) = diagnosis::find_rule(key.rule_name) else { return Vec::new() };
-    let templates = rule.next_steps(context.cluster.detected_environment(status), &vars);
+    let templates = rule.next_steps(cluster_and_mode.cluster.detected_environment(status), &vars);
     templates.into_iter().map(|step| (step, vars.render(step))).collect()
 }

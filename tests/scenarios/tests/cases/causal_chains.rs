@@ -1,7 +1,7 @@
 //! Generates causal chains: every cause before and after every effect that the causal map gives it.
 //!
-//! A cause that came first must be the root cause, however soon the machine stopped responding. A weakness that came
-//! after its supposed effect must never be.
+//! A cause that came first must be the root cause, however soon the machine stopped responding. A weakness (a fault
+//! that only makes the effect likely) that came after its supposed effect must never be the root cause.
 
 use defib_engine::diagnosis::causal_map::{CausalLink, causal_link};
 use defib_engine::diagnosis::{self, Component, DiagnosisRule};
