@@ -18,6 +18,7 @@ use super::time_zone::{self, TimeZoneOffsets};
 
 pub(super) const MAX_MAINTENANCE_WINDOWS: usize = 16;
 pub(super) const WEEKDAY_NAMES: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
+/// The values of `hold`, each with the lowest risk level that it blocks.
 pub(super) const BLOCKED_ACTION_CLASS_KEYWORDS: [(&str, ActionRiskLevel); 2] =
     [("everything", ActionRiskLevel::AffectsOneService), ("disruptive", ActionRiskLevel::InterruptsMachine)];
 const MINUTES_PER_DAY: u16 = 24 * 60;

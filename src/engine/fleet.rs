@@ -4,6 +4,9 @@
 //! [`PollOutput`]. Report [`EngineEvent::JournalBatchStored`] for every batch, in order, and [`EngineEvent::StepEnded`]
 //! for every step. Call again at [`FleetEngine::next_poll_at`]. Deterministic: uses no clocks, sockets, files or
 //! randomness.
+//!
+//! A *network check* probes an address outside all clusters, to test defib's own connectivity. A *reservation* counts
+//! a repair step against the rate limits before the step starts.
 
 mod settings;
 

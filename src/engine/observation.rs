@@ -365,7 +365,7 @@ pub struct KernelLog {
     pub oom_kills: Vec<OomKill>,
     /// The failing disks and filesystems, each once.
     pub disk_errors: Vec<DiskError>,
-    /// The newest stall of each kind.
+    /// The newest hang or similar fault of each kind, such as a hung task or a CPU lockup.
     pub stalls: Vec<KernelLogFault>,
     /// When Talos last got a machine configuration, by the machine's clock; `None`: the log does not say.
     pub machine_config_applied_at: Option<UnixMs>,

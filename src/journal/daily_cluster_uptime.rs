@@ -24,20 +24,21 @@ pub struct DailyClusterAvailability {
     pub outage_minutes: f64,
 }
 
-/// Adds `parts` to their days, and keeps only the `max_rows` most recently created rows.
+/// Adds `increments` to their days, and keeps only the `max_rows` most recently created rows.
 pub(super) fn add_daily_uptime(
     connection: &Connection,
-    parts: &[DailyClusterAvailability],
+    increments: &[DailyClusterAvailability],
     max_rows: i64,
 ) -> rusqlite::Result<()> {
     let mut insert = connection.prepare(&format!("INSERT INTO day VALUES (?, ?, ?, ?) {ON_CONFLICT_ADD}"))?;
-    for DailyClusterAvailability { cluster, days_since_epoch, watched_minutes, outage_minutes } in parts {
+    for DailyClusterAvailability { cluster, days_since_epoch, watched_minutes, outage_minutes } in increments {
         insert.execute(params![cluster, days_since_epoch, watched_minutes, outage_minutes])?;
     }
     connection.execute("DELETE FROM day WHERE rowid <= (SELECT max(rowid) FROM day) - ?", [max_rows]).map(drop)
 }
 
-/// Moves the rows of each cluster that was renamed to its new name, if the rename is confirmed.
+/// Moves the rows of each cluster that was renamed to its new name, if the rename is confirmed. A *successor* maps an
+/// old cluster name to a new one.
 pub(super) fn transfer_daily_uptime(connection: &Connection, row: &RenamesRecordBody) -> rusqlite::Result<()> {
     let moves = || {
         row.successors.iter().filter(|successor| {

@@ -112,8 +112,8 @@ impl HighWaterMarkFile {
         ))
     }
 
-    /// Returns what the journal has lost according to the mark; `None` if nothing is missing. `found` is the position
-    /// of the existing journal, if there is one.
+    /// Returns what the journal has lost according to the mark; `None` if nothing is missing. `found` describes the
+    /// existing journal, if there is one.
     pub(super) fn detect_loss(
         &self,
         found: Option<&JournalIdAndWriteCount>,
@@ -148,9 +148,9 @@ impl HighWaterMarkFile {
     }
 
     /// Writes the id and the count to the mark. They are on the disk when this returns.
-    pub(super) fn advance_to(&self, position: &JournalIdAndWriteCount) -> Result<(), JournalError> {
+    pub(super) fn advance_to(&self, id_and_count: &JournalIdAndWriteCount) -> Result<(), JournalError> {
         use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};
-        let text = format!("{} {}\n", position.journal_id, position.safety_entry_count);
+        let text = format!("{} {}\n", id_and_count.journal_id, id_and_count.safety_entry_count);
         let path = self.path();
         let (mark, written) = match write_atomically(path, &text) {
             // A mark beside the directory takes precedence, so it must never fall behind.

@@ -15,7 +15,7 @@
 //! - If two successors are possible, both inherit.
 //!
 //! Incidents, notifications and logs can have only one owner. They follow a cluster that was only renamed
-//! ([`RenamesRecordBody::new_cluster_names`]). Routes are not inherited: they start over under a new name.
+//! ([`RenamesRecordBody::new_cluster_names`]). The choice of API server route starts over under a new name.
 
 mod cluster_matching;
 mod inherit;

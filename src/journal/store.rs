@@ -23,8 +23,9 @@ use super::{JOURNAL_FILE, engine_output_to_rows, permissions, schema};
 
 /// The maximum number of batches queued for the writer. Further batches are rejected.
 const QUEUE_CAPACITY: usize = 256;
-/// The files in the journal directory. `FILES_IN_USE` lists those that must not be replaced while the journal is open.
+/// The files in the journal directory.
 const JOURNAL_FILES: [&str; 5] = [JOURNAL_FILE, "journal.sqlite-wal", "journal.sqlite-shm", "lock", "alive"];
+/// The files that must not be replaced while the journal is open.
 const FILES_IN_USE: [&str; 4] = [JOURNAL_FILE, "journal.sqlite-wal", "journal.sqlite-shm", "lock"];
 
 /// A journal that is open for writing, at most one per directory. Dropping it blocks until the queue is flushed.
@@ -50,7 +51,7 @@ pub struct OpenedJournal {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct JournalOpenOptions {
     pub(super) retention_limits: RetentionLimits,
-    /// The journal belongs to a simulation and gets no marker file.
+    /// The journal belongs to a simulation and gets no high-water mark file.
     pub(super) simulated: bool,
     /// An operator has acknowledged the data loss.
     pub(super) loss_acknowledged: bool,
@@ -59,8 +60,8 @@ pub(super) struct JournalOpenOptions {
 impl Journal {
     /// Opens or creates the journal in `dir`. `now` becomes the end time of steps that a crash interrupted.
     ///
-    /// Sets the mode of the directory to 0700 and of the files to 0600. A marker file next to the directory records how
-    /// much the journal must contain.
+    /// Sets the mode of the directory to 0700 and of the files to 0600. A high-water mark file next to the directory
+    /// records how much the journal must contain.
     ///
     /// # Errors
     /// [`JournalError::Locked`] if another process has it open, [`JournalError::Lost`], [`JournalError::WrongOwner`],

@@ -46,7 +46,7 @@ pub struct SimulatedStep {
     pub id: PlaybookStepId,
     pub node: NodeName,
     pub action: Action,
-    /// See [`SimulatedNode::runs_single_process_kubernetes`].
+    /// The node runs the kubelet, the API server and etcd in one process, like k3s.
     pub on_single_process_node: bool,
 }
 
@@ -77,7 +77,8 @@ impl SimulatedStep {
 pub struct SimulatedWorld {
     pub model: ClusterModel,
     now: MonotonicTime,
-    /// Kinds that were added later come last and have a separate schedule; see [`is_newer_than_regression_seeds`].
+    /// Probe kinds that were added after the regression tests got their random seeds come last. They have a separate
+    /// schedule, so that those seeds still produce the same timing.
     probes: Vec<(ProbeTarget, ProbeKind)>,
     /// The probes in flight, by index. `true` if requested again since.
     in_flight: BTreeMap<usize, bool>,
@@ -87,7 +88,7 @@ pub struct SimulatedWorld {
     first_later_added_probe_index: usize,
     queue: BTreeMap<(MonotonicTime, u64), QueuedEvent>,
     sequence: u64,
-    /// Kubelet restarts in progress, and when each ends. Without its caller, Talos does not start what it has stopped.
+    /// Kubelet restarts in progress, and when each ends. If defib exits earlier, Talos leaves the kubelet stopped.
     kubelet_restarts: Vec<(NodeName, MonotonicTime)>,
     /// The next restart loses its connection.
     pub disconnect_next_service_restart: bool,

@@ -72,8 +72,8 @@ impl DiscoveryCache {
     /// # Errors
     /// The file cannot be written.
     pub fn store(&self, cluster: &DiscoveredCluster) -> io::Result<()> {
-        // A restricted user takes a self-managed cluster with a provider's build for a managed one, and must not erase
-        // the nodes that another user has listed.
+        // With limited RBAC, a self-managed cluster that runs a cloud provider's Kubernetes build looks managed. That
+        // result must not overwrite the nodes that a more privileged user has listed.
         let is_new_managed_cluster = cluster.is_managed() && !self.file.exists();
         if cluster.node_source != NodeSource::Api && !is_new_managed_cluster {
             return Ok(());

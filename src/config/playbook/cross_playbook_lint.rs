@@ -16,7 +16,7 @@ use super::{PlaybookWithSource, is_builtin};
 pub(super) fn lint_across_playbooks(
     sources: &[PlaybookWithSource],
     all_parsed: bool,
-    may_conflict: impl Fn(&PlaybookWithSource) -> bool,
+    is_exempt_from_conflict_check: impl Fn(&PlaybookWithSource) -> bool,
 ) -> Vec<YamlError> {
     let playbooks = || sources.iter().map(|source| &source.playbook);
     let mut errors = Vec::new();
@@ -54,8 +54,8 @@ pub(super) fn lint_across_playbooks(
             continue;
         }
         let conflicting = sources.iter().take(index).find(|candidate| {
-            !may_conflict(source)
-                && !may_conflict(candidate)
+            !is_exempt_from_conflict_check(source)
+                && !is_exempt_from_conflict_check(candidate)
                 && conflicts_with(playbooks(), &source.playbook, &candidate.playbook)
         });
         if let Some(conflicting) = conflicting {

@@ -19,14 +19,14 @@ use crate::time::ClockReading;
 impl ClusterEngine {
     pub(super) fn build_status(
         &self,
-        open: &FindingGraph,
+        open_findings: &FindingGraph,
         evaluations: Vec<PlaybookEvaluation>,
         poll: &PollContext,
     ) -> ClusterStatus {
         let now = poll.now;
-        let findings = self.findings_for_status(open, now);
-        let absent = findings.iter().map(|finding| &finding.key).filter(|key| !open.contains_key(key));
-        let flapping_absent = open.absent_intermittent_findings.iter().chain(absent).cloned().collect();
+        let findings = self.findings_for_status(open_findings, now);
+        let absent = findings.iter().map(|finding| &finding.key).filter(|key| !open_findings.contains_key(key));
+        let flapping_absent = open_findings.absent_intermittent_findings.iter().chain(absent).cloned().collect();
         // A flapping quorum does not count as lost.
         let is_quorum_lost = |(key, tracked): (&FindingKey, &TrackedFinding)| {
             key.rule_name == diagnosis::ETCD_QUORUM_LOST_FINDING && tracked.debouncer.open_since().is_some()
@@ -43,8 +43,8 @@ impl ClusterEngine {
             currently_clear_flapping_findings: flapping_absent,
             fault_on_node_majority: None,
             is_own_network_down: poll.fleet.network_check_address_count > 0
-                && open.keys().any(|key| key.rule_name == network_isolated::RULE.name),
-            findings_with_unknown_state: self.findings_with_unknown_state(open),
+                && open_findings.keys().any(|key| key.rule_name == network_isolated::RULE.name),
+            findings_with_unknown_state: self.findings_with_unknown_state(open_findings),
             open_incidents: self.incidents.open_incidents(),
             recent_outage_count: self.incidents.recent_outage_count(poll.now.monotonic),
             latest_outage: None,
@@ -83,7 +83,7 @@ impl ClusterEngine {
             recent_changes: self.observation_state.store.change_tracker.history(),
         };
         ClusterStatus {
-            fault_on_node_majority: status.root_cause().and_then(|root| self.find_shared_fault(root, open)),
+            fault_on_node_majority: status.root_cause().and_then(|root| self.find_shared_fault(root, open_findings)),
             ..status
         }
     }
@@ -102,13 +102,13 @@ impl ClusterEngine {
     }
 
     /// Returns the findings whose state is unknown. An open finding is not listed a second time as unknown.
-    fn findings_with_unknown_state(&self, open: &FindingGraph) -> Vec<status::UnevaluableRule> {
-        let mut conditions = Vec::new();
+    fn findings_with_unknown_state(&self, open_findings: &FindingGraph) -> Vec<status::UnevaluableRule> {
+        let mut unknown_findings = Vec::new();
         for (key, tracked) in self.tracked_findings.iter() {
             if let Some(reason) = tracked.reportable_unknown_reason()
-                && !open.contains_key(key)
+                && !open_findings.contains_key(key)
             {
-                conditions.push(status::UnevaluableRule {
+                unknown_findings.push(status::UnevaluableRule {
                     key: key.clone(),
                     layer: tracked.rule.layer(),
                     severity: tracked.rule.severity,
@@ -116,11 +116,11 @@ impl ClusterEngine {
                 });
             }
         }
-        conditions
+        unknown_findings
     }
 
     fn limit_usage(&self, now: ClockReading) -> Arc<[RateLimitUsage]> {
-        // Without a reservation, the use of the limits does not change.
+        // While no run counts against the rate limits, their usage does not change.
         if self.past_runs.action_ledger.is_empty() && !self.status.rate_limit_usage.is_empty() {
             return Arc::clone(&self.status.rate_limit_usage);
         }

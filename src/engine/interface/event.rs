@@ -76,8 +76,8 @@ impl PollOutput {
     }
 }
 
-/// A one-time permit to execute an action. Only the engine creates one: after every check passed, the reservation is
-/// durable, and every check passed again.
+/// A one-time permit to execute an action. Only the engine creates one: after every check passed, the step was
+/// recorded in the journal, and every check passed again.
 #[derive(Debug)]
 pub struct StepExecutionPermit {
     id: PlaybookStepId,
@@ -87,7 +87,7 @@ pub struct StepExecutionPermit {
     start_deadline: MonotonicTime,
 }
 
-/// How long a permit is valid. A driver that was delayed for longer does not start the step.
+/// How long a permit is valid. A caller that was delayed for longer does not start the step.
 pub(crate) const PERMIT_VALIDITY: Duration = Duration::from_secs(2);
 
 impl StepExecutionPermit {

@@ -1,6 +1,6 @@
 //! Blockers: which check did not pass, why, and when the blocker clears.
 //!
-//! The checks themselves are in `safety_check`.
+//! The checks themselves are in `safety_check`. A *guard* is a check that applies to every playbook.
 
 use std::fmt;
 

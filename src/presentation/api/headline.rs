@@ -42,6 +42,7 @@ pub struct ClusterHeadline {
     pub state_description: String,
     /// The parts of `sentence`. Absent in a state from an older version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "sentence_parts")]
     pub sentence_parts: Option<SentenceParts>,
     /// The impact on workloads and clients, or null if the cluster is healthy.
     #[serde(default)]
@@ -63,6 +64,7 @@ pub struct ClusterHeadline {
     pub cause_description: Option<String>,
     /// The parts of `cause`. Absent if there is no cause, and in a state from an older version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "cause_parts")]
     pub cause_parts: Option<CauseParts>,
     /// The confidence in the root cause (`certain`, `likely` or `unsure`), or null if there is no root cause.
     #[serde(default)]
@@ -229,7 +231,7 @@ pub(super) fn finding_title(keys: &[&FindingKey]) -> String {
     }
 }
 
-/// Describes the pending fault of the lowest component, on all nodes that have it.
+/// Describes the unconfirmed fault that is lowest in the stack, on all nodes that have it.
 fn describe_unconfirmed_fault(status: &ClusterStatus) -> Option<String> {
     let first = status
         .pending_findings

@@ -32,16 +32,16 @@ const MAX_ENCODED_WORD_BYTES: usize = 39;
 /// Runs the receiver's command and returns the start of its output.
 pub(super) async fn run_notify_command(
     receiver: &NotificationReceiverConfig,
-    notice: &NotificationBody,
+    notification: &NotificationBody,
     is_silent: bool,
     ack_link: Option<&str>,
 ) -> Result<String, NotificationSendError> {
-    let json = webhook::json_payload(notice, is_silent, ack_link);
+    let json = webhook::json_payload(notification, is_silent, ack_link);
     let text = match ack_link {
-        Some(ack_link) => format!("{}{}", notice.text, ack_line(ack_link)),
-        None => notice.text.clone(),
+        Some(ack_link) => format!("{}{}", notification.text, ack_line(ack_link)),
+        None => notification.text.clone(),
     };
-    let title = &notice.title;
+    let title = &notification.title;
     let input = match receiver.command_input_format {
         CommandInputFormat::Text => format!("{title}\n{text}\n"),
         CommandInputFormat::Json => format!("{json}\n"),

@@ -153,56 +153,58 @@ impl NotificationSendError {
 /// [`NotificationSendError`]. The receiver may have accepted the message all the same.
 pub async fn send_notification(
     receiver: &NotificationReceiverConfig,
-    notice: &NotificationBody,
+    notification: &NotificationBody,
     now: UnixMs,
 ) -> Result<String, NotificationSendError> {
-    let is_silent = should_send_silently(receiver, notice);
-    let ack_link = acknowledge::ack_link(receiver, notice);
+    let is_silent = should_send_silently(receiver, notification);
+    let ack_link = acknowledge::ack_link(receiver, notification);
     let ack_link = ack_link.as_deref();
     // A command gets the link as a line of the text. Elsewhere only its label is visible.
     let link_chars = ack_link.map_or(0, |ack_link| match receiver.kind {
         NotificationReceiverKind::Command => external_command::ack_line(ack_link).chars().count(),
         _ => acknowledge::ACK_BUTTON_LABEL.len(),
     });
-    let unshortened = notice;
-    let notice = &length_limit::fit_to_message_limit(notice, link_chars);
+    let unshortened = notification;
+    let notification = &length_limit::fit_to_message_limit(notification, link_chars);
     let secrets = ReceiverSecrets::load(receiver).await?;
     let requests = match receiver.kind {
         NotificationReceiverKind::Command => {
-            return external_command::run_notify_command(receiver, notice, is_silent, ack_link).await;
+            return external_command::run_notify_command(receiver, notification, is_silent, ack_link).await;
         }
         NotificationReceiverKind::Webhook => {
-            vec![webhook::build_request(notice, is_silent, ack_link, secrets.signing_secret.as_deref())]
+            vec![webhook::build_request(notification, is_silent, ack_link, secrets.signing_secret.as_deref())]
         }
         NotificationReceiverKind::Ntfy => {
             // Send the notification even without its button. `acknowledge::listen_for_acks` reports an unusable file.
             let topic = secrets.ack_topic_url.as_deref().ok();
             vec![ntfy::build_request(
-                notice,
+                notification,
                 is_silent,
-                &ntfy::ack_buttons(notice, ack_link, topic, &receiver.ack_button_user_names),
+                &ntfy::ack_buttons(notification, ack_link, topic, &receiver.ack_button_user_names),
             )]
         }
-        NotificationReceiverKind::Alertmanager => vec![alertmanager::build_request(notice, now)],
-        NotificationReceiverKind::Heartbeat => vec![heartbeat::build_request("/log", notice.text.clone())],
-        NotificationReceiverKind::Slack => vec![slack::build_request(notice, ack_link)],
-        NotificationReceiverKind::Discord => vec![discord::build_request(notice, is_silent, ack_link)],
-        NotificationReceiverKind::Teams => vec![teams::build_request(notice, ack_link)],
+        NotificationReceiverKind::Alertmanager => vec![alertmanager::build_request(notification, now)],
+        NotificationReceiverKind::Heartbeat => vec![heartbeat::build_request("/log", notification.text.clone())],
+        NotificationReceiverKind::Slack => vec![slack::build_request(notification, ack_link)],
+        NotificationReceiverKind::Discord => vec![discord::build_request(notification, is_silent, ack_link)],
+        NotificationReceiverKind::Teams => vec![teams::build_request(notification, ack_link)],
         NotificationReceiverKind::Telegram => {
-            vec![telegram::build_request(notice, is_silent, ack_link, &receiver.telegram_chat)]
+            vec![telegram::build_request(notification, is_silent, ack_link, &receiver.telegram_chat)]
         }
         NotificationReceiverKind::PagerDuty => {
-            pagerduty::build_requests(notice, unshortened, ack_link, secrets.token.as_deref().unwrap_or_default())
+            pagerduty::build_requests(notification, unshortened, ack_link, secrets.token.as_deref().unwrap_or_default())
         }
     };
     secrets.send(receiver, requests).await
 }
 
 /// Whether to deliver silently: the notification falls in quiet hours and is not urgent.
-fn should_send_silently(receiver: &NotificationReceiverConfig, notice: &NotificationBody) -> bool {
-    let is_quiet_hours =
-        receiver.quiet_hours.as_ref().is_some_and(|hours| hours.time_left_if_active(UnixMs(notice.at_ms)).is_some());
-    is_quiet_hours && !notice.is_urgent()
+fn should_send_silently(receiver: &NotificationReceiverConfig, notification: &NotificationBody) -> bool {
+    let is_quiet_hours = receiver
+        .quiet_hours
+        .as_ref()
+        .is_some_and(|hours| hours.time_left_if_active(UnixMs(notification.at_ms)).is_some());
+    is_quiet_hours && !notification.is_urgent()
 }
 
 pub(super) async fn send_request(

@@ -89,19 +89,19 @@ pub fn list_incidents(
 
 /// Returns whether an outage finding is open, or all API servers of a configured cluster are down.
 fn is_outage(open_findings: &[FindingRef], cluster_info: Option<&MonitoredClusterInfo>) -> bool {
-    let scopes_of = |severity: Severity| {
+    let subjects_with_severity = |severity: Severity| {
         let has_severity = move |finding_ref: &&FindingRef| {
             diagnosis::find_rule(&finding_ref.finding).is_some_and(|rule| rule.severity == severity)
         };
         open_findings.iter().filter(has_severity).map(|finding_ref| finding_ref.scope.as_str()).collect::<BTreeSet<_>>()
     };
-    let nodes_without_apiserver = scopes_of(Severity::Degraded(NodeImpact::LosesApiServer));
+    let nodes_without_apiserver = subjects_with_severity(Severity::Degraded(NodeImpact::LosesApiServer));
     // A node may have been renamed since, so only the counts are compared.
     let are_all_lost = |MonitoredClusterInfo { nodes, topology, .. }: &MonitoredClusterInfo| {
         nodes_without_apiserver.iter().filter(|node| topology.runs_apiserver(node)).count()
             >= nodes.iter().filter(|node| topology.runs_apiserver(node)).count()
     };
-    !scopes_of(Severity::Outage).is_empty() || cluster_info.is_some_and(are_all_lost)
+    !subjects_with_severity(Severity::Outage).is_empty() || cluster_info.is_some_and(are_all_lost)
 }
 
 /// Reads the rows of an incident.
@@ -124,6 +124,7 @@ pub fn read_incident_records(
     let is_truncated = recent.rows.len() == MAX_ROWS_READ_PER_REPORT;
     // Also read the findings raised since the last process start before `from_ms`, which may still be open.
     let kinds = &["finding", "start"];
+    // For the lookback kinds, the query also returns the last record before `from_ms`.
     let since = Some((from_ms, &["start"][..]));
     let earlier = reader.query_records(
         MAX_ROWS_READ_PER_REPORT,

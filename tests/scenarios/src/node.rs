@@ -67,6 +67,7 @@ pub(super) struct SimNode {
     pub(crate) logs: NodeLogs,
     /// OOM kills: the process and the time.
     oom_kills: Vec<(&'static str, MonotonicTime)>,
+    /// Faults that only a few scenarios use, such as a changed etcd peer address.
     rare_states: RareNodeStates,
     /// Whether kube-vip's container runs. `None` if there is none.
     is_kube_vip_running: Option<bool>,

@@ -1,7 +1,7 @@
 //! One machine was lost, and every other API server failed right afterwards although etcd kept working.
 //!
 //! Either they use only the first address in `--etcd-servers` (kubernetes/kubernetes 72102), or they cannot handle the
-//! lost node's clients. Two API servers failing so soon by chance is unlikely; one is not.
+//! lost node's clients. At least two must fail, because a single failure may be a coincidence.
 
 use std::time::Duration;
 

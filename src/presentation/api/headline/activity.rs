@@ -19,8 +19,8 @@ use crate::api::{
 };
 use crate::notify::sentences::capitalize;
 
-/// A predicate whose subject is defib, and the sentences that may follow it.
-type PredicateAndNote = (String, Option<String>);
+/// The rest of a sentence that starts with "defib", and the sentences that may follow it.
+type ActivityAndNote = (String, Option<String>);
 
 const REPAIR_MANUALLY: &str = "Repair the cluster manually.";
 
@@ -39,15 +39,15 @@ pub(super) fn describe_defib_activity(
         let text = context.add_cluster_flag_to_commands(&text);
         return (text.clone(), vec![capitalize(&text)]);
     }
-    let (predicate, note) = describe_unpaused_activity(context, status);
+    let (activity, note) = describe_unpaused_activity(context, status);
     let sentences = |first: String| -> Vec<String> {
         [first].iter().chain(&note).map(|sentence| context.add_cluster_flag_to_commands(sentence)).collect()
     };
-    let with_subject = sentences(format!("defib {predicate}"));
-    (sentences(predicate).join(" "), with_subject)
+    let with_subject = sentences(format!("defib {activity}"));
+    (sentences(activity).join(" "), with_subject)
 }
 
-fn describe_unpaused_activity(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> PredicateAndNote {
+fn describe_unpaused_activity(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> ActivityAndNote {
     if let Some(run) = &status.active_run {
         let phase = describe_run_phase(run);
         if run.starts_at.is_none() {
@@ -87,9 +87,9 @@ pub(in crate::api) fn describe_run_phase(run: &RunStatus) -> String {
     }
 }
 
-/// Describes the playbook that would run and the permission that it needs, or else the nearest playbook and its
-/// blocker.
-fn describe_plans(mode: OperatingMode, status: &ClusterStatus) -> PredicateAndNote {
+/// Describes the playbook that would run and the permission that it needs, or else the playbook closest to running
+/// and its blocker.
+fn describe_plans(mode: OperatingMode, status: &ClusterStatus) -> ActivityAndNote {
     let plans = blockers::playbooks_by_readiness(status, status.evaluated_at.monotonic);
     let format_matching_plans = |filter: fn(&&PlaybookDecisionJson) -> bool| format_plans(plans.iter().filter(filter));
     // Playbooks that only save logs repair nothing.
@@ -139,8 +139,8 @@ pub(super) fn playbook_awaiting_recover_command(mode: OperatingMode, status: &Cl
     if runs_automatically || plan.is_only_tested_in_simulation { None } else { Some(plan.playbook.clone()) }
 }
 
-/// Describes the plan for a one-off check, which never acts: what `recover` would run, or the nearest playbook and its
-/// blocker.
+/// Describes the plan for a one-off check, which never acts: what `recover` would run, or the playbook closest to
+/// running and its blocker.
 pub(in crate::api) fn describe_one_off_check_activity(
     context: ClusterWithOperatingMode<'_>,
     status: &ClusterStatus,
@@ -171,7 +171,7 @@ fn describe_proposal(status: &ClusterStatus, plans: &[PlaybookDecisionJson]) -> 
 }
 
 /// Describes the playbook that would run first, and what it waits for.
-fn describe_plan_closest_to_running(plans: &[PlaybookDecisionJson]) -> PredicateAndNote {
+fn describe_plan_closest_to_running(plans: &[PlaybookDecisionJson]) -> ActivityAndNote {
     let Some((plan, blocker)) = first_applicable_plan(plans) else {
         let hint = "`defib explain --all` lists all playbooks.";
         return ("has no playbook enabled for this problem.".to_owned(), Some(hint.to_owned()));
@@ -214,7 +214,7 @@ fn describe_plan_closest_to_running(plans: &[PlaybookDecisionJson]) -> Predicate
     }
 }
 
-/// Returns the nearest applicable playbook and its blocker, the same one that the list of all playbooks shows.
+/// Returns the applicable playbook closest to running, and the blocker that the list of all playbooks shows for it.
 fn first_applicable_plan(plans: &[PlaybookDecisionJson]) -> Option<(&PlaybookDecisionJson, Option<&BlockerJson>)> {
     let applicable: Vec<&PlaybookDecisionJson> =
         plans.iter().filter(|plan| !plan.is_inapplicable_or_read_only).collect();

@@ -10,7 +10,7 @@ use super::super::layer_health_history::HistoryWindow;
 use super::{ClusterSummary, PageTimestamps, PageUpdate, components, urls};
 use crate::api::{HealthLevel, MonitoredClusterInfo, SIMULATION_NOTICE};
 
-/// If the loop has not run for this long, the page and its script call the page stale.
+/// The page is marked stale if the daemon's main loop has not run for this long.
 pub(super) const STALE_AFTER: std::time::Duration = std::time::Duration::from_secs(3);
 
 /// What the script of a live page keeps up to date.

@@ -4,6 +4,8 @@
 //! with subsets of them: [`DEFAULT_CREDENTIAL_SETS`], or every subset in `make diagnose`. Fewer credentials may only
 //! turn a diagnosis into *unknown*, never into another root cause or another action. `tests/cases/README.md` describes
 //! the file format. [`causal_chains`] and [`unrelated_fault_cases`] generate more cases.
+//!
+//! *Noise* is an unrelated fault that is added to a case and must not change its root cause.
 
 #![expect(clippy::print_stdout, reason = "the score")]
 
@@ -55,9 +57,9 @@ impl DiagnosisCase {
             Some((_, grade @ ("(right)" | "(half)" | "(wrong)" | "(none)"))) => Ok(grade == "(right)"),
             _ => Err("the first answer does not end with (right), (half), (wrong) or (none)"),
         };
-        let correct_at_first = line("# first answer: ").map(graded).transpose()?;
+        let was_first_diagnosis_correct = line("# first answer: ").map(graded).transpose()?;
         let name = path.strip_prefix(dir).unwrap_or(path).with_extension("").display().to_string();
-        Ok(DiagnosisCase { name, text, expected_diagnosis: expected, was_first_diagnosis_correct: correct_at_first })
+        Ok(DiagnosisCase { name, text, expected_diagnosis: expected, was_first_diagnosis_correct })
     }
 
     fn kind(&self) -> &str {
@@ -246,9 +248,9 @@ fn diagnose() -> Result<(), String> {
     } else {
         known_failures.unlisted
     };
-    let shown = if is_full_run { score.check_or_update_docs(should_update()) } else { Ok(()) };
+    let docs_check = if is_full_run { score.check_or_update_docs(should_update()) } else { Ok(()) };
     assert!(wrong.is_empty(), "{} answers\n\n{}", wrong.len(), wrong.join("\n"));
-    shown
+    docs_check
 }
 
 fn to_json(answer: &CaseDiagnosis) -> String {
