@@ -19,7 +19,7 @@ use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
 use defib_engine::safety::action_ledger::{RunEffectOnFinding, StepReservation};
-use defib_engine::safety::rate_limit::{DisruptionLimits, RateLimit};
+use defib_engine::safety::rate_limit::{DisruptiveRepairLimits, RateLimit};
 use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 use defib_simulator::fault::{Fault, FaultKind};
@@ -74,7 +74,7 @@ fn clock_at(monotonic: MonotonicTime) -> ClockReading {
 
 impl FleetFixture {
     fn new() -> FleetFixture {
-        FleetFixture::with_limit(DisruptionLimits::default().per_fleet, &SavedState::default())
+        FleetFixture::with_limit(DisruptiveRepairLimits::default().per_fleet, &SavedState::default())
     }
 
     /// Starts with this fleet-wide limit on disruptive runs, and with the state of an earlier process.

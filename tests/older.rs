@@ -163,7 +163,7 @@ fn old_vm_observation_keeps_who_stopped_it() {
     };
     let stopped = inputs.flat_map(|input| &input.events).find_map(vm).unwrap();
     assert_eq!(stopped.stopped_by, Some(VmStopInitiator::User("root@pam".to_owned())));
-    assert_eq!((stopped.id, stopped.cpu_units, stopped.qmp_responds), (0, Some(1_024), None));
+    assert_eq!((stopped.id, stopped.cpu_units, stopped.is_qemu_responding), (0, Some(1_024), None));
 }
 
 struct LoadedConfig {

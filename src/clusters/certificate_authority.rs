@@ -51,7 +51,7 @@ const CLIENT_EXTENSIONS: [&[u8]; 3] = [
     &[0x30, 0x0c, 0x06, 0x03, 0x55, 0x1d, 0x13, 0x01, 0x01, 0xff, 0x04, 0x02, 0x30, 0x00],
 ];
 /// The id of the extension that identifies the issuer's key.
-const AUTHORITY_KEY_ID: &[u8] = &[0x55, 0x1d, 0x23];
+const OID_AUTHORITY_KEY_ID: &[u8] = &[0x55, 0x1d, 0x23];
 
 /// Why a certificate cannot be issued.
 #[derive(Debug, thiserror::Error)]
@@ -221,7 +221,7 @@ impl CertificateAuthority {
         let value = encode_der(DER_SEQUENCE, &[&encode_der(0x80, &[id])]);
         encode_der(
             DER_SEQUENCE,
-            &[&encode_der(DER_OBJECT_IDENTIFIER, &[AUTHORITY_KEY_ID]), &encode_der(DER_OCTET_STRING, &[&value])],
+            &[&encode_der(DER_OBJECT_IDENTIFIER, &[OID_AUTHORITY_KEY_ID]), &encode_der(DER_OCTET_STRING, &[&value])],
         )
     }
 }

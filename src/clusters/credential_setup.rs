@@ -20,9 +20,9 @@ use crate::certificate_authority::CaError;
 use crate::client::kubectl::KubectlClient;
 
 /// The common name of defib's certificates, and so its Kubernetes user.
-pub const USER_NAME: &str = "defib";
+pub const DEFIB_KUBERNETES_USER: &str = "defib";
 /// The label that marks the objects which defib created and may update.
-pub const OWNER_LABEL: (&str, &str) = ("app.kubernetes.io/managed-by", "defib");
+pub const MANAGED_BY_LABEL: (&str, &str) = ("app.kubernetes.io/managed-by", "defib");
 
 /// An admission webhook may take 10 s by default.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
@@ -31,7 +31,7 @@ const MAX_MESSAGE_CHARS: usize = 400;
 
 /// Why the cluster did not provide the credential.
 #[derive(Debug, thiserror::Error)]
-pub enum SetupError {
+pub enum CredentialSetupError {
     /// The API server did not respond.
     #[error("cannot {action}")]
     NoResponse { action: String, source: ProbeError },
@@ -55,10 +55,10 @@ pub enum SetupError {
     Certificate(#[from] CaError),
 }
 
-impl SetupError {
+impl CredentialSetupError {
     /// Returns the HTTP status if the API server rejected a request.
     pub fn http_status(&self) -> Option<u16> {
-        if let SetupError::Rejected { status, .. } = self { Some(*status) } else { None }
+        if let CredentialSetupError::Rejected { status, .. } = self { Some(*status) } else { None }
     }
 }
 
@@ -69,18 +69,18 @@ async fn request_object(
     path: &str,
     body: Option<&Value>,
     action: &str,
-) -> Result<Value, SetupError> {
+) -> Result<Value, CredentialSetupError> {
     let action = action.to_owned();
     let response = match client.request(method, path, body, TimeoutInstant::now() + REQUEST_TIMEOUT).await {
         Ok(response) => response,
-        Err(source) => return Err(SetupError::NoResponse { action, source }),
+        Err(source) => return Err(CredentialSetupError::NoResponse { action, source }),
     };
     let object: Value = serde_json::from_str(&response.body).unwrap_or_default();
     if !(200..300).contains(&response.status) {
         let message = shorten_message(object["message"].as_str().unwrap_or(&response.body));
-        return Err(SetupError::Rejected { action, status: response.status, message });
+        return Err(CredentialSetupError::Rejected { action, status: response.status, message });
     }
-    if object.is_object() { Ok(object) } else { Err(SetupError::InvalidResponse { action }) }
+    if object.is_object() { Ok(object) } else { Err(CredentialSetupError::InvalidResponse { action }) }
 }
 
 /// Shortens text from the server to one line.

@@ -19,7 +19,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use api_objects::ClusterObjects;
-pub use config_entry::{ENDPOINT_NODE_NAME, render_cluster_entry};
+pub use config_entry::{ENDPOINT_PSEUDO_NODE_NAME, render_cluster_entry};
 use defib_engine::platform::Platform;
 use defib_system::timeout_clock::TimeoutInstant;
 use defib_transport::ProbeError;
@@ -48,7 +48,7 @@ pub struct DiscoveredCluster {
     pub omitted_nodes: Vec<String>,
     /// `omitted_nodes` also has the nodes that the operator did not name.
     #[serde(skip)]
-    pub is_limited_to_given_nodes: bool,
+    pub is_limited_to_node_flags: bool,
     pub apiserver_port: u16,
     pub etcd_port: u16,
     #[serde(skip)]
@@ -183,7 +183,7 @@ impl DiscoveredCluster {
             name: config_entry::cluster_name(client.context_name()),
             nodes: Vec::new(),
             omitted_nodes: Vec::new(),
-            is_limited_to_given_nodes: false,
+            is_limited_to_node_flags: false,
             apiserver_port: DEFAULT_APISERVER_PORT,
             etcd_port: DEFAULT_ETCD_PORT,
             endpoint: DiscoveredEndpoint::new(&client.server().host, client.server().port),
@@ -213,7 +213,7 @@ impl DiscoveredCluster {
         // If there is a new address for every dropped API server, assume the same machines behind NAT.
         if added_count < dropped.len() || dropped.iter().any(|node| !node.runs_apiserver) {
             self.omitted_nodes.extend(dropped.into_iter().map(|node| node.name));
-            self.is_limited_to_given_nodes = true;
+            self.is_limited_to_node_flags = true;
         }
     }
 

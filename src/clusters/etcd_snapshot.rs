@@ -175,7 +175,7 @@ pub(crate) fn corruption_error(status: &EtcdStatus) -> Option<&str> {
 
 /// Returns the index of the best member for a snapshot: a voter that is neither corrupt nor too far behind. Prefers
 /// followers to the leader, then the highest applied index.
-pub fn select_snapshot_member(members: &[&EtcdStatus]) -> Option<usize> {
+pub fn select_snapshot_source_member(members: &[&EtcdStatus]) -> Option<usize> {
     let is_eligible = |status: &EtcdStatus| !status.is_learner && corruption_error(status).is_none();
     let eligible = || members.iter().enumerate().filter(|(_, status)| is_eligible(status));
     let newest = eligible().map(|(_, status)| status.raft_applied_index).max()?;
@@ -244,11 +244,11 @@ mod tests {
         let leader = member(1, 9_000);
         let follower = member(2, 8_990);
         let lagging = member(3, 7_000);
-        assert_eq!(select_snapshot_member(&[&leader, &follower, &lagging]), Some(1));
-        assert_eq!(select_snapshot_member(&[&leader, &lagging]), Some(0));
+        assert_eq!(select_snapshot_source_member(&[&leader, &follower, &lagging]), Some(1));
+        assert_eq!(select_snapshot_source_member(&[&leader, &lagging]), Some(0));
         let corrupt = EtcdStatus { errors: vec!["memberID:2 alarm:CORRUPT".to_owned()], ..follower.clone() };
         let learner = EtcdStatus { is_learner: true, ..follower };
-        assert_eq!(select_snapshot_member(&[&leader, &corrupt, &learner]), Some(0));
-        assert_eq!(select_snapshot_member(&[&corrupt]), None);
+        assert_eq!(select_snapshot_source_member(&[&leader, &corrupt, &learner]), Some(0));
+        assert_eq!(select_snapshot_source_member(&[&corrupt]), None);
     }
 }

@@ -319,7 +319,7 @@ fn build_client(cluster: &ClusterClients, target: &ProbeTarget, spec: &ProbeSpec
     let config = &cluster.config;
     let talos = || Some(ProbeClient::Node(Arc::clone(node?.node_driver.as_ref()?)));
     let etcd = || Some(ProbeClient::Etcd(Arc::clone(node?.etcd_member.as_ref()?)));
-    match spec.config_requirement {
+    match spec.config_prerequisite {
         ProbeConfigPrerequisite::TalosCredential => talos(),
         ProbeConfigPrerequisite::EtcdCredential if spec.kind == ProbeKind::NewWorkloads => {
             let members = cluster.nodes.values().filter_map(|node| node.etcd_member.clone()).collect();

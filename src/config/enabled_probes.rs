@@ -9,10 +9,10 @@ impl ClusterConfig {
     /// Returns the probe kinds that this configuration enables, in order. All other kinds are unavailable.
     pub fn enabled_probes(&self) -> impl Iterator<Item = &'static ProbeSpec> {
         self.applicable_probes().filter(|spec| match spec.scope {
-            ProbeScope::Vip => self.vip.is_some() && self.meets_probe_requirement(spec.config_requirement),
+            ProbeScope::Vip => self.vip.is_some() && self.meets_probe_prerequisite(spec.config_prerequisite),
             ProbeScope::DefibNetwork => false,
             ProbeScope::Node | ProbeScope::AllNodesOnHypervisorHost | ProbeScope::Cluster => {
-                self.meets_probe_requirement(spec.config_requirement)
+                self.meets_probe_prerequisite(spec.config_prerequisite)
             }
         })
     }
@@ -20,7 +20,7 @@ impl ClusterConfig {
     /// Returns the probe kinds that lack a credential but can still check whether a port accepts connections.
     pub fn port_only_probes(&self) -> impl Iterator<Item = &'static ProbeSpec> {
         let is_port_only = |spec: &&ProbeSpec| {
-            spec.kind.works_without_credential() && !self.meets_probe_requirement(spec.config_requirement)
+            spec.kind.works_without_credential() && !self.meets_probe_prerequisite(spec.config_prerequisite)
         };
         self.applicable_probes().filter(is_port_only).filter(|spec| spec.scope != ProbeScope::Vip || self.vip.is_some())
     }
@@ -40,7 +40,7 @@ impl ClusterConfig {
     }
 
     /// Whether the configuration has what a probe needs.
-    pub fn meets_probe_requirement(&self, requirement: ProbeConfigPrerequisite) -> bool {
+    pub fn meets_probe_prerequisite(&self, requirement: ProbeConfigPrerequisite) -> bool {
         match requirement {
             ProbeConfigPrerequisite::AddressOnly | ProbeConfigPrerequisite::DefibDaemonRunning => true,
             ProbeConfigPrerequisite::AnyCredential => {

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use defib_formats::yaml::{SourcePosition, YamlMap, YamlNode, YamlReader, quote_label};
+use defib_formats::yaml::{SourcePosition, YamlMap, YamlNode, YamlReader, quote_if_yaml_key};
 
 /// Parses a required path, relative to the directory of the configuration file.
 pub(super) fn parse_path(reader: &YamlReader<'_>, map: &YamlMap<'_>, key: &str, base_dir: &Path) -> Option<PathBuf> {
@@ -60,7 +60,7 @@ pub(super) fn parse_socket_addr(
     };
     let address = canonicalize_addr(address);
     if address.port() == 0 {
-        let label = quote_label(label);
+        let label = quote_if_yaml_key(label);
         reader
             .report_error(node.position, format!("invalid port in {label} {address}; expected a port from 1 to 65535"));
         return None;
@@ -95,7 +95,7 @@ pub(super) fn require_unicast(reader: &YamlReader<'_>, position: SourcePosition,
     };
     let is_unicast = !(address.is_unspecified() || address.is_multicast() || unusable);
     if !is_unicast {
-        reader.report_error(position, format!("{} {address} is not a unicast address", quote_label(label)));
+        reader.report_error(position, format!("{} {address} is not a unicast address", quote_if_yaml_key(label)));
     }
     is_unicast
 }

@@ -40,7 +40,7 @@ use defib_engine::interface::settings::OperatingMode;
 pub use defib_engine::interface::settings::{Datastore, NodeRoles};
 use defib_engine::platform::Platform;
 use defib_engine::safety::maintenance_window::MaintenanceWindow;
-use defib_engine::safety::rate_limit::DisruptionLimits;
+use defib_engine::safety::rate_limit::DisruptiveRepairLimits;
 pub use hypervisors::{
     HypervisorConfig, ProxmoxCertificateTrust, ProxmoxConfig, ProxmoxEndpointConfig, ProxmoxTokenConfig, is_uuid,
 };
@@ -82,7 +82,7 @@ pub struct Config {
     /// Network check addresses: addresses outside the clusters that show whether defib's own network works.
     pub network_check_addresses: Vec<SocketAddr>,
     /// How often machines may be rebooted, across all playbooks.
-    pub disruption_limits: DisruptionLimits,
+    pub disruption_limits: DisruptiveRepairLimits,
     /// The notification receivers, at most 16.
     pub notification_receivers: Vec<NotificationReceiverConfig>,
     /// The receiver for the machines' logs, if enabled.

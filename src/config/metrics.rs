@@ -32,7 +32,7 @@ pub struct MetricsListenerConfig {
 pub(super) const METRICS_DETAIL_KEYWORDS: [(&str, bool); 2] = [("compact", false), ("full", true)];
 
 /// Returns whether the key `metrics` enables the high-cardinality series.
-pub(super) fn parse_metrics_detail(reader: &YamlReader<'_>, node: &YamlNode) -> Option<bool> {
+pub(super) fn parse_high_cardinality_flag(reader: &YamlReader<'_>, node: &YamlNode) -> Option<bool> {
     parse_keyword(reader, node, "metrics", &METRICS_DETAIL_KEYWORDS)
 }
 

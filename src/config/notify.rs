@@ -110,7 +110,7 @@ pub struct NotificationReceiverConfig {
 impl NotificationReceiverConfig {
     /// Returns the receiver for use in a rehearsal, or `None` if it is only for real clusters. A rehearsal is not
     /// reachable through the dashboard's reverse proxy.
-    pub fn for_outage_simulation(&self) -> Option<NotificationReceiverConfig> {
+    pub fn for_rehearsal(&self) -> Option<NotificationReceiverConfig> {
         if matches!(self.kind, NotificationReceiverKind::Alertmanager | NotificationReceiverKind::Heartbeat) {
             return None;
         }

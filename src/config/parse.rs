@@ -10,7 +10,7 @@ use std::path::Path;
 
 use defib_engine::finding::threshold::ThresholdOverrides;
 use defib_engine::interface::settings::OperatingMode;
-use defib_engine::safety::rate_limit::DisruptionLimits;
+use defib_engine::safety::rate_limit::DisruptiveRepairLimits;
 use defib_formats::yaml;
 use defib_formats::yaml::{SourcePosition, YamlErrors, YamlMap, YamlNode, YamlReader};
 
@@ -145,8 +145,9 @@ fn parse_document(
     let dashboard_host_names = map.get("names").map_or_else(Vec::new, |node| parse_host_names(reader, node));
     let network_check_addresses = map.get("canaries").map_or_else(Vec::new, |node| parse_network_checks(reader, node));
     let global_thresholds = parse_global_thresholds(reader, &map);
-    let disruption_limits =
-        map.get("disruptive").map_or_else(DisruptionLimits::default, |node| parse_disruptive_limits(reader, node));
+    let disruption_limits = map
+        .get("disruptive")
+        .map_or_else(DisruptiveRepairLimits::default, |node| parse_disruptive_limits(reader, node));
     let notification_receivers = map.get("notify").map_or_else(Vec::new, |node| {
         notify::parse_notification_receivers(reader, node, base_dir, dashboard_host_names.first())
     });
@@ -183,7 +184,7 @@ fn parse_document(
         metrics_listener,
         has_high_cardinality_metrics: map
             .get("metrics")
-            .and_then(|node| metrics::parse_metrics_detail(reader, node))
+            .and_then(|node| metrics::parse_high_cardinality_flag(reader, node))
             .unwrap_or(false),
         dashboard_host_names,
         playbooks_dir,
@@ -227,13 +228,13 @@ fn parse_mode(reader: &YamlReader<'_>, map: &YamlMap<'_>) -> Option<OperatingMod
 }
 
 /// Parses the reboot limits. Missing keys get their defaults.
-fn parse_disruptive_limits(reader: &YamlReader<'_>, node: &YamlNode) -> DisruptionLimits {
-    let defaults = DisruptionLimits::default();
+fn parse_disruptive_limits(reader: &YamlReader<'_>, node: &YamlNode) -> DisruptiveRepairLimits {
+    let defaults = DisruptiveRepairLimits::default();
     let Some(map) = reader.read_map(node, "disruptive", &key_names(key_definitions::DISRUPTION_LIMIT_KEYS)) else {
         return defaults;
     };
     let limit = |key: &str, default| map.get(key).and_then(|node| reader.read_rate_limit(node, key)).unwrap_or(default);
-    DisruptionLimits {
+    DisruptiveRepairLimits {
         per_node: limit("per-node", defaults.per_node),
         per_fleet: limit("per-fleet", defaults.per_fleet),
     }
@@ -243,7 +244,11 @@ fn parse_disruptive_limits(reader: &YamlReader<'_>, node: &YamlNode) -> Disrupti
 ///
 /// # Errors
 /// The key or the value is invalid.
-pub fn override_disruption_limit(limits: &mut DisruptionLimits, key: &str, value: &str) -> Result<(), YamlErrors> {
+pub fn override_disruption_limit(
+    limits: &mut DisruptiveRepairLimits,
+    key: &str,
+    value: &str,
+) -> Result<(), YamlErrors> {
     let file = format!("disruptive.{key}");
     let reader = YamlReader::new(Path::new(&file), value);
     let result = yaml::parse_yaml(&reader).and_then(|node| {

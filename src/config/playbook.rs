@@ -23,7 +23,7 @@ use defib_engine::playbook::Playbook;
 use defib_formats::yaml;
 use defib_formats::yaml::{SourcePosition, YamlError, YamlErrors};
 pub use parse::{
-    deprecation_warning, lint_playbook, override_playbook_setting, parse_playbook, short_verification_timeout_error,
+    deprecation_warning, lint_playbook, override_playbook_setting, parse_playbook, verification_timeout_too_short_error,
 };
 pub use schema::playbook_schema;
 
@@ -102,7 +102,7 @@ fn is_builtin(playbook: &Playbook) -> bool {
 
 /// Loads the built-in playbooks (name, text) and those in the directory. A file replaces the built-in playbook of the
 /// same name. Reads files that end in `.yaml` or `.yml`, case-insensitively, and do not begin with a dot. See
-/// [`skipped_files_warning`] for the others.
+/// [`skipped_playbook_files_warning`] for the others.
 ///
 /// The result is in evaluation order: the less disruptive class first; within a class, those for an outage; then those
 /// for the lowest layer. Read-only playbooks come last. Ties keep the order of the built-in playbooks, followed by the
@@ -219,7 +219,7 @@ fn priority_key(playbook: &Playbook) -> (bool, ActionRiskLevel, u8, StackLayer) 
 }
 
 /// Returns a warning about directory entries that are not loaded as playbooks, or `None` if there are none.
-pub fn skipped_files_warning(dir: &Path) -> Option<String> {
+pub fn skipped_playbook_files_warning(dir: &Path) -> Option<String> {
     let entries = std::fs::read_dir(dir).ok()?.flatten().take(MAX_ENTRIES_SCANNED).map(|entry| entry.path());
     let mut ignored: Vec<PathBuf> = entries.filter(|path| !is_hidden(path) && !is_playbook_file(path)).collect();
     ignored.sort();

@@ -5,7 +5,7 @@
 
 use defib_engine::diagnosis::{self, DiagnosisRule};
 use defib_engine::finding::threshold::ThresholdUnit;
-use defib_formats::yaml::{DURATION_PATTERN, NAME_PATTERN, RATE_LIMIT_PATTERN};
+use defib_formats::yaml::{CONFIG_NAME_PATTERN, DURATION_PATTERN, RATE_LIMIT_PATTERN};
 use serde_json::{Map, Value, json};
 
 use super::key_definitions::{self, ConfigKeySpec, ConfigValueType};
@@ -38,7 +38,7 @@ fn object_schema(keys: &[ConfigKeySpec]) -> Value {
 fn value_schema(value_type: &ConfigValueType) -> Value {
     match value_type {
         ConfigValueType::Text => json!({ "type": "string", "minLength": 1 }),
-        ConfigValueType::Name => string_schema(NAME_PATTERN),
+        ConfigValueType::Name => string_schema(CONFIG_NAME_PATTERN),
         ConfigValueType::Regex(pattern) => string_schema(pattern),
         ConfigValueType::Keyword(keywords) => json!({ "enum": keywords() }),
         ConfigValueType::Duration => string_schema(DURATION_PATTERN),
@@ -47,7 +47,7 @@ fn value_schema(value_type: &ConfigValueType) -> Value {
         ConfigValueType::Map(keys) => object_schema(keys),
         ConfigValueType::NamedMaps(keys, max) => json!({
             "type": "object",
-            "propertyNames": string_schema(NAME_PATTERN),
+            "propertyNames": string_schema(CONFIG_NAME_PATTERN),
             "additionalProperties": object_schema(keys),
             "maxProperties": max
         }),

@@ -432,10 +432,10 @@ fn parses_disruptive_limits() {
     let parse = |lines: &str| load_text(config_with(lines)).unwrap().disruption_limits;
     let limit =
         |count, hours: u64| RateLimit { max_runs: count, window: std::time::Duration::from_secs(hours * 3_600) };
-    assert_eq!(parse(""), DisruptionLimits { per_node: limit(3, 24), per_fleet: limit(6, 1) });
+    assert_eq!(parse(""), DisruptiveRepairLimits { per_node: limit(3, 24), per_fleet: limit(6, 1) });
     assert_eq!(
         parse("disruptive: { per-fleet: 2 per 12h }"),
-        DisruptionLimits { per_node: limit(3, 24), per_fleet: limit(2, 12) }
+        DisruptiveRepairLimits { per_node: limit(3, 24), per_fleet: limit(2, 12) }
     );
     let errors =
         error_lines(config_with("disruptive: { per-node: 0 per 1h, per-fleet: many, per-host: 1 per 1h }")).join("\n");

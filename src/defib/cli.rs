@@ -48,7 +48,7 @@ use crate::engine_settings_from_config;
 
 const DEFAULT_CONFIG_FILE: &str = "defib.yaml";
 /// The service's configuration, used if the current directory has none.
-const SYSTEM_CONFIG: &str = "/etc/defib/defib.yaml";
+const SYSTEM_CONFIG_PATH: &str = "/etc/defib/defib.yaml";
 const CONFIG_ENV_VAR: &str = "DEFIB_CONFIG";
 /// Reading the configuration and its files takes milliseconds. After this time a message says what is being read.
 const SLOW_READ_THRESHOLD: std::time::Duration = std::time::Duration::from_secs(2);
@@ -314,7 +314,7 @@ fn config_from_env() -> Option<PathBuf> {
 /// says why it cannot be read.
 fn default_config_path() -> PathBuf {
     let exists = |file: &&str| !matches!(Path::new(file).try_exists(), Ok(false));
-    [DEFAULT_CONFIG_FILE, SYSTEM_CONFIG].into_iter().find(exists).unwrap_or(DEFAULT_CONFIG_FILE).into()
+    [DEFAULT_CONFIG_FILE, SYSTEM_CONFIG_PATH].into_iter().find(exists).unwrap_or(DEFAULT_CONFIG_FILE).into()
 }
 
 /// Runs a command with the configuration and the playbooks, or shows everything that is wrong with them.
@@ -357,7 +357,9 @@ fn load_config(file: &Path) -> Result<(Config, Vec<Playbook>), YamlErrors> {
 /// Prints all problems. If there is no configuration at all, also says how to get one.
 fn report_config_problems(file: &Path, problems: &YamlErrors) -> CliExit {
     if file == Path::new(DEFAULT_CONFIG_FILE) && matches!(file.try_exists(), Ok(false)) {
-        print_error(&format!("defib: no configuration found (tried ./{DEFAULT_CONFIG_FILE} and {SYSTEM_CONFIG})."));
+        print_error(&format!(
+            "defib: no configuration found (tried ./{DEFAULT_CONFIG_FILE} and {SYSTEM_CONFIG_PATH})."
+        ));
         print_error("To create one, see `defib init --help`.");
         print_error("`defib check`, `defib audit` and `defib top` also work with only a kubeconfig.");
         print_error("They read it from --kubeconfig, KUBECONFIG or ~/.kube/config.");

@@ -278,7 +278,8 @@ async fn finish_pending_steps(
     clock: Clock,
 ) {
     let in_flight = driver.io.cluster_backend.pending_talos_calls().clone();
-    let announce = |text: String| driver.io.write_lifecycle_record(RecordBody::ShuttingDown(TextBody { text }), clock);
+    let announce =
+        |text: String| driver.io.write_daemon_lifecycle_record(RecordBody::ShuttingDown(TextBody { text }), clock);
     let final_outcomes = drain_pending_talos_calls(&in_flight, incoming, signals, announce).await;
     driver.io.write_shutdown_records(reason, final_outcomes, clock);
 }
@@ -300,7 +301,7 @@ fn build_start_record(
         last_heartbeat_at_ms: startup.last_heartbeat_at_ms,
         interrupted_steps: startup.interrupted_steps.clone(),
         unfinished_runs: startup.unfinished_runs.clone(),
-        damage_description: startup.journal_damage_summary.clone(),
+        corrupt_rows_description: startup.journal_damage_summary.clone(),
         no_journal_reason,
         ..start_record_body(settings)
     }
@@ -348,7 +349,7 @@ async fn run_until_exit(
         if clock.monotonic_now().duration_since(last_journal_check) >= JOURNAL_CHECK_INTERVAL {
             // The batch is usually empty, and writes nothing. It fails if the journal was removed or replaced.
             last_journal_check = clock.monotonic_now();
-            let unsaved = driver.io.pauses_and_limits.take_unsaved_machines();
+            let unsaved = driver.io.pauses_and_limits.take_unsaved_node_identities();
             driver
                 .io
                 .append_to_journal(WriteBatch { timestamp_and_configured_nodes: unsaved, ..WriteBatch::default() });
@@ -394,10 +395,14 @@ fn run_loop_iteration<B: ClusterBackend>(
     let wake_at = driver.run_iteration(events, now);
     let DaemonEngineIo { status_hub: hub, systemd_notifier: systemd, .. } = &mut driver.io;
     hub.record_loop_iteration();
-    systemd.notify_after_loop_iteration(now.monotonic, || hub.all_states_known(), || hub.worst_state_line());
+    systemd.notify_after_loop_iteration(
+        now.monotonic,
+        || hub.all_cluster_states_known(),
+        || hub.worst_cluster_state_line(),
+    );
     driver.io.write_changed_cluster_states(now);
-    driver.io.write_changed_layer_states(now);
-    driver.io.flush_uptime_if_due(now);
+    driver.io.write_changed_stack_layer_health(now);
+    driver.io.flush_cluster_uptime_if_due(now);
     metrics::record_loop_heartbeat(now.wall.0);
     wake_at
 }

@@ -67,7 +67,7 @@ fn validate_allowed_playbook(reader: &YamlReader<'_>, allowed: &AllowedPlaybook,
         reader.report_error(*position, text);
     }
     if let Some(reason) =
-        playbook::short_verification_timeout_error(&playbook.steps, &playbook.verification, thresholds)
+        playbook::verification_timeout_too_short_error(&playbook.steps, &playbook.verification, thresholds)
     {
         reader.report_error(*position, format!("{name} can never pass verification: {reason}"));
     }
@@ -92,7 +92,7 @@ pub fn engine_settings(config: &Config, playbooks: Vec<Playbook>) -> FleetSettin
         network_check_addresses: config.network_check_addresses.iter().map(ToString::to_string).collect(),
         playbooks,
         disruption_limits: config.disruption_limits,
-        is_single_check: false,
+        is_one_shot_check: false,
         enabled_safety_guards: EnabledSafetyGuards::default(),
     }
 }
@@ -161,7 +161,7 @@ pub fn config_warnings(config: &Config, playbooks: &[Playbook]) -> Vec<String> {
     let mut warnings = disallowed_playbook_warnings(config, playbooks);
     warnings.extend(playbooks.iter().filter_map(playbook::deprecation_warning));
     warnings.extend(superseded_playbook_warnings(playbooks));
-    warnings.extend(config.playbooks_dir.as_deref().and_then(playbook::skipped_files_warning));
+    warnings.extend(config.playbooks_dir.as_deref().and_then(playbook::skipped_playbook_files_warning));
     warnings.extend(config.warnings());
     warnings.extend(defib_journal::duplicate_journal_warning(&config.journal_dir));
     warnings

@@ -62,7 +62,7 @@ use crate::interface::settings::{ClusterSettings, OperatingMode};
 use crate::interface::status::ClusterStatus;
 use crate::observation::{ClusterId, Observation, ProbeKind, ProbeTarget};
 use crate::playbook::Playbook;
-use crate::safety::action_ledger::{ActionLedger, TimestampedRow};
+use crate::safety::action_ledger::{ActionLedger, TimestampedJournalRow};
 use crate::safety::blocker::UnblockCondition;
 use crate::safety::pause::ClusterPause;
 use crate::safety::post_repair_regression::PostRepairRegression;
@@ -137,7 +137,7 @@ struct PastRunState {
     recent_repairs: RecentRepairs,
     /// When `vip-on-sick-node` opened, if a run has helped since but left it open. It is the same outage, so the repair
     /// of the next holder does not wait again.
-    partly_repaired_vip_fault_since: Option<MonotonicTime>,
+    partly_repaired_vip_finding_opened_at: Option<MonotonicTime>,
 }
 
 /// Determines when the cluster is polled next.
@@ -176,7 +176,7 @@ pub(crate) struct RestoredClusterState {
     pub(crate) unresolved_findings: Vec<FindingsLeftOpenByPlaybook>,
     pub(crate) unacknowledged_regression: Option<PostRepairRegression>,
     pub(crate) last_run_number: u64,
-    pub(crate) pause: Option<TimestampedRow<ClusterPause>>,
+    pub(crate) pause: Option<TimestampedJournalRow<ClusterPause>>,
     pub(crate) api_route: ApiRoute,
     pub(crate) now: ClockReading,
 }
@@ -205,7 +205,7 @@ impl ClusterEngine {
                 circuit_breaker: CircuitBreaker::from_saved_regression(restored.unacknowledged_regression),
                 escalations: EscalationTracker::from_unresolved_findings(restored.unresolved_findings),
                 recent_repairs: RecentRepairs::default(),
-                partly_repaired_vip_fault_since: None,
+                partly_repaired_vip_finding_opened_at: None,
             },
             operator_commands: CommandQueue::from_saved_pause(restored.pause.as_ref(), restored.now),
             journal_outbox: JournalOutbox::default(),
@@ -325,8 +325,8 @@ impl ClusterEngine {
             return None;
         }
         self.poll_schedule.has_new_event = false;
-        if self.journal_outbox.detect_ack_timeout(now.monotonic) {
-            self.operator_commands.fail_deferred_replies();
+        if self.journal_outbox.detect_write_timeout(now.monotonic) {
+            self.operator_commands.fail_replies_awaiting_journal();
             self.withdraw_unsaved_run();
         }
         let batch =
@@ -340,7 +340,7 @@ impl ClusterEngine {
         let is_open = |key: &FindingKey| {
             self.tracked_findings.get(key).is_some_and(|tracked| tracked.debouncer.open_since().is_some())
         };
-        self.past_runs.escalations.retain_unresolved_runs(is_open, |key| {
+        self.past_runs.escalations.retain_runs_with_open_findings(is_open, |key| {
             self.tracked_findings.get(key).is_some_and(TrackedFinding::may_be_active)
         });
         let evaluations = self.evaluate_playbooks(&poll);
@@ -379,7 +379,7 @@ impl ClusterEngine {
         self.status = status;
         output.journal_batch = self.journal_outbox.mark_sent_unless_empty(batch, now.monotonic);
         self.poll_schedule.can_defer_minor_observations &= self.run_state.active_run.is_none()
-            && self.observation_state.probe_bursts.next_round_at().is_none()
+            && self.observation_state.probe_bursts.next_probe_round_at().is_none()
             && !self.action_policy.is_one_shot_check;
         self.poll_schedule.wake_at = self.next_wake_time(unblock_at, now.monotonic);
         Some(output)
@@ -407,8 +407,11 @@ impl ClusterEngine {
             .tracked_findings
             .values()
             .map(|tracked| tracked.debouncer.next_transition_at(self.debounce_timing(tracked.rule)));
-        let other_deadlines =
-            [self.observation_state.probe_bursts.next_round_at(), self.incidents.next_record_due_at(), unblock_at];
+        let other_deadlines = [
+            self.observation_state.probe_bursts.next_probe_round_at(),
+            self.incidents.next_record_due_at(),
+            unblock_at,
+        ];
         let mut wake_at = now + MAX_POLL_INTERVAL;
         for deadline in debounce_deadlines.chain(other_deadlines).flatten() {
             if deadline > now {
@@ -436,8 +439,8 @@ impl ClusterEngine {
             now: poll.now.monotonic,
             wall_clock_now: poll.now.wall,
             is_one_shot_check: self.action_policy.is_one_shot_check,
-            enforce_freshness: self.action_policy.guards.requires_fresh_data(),
-            unverified_kernel_log: None,
+            rejects_stale_observations: self.action_policy.guards.requires_fresh_data(),
+            unauthenticated_kernel_log: None,
         }
     }
 
@@ -451,7 +454,7 @@ impl ClusterEngine {
                 .any(|blocker| blocker.unblock_condition == UnblockCondition::OperatorAck)
         };
         let exhausted: BTreeSet<_> =
-            evaluations.iter().filter(needs_ack).map(PlaybookEvaluation::trigger_key).collect();
+            evaluations.iter().filter(needs_ack).map(PlaybookEvaluation::trigger_finding_key).collect();
         let tracked = &self.tracked_findings;
         let unverifiable = |key: &FindingKey| {
             tracked.get(key).is_some_and(|finding| finding.unknown_duration(now.monotonic) >= UNVERIFIABLE_AFTER)
@@ -460,7 +463,7 @@ impl ClusterEngine {
         // A run belongs to the incident that contains the finding of the run's node. Once that finding has closed, it
         // belongs to the incident that it was started for.
         let belongs_to = |run: &ActiveRun, id: &str, findings: &BTreeSet<FindingKey>| {
-            let key = run.trigger_key();
+            let key = run.trigger_finding_key();
             if open.contains_key(&key) { findings.contains(&key) } else { run.incident_id.as_deref() == Some(id) }
         };
         let state = |id: &str, findings: &BTreeSet<FindingKey>| match run {
@@ -489,7 +492,7 @@ impl ClusterEngine {
         for (key, tracked) in
             self.tracked_findings.iter().filter(|(_, tracked)| tracked.debouncer.open_since().is_some())
         {
-            vip_lost |= tracked.rule.has_tag(RuleTag::RoutesAroundVip);
+            vip_lost |= tracked.rule.has_tag(RuleTag::MakesDefibBypassVip);
             if tracked.rule.severity.is_failure()
                 && matches!(tracked.rule.layer(), StackLayer::Machine | StackLayer::Apiserver)
             {

@@ -180,7 +180,7 @@ pub struct CausalLinkModifiers {
     /// The finding is too minor to explain another.
     pub is_too_minor_for_cause: bool,
     /// The finding names its own reason, so no warning explains it.
-    pub states_own_cause: bool,
+    pub evidence_names_cause: bool,
     /// The finding is a fault of the etcd leader, which handles every write, so it affects etcd's clients on all nodes.
     pub is_etcd_leader_fault: bool,
 }
@@ -205,7 +205,7 @@ impl RuleVerdict {
     }
 
     /// Marks a warning as severe: it explains new faults, however long it has lasted.
-    pub fn mark_explains_new_faults_if(self, condition: bool) -> RuleVerdict {
+    pub fn explains_faults_regardless_of_onset_if(self, condition: bool) -> RuleVerdict {
         if condition { self.map_evidence(|evidence| evidence.last_severe_age = Some(Duration::ZERO)) } else { self }
     }
 
@@ -214,9 +214,9 @@ impl RuleVerdict {
         self.map_evidence(|evidence| evidence.causal_flags.is_too_minor_for_cause = condition)
     }
 
-    /// See [`CausalLinkModifiers::states_own_cause`].
-    pub fn mark_cause_known_if(self, condition: bool) -> RuleVerdict {
-        self.map_evidence(|evidence| evidence.causal_flags.states_own_cause = condition)
+    /// See [`CausalLinkModifiers::evidence_names_cause`].
+    pub fn mark_evidence_names_cause_if(self, condition: bool) -> RuleVerdict {
+        self.map_evidence(|evidence| evidence.causal_flags.evidence_names_cause = condition)
     }
 
     /// See [`CausalLinkModifiers::is_etcd_leader_fault`].

@@ -28,7 +28,7 @@ use crate::interface::status::ClusterStatus;
 use crate::observation::{ClusterId, Observation, ProbeKind, ProbeTarget};
 use crate::playbook::Playbook;
 use crate::safety::action_ledger::{ActionLedger, RateLimitWindowUsage};
-use crate::safety::rate_limit::DisruptionLimits;
+use crate::safety::rate_limit::DisruptiveRepairLimits;
 use crate::state::view::CrossClusterContext;
 use crate::time::{ClockReading, MonotonicTime};
 
@@ -48,7 +48,7 @@ pub struct FleetEngine {
     /// How many extra probes all clusters together may still request.
     probe_budget: ProbeRateLimiter,
     /// How often machines may be rebooted.
-    disruption_limits: DisruptionLimits,
+    disruption_limits: DisruptiveRepairLimits,
 }
 
 impl FleetEngine {
@@ -246,7 +246,7 @@ impl FleetEngine {
         let mut due = Vec::new();
         for (address, latest) in &self.latest_network_checks {
             let last_sent_at = latest.as_ref().map(|observation| observation.sent_at);
-            if self.probe_budget.try_acquire_if_stale(last_sent_at, now.monotonic) {
+            if self.probe_budget.try_acquire_unless_sent_recently(last_sent_at, now.monotonic) {
                 due.push((ProbeTarget::NetworkCheck(address.clone()), ProbeKind::NetworkCheck));
             }
         }
@@ -275,7 +275,7 @@ impl FleetEngine {
                 || self.last_responses.last_except(index).is_some_and(is_fresh),
             timer_lag: self.timer_lag,
             has_disruptive_run_elsewhere: with_run_or_reservation()
-                .any(|(slot, cluster)| slot != Some(index) && cluster.has_unverified_disruptive_step(now)),
+                .any(|(slot, cluster)| slot != Some(index) && cluster.has_disruptive_step_awaiting_verification(now)),
             disruption_limits: self.disruption_limits,
             disruption_limit_usage: RateLimitWindowUsage::from_run_ages(
                 with_run_or_reservation().flat_map(|(_, cluster)| cluster.disruption_ages(now)),
@@ -323,7 +323,7 @@ fn restore_cluster_state(
         id: id.clone(),
         settings: settings.clusters.get(id).cloned().unwrap_or_default(),
         mode: settings.mode,
-        is_one_shot_check: settings.is_single_check,
+        is_one_shot_check: settings.is_one_shot_check,
         guards: settings.enabled_safety_guards,
         playbooks: Arc::clone(playbooks),
         action_ledger: ActionLedger::from_saved_reservations(reservations, &acks, now),

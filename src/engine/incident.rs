@@ -16,7 +16,7 @@
 //!   that follow from one cause, and knows whether its own network is down. The end of an incident, and an incident
 //!   that defib acts on, are written immediately.
 //! - **A finding that is open only because nothing newer is known** is no longer a cause if something contradicts it:
-//!   see [`FindingGraph::contradicted_findings`].
+//!   see [`FindingGraph::stale_contradicted_findings`].
 //! - **A finding that appears after one of defib's steps opens a separate incident** immediately. defib may have caused
 //!   it, so it is never counted as part of an earlier incident.
 //!
@@ -118,7 +118,7 @@ struct FindingHistory {
 
 /// A step of defib that may be to blame for new findings.
 #[derive(Clone, Copy, Debug)]
-pub struct UnverifiedRiskyStep<'a> {
+pub struct RiskyStepAwaitingVerification<'a> {
     pub run_id: &'a str,
     /// Findings that began before this time are not caused by the step.
     pub suspect_since: MonotonicTime,
@@ -190,7 +190,12 @@ impl IncidentTracker {
     }
 
     /// Groups the open findings into incidents. `step` is the step that is running or being verified.
-    pub fn group_findings(&mut self, graph: &FindingGraph, step: Option<UnverifiedRiskyStep<'_>>, now: MonotonicTime) {
+    pub fn group_findings(
+        &mut self,
+        graph: &FindingGraph,
+        step: Option<RiskyStepAwaitingVerification<'_>>,
+        now: MonotonicTime,
+    ) {
         let suspect = step.map(|step| (step.run_id, step.suspect_since));
         let is_unchanged = |(last_graph, last_step): &(FindingGraph, Option<(String, MonotonicTime)>)| {
             last_graph == graph && last_step.as_ref().map(|(run, since)| (run.as_str(), *since)) == suspect
@@ -253,7 +258,7 @@ impl IncidentTracker {
     fn findings_after_step(
         &self,
         graph: &FindingGraph,
-        step: Option<UnverifiedRiskyStep<'_>>,
+        step: Option<RiskyStepAwaitingVerification<'_>>,
         last_grouped_at: MonotonicTime,
     ) -> BTreeSet<FindingKey> {
         let is_after_step = |key: &&FindingKey| match self
@@ -517,7 +522,7 @@ impl TrackedIncident {
                 && graph.onset_at(candidate) <= Some(SignedMonotonicTime::from(history.last_seen))
                 && causes_candidate()
         };
-        stays && !graph.contradicted_findings.contains_key(current)
+        stays && !graph.stale_contradicted_findings.contains_key(current)
     }
 }
 
@@ -585,7 +590,7 @@ fn root_rank(
 ) -> (bool, Reverse<usize>, Option<Component>, Option<MonotonicTime>, FindingKey) {
     let component = diagnosis::find_rule(key.rule_name).map(|rule| rule.component);
     (
-        graph.contradicted_findings.contains_key(key),
+        graph.stale_contradicted_findings.contains_key(key),
         Reverse(graph.caused_outage_count(key)),
         component,
         graph.get(key).copied(),
@@ -631,7 +636,7 @@ mod tests {
                     self.open_since.entry(key.clone()).or_insert(now);
                 }
                 let graph = FindingGraph::from_journal(&self.open_since, 3, &Default::default());
-                let step = self.step_since_s.map(|since_s| UnverifiedRiskyStep {
+                let step = self.step_since_s.map(|since_s| RiskyStepAwaitingVerification {
                     run_id: "R-1",
                     suspect_since: MonotonicTime(since_s * 1_000),
                 });

@@ -44,7 +44,7 @@ pub use oom_kills::{MemoryConsumer, OomKill, OomReport, OomScope};
 pub use probe_kind::{FromProbeData, PROBES, ProbeConfigPrerequisite, ProbeData, ProbeKind, ProbeScope, ProbeSpec};
 pub use probe_samples::{
     CpuTimes, CredentialInfo, DefibSubsystemHealth, DiskStats, EtcdMember, EtcdMembers, EtcdMetrics, FilesystemUsage,
-    HistogramSample, MachineMetrics, ShippedLogs, SnapshotInfo, SnapshotStatus,
+    HistogramSample, MachineMetrics, ReceivedLogsSummary, SnapshotInfo, SnapshotStatus,
 };
 pub use tls::TlsFault;
 pub use workers::{WorkerNode, WorkerPool, WorkerTalosReport, WorkerVm};
@@ -152,7 +152,7 @@ impl ProbeOutcome {
             | ProbeOutcome::Unknown(
                 UnknownStateCause::Unauthorized(_)
                 | UnknownStateCause::NoCredential
-                | UnknownStateCause::UnsupportedStorage(_),
+                | UnknownStateCause::UnsupportedStorageFormat(_),
             ) => true,
             ProbeOutcome::Unhealthy(failure) => failure.proves_machine_up(),
             ProbeOutcome::Unknown(UnknownStateCause::LocalError(_)) => false,
@@ -170,7 +170,7 @@ pub enum UnknownStateCause {
     /// The target accepts connections, and defib has no credential to query it.
     NoCredential,
     /// The target responded, but stores the data in a place or format that defib cannot read. Counts as not configured.
-    UnsupportedStorage(String),
+    UnsupportedStorageFormat(String),
 }
 
 impl fmt::Display for UnknownStateCause {
@@ -179,7 +179,7 @@ impl fmt::Display for UnknownStateCause {
             UnknownStateCause::Unauthorized(detail) => write!(f, "defib's credential was rejected with \"{detail}\""),
             UnknownStateCause::LocalError(detail) => write!(f, "the probe failed on defib's host with \"{detail}\""),
             UnknownStateCause::NoCredential => f.write_str("the port is open but no credential is configured"),
-            UnknownStateCause::UnsupportedStorage(detail) => f.write_str(detail),
+            UnknownStateCause::UnsupportedStorageFormat(detail) => f.write_str(detail),
         }
     }
 }

@@ -56,7 +56,7 @@ impl UnknownVerdictReason {
     pub fn unconfigured_probe(&self) -> Option<ProbeKind> {
         match self {
             UnknownVerdictReason::NotConfigured(probe)
-            | UnknownVerdictReason::DefibSideFailure { probe, cause: UnknownStateCause::UnsupportedStorage(_) } => {
+            | UnknownVerdictReason::DefibSideFailure { probe, cause: UnknownStateCause::UnsupportedStorageFormat(_) } => {
                 Some(*probe)
             }
             UnknownVerdictReason::OnNode(_, cause) => cause.unconfigured_probe(),
@@ -342,7 +342,7 @@ mod tests {
                 .unconfigured_probe()
         };
         assert_eq!(
-            unconfigured_for(UnknownStateCause::UnsupportedStorage(String::new())),
+            unconfigured_for(UnknownStateCause::UnsupportedStorageFormat(String::new())),
             Some(ProbeKind::LeaderLeasesFromEtcd)
         );
         assert_eq!(unconfigured_for(UnknownStateCause::LocalError(String::new())), None);

@@ -134,7 +134,7 @@ pub static OPT_IN_SAFETY_CHECKS: &[&SafetyCheck] = &[
     &vm_cpu_starved::CHECK,
 ];
 
-pub fn find_requirement(name: &str) -> Option<&'static SafetyCheck> {
+pub fn find_opt_in_safety_check(name: &str) -> Option<&'static SafetyCheck> {
     OPT_IN_SAFETY_CHECKS.iter().copied().find(|check| check.name == name)
 }
 

@@ -74,7 +74,7 @@ pub fn resolve_context<'n>(
 pub fn list_contexts(root: &YamlNode) -> impl Iterator<Item = (&str, Option<&str>)> {
     list_items(root, "contexts")
         .iter()
-        .filter_map(|item| Some((name_of(item)?, item.get("context").and_then(|fields| fields.get_str("cluster")))))
+        .filter_map(|item| Some((entry_name(item)?, item.get("context").and_then(|fields| fields.get_str("cluster")))))
 }
 
 /// Returns the first key whose value kubectl has redacted. A token is irrelevant if there is a certificate.
@@ -125,7 +125,7 @@ fn find_named<'n>(
     position: yaml::SourcePosition,
 ) -> Option<&'n YamlNode> {
     let list = format!("{kind}s");
-    let Some(found) = list_items(root, &list).iter().find(|item| name_of(item) == Some(name)) else {
+    let Some(found) = list_items(root, &list).iter().find(|item| entry_name(item) == Some(name)) else {
         let available = match available_names(root, &list) {
             names if names.is_empty() => format!("`{list}` is empty"),
             names => format!("expected one of {names}"),
@@ -148,12 +148,12 @@ fn list_items<'n>(root: &'n YamlNode, list: &str) -> &'n [YamlNode] {
     }
 }
 
-fn name_of(item: &YamlNode) -> Option<&str> {
+fn entry_name(item: &YamlNode) -> Option<&str> {
     item.get_str("name")
 }
 
 fn available_names(root: &YamlNode, list: &str) -> String {
-    let names = list_items(root, list).iter().filter_map(name_of).take(MAX_SUGGESTIONS);
+    let names = list_items(root, list).iter().filter_map(entry_name).take(MAX_SUGGESTIONS);
     names.map(|name| name.escape_debug().to_string()).collect::<Vec<_>>().join(", ")
 }
 

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 /// The parts of the sentences that describe a cluster's state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct SentenceParts {
+#[schemars(rename = "SentenceParts")]
+pub struct HeadlineTextParts {
     /// The first sentence, without its period.
     #[serde(rename = "first")]
     pub full_sentence: String,
@@ -25,13 +26,13 @@ pub struct SentenceParts {
     pub notes: Vec<String>,
 }
 
-impl SentenceParts {
+impl HeadlineTextParts {
     /// Returns a statement that has no problem, reason or notes.
-    pub fn of_statement(statement: &str) -> SentenceParts {
-        SentenceParts {
+    pub fn from_statement(statement: &str) -> HeadlineTextParts {
+        HeadlineTextParts {
             full_sentence: statement.to_owned(),
             statement: statement.to_owned(),
-            ..SentenceParts::default()
+            ..HeadlineTextParts::default()
         }
     }
 
@@ -43,7 +44,8 @@ impl SentenceParts {
 /// The parts of the description of a root cause.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct CauseParts {
+#[schemars(rename = "CauseParts")]
+pub struct CauseTextParts {
     /// The root cause is not identified, so the other fields describe a symptom.
     #[serde(rename = "symptom")]
     pub is_only_symptom: bool,

@@ -48,7 +48,7 @@ pub use cluster_change::ClusterChangeRecordBody;
 pub use cluster_renames::{ClusterRenames, StoredClusterName};
 pub use daily_cluster_uptime::DailyClusterAvailability;
 pub use error::{JournalError, JournalLoss};
-pub use headline_parts::{CauseParts, SentenceParts};
+pub use headline_parts::{CauseTextParts, HeadlineTextParts};
 pub use high_water_mark::duplicate_journal_warning;
 pub use lock::writer_pid;
 pub use notification::{

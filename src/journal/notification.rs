@@ -195,7 +195,7 @@ pub struct NotificationDeliveredBody {
 
 impl NotificationBody {
     /// Returns the lines of the text. Their kind is unknown if only the text was stored.
-    pub fn typed_lines(&self) -> Vec<NotificationLine> {
+    pub fn lines_with_kinds(&self) -> Vec<NotificationLine> {
         if self.lines.is_empty() {
             self.text.lines().map(|line| NotificationLine::new(NotificationLineKind::Unknown, line)).collect()
         } else {

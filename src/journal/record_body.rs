@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::cluster_change::ClusterChangeRecordBody;
-use super::headline_parts::{CauseParts, SentenceParts};
+use super::headline_parts::{CauseTextParts, HeadlineTextParts};
 use super::notification::{NotificationBody, NotificationDeliveredBody};
 use super::state_transfer_on_rename::RenamesRecordBody;
 
@@ -148,7 +148,7 @@ pub struct ProcessStartBody {
     pub unfinished_runs: Vec<String>,
     /// A description of the damaged journal rows.
     #[serde(rename = "damaged")]
-    pub damage_description: Option<String>,
+    pub corrupt_rows_description: Option<String>,
     /// Why the journal is unavailable. `None` if it is available.
     #[serde(rename = "without_journal")]
     pub no_journal_reason: Option<String>,
@@ -223,8 +223,8 @@ pub struct ClusterStateBody {
     #[serde(rename = "sentence")]
     pub summary: String,
     /// The parts of `sentence`. Older versions did not record them.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub sentence_parts: Option<SentenceParts>,
+    #[serde(rename = "sentence_parts", skip_serializing_if = "Option::is_none")]
+    pub headline_text_parts: Option<HeadlineTextParts>,
     /// When this state began, Unix milliseconds.
     pub since_ms: Option<i64>,
     /// The worst incident.
@@ -237,8 +237,8 @@ pub struct ClusterStateBody {
     #[serde(rename = "cause")]
     pub cause_description: Option<String>,
     /// The parts of `cause`. Older versions did not record them.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub cause_parts: Option<CauseParts>,
+    #[serde(rename = "cause_parts", skip_serializing_if = "Option::is_none")]
+    pub cause_text_parts: Option<CauseTextParts>,
     /// The changes in the preceding hour.
     #[serde(rename = "changed")]
     pub recent_changes: Option<String>,

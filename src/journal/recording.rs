@@ -32,7 +32,7 @@ use codec::{DecodeError, RecordingCodec, decode_field, fields};
 use defib_engine::interface::event::EngineEvent;
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::interface::settings::{ClusterSettings, OperatingMode};
-use defib_engine::safety::rate_limit::DisruptionLimits;
+use defib_engine::safety::rate_limit::DisruptiveRepairLimits;
 use defib_engine::time::ClockReading;
 pub use read::Recording;
 pub use recorder::{FlightRecorder, find_recording};
@@ -114,7 +114,7 @@ pub struct RecordedSettings {
     /// The cluster's own settings.
     pub cluster: ClusterSettings,
     /// How often disruptive actions may run, for all clusters together.
-    pub disruption_limits: DisruptionLimits,
+    pub disruption_limits: DisruptiveRepairLimits,
 }
 
 /// A wrapper that makes [`SavedState`] comparable.

@@ -19,7 +19,7 @@ use defib_engine::interface::saved_state::{OpenIncident, SavedState};
 use defib_engine::observation::ClusterId;
 use defib_engine::safety::action_ledger;
 use defib_engine::safety::action_ledger::{
-    ExhaustedPlaybookAck, MAX_RATE_LIMIT_WINDOW, RunEffectOnFinding, StepReservation, TimestampedRow,
+    ExhaustedPlaybookAck, MAX_RATE_LIMIT_WINDOW, RunEffectOnFinding, StepReservation, TimestampedJournalRow,
     UnconfirmedRestart,
 };
 use defib_engine::safety::pause::{ClusterPause, PauseKind};
@@ -129,7 +129,7 @@ fn parse_restart(action: &str) -> Option<UnconfirmedRestart> {
 /// Applies a written batch, so that `saved` is what a start right now would read. `elapsed` is the time since `saved`
 /// was last updated.
 pub fn apply_batch(saved: &mut SavedState, batch: &JournalBatch, elapsed: Duration) {
-    advance_ages(saved, elapsed);
+    add_elapsed_to_saved_ages(saved, elapsed);
     let number = |id: &str| id.split_once('-').and_then(|(_, number)| number.parse::<u64>().ok());
     let cluster = &batch.cluster;
     let track_highest_number = |last: &mut BTreeMap<ClusterId, u64>, id: &str| {
@@ -286,7 +286,7 @@ fn apply_command(
                 expires_at: command.pause_until_ms.map(UnixMs),
                 min_blocked_risk_level: ActionRiskLevel::ReadOnly,
             };
-            let pause = TimestampedRow { value, written_at, age };
+            let pause = TimestampedJournalRow { value, written_at, age };
             if command.applies_to_all_clusters != Some(false) {
                 saved.global_pauses.insert(cluster.to_owned(), pause.clone());
             }
@@ -308,7 +308,7 @@ fn apply_command(
             let value =
                 ExhaustedPlaybookAck { cluster: cluster.to_owned(), playbook: playbook.clone(), node: node.clone() };
             saved.exhausted_playbook_acks.retain(|ack| ack.value != value);
-            saved.exhausted_playbook_acks.push(TimestampedRow { value, written_at, age });
+            saved.exhausted_playbook_acks.push(TimestampedJournalRow { value, written_at, age });
             if saved
                 .unacknowledged_regressions
                 .get(cluster)
@@ -328,14 +328,14 @@ fn apply_command(
 }
 
 /// Adds `elapsed` to every age in `saved`.
-pub fn advance_ages(saved: &mut SavedState, elapsed: Duration) {
-    for age in ages_mut(saved).filter_map(|(age, _)| age.as_mut()) {
+pub fn add_elapsed_to_saved_ages(saved: &mut SavedState, elapsed: Duration) {
+    for age in ages_with_timestamps_mut(saved).filter_map(|(age, _)| age.as_mut()) {
         *age += elapsed;
     }
 }
 
 /// Iterates over every age in `saved`, each with its wall clock time.
-pub fn ages_mut(saved: &mut SavedState) -> impl Iterator<Item = (&mut Option<Duration>, UnixMs)> {
+pub fn ages_with_timestamps_mut(saved: &mut SavedState) -> impl Iterator<Item = (&mut Option<Duration>, UnixMs)> {
     let pauses = saved.per_cluster_pauses.values_mut().chain(saved.global_pauses.values_mut());
     let ages = saved
         .rate_limit_reservations

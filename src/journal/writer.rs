@@ -208,7 +208,8 @@ fn insert_batch(
 ) -> Result<(), JournalError> {
     if let Some((at_ms, configured_nodes)) = &batch.timestamp_and_configured_nodes {
         for renames in
-            state_transfer_on_rename::machine_table::update_machines(transaction, configured_nodes).map_err(to_error)?
+            state_transfer_on_rename::machine_table::save_nodes_and_detect_renames(transaction, configured_nodes)
+                .map_err(to_error)?
         {
             daily_cluster_uptime::transfer_daily_uptime(transaction, &renames).map_err(to_error)?;
             let record = engine_output_to_rows::new_daemon_wide_record(

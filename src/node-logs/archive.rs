@@ -11,7 +11,7 @@ use std::path::Path;
 use crate::store::append_to_file;
 use crate::{
     LogLine, LogReader, LogStream, NodeLogDirectory, ReceivedLogsRoot, encode_file_name, ignore_not_found, list_dir,
-    modified_at_ms, round_up_to_blocks, second_level_dirs,
+    list_grandchild_dirs, modified_at_ms, round_up_to_disk_blocks,
 };
 
 /// Archives get the disk limit divided by this number.
@@ -118,7 +118,7 @@ impl IncidentLogArchiver {
 
     fn enforce_quota(&self) -> io::Result<()> {
         let mut archives = Vec::new();
-        for archive_dir in second_level_dirs(&self.log_dir.incidents_dir())? {
+        for archive_dir in list_grandchild_dirs(&self.log_dir.incidents_dir())? {
             let (last_modified_ms, bytes) = measure_archive(&archive_dir)?;
             archives.push((last_modified_ms, bytes, archive_dir));
         }
@@ -187,7 +187,7 @@ fn measure_archive(archive_dir: &Path) -> io::Result<(i64, u64)> {
     for (_, node) in crate::list_log_dirs(archive_dir)? {
         for file in list_dir(node.as_ref())?.iter().filter_map(|file| file.metadata().ok()) {
             last_modified_ms = last_modified_ms.max(modified_at_ms(&file));
-            bytes += round_up_to_blocks(file.len());
+            bytes += round_up_to_disk_blocks(file.len());
         }
     }
     Ok((last_modified_ms, bytes))

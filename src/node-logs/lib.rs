@@ -190,7 +190,7 @@ fn list_dir(dir: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-fn second_level_dirs(dir: &Path) -> io::Result<Vec<PathBuf>> {
+fn list_grandchild_dirs(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut dirs = Vec::new();
     for (_, parent) in list_log_dirs(dir)? {
         dirs.extend(list_log_dirs(&parent.0)?.into_iter().map(|(_, child)| child.0));
@@ -212,6 +212,6 @@ fn modified_at_ms(metadata: &Metadata) -> i64 {
 }
 
 /// Rounds a file size up to whole disk blocks.
-fn round_up_to_blocks(bytes: u64) -> u64 {
+fn round_up_to_disk_blocks(bytes: u64) -> u64 {
     bytes.next_multiple_of(4_096)
 }

@@ -12,8 +12,8 @@ use std::path::Path;
 
 use crate::archive::INCIDENT_ARCHIVE_QUOTA_DIVISOR;
 use crate::{
-    LogLine, LogStream, NodeLogDirectory, ReceivedLogsRoot, ignore_not_found, modified_at_ms, round_up_to_blocks,
-    second_level_dirs,
+    LogLine, LogStream, NodeLogDirectory, ReceivedLogsRoot, ignore_not_found, list_grandchild_dirs, modified_at_ms,
+    round_up_to_disk_blocks,
 };
 
 /// Unknown senders get the disk limit divided by this number.
@@ -55,7 +55,7 @@ impl LogStore {
     pub(super) fn open(log_dir: &ReceivedLogsRoot, max_bytes: u64) -> io::Result<LogStore> {
         let mut store = LogStore { log_dir: log_dir.clone(), max_bytes, streams: BTreeMap::new() };
         let mut logs: Vec<NodeLogDirectory> =
-            second_level_dirs(&log_dir.nodes_dir())?.into_iter().map(NodeLogDirectory).collect();
+            list_grandchild_dirs(&log_dir.nodes_dir())?.into_iter().map(NodeLogDirectory).collect();
         logs.push(log_dir.unknown_senders_log());
         for log in logs {
             for stream in LogStream::ALL {
@@ -67,7 +67,7 @@ impl LogStore {
                         bytes: file.len(),
                         last_written_at_ms: modified_at_ms(&file),
                     });
-                    files.disk_bytes += round_up_to_blocks(file.len());
+                    files.disk_bytes += round_up_to_disk_blocks(file.len());
                 }
             }
         }
@@ -114,9 +114,13 @@ impl LogStore {
         } else {
             files.segments.push_back(LogSegment { number, bytes, last_written_at_ms: now_ms });
         }
-        files.disk_bytes = files.disk_bytes - round_up_to_blocks(previous_bytes) + round_up_to_blocks(bytes);
+        files.disk_bytes = files.disk_bytes - round_up_to_disk_blocks(previous_bytes) + round_up_to_disk_blocks(bytes);
         written?;
-        if round_up_to_blocks(bytes) > round_up_to_blocks(previous_bytes) { self.enforce_quota() } else { Ok(()) }
+        if round_up_to_disk_blocks(bytes) > round_up_to_disk_blocks(previous_bytes) {
+            self.enforce_quota()
+        } else {
+            Ok(())
+        }
     }
 
     fn enforce_quota(&mut self) -> io::Result<()> {
@@ -155,7 +159,7 @@ impl LogStore {
         let Some(files) = self.streams.get_mut(key) else { return Ok(()) };
         if let Some(oldest) = files.segments.front() {
             ignore_not_found(std::fs::remove_file(log.segment_path(*stream, oldest.number)))?;
-            files.disk_bytes -= round_up_to_blocks(oldest.bytes);
+            files.disk_bytes -= round_up_to_disk_blocks(oldest.bytes);
             files.segments.pop_front();
         }
         if files.segments.is_empty() {

@@ -62,7 +62,7 @@ fn total_disk_usage(path: &Path) -> u64 {
     if path.is_dir() {
         return list_dir(path).unwrap().iter().map(|path| total_disk_usage(path)).sum();
     }
-    path.metadata().map_or(0, |file| round_up_to_blocks(file.len()))
+    path.metadata().map_or(0, |file| round_up_to_disk_blocks(file.len()))
 }
 
 /// A running receiver with the nodes cp1 and cp2. Stops when dropped.
@@ -76,7 +76,7 @@ struct ReceiverFixture {
 
 impl ReceiverFixture {
     fn new(max_storage_bytes: u64) -> ReceiverFixture {
-        let free_address = defib_harness::reserve_address();
+        let free_address = defib_harness::reserve_unused_address();
         let fixture = ReceiverFixture::start_at(free_address, max_storage_bytes);
         wait_until("the receiver is listening", || fixture.log_dir.receiver_started_at_ms().unwrap().is_some());
         fixture
@@ -315,8 +315,9 @@ fn connection_limit_closes_only_the_same_senders_connections() {
 
 #[test]
 fn full_receiver_evicts_connections_for_control_plane_nodes() {
-    let fixture =
-        ReceiverFixture::start_with(defib_harness::reserve_address(), MIB, |receiver| receiver.max_connections = 3);
+    let fixture = ReceiverFixture::start_with(defib_harness::reserve_unused_address(), MIB, |receiver| {
+        receiver.max_connections = 3
+    });
     wait_until("the receiver is listening", || fixture.log_dir.receiver_started_at_ms().unwrap().is_some());
     fixture.senders.set_discovered_nodes([
         cluster_node_and_address("w1", 21),
@@ -349,7 +350,7 @@ fn full_receiver_evicts_connections_for_control_plane_nodes() {
 
 #[test]
 fn reports_bind_and_write_errors_until_resolved() {
-    let conflicting_listener = TcpListener::bind(defib_harness::reserve_address()).unwrap();
+    let conflicting_listener = TcpListener::bind(defib_harness::reserve_unused_address()).unwrap();
     let fixture = ReceiverFixture::start_at(conflicting_listener.local_addr().unwrap(), MIB);
     let wait_for_error = |expected: &str| {
         wait_until(expected, || fixture.health_error().is_some_and(|message| message.contains(expected)))

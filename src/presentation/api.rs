@@ -33,7 +33,9 @@ mod topology;
 mod workers;
 
 pub use audit::{AdviceJson, IacSnippet, add_log_shipping_advice};
-pub use blockers::{count_blockers_by_category, distinct_blockers, is_inapplicable, main_blocker_per_playbook};
+pub use blockers::{
+    count_blockers_by_category, distinct_blockers, is_playbook_inapplicable, main_blocker_per_playbook,
+};
 pub use check_report::{CheckReport, ProbeResultJson, build_check_report};
 pub use command_request::{API_PATH_PREFIX, OperatorCommandRequest, RELOAD_CONFIG_HINT, control_socket_path};
 pub use command_response::{CommandOutcome, CommandResponse, OnDemandPlanJson, recovery_preview_to_json};

@@ -101,7 +101,7 @@ pub(crate) fn summarize_changes(
     let nodes = keys.filter_map(|key| key.subject.node()).map(String::as_str).collect();
     let fault = FaultOnset { root_finding: root.rule_name, nodes, began_at };
     let preceding_changes: Vec<&ClusterChange> =
-        status.recent_changes.iter().filter(|change| change.may_be_in_hour_before(began_at)).collect();
+        status.recent_changes.iter().filter(|change| change.may_have_occurred_in_hour_before(began_at)).collect();
     let top_change = fault.most_relevant_change(&preceding_changes, |change| *change)?;
     let suspect = if fault.may_be_caused_by(top_change) { " (suspect)" } else { "" };
     let others = match preceding_changes.len() - 1 {

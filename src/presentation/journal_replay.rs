@@ -166,7 +166,7 @@ impl JournalHistory {
 
     /// Like [`JournalHistory::apply_row`], but discards finished entries, so that a long-running reader uses bounded
     /// memory.
-    pub fn apply_and_prune_finished(
+    pub fn apply_record_and_prune_history(
         &mut self,
         position: RecordSeqAndTime,
         cluster: &str,
@@ -207,7 +207,7 @@ impl JournalHistory {
             _ => {
                 let acted = match body {
                     RecordBody::RunEnd(run) => run.outcome() != Some(RunOutcome::ReadOnlyStepsDispatched),
-                    RecordBody::StepOutcome(step) => !step.is_evidence_collection(),
+                    RecordBody::StepOutcome(step) => !step.is_log_collection_step(),
                     _ => false,
                 };
                 if acted {
@@ -292,7 +292,7 @@ impl ClusterHistory {
                         .copied(),
                 })
             }
-            RecordBody::StepOutcome(outcome) if outcome.is_evidence_collection() => None,
+            RecordBody::StepOutcome(outcome) if outcome.is_log_collection_step() => None,
             RecordBody::StepOutcome(outcome)
                 if matches!(outcome.outcome(), Some(StepIntentOutcome::Done | StepIntentOutcome::Unknown)) =>
             {
@@ -475,12 +475,12 @@ mod tests {
         ];
         for (kind, body) in rows {
             let body = RecordBody::from_columns(kind, &body);
-            history.apply_and_prune_finished(RecordSeqAndTime::default(), "prod", &body);
+            history.apply_record_and_prune_history(RecordSeqAndTime::default(), "prod", &body);
         }
         let cluster_info = crate::api::MonitoredClusterInfo { nodes: vec!["cp1".to_owned()], ..Default::default() };
         let context = cluster_info.with_operating_mode(Default::default());
-        let has_network_checks = false;
-        let state = history.cluster("prod").state_at(context, has_network_checks, 0);
+        let checks_own_connectivity = false;
+        let state = history.cluster("prod").state_at(context, checks_own_connectivity, 0);
         assert_eq!((state.topology.distribution.as_str(), state.topology.has_etcd()), ("k3s", false));
         assert!(state.per_node_stack_layers().iter().all(|layer| layer.name() != "etcd"));
         let steps = state.open_findings[0].next_steps.join(" ");
@@ -502,7 +502,7 @@ mod tests {
                 ("incident", json!({"incident": id, "state": if number == 99 { "exhausted" } else { "closed" }})),
             ];
             let significances = rows.map(|(kind, body)| {
-                history.apply_and_prune_finished(
+                history.apply_record_and_prune_history(
                     RecordSeqAndTime::default(),
                     "prod",
                     &RecordBody::from_columns(kind, &body),

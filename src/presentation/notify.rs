@@ -174,7 +174,7 @@ impl NotificationThreads {
             }
             return;
         }
-        let significance = self.history.apply_and_prune_finished(position, cluster, body);
+        let significance = self.history.apply_record_and_prune_history(position, cluster, body);
         let thread = self.by_cluster.entry(cluster.to_owned()).or_default();
         thread.apply_record(body, significance, to_monotonic(position.at_ms, now), to_monotonic(now.wall.0, now));
     }
@@ -182,7 +182,7 @@ impl NotificationThreads {
     /// Ends the open threads of all clusters that are not `monitored`, and returns their last messages.
     fn close_unmonitored(&mut self, monitored: &[String], now: ClockReading) -> Vec<NotificationBody> {
         let unmonitored = self.by_cluster.iter_mut().filter(|(name, _)| !monitored.contains(name));
-        unmonitored.filter_map(|(_, thread)| thread.close_with_final_notice(now)).collect()
+        unmonitored.filter_map(|(_, thread)| thread.close_with_final_notification(now)).collect()
     }
 }
 
@@ -198,7 +198,7 @@ fn unresolved_notifications(
     hub.settings()
         .clusters
         .iter()
-        .filter_map(|cluster| threads.get(&cluster.name)?.unresolved_notice().cloned())
+        .filter_map(|cluster| threads.get(&cluster.name)?.unresolved_notification().cloned())
         .collect()
 }
 

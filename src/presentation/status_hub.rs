@@ -59,7 +59,7 @@ pub struct StatusHubSettings {
     /// Whether the clusters are simulated. Every reader is informed of this.
     pub simulated: bool,
     /// Addresses for testing defib's own connectivity are configured.
-    pub has_network_checks: bool,
+    pub checks_own_connectivity: bool,
     /// The playbooks that change nothing.
     pub read_only_playbooks: BTreeSet<String>,
 }
@@ -315,7 +315,7 @@ impl StatusHub {
     }
 
     /// Whether the state of every cluster is known.
-    pub fn all_states_known(&self) -> bool {
+    pub fn all_cluster_states_known(&self) -> bool {
         let known = |name: &str| {
             self.latest_status(name).1.is_some_and(|status| HealthLevel::from_status(&status) != HealthLevel::Unknown)
         };
@@ -323,7 +323,7 @@ impl StatusHub {
     }
 
     /// Returns the state of the worst cluster on one line: `prod (Outage): The Kubernetes API is down.`
-    pub fn worst_state_line(&self) -> String {
+    pub fn worst_cluster_state_line(&self) -> String {
         let settings = self.settings();
         let latest = settings.clusters.iter().map(|cluster| (cluster, self.latest_status(&cluster.name).1));
         let level = |status: &Option<Arc<ClusterStatus>>| {

@@ -85,7 +85,7 @@ pub enum FaultKind {
     /// The hypervisor pauses the machine's VM because of a disk error.
     VmDiskFailed,
     /// An operator paused the machine's VM and reset it: it waits to be resumed.
-    VmPrelaunch,
+    VmResetWhilePaused,
     /// An operator shuts the machine down from inside.
     GuestShutdown,
     /// The machine's VM is in an endless loop and does not respond.
@@ -103,7 +103,7 @@ pub enum FaultKind {
     /// The host's API does not respond.
     HypervisorApiHung,
     /// The host reports no metrics for itself or its guests.
-    HostWithoutMetrics,
+    HypervisorHostWithoutMetrics,
     /// A node's address leads to another node's machine, and vice versa.
     SwapNodeAddresses,
     /// The API servers report that they are ready, but refuse the writes of kubelets.
@@ -167,11 +167,11 @@ pub const HYPERVISOR_FAULTS: [(FaultKind, &str); 14] = [
     (FaultKind::HostDown, "host-down"),
     (FaultKind::HostCpuSaturated, "host-busy"),
     (FaultKind::HypervisorApiHung, "hypervisor-hung"),
-    (FaultKind::VmPrelaunch, "vm-prelaunch"),
+    (FaultKind::VmResetWhilePaused, "vm-prelaunch"),
     (FaultKind::GuestShutdown, "vm-shut-down"),
     (FaultKind::QemuHung, "qemu-hung"),
     (FaultKind::HostStarvesGuest, "host-starves"),
-    (FaultKind::HostWithoutMetrics, "host-figureless"),
+    (FaultKind::HypervisorHostWithoutMetrics, "host-figureless"),
 ];
 
 /// Faults that most probes do not show, with their names. No playbook repairs them, and none may try. The simulation
@@ -259,13 +259,13 @@ impl FaultKind {
             FaultKind::VmStoppedByOperator => "an operator stops the VM",
             FaultKind::VmPaused => "the VM is left paused",
             FaultKind::VmDiskFailed => "the hypervisor pauses the VM after a disk error",
-            FaultKind::VmPrelaunch => "an operator pauses and resets the VM but does not resume it",
+            FaultKind::VmResetWhilePaused => "an operator pauses and resets the VM but does not resume it",
             FaultKind::GuestShutdown => "an operator shuts down the node from inside the VM",
             FaultKind::QemuHung => "QEMU hangs on storage I/O, which freezes the VM",
             FaultKind::HostStarvesGuest => {
                 "other VMs use almost all of the host's CPU, and the node's VM has no CPU priority"
             }
-            FaultKind::HostWithoutMetrics => "the host reports no metrics for itself or the VM",
+            FaultKind::HypervisorHostWithoutMetrics => "the host reports no metrics for itself or the VM",
             FaultKind::GuestBusyLoop => "the VM freezes; it accepts connections but no process responds",
             FaultKind::VmLockedByBackup => "a backup locks the VM",
             FaultKind::HostDown => "the host goes down with all of its VMs",
@@ -497,7 +497,7 @@ fn hypervisor_effect(kind: FaultKind, has_hypervisor: bool) -> Option<VmFault> {
         FaultKind::VmStoppedByOperator => VmFault::Stopped { by_operator: true },
         FaultKind::VmPaused => VmFault::Paused(MachineState::Paused),
         FaultKind::VmDiskFailed => VmFault::Paused(MachineState::PausedOnDiskError),
-        FaultKind::VmPrelaunch => VmFault::PausedAndReset,
+        FaultKind::VmResetWhilePaused => VmFault::PausedAndReset,
         FaultKind::GuestShutdown => VmFault::GuestShutdown,
         FaultKind::GuestBusyLoop => VmFault::GuestBusyLoop,
         FaultKind::QemuHung => VmFault::QemuHung,
@@ -506,7 +506,7 @@ fn hypervisor_effect(kind: FaultKind, has_hypervisor: bool) -> Option<VmFault> {
         FaultKind::HostCpuSaturated => VmFault::Host(HostFault::CpuSaturated),
         FaultKind::HostStarvesGuest => VmFault::Host(HostFault::StarvesGuests),
         FaultKind::HypervisorApiHung => VmFault::Host(HostFault::ApiHung),
-        FaultKind::HostWithoutMetrics => VmFault::Host(HostFault::NoMetrics),
+        FaultKind::HypervisorHostWithoutMetrics => VmFault::Host(HostFault::NoMetrics),
         _ => return None,
     })
 }

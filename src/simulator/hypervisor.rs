@@ -93,10 +93,14 @@ pub struct SimulatedHypervisor {
 
 impl SimulatedHypervisor {
     /// Distributes these nodes over at most three hosts.
-    pub fn new<'a>(nodes: impl Iterator<Item = &'a NodeName>, nodes_on_first_host: usize) -> SimulatedHypervisor {
+    pub fn new<'a>(
+        nodes: impl Iterator<Item = &'a NodeName>,
+        node_count_on_first_hypervisor_host: usize,
+    ) -> SimulatedHypervisor {
         let mut hypervisor = SimulatedHypervisor::default();
         for (index, node) in nodes.enumerate() {
-            let host = format!("pve{}", index.saturating_sub(nodes_on_first_host.saturating_sub(1)) % 3 + 1);
+            let host =
+                format!("pve{}", index.saturating_sub(node_count_on_first_hypervisor_host.saturating_sub(1)) % 3 + 1);
             hypervisor.hosts.entry(host.clone()).or_default();
             let guest = SimulatedGuest {
                 host,
@@ -482,7 +486,7 @@ fn vm_probe_data(guest: &SimulatedGuest, node: &SimulatedNode) -> VirtualMachine
     VirtualMachine {
         id: VM_ID_BASE + node.number,
         host: guest.host.clone(),
-        qmp_responds: if off { None } else { Some(!guest.qemu_hung) },
+        is_qemu_responding: if off { None } else { Some(!guest.qemu_hung) },
         stopped_by: if off { Some(stopped_by) } else { None },
         state,
         config_lock: guest.config_lock.clone(),
@@ -502,8 +506,9 @@ mod tests {
     use super::*;
     use crate::vip::SimulatedVipProvider;
 
-    fn new_model(nodes_on_first_host: usize) -> ClusterModel {
-        let mut model = ClusterModel::healthy(3, SimulatedVipProvider::KubeVip, 5).with_hypervisor(nodes_on_first_host);
+    fn new_model(node_count_on_first_hypervisor_host: usize) -> ClusterModel {
+        let mut model = ClusterModel::healthy(3, SimulatedVipProvider::KubeVip, 5)
+            .with_hypervisor(node_count_on_first_hypervisor_host);
         model.advance_to(MonotonicTime(10_000));
         model
     }
@@ -558,7 +563,7 @@ mod tests {
 
         let mut hung = new_model(1);
         hung.set_vm_fault(&cp1, VmFault::QemuHung, true);
-        assert!(vm(&hung, "cp1").qmp_responds == Some(false) && hung.nodes["cp1"].is_kernel_responsive());
+        assert!(vm(&hung, "cp1").is_qemu_responding == Some(false) && hung.nodes["cp1"].is_kernel_responsive());
         assert!(hung.probe_hypervisor(&cp1, ProbeKind::HypervisorVm).0 > Duration::from_secs(3));
         assert!(!succeeds(&mut hung, VmOperation::Reset) && !hung.nodes["cp1"].is_userspace_running());
     }

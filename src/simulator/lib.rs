@@ -96,8 +96,8 @@ impl ClusterModel {
     }
 
     /// The same cluster on a hypervisor with three hosts.
-    pub fn with_hypervisor(self, nodes_on_first_host: usize) -> ClusterModel {
-        let hypervisor = Some(SimulatedHypervisor::new(self.nodes.keys(), nodes_on_first_host));
+    pub fn with_hypervisor(self, node_count_on_first_hypervisor_host: usize) -> ClusterModel {
+        let hypervisor = Some(SimulatedHypervisor::new(self.nodes.keys(), node_count_on_first_hypervisor_host));
         ClusterModel { hypervisor, ..self }
     }
 
@@ -128,7 +128,7 @@ impl ClusterModel {
                 }
             }
             self.renew_leases();
-            self.advance_workers();
+            self.advance_flapping_worker();
             self.vip.advance(&self.nodes, &self.etcd, &mut self.rng, now);
         }
     }

@@ -87,7 +87,7 @@ fn oom_report() -> OomReport {
     });
     OomReport {
         scope: OomScope::Machine,
-        exhausted_memory_size_bytes: Some(UNDERSIZED_MEMORY_BYTES),
+        exceeded_memory_limit_bytes: Some(UNDERSIZED_MEMORY_BYTES),
         used_bytes: ALL_TASKS_MIB * MIB,
         kill_order: FIRST_VICTIMS.map(|row| consumers[row].clone()).into(),
         top_consumers: consumers.into(),

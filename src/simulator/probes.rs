@@ -60,7 +60,7 @@ impl ClusterModel {
                     _ => timeout(TimeoutStage::Connect),
                 }
             }
-            ProbeTarget::Node(_, name) if kind.spec().config_requirement == ProbeConfigPrerequisite::Hypervisor => {
+            ProbeTarget::Node(_, name) if kind.spec().config_prerequisite == ProbeConfigPrerequisite::Hypervisor => {
                 self.probe_hypervisor(name, kind)
             }
             ProbeTarget::Node(_, name) => match self.nodes.get_key_value(self.node_at_address_of(name)) {
@@ -131,7 +131,7 @@ impl ClusterModel {
                 (delay, ProbeOutcome::Healthy(ProbeData::MachineIdentity(machine_identity(name, node))))
             }
             // An API server responds to every other request as it does to `/readyz`.
-            _ if kind.spec().config_requirement == ProbeConfigPrerequisite::KubernetesCredential => {
+            _ if kind.spec().config_prerequisite == ProbeConfigPrerequisite::KubernetesCredential => {
                 match self.probe_apiserver(name, node, kind) {
                     (_, ProbeOutcome::Healthy(_)) => (delay, ProbeOutcome::Healthy(kind.empty_probe_data())),
                     failed => failed,

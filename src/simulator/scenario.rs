@@ -46,7 +46,7 @@ pub struct Scenario {
     pub description: String,
     pub vip_provider: SimulatedVipProvider,
     /// How many nodes share the first host; `None` if there is no hypervisor that defib probes.
-    pub nodes_on_first_host: Option<usize>,
+    pub node_count_on_first_hypervisor_host: Option<usize>,
     /// The events, in order. The first is at time zero.
     pub events: Vec<ScenarioEvent>,
     /// The index of the event from which the recovery time is measured. From then on, nothing prevents recovery.
@@ -69,8 +69,8 @@ impl Scenario {
                 node.memory_bytes = UNDERSIZED_MEMORY_BYTES;
             }
         }
-        match self.nodes_on_first_host {
-            Some(nodes_on_first_host) => model.with_hypervisor(nodes_on_first_host),
+        match self.node_count_on_first_hypervisor_host {
+            Some(node_count_on_first_hypervisor_host) => model.with_hypervisor(node_count_on_first_hypervisor_host),
             None => model,
         }
     }
@@ -118,7 +118,7 @@ fn cpu_starvation_and_frozen_machine() -> Scenario {
              down and one node freezes (based on a real outage on 2026-02-17)"
                 .to_owned(),
         vip_provider: SimulatedVipProvider::KubeVip,
-        nodes_on_first_host: Some(ALL_NODES.len()),
+        node_count_on_first_hypervisor_host: Some(ALL_NODES.len()),
         events: vec![
             inject_at(
                 0,
@@ -144,7 +144,7 @@ fn memory_exhaustion() -> Scenario {
                       until an operator adds memory (based on a real outage on 2025-04-22)"
             .to_owned(),
         vip_provider: SimulatedVipProvider::KubeVip,
-        nodes_on_first_host: Some(1),
+        node_count_on_first_hypervisor_host: Some(1),
         events: vec![
             inject_at(
                 0,
@@ -173,7 +173,7 @@ fn crash_loop_back_off() -> Scenario {
             "etcd loses quorum for so long that the API servers are stuck in CrashLoopBackOff (based on a lab drill)"
                 .to_owned(),
         vip_provider: SimulatedVipProvider::KubeVip,
-        nodes_on_first_host: None,
+        node_count_on_first_hypervisor_host: None,
         events: vec![
             inject_at(0, FaultKind::FreezeKernel, &["cp3"], "cp3 freezes completely, including the kernel"),
             inject_at(5, FaultKind::HangEtcd, &["cp2"], "etcd on cp2 hangs, so quorum is lost"),
@@ -193,7 +193,7 @@ fn vip_lost() -> Scenario {
                       clients must bypass the VIP until kube-vip is restarted"
             .to_owned(),
         vip_provider: SimulatedVipProvider::KubeVip,
-        nodes_on_first_host: None,
+        node_count_on_first_hypervisor_host: None,
         events: vec![
             inject_at(0, kind, ALL_NODES, "kube-vip hangs on cp1, cp2 and cp3"),
             clear_at(300, kind, ALL_NODES, "kube-vip recovers on any node where defib has not restarted it"),
@@ -208,7 +208,7 @@ fn vip_lost() -> Scenario {
 /// it. It also waits a long time if the failed component reports that it is healthy.
 fn fault_duration(kind: FaultKind) -> Duration {
     match kind {
-        FaultKind::VmStopped | FaultKind::VmPaused | FaultKind::VmPrelaunch | FaultKind::GuestBusyLoop => {
+        FaultKind::VmStopped | FaultKind::VmPaused | FaultKind::VmResetWhilePaused | FaultKind::GuestBusyLoop => {
             SLOW_REPAIR_FAULT_DURATION
         }
         FaultKind::StallKubeletReportingHealthy | FaultKind::HangContainerRuntime => SLOW_REPAIR_FAULT_DURATION,
@@ -224,7 +224,7 @@ fn expected_findings(kind: FaultKind) -> &'static [&'static str] {
         FaultKind::StallKubeletReportingHealthy | FaultKind::StaticPodsNotRestarted => &["kubelet-wedged"],
         FaultKind::HangContainerRuntime => &["runtime-unhealthy"],
         FaultKind::VmStopped | FaultKind::VmStoppedByOperator | FaultKind::GuestShutdown => &["vm-stopped"],
-        FaultKind::VmPaused | FaultKind::VmPrelaunch | FaultKind::VmDiskFailed => &["vm-paused"],
+        FaultKind::VmPaused | FaultKind::VmResetWhilePaused | FaultKind::VmDiskFailed => &["vm-paused"],
         FaultKind::GuestBusyLoop => &["machine-frozen"],
         FaultKind::QemuHung => &["vm-hung"],
         FaultKind::VmLockedByBackup => &["vm-busy"],
@@ -250,7 +250,7 @@ fn single_fault(kind: FaultKind, name: &str) -> Scenario {
         name: name.to_owned(),
         description: format!("{}{suffix}. The fault is on {node}, {role}", kind.description()),
         vip_provider: SimulatedVipProvider::KubeVip,
-        nodes_on_first_host: if kind.is_hypervisor_fault() { Some(1) } else { None },
+        node_count_on_first_hypervisor_host: if kind.is_hypervisor_fault() { Some(1) } else { None },
         events: vec![injection, clear_at(duration_s, kind, &[node], &format!("fault {name} removed from {node}"))],
         recovery_start_event_index: 0,
         expected_findings: expected_findings(kind),

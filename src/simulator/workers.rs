@@ -20,7 +20,7 @@ const INITIAL_NODE_STATUS_VERSION: u64 = 170;
 
 impl ClusterModel {
     /// Counts the state changes of the first worker.
-    pub(super) fn advance_workers(&mut self) {
+    pub(super) fn advance_flapping_worker(&mut self) {
         let undersized_since = self.memory_undersized_since();
         let is_lost = undersized_since
             .is_some_and(|since| self.now.duration_since(since).as_secs() / FLAP_HALF_PERIOD.as_secs() % 2 == 1);

@@ -130,7 +130,7 @@ pub fn simulated_fleet_settings(nodes: u64, mode: OperatingMode, playbooks: Vec<
 /// Adds the probes of the hypervisor to these clusters. Only for models that have one.
 pub fn enable_hypervisor_probes(settings: &mut FleetSettings) {
     for cluster in settings.clusters.values_mut() {
-        cluster.enabled_probes.extend(ProbeKind::with_requirement(ProbeConfigPrerequisite::Hypervisor));
+        cluster.enabled_probes.extend(ProbeKind::with_config_prerequisite(ProbeConfigPrerequisite::Hypervisor));
     }
 }
 
@@ -138,7 +138,7 @@ pub fn enable_hypervisor_probes(settings: &mut FleetSettings) {
 pub fn restrict_to_talos_probes(settings: &mut FleetSettings) {
     let needs_etcd_credential = |kind: &ProbeKind| {
         matches!(
-            kind.spec().config_requirement,
+            kind.spec().config_prerequisite,
             ProbeConfigPrerequisite::EtcdCredential | ProbeConfigPrerequisite::EtcdMetricsPort
         )
     };
@@ -269,7 +269,7 @@ impl SimulatedWorld {
         let sent_at = self.now;
         let (mut delay, mut outcome) = self.model.probe(&target, kind);
         let relayed = self.has_only_talos_credential
-            && kind.spec().config_requirement == ProbeConfigPrerequisite::EtcdOrTalosCredential;
+            && kind.spec().config_prerequisite == ProbeConfigPrerequisite::EtcdOrTalosCredential;
         if relayed {
             (delay, outcome) = self.relay_through_talos(&target, kind, delay, outcome);
         }

@@ -16,7 +16,7 @@ pub enum SubsystemKind {
     /// The local address (`lifeline`) that forwards to a ready API server while the VIP is down.
     ApiFallback,
     /// The kubeconfig that defib writes for a cluster.
-    Kubeconfig,
+    FallbackKubeconfig,
     /// A receiver of notifications or heartbeats.
     NotificationReceiver,
     /// The listener for a Prometheus on another host.
@@ -30,7 +30,7 @@ impl SubsystemKind {
     fn config_key(self) -> &'static str {
         match self {
             SubsystemKind::ApiFallback => "lifeline.listen",
-            SubsystemKind::Kubeconfig => "lifeline.kubeconfig",
+            SubsystemKind::FallbackKubeconfig => "lifeline.kubeconfig",
             SubsystemKind::NotificationReceiver => "notify",
             SubsystemKind::MetricsListener => "metrics-listen",
             SubsystemKind::LogReceiver => "logs.listen",
@@ -51,7 +51,7 @@ struct SubsystemFailure {
 impl SubsystemFailure {
     /// Returns whether the failure affects this cluster. Receivers and `metrics-listen` serve all clusters.
     fn affects(&self, cluster: &str) -> bool {
-        !matches!(self.kind, SubsystemKind::ApiFallback | SubsystemKind::Kubeconfig) || self.name == cluster
+        !matches!(self.kind, SubsystemKind::ApiFallback | SubsystemKind::FallbackKubeconfig) || self.name == cluster
     }
 }
 

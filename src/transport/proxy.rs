@@ -115,7 +115,7 @@ impl ProxyClient {
 
     /// Returns whether connections to this host go through the proxy.
     pub fn applies_to(&self, host: &str, port: u16) -> bool {
-        self.no_proxy.as_ref().is_none_or(|no_proxy| !is_exempt(no_proxy, host, port))
+        self.no_proxy.as_ref().is_none_or(|no_proxy| !bypasses_proxy(no_proxy, host, port))
     }
 
     /// Opens a tunnel to the host. `tls_config` is for an HTTPS proxy.
@@ -190,8 +190,8 @@ impl ProxyClient {
             let mut stream = self.connect_to_proxy(tls_config, deadline).await?;
             let credentials = self.url.credentials.as_ref();
             match self.url.scheme {
-                ProxyScheme::Socks5 => tunnel::request_socks5(&mut stream, host, port, credentials).await?,
-                _ => tunnel::request_connect(&mut stream, host, port, credentials).await?,
+                ProxyScheme::Socks5 => tunnel::request_socks5_tunnel(&mut stream, host, port, credentials).await?,
+                _ => tunnel::request_http_connect_tunnel(&mut stream, host, port, credentials).await?,
             }
             Ok(stream)
         };
@@ -219,7 +219,7 @@ impl ProxyClient {
 }
 
 /// Returns whether `HTTPS_PROXY` does not apply to this host: it is the loopback, or `no_proxy` lists it.
-pub fn is_exempt(no_proxy: &str, host: &str, port: u16) -> bool {
+pub fn bypasses_proxy(no_proxy: &str, host: &str, port: u16) -> bool {
     let host = host.to_ascii_lowercase();
     let is_local = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback());
     is_local || no_proxy.to_ascii_lowercase().split(',').any(|entry| matches_no_proxy(entry.trim(), &host, port))

@@ -154,14 +154,14 @@ impl KubeconfigRoute {
     }
 
     /// Returns whether the server can fail, or reject this host, while the cluster is healthy.
-    pub fn can_fail_independently(&self) -> bool {
+    pub fn can_fail_while_cluster_is_healthy(&self) -> bool {
         self.is_reverse_proxy || self.is_managed_cluster || self.hosted_service.is_some()
     }
 
     /// Converts a failure of the kubeconfig's server, if that leaves the cluster's state unknown.
     pub fn reclassify_proxy_failure(&self, error: ProbeError) -> ProbeError {
         match error {
-            ProbeError::ServerFailed(failure) if self.can_fail_independently() => {
+            ProbeError::ServerFailed(failure) if self.can_fail_while_cluster_is_healthy() => {
                 let is_provider = self.is_managed_cluster
                     || self.hosted_service.is_some_and(|service| service != HostedService::Omni);
                 let server = if is_provider { "its provider's endpoint" } else { "proxy" };

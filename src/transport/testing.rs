@@ -130,7 +130,7 @@ impl LoopbackServer {
     pub async fn start_tcp<F: Future<Output = ()> + Send>(
         serve: impl Fn(TcpStream) -> F + Send + Sync + 'static,
     ) -> LoopbackServer {
-        let listener = TcpListener::bind(defib_harness::reserve_address()).await.unwrap();
+        let listener = TcpListener::bind(defib_harness::reserve_unused_address()).await.unwrap();
         let address = listener.local_addr().unwrap();
         let task = tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {

@@ -24,7 +24,7 @@ fn broken_subsystems_reported_until_fixed() {
         std::fs::write(env.path_in_temp_dir(name), params.self_signed(&key).unwrap().pem()).unwrap();
     }
     std::fs::write(env.path_in_temp_dir("url"), format!("http://127.0.0.1:{}/uuid", reserve_port())).unwrap();
-    let conflicting_listener = TcpListener::bind(defib_harness::reserve_address()).unwrap();
+    let conflicting_listener = TcpListener::bind(defib_harness::reserve_unused_address()).unwrap();
     let busy_address = conflicting_listener.local_addr().unwrap();
     let metrics = format!("127.0.0.1:{}", reserve_port());
     env.append_config(&format!(

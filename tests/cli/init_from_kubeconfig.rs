@@ -336,7 +336,7 @@ fn renewal_keeps_the_files_unless_the_new_certificate_works_in_the_same_cluster(
 #[test]
 fn init_refuses_a_proxy_and_unverified_tls_before_it_writes() {
     let Some(host) = OperatorHost::new() else { return };
-    let address = defib_harness::reserve_address();
+    let address = defib_harness::reserve_unused_address();
     let _proxy = StoppableListener::start_proxy(address);
     let kubeconfig = host.server.admin_kubeconfig();
     for (old, new, reason) in [

@@ -227,7 +227,7 @@ fn one_failing_etcd_check_does_not_turn_a_firewall_into_an_etcd_outage() {
 #[test]
 fn nodes_are_probed_through_a_proxy_whose_own_failure_is_unknown() {
     let mut cluster = FakeCluster::start();
-    let address = defib_harness::reserve_address();
+    let address = defib_harness::reserve_unused_address();
     cluster.edit_kubeconfig("../ca.crt", &format!("../ca.crt, proxy-url: 'http://{address}'"));
     let (code, stdout, _) = cluster.run_defib(&["check"]);
     let headline = stdout.split_once("cluster is available").map(|(_, rest)| rest.split(')').next().unwrap());

@@ -4,7 +4,11 @@
 //! `make test-lab` runs these tests. They need root: without it they are skipped, or fail if `CI` is set.
 
 #![expect(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test says what went wrong by panicking")]
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "a lab takes a while to come up, so its progress is printed")]
+#![expect(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "a lab takes a while to come up, so its progress is printed"
+)]
 
 mod api_fallback_traffic;
 mod browser;

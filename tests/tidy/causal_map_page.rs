@@ -85,7 +85,7 @@ fn join_names(rules: impl Iterator<Item = &'static DiagnosisRule>) -> String {
 
 fn describe_failure_mode(mode: FailureMode) -> &'static str {
     match mode {
-        FailureMode::OwnRootCause => "invalid",
+        FailureMode::AlwaysRootCause => "invalid",
         FailureMode::Unavailable => "unavailable",
         FailureMode::Exited => "exited",
         FailureMode::Unresponsive => "unresponsive",

@@ -13,7 +13,7 @@ use defib_engine::safety::action_ledger::{
     ACK_REQUIRED_RUN_WINDOW, INEFFECTIVE_RUN_BACKOFF, MAX_RATE_LIMIT_WINDOW, MIN_DISRUPTION_INTERVAL,
     RUNS_UNTIL_ACK_REQUIRED,
 };
-use defib_engine::safety::rate_limit::{DisruptionLimits, PlaybookLimits, RateLimit};
+use defib_engine::safety::rate_limit::{DisruptiveRepairLimits, PlaybookLimits, RateLimit};
 use defib_engine::safety_check::{MANDATORY_SAFETY_CHECKS, OPT_IN_SAFETY_CHECKS, SafetyCheck};
 use defib_engine::time::HumanDuration;
 
@@ -291,7 +291,7 @@ fn write_limits(page: &mut String, builtins: &[Playbook]) {
     write_row("concurrent runs per cluster", "1".to_owned());
     write_row("concurrent disruptive runs across all clusters", "1".to_owned());
     write_row("wait between disruptive actions in a cluster", format_duration(MIN_DISRUPTION_INTERVAL));
-    let DisruptionLimits { per_node, per_fleet } = DisruptionLimits::default();
+    let DisruptiveRepairLimits { per_node, per_fleet } = DisruptiveRepairLimits::default();
     write_row("disruptive runs per node, across all playbooks", format_rate_limit(per_node));
     write_row("disruptive runs across all clusters", format_rate_limit(per_fleet));
     write_row(

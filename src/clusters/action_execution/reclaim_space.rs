@@ -48,7 +48,7 @@ async fn reclaim(
     completed_parts: &mut Vec<String>,
 ) -> Result<(), StepError> {
     let before = fetch_statuses(members).await.map_err(StepError::Failed)?;
-    let source = etcd_snapshot::select_snapshot_member(&before.iter().collect::<Vec<_>>());
+    let source = etcd_snapshot::select_snapshot_source_member(&before.iter().collect::<Vec<_>>());
     let (name, member) = source
         .and_then(|index| members.get(index))
         .ok_or_else(|| StepError::Failed("no etcd member can provide a snapshot".to_owned()))?;

@@ -116,7 +116,7 @@ impl KubeconfigWriter {
     /// Keeps the file up to date until the route sender is dropped.
     pub(super) async fn run(self, mut routes: watch::Receiver<ApiRoute>) {
         let mut previous_server = None;
-        let health = SubsystemHealthReporter::new(SubsystemKind::Kubeconfig, &self.cluster);
+        let health = SubsystemHealthReporter::new(SubsystemKind::FallbackKubeconfig, &self.cluster);
         loop {
             let server = self.choose_server(&routes.borrow_and_update(), previous_server);
             previous_server = Some(server.clone());

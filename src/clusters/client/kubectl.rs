@@ -189,7 +189,7 @@ fn proxy_from_environment(
     let first_set = |names: [&str; 2]| names.into_iter().filter_map(&read_variable).find(|value| !value.is_empty());
     let Some(url) = first_set(["HTTPS_PROXY", "https_proxy"]) else { return Ok(None) };
     let no_proxy = first_set(["NO_PROXY", "no_proxy"]).unwrap_or_default();
-    if defib_transport::proxy::is_exempt(&no_proxy, &server.host, server.port) {
+    if defib_transport::proxy::bypasses_proxy(&no_proxy, &server.host, server.port) {
         return Ok(None);
     }
     let url = ProxyUrl::parse(&url).ok_or(KubectlError::InvalidProxyVariable)?;

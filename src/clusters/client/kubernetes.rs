@@ -52,7 +52,7 @@ use super::disconnect_detection::{DisconnectCallback, DisconnectNotifier};
 use super::handshake_queue;
 
 /// The reason reported when the server authenticates the client but no role permits the request.
-pub(crate) const FORBIDDEN_REASON: &str = "status 403";
+pub(crate) const HTTP_403_MESSAGE: &str = "status 403";
 
 /// Maximum size of a response body. A verbose `/readyz` returns 2 KiB.
 pub const BODY_BYTES_MAX: usize = 64 * 1024;
@@ -508,7 +508,7 @@ impl ApiServerResponse {
     pub fn error_if_unauthorized(self) -> Result<ApiServerResponse, ProbeError> {
         match self.status {
             401 => Err(ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized("status 401".to_owned()))),
-            403 => Err(ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(FORBIDDEN_REASON.to_owned()))),
+            403 => Err(ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(HTTP_403_MESSAGE.to_owned()))),
             _ => Ok(self),
         }
     }

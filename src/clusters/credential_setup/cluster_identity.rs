@@ -8,7 +8,7 @@ use defib_transport::tls::{PemSource, TlsCredentialError};
 use hyper::Method;
 use serde_json::Value;
 
-use super::{REQUEST_TIMEOUT, SetupError, request_object};
+use super::{CredentialSetupError, REQUEST_TIMEOUT, request_object};
 use crate::client::kubectl::KubectlClient;
 
 /// The UID of this namespace is the usual identifier of a cluster.
@@ -29,8 +29,8 @@ pub fn have_common_ca(left: &PemSource, right: &PemSource) -> Result<bool, TlsCr
 /// server. This distinguishes clusters that share a root CA. Returns `false` if the answer is unknown.
 ///
 /// # Errors
-/// [`SetupError`] if the kubeconfig's server fails.
-pub async fn is_other_cluster(client: &KubectlClient, addresses: &[SocketAddr]) -> Result<bool, SetupError> {
+/// [`CredentialSetupError`] if the kubeconfig's server fails.
+pub async fn is_other_cluster(client: &KubectlClient, addresses: &[SocketAddr]) -> Result<bool, CredentialSetupError> {
     let action = "read the kube-system namespace";
     let expected = match request_object(client, Method::GET, SYSTEM_NAMESPACE_PATH, None, action).await {
         Ok(namespace) => namespace,

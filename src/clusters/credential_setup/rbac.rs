@@ -8,7 +8,7 @@ use std::fmt;
 use hyper::Method;
 use serde_json::{Value, json};
 
-use super::{OWNER_LABEL, SetupError, USER_NAME, request_object};
+use super::{CredentialSetupError, DEFIB_KUBERNETES_USER, MANAGED_BY_LABEL, request_object};
 use crate::client::kubectl::KubectlClient;
 use crate::probing::api_permissions::{API_PERMISSIONS, ApiPermission, NON_RESOURCE_URLS};
 
@@ -47,7 +47,7 @@ impl RbacObject {
     ) -> RbacObject {
         manifest["apiVersion"] = json!(format!("{RBAC_GROUP}/v1"));
         manifest["kind"] = json!(kind);
-        manifest["metadata"] = json!({ "name": OBJECT_NAME, "labels": { OWNER_LABEL.0: OWNER_LABEL.1 } });
+        manifest["metadata"] = json!({ "name": OBJECT_NAME, "labels": { MANAGED_BY_LABEL.0: MANAGED_BY_LABEL.1 } });
         if let Some(namespace) = namespace {
             manifest["metadata"]["namespace"] = json!(namespace);
         }
@@ -95,11 +95,16 @@ fn role_and_binding(namespace: Option<&'static str>) -> [RbacObject; 2] {
         if namespace.is_some() { ("Role", "RoleBinding") } else { ("ClusterRole", "ClusterRoleBinding") };
     let binding = json!({
         "roleRef": { "apiGroup": RBAC_GROUP, "kind": role_kind, "name": OBJECT_NAME },
-        "subjects": [{ "apiGroup": RBAC_GROUP, "kind": "User", "name": USER_NAME }],
+        "subjects": [{ "apiGroup": RBAC_GROUP, "kind": "User", "name": DEFIB_KUBERNETES_USER }],
     });
     [
         RbacObject::new(role_kind, namespace, grants, json!({ "rules": rules })),
-        RbacObject::new(binding_kind, namespace, vec![format!("grants that role to the user {USER_NAME}")], binding),
+        RbacObject::new(
+            binding_kind,
+            namespace,
+            vec![format!("grants that role to the user {DEFIB_KUBERNETES_USER}")],
+            binding,
+        ),
     ]
 }
 
@@ -123,15 +128,15 @@ pub fn render_manifest() -> String {
 
 /// Returns the arguments of the kubectl command that deletes the objects.
 pub fn kubectl_delete_arguments() -> String {
-    let (key, value) = OWNER_LABEL;
+    let (key, value) = MANAGED_BY_LABEL;
     format!("delete clusterrole,clusterrolebinding,role,rolebinding --all-namespaces --selector {key}={value}")
 }
 
 /// Compares the objects with those in the cluster. Only reads.
 ///
 /// # Errors
-/// [`SetupError::ObjectNotOwnedByDefib`], or a failed request.
-pub async fn plan_changes(client: &KubectlClient) -> Result<Vec<(RbacObject, RbacChange)>, SetupError> {
+/// [`CredentialSetupError::ObjectNotOwnedByDefib`], or a failed request.
+pub async fn plan_changes(client: &KubectlClient) -> Result<Vec<(RbacObject, RbacChange)>, CredentialSetupError> {
     let mut changes = Vec::new();
     for object in rbac_objects() {
         let change = match request_object(client, Method::GET, &object.path(), None, &format!("read {object}")).await {
@@ -144,21 +149,24 @@ pub async fn plan_changes(client: &KubectlClient) -> Result<Vec<(RbacObject, Rba
     Ok(changes)
 }
 
-fn compare_with_existing(object: &RbacObject, existing: &Value) -> Result<RbacChange, SetupError> {
+fn compare_with_existing(object: &RbacObject, existing: &Value) -> Result<RbacChange, CredentialSetupError> {
     if CONTENT_FIELDS.iter().all(|field| existing[field] == object.manifest[field]) {
         return Ok(RbacChange::Keep);
     }
-    if existing["metadata"]["labels"][OWNER_LABEL.0] == OWNER_LABEL.1 {
+    if existing["metadata"]["labels"][MANAGED_BY_LABEL.0] == MANAGED_BY_LABEL.1 {
         return Ok(RbacChange::Update(existing["metadata"].clone()));
     }
-    Err(SetupError::ObjectNotOwnedByDefib(object.to_string()))
+    Err(CredentialSetupError::ObjectNotOwnedByDefib(object.to_string()))
 }
 
 /// Applies the changes in order, and stops at the first failure.
 ///
 /// # Errors
 /// A failed request. That includes an object that someone created or changed after [`plan_changes`].
-pub async fn apply_changes(client: &KubectlClient, changes: &[(RbacObject, RbacChange)]) -> Result<(), SetupError> {
+pub async fn apply_changes(
+    client: &KubectlClient,
+    changes: &[(RbacObject, RbacChange)],
+) -> Result<(), CredentialSetupError> {
     for (object, change) in changes {
         let mut manifest = object.manifest.clone();
         let (method, path, verb) = match change {

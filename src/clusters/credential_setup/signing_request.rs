@@ -13,7 +13,7 @@ use defib_transport::tls::{PemSource, load_certified_key};
 use hyper::Method;
 use serde_json::{Value, json};
 
-use super::{OWNER_LABEL, SetupError, USER_NAME, request_object, shorten_message};
+use super::{CredentialSetupError, DEFIB_KUBERNETES_USER, MANAGED_BY_LABEL, request_object, shorten_message};
 use crate::certificate_authority::{CaError, IssuedCertificate, KeyAndCsr, read_certificates_as_pem};
 use crate::client::kubectl::KubectlClient;
 
@@ -39,16 +39,16 @@ pub struct CertificateOptions<'a> {
 /// afterward, also after a failure.
 ///
 /// # Errors
-/// [`SetupError`].
+/// [`CredentialSetupError`].
 pub async fn request_certificate(
     client: &KubectlClient,
     options: CertificateOptions<'_>,
-) -> Result<IssuedCertificate, SetupError> {
-    let KeyAndCsr { key_pem, request_pem } = KeyAndCsr::generate(USER_NAME, options.group)?;
+) -> Result<IssuedCertificate, CredentialSetupError> {
+    let KeyAndCsr { key_pem, request_pem } = KeyAndCsr::generate(DEFIB_KUBERNETES_USER, options.group)?;
     let request = json!({
         "apiVersion": "certificates.k8s.io/v1",
         "kind": "CertificateSigningRequest",
-        "metadata": { "generateName": "defib-", "labels": { OWNER_LABEL.0: OWNER_LABEL.1 } },
+        "metadata": { "generateName": "defib-", "labels": { MANAGED_BY_LABEL.0: MANAGED_BY_LABEL.1 } },
         "spec": {
             "request": STANDARD.encode(request_pem),
             "signerName": SIGNER_NAME,
@@ -62,7 +62,7 @@ pub async fn request_certificate(
     let is_name =
         |name: &&str| !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
     let Some(name) = created["metadata"]["name"].as_str().filter(is_name) else {
-        return Err(SetupError::InvalidResponse { action: action.to_owned() });
+        return Err(CredentialSetupError::InvalidResponse { action: action.to_owned() });
     };
     let path = format!("{COLLECTION_PATH}/{name}");
     let encoded = approve_and_wait(client, name, &created, options.timeout).await;
@@ -77,7 +77,7 @@ async fn approve_and_wait(
     name: &str,
     created: &Value,
     timeout: Duration,
-) -> Result<String, SetupError> {
+) -> Result<String, CredentialSetupError> {
     let path = format!("{COLLECTION_PATH}/{name}");
     let read_action = format!("read the CertificateSigningRequest {name}");
     let started_at = TimeoutInstant::now();
@@ -87,13 +87,17 @@ async fn approve_and_wait(
         if let Some(condition) = find_condition(&request, &["Denied", "Failed"]) {
             let text = |key: &str| shorten_message(condition[key].as_str().unwrap_or_default());
             let message = if text("message").is_empty() { text("reason") } else { text("message") };
-            return Err(SetupError::RequestRefused { name: name.to_owned(), condition: text("type"), message });
+            return Err(CredentialSetupError::RequestRefused {
+                name: name.to_owned(),
+                condition: text("type"),
+                message,
+            });
         }
         if let Some(certificate) = request["status"]["certificate"].as_str().filter(|text| !text.is_empty()) {
             return Ok(certificate.to_owned());
         }
         if started_at.elapsed() > timeout {
-            return Err(SetupError::NotSigned { name: name.to_owned(), timeout });
+            return Err(CredentialSetupError::NotSigned { name: name.to_owned(), timeout });
         }
         if find_condition(&request, &["Approved"]).is_none() {
             approve(client, name, request).await?;
@@ -103,7 +107,7 @@ async fn approve_and_wait(
         request = request_object(client, Method::GET, &path, None, &read_action).await?;
         // Never approve a request that someone else has created under the same name.
         if request["spec"]["request"] != created["spec"]["request"] {
-            return Err(SetupError::InvalidResponse { action: read_action });
+            return Err(CredentialSetupError::InvalidResponse { action: read_action });
         }
     }
 }
@@ -113,7 +117,7 @@ fn find_condition<'a>(request: &'a Value, types: &[&str]) -> Option<&'a Value> {
     conditions.iter().find(|condition| types.iter().any(|kind| condition["type"] == *kind))
 }
 
-async fn approve(client: &KubectlClient, name: &str, mut request: Value) -> Result<(), SetupError> {
+async fn approve(client: &KubectlClient, name: &str, mut request: Value) -> Result<(), CredentialSetupError> {
     let mut conditions = request["status"]["conditions"].as_array().cloned().unwrap_or_default();
     conditions.push(json!({
         "type": "Approved",
@@ -132,8 +136,9 @@ async fn approve(client: &KubectlClient, name: &str, mut request: Value) -> Resu
 }
 
 /// Checks that the certificate belongs to the key, and reads its expiry.
-fn decode_certificate(name: &str, encoded: &str, key_pem: String) -> Result<IssuedCertificate, SetupError> {
-    let invalid = || SetupError::InvalidResponse { action: format!("read the CertificateSigningRequest {name}") };
+fn decode_certificate(name: &str, encoded: &str, key_pem: String) -> Result<IssuedCertificate, CredentialSetupError> {
+    let invalid =
+        || CredentialSetupError::InvalidResponse { action: format!("read the CertificateSigningRequest {name}") };
     let origin = format!("CertificateSigningRequest {name}");
     let certificate = PemSource::Inline(origin.into(), STANDARD.decode(encoded).map_err(|_| invalid())?);
     let certificate_pem = read_certificates_as_pem(&certificate).map_err(CaError::from)?;

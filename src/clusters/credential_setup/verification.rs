@@ -12,7 +12,7 @@ use defib_transport::tls::PemCredentialLoader;
 use tokio::task::JoinSet;
 
 use crate::certificate_authority::IssuedCertificate;
-use crate::client::kubernetes::{ApiServerClient, FORBIDDEN_REASON};
+use crate::client::kubernetes::{ApiServerClient, HTTP_403_MESSAGE};
 
 /// Every authenticated user may read this path, and anonymous users may not.
 pub const AUTHENTICATION_ONLY_API_PATH: &str = "/api";
@@ -75,7 +75,7 @@ async fn read_path(client: &ApiServerClient, path: &str) -> Result<(), ProbeErro
             Ok(response) if response.status == 200 => return Ok(()),
             Ok(response) => return Err(response.into_failure().into()),
             Err(ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(reason)))
-                if reason == FORBIDDEN_REASON && started_at.elapsed() < RBAC_PROPAGATION_TIMEOUT =>
+                if reason == HTTP_403_MESSAGE && started_at.elapsed() < RBAC_PROPAGATION_TIMEOUT =>
             {
                 sleep(RETRY_INTERVAL).await;
             }

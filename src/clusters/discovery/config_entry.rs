@@ -8,7 +8,7 @@ use defib_engine::platform::Platform;
 use super::{DEFAULT_APISERVER_PORT, DEFAULT_ETCD_PORT, DatastoreKind, DiscoveredCluster, DiscoveredNode};
 
 /// The name of the node that stands for the kubeconfig's server if no real node is probed.
-pub const ENDPOINT_NODE_NAME: &str = "endpoint";
+pub const ENDPOINT_PSEUDO_NODE_NAME: &str = "endpoint";
 /// The limit for names in `defib.yaml`.
 const MAX_NAME_CHARS: usize = 63;
 /// The limit for the name of a Node.
@@ -23,7 +23,7 @@ pub fn render_cluster_entry(cluster: &DiscoveredCluster) -> String {
         lines.push(format!("    distribution: {}", Platform::Other.keyword()));
         lines.push(format!("    datastore: {}", Datastore::Unmonitored.keyword()));
         lines.push(format!(
-            "    nodes: [{{ name: {ENDPOINT_NODE_NAME}, address: \"{}\" }}]",
+            "    nodes: [{{ name: {ENDPOINT_PSEUDO_NODE_NAME}, address: \"{}\" }}]",
             address.unwrap_or(Ipv4Addr::LOCALHOST.into())
         ));
         lines.push(format!("    ports: {{ apiserver: {} }}", cluster.endpoint.port));

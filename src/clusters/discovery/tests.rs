@@ -39,7 +39,7 @@ fn interpret_at(objects: &ClusterObjects, cached: Option<&DiscoveredCluster>, no
         name: "prod".to_owned(),
         nodes: Vec::new(),
         omitted_nodes: Vec::new(),
-        is_limited_to_given_nodes: false,
+        is_limited_to_node_flags: false,
         apiserver_port: DEFAULT_APISERVER_PORT,
         etcd_port: DEFAULT_ETCD_PORT,
         endpoint: DiscoveredEndpoint {

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 /// The delay before a denied request is repeated. Each denial adds a line to the cluster's audit log.
-pub(super) const DENIED_RETRY_DELAY: Duration = Duration::from_secs(5 * 60);
+pub(super) const RBAC_DENIAL_RETRY_DELAY: Duration = Duration::from_secs(5 * 60);
 
 /// One RBAC rule for a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use defib_engine::observation::{ApiserverStatus, ProbeData, ProbeKind, ProbeOutcome, UnknownStateCause, VipStatus};
 use defib_engine::time::MonotonicTime;
 
-use crate::client::kubernetes::FORBIDDEN_REASON;
+use crate::client::kubernetes::HTTP_403_MESSAGE;
 
 /// Loading the roles takes a second, or a few on a busy machine.
 const RBAC_LOAD_GRACE: Duration = Duration::from_secs(10);
@@ -35,7 +35,7 @@ impl ApiServerStartupTracker {
             ProbeOutcome::Unhealthy(_) => self.failed_at = Some(now),
             ProbeOutcome::Healthy(_) => *self = ApiServerStartupTracker::default(),
             ProbeOutcome::Unknown(UnknownStateCause::Unauthorized(message)) => {
-                self.rejects_credential |= message != FORBIDDEN_REASON
+                self.rejects_credential |= message != HTTP_403_MESSAGE
                     || self.failed_at.is_none_or(|failed_at| now.duration_since(failed_at) > RBAC_LOAD_GRACE);
                 if !self.rejects_credential {
                     return ProbeOutcome::Healthy(not_ready(kind));
@@ -65,7 +65,7 @@ mod tests {
     fn only_403_right_after_start_means_not_ready() {
         let refusal = |message: &str| ProbeOutcome::Unknown(UnknownStateCause::Unauthorized(message.to_owned()));
         let down = ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused);
-        let forbidden = refusal(FORBIDDEN_REASON);
+        let forbidden = refusal(HTTP_403_MESSAGE);
         for kind in [ProbeKind::Apiserver, ProbeKind::Vip] {
             let last_outcome = |outcomes: &[(u64, &ProbeOutcome)]| {
                 let mut tracker = ApiServerStartupTracker::default();

@@ -24,7 +24,7 @@ use defib_transport::credential_cache::CredentialCache;
 
 use self::registry::{WorkerEntry, WorkerRegistry};
 use self::talos_query::TalosCallBudget;
-use super::api_permissions::DENIED_RETRY_DELAY;
+use super::api_permissions::RBAC_DENIAL_RETRY_DELAY;
 use crate::client::etcd::EtcdMemberClient;
 use crate::client::kubernetes::ApiServerClient;
 use crate::client::talos::TalosClient;
@@ -233,11 +233,13 @@ impl WorkersProbe {
                 if state.next_node_list.take().is_none_or(|next| next.is_backing_off) =>
             {
                 state.registry.record_node_list(None, now);
-                state.next_node_list = Some(NextNodeList { due_at: now + DENIED_RETRY_DELAY, is_backing_off: true });
+                state.next_node_list =
+                    Some(NextNodeList { due_at: now + RBAC_DENIAL_RETRY_DELAY, is_backing_off: true });
             }
             Err(ProbeError::ServerFailed(ProbeFailure::ResponseTooLarge)) => {
                 state.registry.record_node_list(None, now);
-                state.next_node_list = Some(NextNodeList { due_at: now + DENIED_RETRY_DELAY, is_backing_off: true });
+                state.next_node_list =
+                    Some(NextNodeList { due_at: now + RBAC_DENIAL_RETRY_DELAY, is_backing_off: true });
                 state.is_list_too_large = true;
             }
             Err(ProbeError::ServerFailed(failure)) => {
@@ -267,7 +269,7 @@ impl WorkersProbe {
                 .await
             {
                 Ok(is_ready) => conditions.extend(is_ready.map(|is_ready| (name.clone(), is_ready))),
-                Err(ProbeError::ServerStateUnknown(UnknownStateCause::UnsupportedStorage(_))) => break,
+                Err(ProbeError::ServerStateUnknown(UnknownStateCause::UnsupportedStorageFormat(_))) => break,
                 Err(_) => return,
             }
         }
@@ -289,7 +291,7 @@ impl WorkersProbe {
                     entry.node_object.as_ref().is_none_or(|(at, _)| now.duration_since(*at) >= WORKER_DETAILS_TTL);
                 is_stale || entry.uuid.is_none() && self.hypervisor.is_some()
             };
-            let mut names = registry.lost_or_recently_changed_workers(now);
+            let mut names = registry.lost_or_recently_flapped_workers(now);
             names.retain(|name| registry.worker_mut(name).is_some_and(needs_refresh));
             names.extend(registry.workers_without_node_object().take(MAX_NODE_READS).cloned());
             names
@@ -299,7 +301,7 @@ impl WorkersProbe {
             let result = member.read_node_object(name, remaining).await;
             match &result {
                 Ok(_) => self.lock_state().node_object_read_error = None,
-                Err(ProbeError::ServerStateUnknown(cause @ UnknownStateCause::UnsupportedStorage(_))) => {
+                Err(ProbeError::ServerStateUnknown(cause @ UnknownStateCause::UnsupportedStorageFormat(_))) => {
                     self.lock_state().node_object_read_error = Some(cause.clone())
                 }
                 Err(_) => {}
@@ -324,7 +326,7 @@ impl WorkersProbe {
         let credential = self.talos_credential.as_ref()?;
         let (name, address) = {
             let state = &mut *self.lock_state();
-            let unstable = state.registry.lost_or_recently_changed_workers(now);
+            let unstable = state.registry.lost_or_recently_flapped_workers(now);
             let candidate_if_due = |name: String| {
                 let entry = state.registry.worker_mut(&name)?;
                 let due_at = entry.talos_query_backoff.map(|(due_at, _)| due_at);
@@ -369,7 +371,7 @@ impl WorkersProbe {
         let hypervisor = self.hypervisor.as_ref()?;
         let mut workers: Vec<_> = {
             let registry = &mut self.lock_state().registry;
-            let names = registry.lost_or_recently_changed_workers(now);
+            let names = registry.lost_or_recently_flapped_workers(now);
             names
                 .into_iter()
                 .filter_map(|name| {

@@ -42,7 +42,7 @@ pub(super) const DEFAULT_VETO_WINDOW: Duration = Duration::from_secs(60);
 const MAX_VETO_WINDOW: Duration = Duration::from_secs(60 * 60);
 pub(super) const MAX_STEPS: usize = 16;
 pub(super) const MAX_FINDINGS_TO_VERIFY: usize = 8;
-pub(super) const MAX_REQUIREMENTS: usize = 32;
+pub(super) const MAX_OPT_IN_SAFETY_CHECKS: usize = 32;
 
 /// Parses and validates one playbook. `file` is only used in error messages.
 ///
@@ -150,7 +150,8 @@ fn parse_document(
             reader.report_error(*cooldown_position, message);
         }
         if let Some(steps) = &steps
-            && let Some(message) = short_verification_timeout_error(steps, verification, &ThresholdOverrides::default())
+            && let Some(message) =
+                verification_timeout_too_short_error(steps, verification, &ThresholdOverrides::default())
         {
             reader.report_error(*within_position, message);
         }
@@ -228,7 +229,7 @@ pub fn lint_playbook(playbook: &Playbook, thresholds: &ThresholdOverrides) -> Ve
     let mut errors = Vec::new();
     errors.extend(limits_error(&limits.per_node, &limits.per_cluster));
     errors.extend(cooldown_error(limits, verification));
-    errors.extend(short_verification_timeout_error(steps, verification, thresholds));
+    errors.extend(verification_timeout_too_short_error(steps, verification, thresholds));
     errors
 }
 
@@ -246,7 +247,7 @@ fn detection_delay(kind: ProbeKind) -> Duration {
 }
 
 /// Returns an error if the verification ends before defib can observe that the action worked, and so would always fail.
-pub fn short_verification_timeout_error(
+pub fn verification_timeout_too_short_error(
     steps: &[Action],
     verification: &Verification,
     thresholds: &ThresholdOverrides,
@@ -316,10 +317,10 @@ fn parse_finding(reader: &YamlReader<'_>, node: &YamlNode, key: &str) -> Option<
 
 fn parse_requirements(reader: &YamlReader<'_>, node: &YamlNode) -> Vec<RequiredCheck> {
     let items = reader.read_list(node, "require").unwrap_or_default();
-    if items.len() > MAX_REQUIREMENTS {
+    if items.len() > MAX_OPT_IN_SAFETY_CHECKS {
         reader.report_error(
             node.position,
-            format!("too many requirements ({}, maximum {MAX_REQUIREMENTS})", items.len()),
+            format!("too many requirements ({}, maximum {MAX_OPT_IN_SAFETY_CHECKS})", items.len()),
         );
         return Vec::new();
     }
@@ -334,7 +335,7 @@ fn parse_requirement(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Require
     let NamedItem { name, position, value: argument } =
         parse_named_item(reader, node, "a requirement", "`NAME` or `NAME: DURATION`")?;
     let names = safety_check::OPT_IN_SAFETY_CHECKS.iter().map(|check| check.name);
-    let check = reader.look_up_keyword(position, name, "check", safety_check::find_requirement, names)?;
+    let check = reader.look_up_keyword(position, name, "check", safety_check::find_opt_in_safety_check, names)?;
     let duration = match (check.takes_duration_argument, argument) {
         (false, None) => None,
         (true, Some(argument)) => Some(reader.read_duration(argument, name)?),

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use defib_engine::action::{ACTION_SPECS, ActionParameter, ActionSpec, ActionSyntax};
 use defib_engine::diagnosis;
 use defib_engine::safety_check::{OPT_IN_SAFETY_CHECKS, SafetyCheck};
-use defib_formats::yaml::{DURATION_PATTERN, NAME_PATTERN, RATE_LIMIT_PATTERN};
+use defib_formats::yaml::{CONFIG_NAME_PATTERN, DURATION_PATTERN, RATE_LIMIT_PATTERN};
 use serde_json::{Value, json};
 
 use super::parse::{
-    DEFAULT_VETO_WINDOW, DEPRECATED_KEY_AND_REPLACEMENT, MAX_FINDINGS_TO_VERIFY, MAX_REQUIREMENTS, MAX_STEPS,
+    DEFAULT_VETO_WINDOW, DEPRECATED_KEY_AND_REPLACEMENT, MAX_FINDINGS_TO_VERIFY, MAX_OPT_IN_SAFETY_CHECKS, MAX_STEPS,
     PLAYBOOK_KEYS,
 };
 
@@ -29,7 +29,7 @@ pub fn playbook_schema() -> Value {
         "title": "defib playbook",
         "description": "A repair procedure with its trigger, requirements, steps and verification.",
         "$defs": {
-            "name": string_schema(NAME_PATTERN, "1 to 63 characters from a-z, 0-9, '.' and '-'"),
+            "name": string_schema(CONFIG_NAME_PATTERN, "1 to 63 characters from a-z, 0-9, '.' and '-'"),
             "duration": string_schema(DURATION_PATTERN, "a duration from 1ms to 30 days, such as 20s, 5m or 1h 30m"),
             "limit": string_schema(RATE_LIMIT_PATTERN, "a rate limit, such as 2 per 1h"),
             "finding": { "enum": findings, "description": "the name of a finding (see docs/reference/findings.md)" },
@@ -50,7 +50,7 @@ pub fn playbook_schema() -> Value {
             "require": {
                 "description": "checks that must pass in addition to the built-in safety checks",
                 "type": "array",
-                "maxItems": MAX_REQUIREMENTS,
+                "maxItems": MAX_OPT_IN_SAFETY_CHECKS,
                 "items": { "anyOf": requirements },
             },
             "limits": limits_schema(),
@@ -249,7 +249,7 @@ mod tests {
                     RATE_LIMIT_PATTERN => {
                         text.split_once(" per ").is_some_and(|(count, _)| count.parse::<u32>().is_ok())
                     }
-                    NAME_PATTERN => {
+                    CONFIG_NAME_PATTERN => {
                         !text.is_empty() && text.len() < 64 && !text.contains(|c: char| c.is_uppercase() || c == ' ')
                     }
                     unsupported => panic!("pattern {unsupported}"),

@@ -31,7 +31,7 @@ fn findings_verified_by_builtin_playbooks_have_outcome_wording() {
     for playbook in load_playbooks(BUILTIN_PLAYBOOKS, None).unwrap() {
         for rule in &playbook.verification.rules_to_clear {
             assert!(
-                defib_engine::playbook::verification_wording::has_own_outcome_text(rule),
+                defib_engine::playbook::verification_wording::has_rule_specific_outcome_text(rule),
                 "{} verifies {}",
                 playbook.name,
                 rule.name

@@ -68,11 +68,11 @@ pub(super) fn main_with_kubeconfig(args: &AuditArgs) -> CliExit {
         let mut reports =
             runtime.block_on(check::probe_and_diagnose_once(&discovered.config, multi_cluster, Vec::new()));
         runtime.shutdown_background();
-        reports.iter_mut().for_each(|report| discovered.adapt_report(report));
+        reports.iter_mut().for_each(|report| discovered.adapt_suggestions_to_kubeconfig(report));
         let exit = print_reports(&reports, args.output, &discovered.command_prefix);
         // A managed or proxied cluster exposes only its endpoint, so more credentials would not help.
         if args.output == OutputFormat::Text && !discovered.is_endpoint_only() {
-            let init = super::init::command_for_kubeconfig();
+            let init = super::init::init_subcommand_for_kubeconfig();
             let text = &format!(
                 "With more credentials in defib.yaml, defib also audits etcd and the nodes. See `defib {init}`."
             );
@@ -108,7 +108,7 @@ fn print_reports(reports: &[CheckReport], output: OutputFormat, command_prefix: 
 /// Adds the Talos configuration patch that enables log shipping on the nodes that send no logs.
 fn add_log_shipping_patch(report: &mut CheckReport, config: &Config) {
     let cluster = config.clusters.iter().find(|cluster| {
-        cluster.name == report.state.cluster && cluster.meets_probe_requirement(ProbeConfigPrerequisite::LogReceiver)
+        cluster.name == report.state.cluster && cluster.meets_probe_prerequisite(ProbeConfigPrerequisite::LogReceiver)
     });
     let Some(cluster) = cluster else { return };
     let Some(log_receiver) = config.log_receiver else { return };

@@ -131,7 +131,7 @@ pub(super) fn main_with_kubeconfig(args: &CheckArgs) -> CliExit {
         let daemon_running = false;
         let mut reports = runtime.block_on(check_until_condition(args, &discovered.config, multi_cluster, Vec::new()));
         runtime.shutdown_background();
-        reports.iter_mut().for_each(|report| discovered.adapt_report(report));
+        reports.iter_mut().for_each(|report| discovered.adapt_suggestions_to_kubeconfig(report));
         Ok(print_reports(args, &reports, &discovered.command_prefix, daemon_running))
     });
     result.unwrap_or_else(|exit| exit)
@@ -272,8 +272,10 @@ struct ClusterChecker<'a> {
 impl ClusterChecker<'_> {
     fn new(config: &Config, multi_cluster: bool, playbooks: Vec<Playbook>) -> ClusterChecker<'_> {
         let clock = Clock::start();
-        let settings =
-            FleetSettings { is_single_check: true, ..engine_settings_from_config::engine_settings(config, playbooks) };
+        let settings = FleetSettings {
+            is_one_shot_check: true,
+            ..engine_settings_from_config::engine_settings(config, playbooks)
+        };
         let clients = Arc::new(FleetClients::new(&config.clusters));
         let observer = Arc::new(ClusterObserver::with_shared_clients(
             Arc::clone(&clients),
@@ -342,7 +344,7 @@ impl ClusterChecker<'_> {
             let status = driver.cluster_status(&cluster.name)?;
             let missing_credentials = api::missing_credentials(|prerequisite| {
                 let is_unneeded = prerequisite == ProbeConfigPrerequisite::EtcdCredential && !cluster.has_etcd();
-                is_unneeded || cluster.meets_probe_requirement(prerequisite)
+                is_unneeded || cluster.meets_probe_prerequisite(prerequisite)
             });
             let allowed_playbooks = settings.clusters.get(&cluster.name)?.allowed_playbooks.iter().cloned().collect();
             let cluster_info = MonitoredClusterInfo {

@@ -7,10 +7,12 @@ mod suggested_steps;
 
 use std::path::Path;
 
-use defib_clusters::discovery::{DiscoveredCluster, ENDPOINT_NODE_NAME, EndpointOnlyReason, render_cluster_entry};
+use defib_clusters::discovery::{
+    DiscoveredCluster, ENDPOINT_PSEUDO_NODE_NAME, EndpointOnlyReason, render_cluster_entry,
+};
 use defib_config::{Config, KubeconfigSelection, KubernetesCredential, UnvalidatedConfig};
 use defib_presentation::api::{CheckReport, ClusterStateJson, HealthLevel};
-use suggested_steps::adapt_steps;
+use suggested_steps::adapt_steps_to_kubeconfig;
 
 use super::kubeconfig_args::KubeconfigArgs;
 use super::{CliExit, build_tokio_runtime, init, print_error};
@@ -59,14 +61,18 @@ impl DiscoveredConfig {
     }
 
     /// Makes the suggestions of a report work without `defib.yaml`.
-    pub(super) fn adapt_report(&self, report: &mut CheckReport) {
-        self.adapt_state(&mut report.state);
+    pub(super) fn adapt_suggestions_to_kubeconfig(&self, report: &mut CheckReport) {
+        self.adapt_state_to_kubeconfig(&mut report.state);
         report.advice.iter_mut().for_each(|advice| {
-            adapt_steps(&mut advice.next_steps, &self.kubectl_flags, init::command_for_kubeconfig())
+            adapt_steps_to_kubeconfig(
+                &mut advice.next_steps,
+                &self.kubectl_flags,
+                init::init_subcommand_for_kubeconfig(),
+            )
         });
         let is_healthy = matches!(report.state.headline.health_level, HealthLevel::Healthy | HealthLevel::Risk);
         report.next_command_override = Some(if is_healthy && !self.is_endpoint_only() {
-            (init::command_for_kubeconfig(), "writes defib.yaml, for continuous monitoring and notifications")
+            (init::init_subcommand_for_kubeconfig(), "writes defib.yaml, for continuous monitoring and notifications")
         } else {
             ("top", "monitors the cluster live until you quit")
         });
@@ -76,13 +82,21 @@ impl DiscoveredConfig {
     }
 
     /// Makes the suggestions of a state work without `defib.yaml`.
-    pub(super) fn adapt_state(&self, state: &mut ClusterStateJson) {
+    pub(super) fn adapt_state_to_kubeconfig(&self, state: &mut ClusterStateJson) {
         if let Some(reason) = self.endpoint_only {
             replace_steps_for_endpoint(state, reason);
         }
-        adapt_steps(&mut state.headline.next_steps, &self.kubectl_flags, init::command_for_kubeconfig());
+        adapt_steps_to_kubeconfig(
+            &mut state.headline.next_steps,
+            &self.kubectl_flags,
+            init::init_subcommand_for_kubeconfig(),
+        );
         for finding in &mut state.open_findings {
-            adapt_steps(&mut finding.next_steps, &self.kubectl_flags, init::command_for_kubeconfig());
+            adapt_steps_to_kubeconfig(
+                &mut finding.next_steps,
+                &self.kubectl_flags,
+                init::init_subcommand_for_kubeconfig(),
+            );
         }
         state.api_route.kubectl_flags.clone_from(&self.kubectl_flags);
         // A restore plan compares the members' data, which requires an etcd credential.
@@ -113,13 +127,13 @@ fn build_config(cluster: &DiscoveredCluster, selection: KubeconfigSelection) -> 
 
 /// Replaces the cause and the steps that treat the kubeconfig's server as a node that an operator can log in to.
 fn replace_steps_for_endpoint(state: &mut ClusterStateJson, reason: EndpointOnlyReason) {
-    for finding in state.open_findings.iter_mut().filter(|finding| finding.key.scope == ENDPOINT_NODE_NAME) {
+    for finding in state.open_findings.iter_mut().filter(|finding| finding.key.scope == ENDPOINT_PSEUDO_NODE_NAME) {
         finding.next_steps.clear();
     }
-    let Some(root) = state.root_cause.as_ref().filter(|root| root.scope == ENDPOINT_NODE_NAME) else { return };
+    let Some(root) = state.root_cause.as_ref().filter(|root| root.scope == ENDPOINT_PSEUDO_NODE_NAME) else { return };
     if let Some(finding) = state.open_findings.iter().find(|finding| finding.key == *root) {
         state.headline.cause_description = Some(format!("not visible behind the API endpoint ({})", finding.evidence));
-        state.headline.cause_parts = None;
+        state.headline.cause_text_parts = None;
         state.headline.cause_confidence = None;
     }
     let step = match reason {

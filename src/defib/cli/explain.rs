@@ -214,7 +214,7 @@ async fn fetch_explanations(
 
 fn render_explanation(explanation: &ClusterExplanation, args: &ExplainArgs, command_prefix: &str) -> Vec<String> {
     let state = &explanation.state;
-    let mut notices = plan_display::inaction_and_proposal_notices(state);
+    let mut notices = plan_display::no_repair_and_pending_approval_notices(state);
     if state.mode != "observe" && state.pauses.is_empty() && state.headline.health_level != HealthLevel::Healthy {
         notices.push("  note    Run `defib pause --reason \"manual restart\"` before you restart a node.".to_owned());
     }

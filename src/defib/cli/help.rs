@@ -8,7 +8,7 @@ use defib_config::load_config_lenient;
 use defib_presentation::report::wrap_words;
 use defib_simulator::scenario;
 
-use super::invocation::{is_kubectl_plugin, program_name, with_plugin_commands};
+use super::invocation::{is_kubectl_plugin, prefix_commands_with_kubectl, program_name};
 use super::{CliExit, defib_command_prefix, output, print_error, print_line, print_styled_line};
 
 /// Commands grouped by purpose, most common first. An unlisted command goes into the last group.
@@ -66,7 +66,7 @@ pub(super) fn print_help_or_usage_error(error: &clap::Error, command: &clap::Com
         return output::record_stdout_write_result(error.print());
     }
     let names = command.get_subcommands().map(clap::Command::get_name).chain(["help"]);
-    let text = with_plugin_commands(&error.render().to_string(), &names.map(str::to_owned).collect::<Vec<_>>());
+    let text = prefix_commands_with_kubectl(&error.render().to_string(), &names.map(str::to_owned).collect::<Vec<_>>());
     if error.use_stderr() { print_error(text.trim_end()) } else { print_line(text.trim_end()) }
 }
 

@@ -125,16 +125,16 @@ struct DiscoveredControlPlane {
     nodes: Vec<DiscoveredNode>,
     talos_port: u16,
     /// The endpoint that listed the nodes. `None` if no endpoint responded and the names are guesses.
-    node_list_source_endpoint: Option<SocketAddr>,
+    endpoint_that_listed_nodes: Option<SocketAddr>,
     /// Machines that the talosconfig names and that may be missing from `nodes`.
-    unconfirmed_talosconfig_hosts: Vec<String>,
+    talosconfig_hosts_that_may_be_nodes: Vec<String>,
 }
 
 impl DiscoveredControlPlane {
     /// Omits the nodes beyond [`MAX_NODES`].
     fn truncate_to_limit(mut self) -> DiscoveredControlPlane {
         let excess = self.nodes.split_off(self.nodes.len().min(MAX_NODES));
-        self.unconfirmed_talosconfig_hosts.extend(excess.iter().map(|node| node.address.to_string()));
+        self.talosconfig_hosts_that_may_be_nodes.extend(excess.iter().map(|node| node.address.to_string()));
         self
     }
 }
@@ -186,7 +186,7 @@ fn path_in_home_dir(file: &str) -> Option<PathBuf> {
 }
 
 /// Returns the command that sets up a kubeconfig's cluster. Plain `init` prefers a talosconfig.
-pub(super) fn command_for_kubeconfig() -> &'static str {
+pub(super) fn init_subcommand_for_kubeconfig() -> &'static str {
     if default_talosconfig().is_some() { "init --no-talos" } else { "init" }
 }
 
@@ -212,9 +212,9 @@ fn build_draft(args: &InitArgs, talosconfig: PathBuf) -> Result<ConfigDraft, Str
     let kubeconfig =
         args.kubeconfig.as_deref().map(|file| (file, kube_context::read_cluster_context(file, &summary.context)));
     let server = match &kubeconfig {
-        Some((_, context)) => context.as_ref().ok().and_then(SelectedKubeContext::server_unless_proxied),
+        Some((_, context)) => context.as_ref().ok().and_then(SelectedKubeContext::server_address_unless_proxied),
         None => kube_context::context_from_default_kubeconfigs(&summary.context)
-            .and_then(|context| context.server_unless_proxied()),
+            .and_then(|context| context.server_address_unless_proxied()),
     };
     let discovered = runtime.block_on(async {
         let control_plane = discover_control_plane(endpoints, nodes, &talos, args.offline).await?.truncate_to_limit();
@@ -226,9 +226,9 @@ fn build_draft(args: &InitArgs, talosconfig: PathBuf) -> Result<ConfigDraft, Str
     if let Some(vip) = &vip {
         print_error(&format!("defib: detected VIP {} ({})", vip.address, vip.detection_reason));
     }
-    if !control_plane.unconfirmed_talosconfig_hosts.is_empty() {
+    if !control_plane.talosconfig_hosts_that_may_be_nodes.is_empty() {
         let names = control_plane
-            .unconfirmed_talosconfig_hosts
+            .talosconfig_hosts_that_may_be_nodes
             .iter()
             .map(|name| name.escape_debug().to_string())
             .collect::<Vec<_>>()
@@ -368,8 +368,8 @@ async fn query_members(
                     return Ok(DiscoveredControlPlane {
                         nodes,
                         talos_port,
-                        node_list_source_endpoint: Some(address),
-                        unconfirmed_talosconfig_hosts: Vec::new(),
+                        endpoint_that_listed_nodes: Some(address),
+                        talosconfig_hosts_that_may_be_nodes: Vec::new(),
                     });
                 }
                 None => errors.push(format!("{address} reported etcd members without addresses")),
@@ -407,7 +407,10 @@ fn nodes_from_members(list: &EtcdMembers) -> Option<Vec<DiscoveredNode>> {
 }
 
 /// Builds a control plane from addresses, with generated node names.
-fn guess_control_plane(addresses: &[SocketAddr], unconfirmed_talosconfig_hosts: Vec<String>) -> DiscoveredControlPlane {
+fn guess_control_plane(
+    addresses: &[SocketAddr],
+    talosconfig_hosts_that_may_be_nodes: Vec<String>,
+) -> DiscoveredControlPlane {
     let mut nodes: Vec<DiscoveredNode> = Vec::new();
     for address in addresses {
         if !nodes.iter().any(|known| known.address == address.ip()) {
@@ -421,7 +424,12 @@ fn guess_control_plane(addresses: &[SocketAddr], unconfirmed_talosconfig_hosts: 
              {mismatch} will not be probed on its own port"
         ));
     }
-    DiscoveredControlPlane { nodes, talos_port: port, node_list_source_endpoint: None, unconfirmed_talosconfig_hosts }
+    DiscoveredControlPlane {
+        nodes,
+        talos_port: port,
+        endpoint_that_listed_nodes: None,
+        talosconfig_hosts_that_may_be_nodes,
+    }
 }
 
 /// Returns the user and server of a kubeconfig context, or the reason why defib cannot use it.
@@ -445,7 +453,7 @@ fn write_config(args: &InitArgs, draft: &ConfigDraft) -> CliExit {
     let output = args.output.display();
     match write_atomically(&args.output, &with_schema_comment(&text), args.force) {
         Ok(()) => {
-            let hint = if draft.control_plane.node_list_source_endpoint.is_some() {
+            let hint = if draft.control_plane.endpoint_that_listed_nodes.is_some() {
                 ""
             } else {
                 "correct the node names, then run: "

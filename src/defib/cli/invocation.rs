@@ -40,7 +40,7 @@ pub(super) fn move_selection_flags_to_command(arguments: impl IntoIterator<Item 
 }
 
 /// Puts `kubectl` before every defib command in a help text or a usage error.
-pub(super) fn with_plugin_commands(text: &str, commands: &[String]) -> String {
+pub(super) fn prefix_commands_with_kubectl(text: &str, commands: &[String]) -> String {
     let mut parts = text.split("defib ");
     let mut result = parts.next().unwrap_or_default().to_owned();
     for part in parts {
@@ -80,7 +80,7 @@ mod tests {
     fn plugin_help_renames_commands_but_not_sentences_or_paths() {
         let text = "Usage: defib [OPTIONS]\n  defib run\ndefib runs `defib run` in /etc/defib run";
         assert_eq!(
-            with_plugin_commands(text, &["run".to_owned()]),
+            prefix_commands_with_kubectl(text, &["run".to_owned()]),
             "Usage: kubectl defib [OPTIONS]\n  kubectl defib run\ndefib runs `kubectl defib run` in /etc/defib run"
         );
     }

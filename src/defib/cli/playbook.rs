@@ -93,7 +93,7 @@ fn load_config_and_playbooks(file: &Path) -> Result<(Option<Config>, Vec<Playboo
 fn load_sources(paths: &[&Path]) -> Result<Vec<PlaybookWithSource>, YamlErrors> {
     paths
         .iter()
-        .filter_map(|path| playbook::skipped_files_warning(path))
+        .filter_map(|path| playbook::skipped_playbook_files_warning(path))
         .for_each(|text| print_error(&format!("defib: {text}")));
     playbook::load_playbooks_with_source(BUILTIN_PLAYBOOKS, paths)
 }

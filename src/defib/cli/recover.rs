@@ -480,7 +480,7 @@ impl<'a> RecoverSession<'a> {
             let omit_activity = self.in_process || state.active_run.is_none() && state.repair_regression.is_none();
             status_screen::render_status_header(
                 &state,
-                &plan_display::inaction_and_proposal_notices(&state),
+                &plan_display::no_repair_and_pending_approval_notices(&state),
                 self.command_prefix,
                 omit_activity,
             )
@@ -551,7 +551,7 @@ impl<'a> RecoverSession<'a> {
             print_styled_line("");
             status_screen::render_status_header(
                 after,
-                &plan_display::inaction_and_proposal_notices(after),
+                &plan_display::no_repair_and_pending_approval_notices(after),
                 self.command_prefix,
                 self.in_process,
             )

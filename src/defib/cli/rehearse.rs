@@ -168,7 +168,7 @@ pub(super) fn main(args: &RehearseArgs, config_file: &Path) -> CliExit {
             return CliExit::UsageError;
         }
     };
-    if let Some(text) = args.playbooks.as_deref().and_then(playbook::skipped_files_warning) {
+    if let Some(text) = args.playbooks.as_deref().and_then(playbook::skipped_playbook_files_warning) {
         print_error(&format!("defib: {text}"));
     }
     engine_settings_from_config::superseded_playbook_warnings(&playbooks)
@@ -203,7 +203,7 @@ pub(super) fn main(args: &RehearseArgs, config_file: &Path) -> CliExit {
     for cluster in engine_settings.clusters.values_mut() {
         cluster.allowed_playbooks.retain(|name| allowed.contains(name));
     }
-    if scenario.nodes_on_first_host.is_some() {
+    if scenario.node_count_on_first_hypervisor_host.is_some() {
         world::enable_hypervisor_probes(&mut engine_settings);
     }
     let rehearsal = RehearsalConfig {
@@ -251,7 +251,7 @@ fn notify_receivers(args: &RehearseArgs, file: &Path) -> Result<Vec<Notification
     }
     let config = defib_config::load_config_without_clusters(file).map_err(|problems| problems.to_string())?;
     let receivers: Vec<NotificationReceiverConfig> =
-        config.notification_receivers.iter().filter_map(NotificationReceiverConfig::for_outage_simulation).collect();
+        config.notification_receivers.iter().filter_map(NotificationReceiverConfig::for_rehearsal).collect();
     for receiver in &receivers {
         if let Some(fault) = config_file_checks::check_receiver_files(&config, receiver).into_iter().next() {
             return Err(fault.to_string());
@@ -365,13 +365,13 @@ impl RehearsalPrinter {
                 RehearsalEvent::ScenarioEventApplied(scenario_event) => {
                     timeline.on_scenario_event(at, scenario_event.injects_faults, &scenario_event.text)
                 }
-                RehearsalEvent::ModelChanged(ModelEvent::VipApiAvailabilityChanged(node)) => {
-                    timeline.on_vip_service_change(at, node.as_deref())
+                RehearsalEvent::SimulatedClusterChanged(ModelEvent::VipApiAvailabilityChanged(node)) => {
+                    timeline.on_vip_availability_change(at, node.as_deref())
                 }
-                RehearsalEvent::ModelChanged(ModelEvent::QuorumChanged(leader)) => {
+                RehearsalEvent::SimulatedClusterChanged(ModelEvent::QuorumChanged(leader)) => {
                     timeline.on_quorum_change(at, leader.as_deref())
                 }
-                RehearsalEvent::ModelChanged(ModelEvent::ApiserverBackOff(node, wait)) => {
+                RehearsalEvent::SimulatedClusterChanged(ModelEvent::ApiserverBackOff(node, wait)) => {
                     timeline.on_apiserver_backoff(at, node, *wait)
                 }
                 RehearsalEvent::RecordWritten(record) => timeline.apply_new_record(record),
@@ -388,7 +388,9 @@ impl RehearsalPrinter {
                 self.emit_line(at, SIMULATOR_SOURCE, &scenario_event.to_string())
             }
             RehearsalEvent::DefibActed(text) => self.emit_line(at, SIMULATOR_SOURCE, text),
-            RehearsalEvent::ModelChanged(change) => self.emit_line(at, SIMULATOR_SOURCE, &change.to_string()),
+            RehearsalEvent::SimulatedClusterChanged(change) => {
+                self.emit_line(at, SIMULATOR_SOURCE, &change.to_string())
+            }
             RehearsalEvent::RecordWritten(record) => {
                 if let Some(line) = journal_record_line::render_record_line(&record.body) {
                     self.emit_line(UnixMs(record.at_ms), "defib", &line.to_string());

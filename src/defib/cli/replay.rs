@@ -11,7 +11,7 @@ use defib_engine::finding::threshold::ThresholdOverrides;
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::playbook::Playbook;
-use defib_engine::safety::rate_limit::DisruptionLimits;
+use defib_engine::safety::rate_limit::DisruptiveRepairLimits;
 use defib_engine::time::{ClockReading, HumanDuration};
 use defib_formats::yaml::did_you_mean;
 use defib_journal::recording::{RecordedAction, Recording, RecordingHeader};
@@ -161,7 +161,7 @@ fn apply_overrides(args: &ReplayArgs, header: &RecordingHeader) -> Result<Replay
         settings.mode = mode;
     }
     changes.extend(override_allowed_playbooks(args, &playbooks, &mut settings));
-    if let Some(text) = args.playbooks.as_deref().and_then(playbook::skipped_files_warning) {
+    if let Some(text) = args.playbooks.as_deref().and_then(playbook::skipped_playbook_files_warning) {
         print_error(&format!("defib: {text}"));
     }
     Ok(ReplaySettings { recorded: replay::settings_from_recording(header, recorded), overridden: settings, changes })
@@ -221,7 +221,7 @@ fn apply_set_flag(
     assignment: &str,
     playbooks: &mut [Playbook],
     thresholds: &mut ThresholdOverrides,
-    disruption_limits: &mut DisruptionLimits,
+    disruption_limits: &mut DisruptiveRepairLimits,
 ) -> Result<String, String> {
     let parts = assignment.split_once('=').and_then(|(path, value)| Some((path.rsplit_once('.')?, value)));
     let Some(((name, key), value)) = parts else {

@@ -65,7 +65,7 @@ pub(super) fn main(args: &ReportArgs, config: &Config, playbooks: &[Playbook]) -
         journal_end_ms: journal_end_ms(&incident, daemon_running, config),
         daemon_running,
         simulated: incident.is_simulated,
-        has_network_checks: incident.is_simulated || !config.network_check_addresses.is_empty(),
+        checks_own_connectivity: incident.is_simulated || !config.network_check_addresses.is_empty(),
         read_only_playbooks: &read_only_playbooks,
     });
     // This always exists: the incident was found through its own row.

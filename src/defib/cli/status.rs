@@ -225,7 +225,7 @@ fn describe_mode(mode: &str, states: &[ClusterStateJson]) -> String {
 fn states_from_journal(
     history: &JournalHistory,
     mut monitored: Vec<MonitoredClusterInfo>,
-    has_network_checks: bool,
+    checks_own_connectivity: bool,
     at_ms: i64,
 ) -> Vec<ClusterStateJson> {
     for (name, cluster) in &history.clusters {
@@ -242,7 +242,7 @@ fn states_from_journal(
         let monitored = MonitoredClusterInfo { environment, ..monitored };
         let state = history.cluster(&monitored.name).state_at(
             monitored.with_operating_mode(OperatingMode::Observe),
-            has_network_checks || history.simulated,
+            checks_own_connectivity || history.simulated,
             at_ms,
         );
         ClusterStateJson { simulated: history.simulated, ..state }
@@ -269,7 +269,7 @@ fn render_clusters(
     let render_cluster = |state: &ClusterStateJson| {
         status_screen::render_status_screen(
             state,
-            &recover::plan_display::inaction_and_proposal_notices(state),
+            &recover::plan_display::no_repair_and_pending_approval_notices(state),
             command_prefix,
             room,
         )
@@ -373,9 +373,9 @@ mod tests {
     const NOTHING_OPEN: &str = "? UNKNOWN prod at 00:00:00Z: the journal has no open findings";
 
     fn journaled_states(history: &JournalHistory, cluster: MonitoredClusterInfo) -> Vec<ClusterStateJson> {
-        let has_network_checks = false;
+        let checks_own_connectivity = false;
         let journal_end_ms = 9;
-        states_from_journal(history, vec![cluster], has_network_checks, journal_end_ms)
+        states_from_journal(history, vec![cluster], checks_own_connectivity, journal_end_ms)
     }
 
     /// Renders these rows (newest first) and collapses the output into one line.

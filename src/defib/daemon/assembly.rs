@@ -100,7 +100,7 @@ impl<B: ClusterBackend> AssembledDaemon<B> {
             recorder,
             constraints,
         );
-        engine_io.write_lifecycle_record(RecordBody::ProcessStart(start_record), clock);
+        engine_io.write_daemon_lifecycle_record(RecordBody::ProcessStart(start_record), clock);
         let engine_driver = EngineDriver::new(settings, saved, started_at, engine_io);
         Ok(AssembledDaemon {
             status_hub,

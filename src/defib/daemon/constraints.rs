@@ -44,7 +44,7 @@ impl PauseAndLimitStore {
         now: ClockReading,
     ) -> PauseAndLimitStore {
         // Compute the ages once, so that later wall clock changes do not affect them.
-        for (age, at) in restore::ages_mut(&mut saved) {
+        for (age, at) in restore::ages_with_timestamps_mut(&mut saved) {
             age.get_or_insert_with(|| now.wall.duration_since(at));
         }
         PauseAndLimitStore {
@@ -58,7 +58,10 @@ impl PauseAndLimitStore {
 
     /// Returns the state, with the ages of its entries as of `now`.
     pub(super) fn saved_state_at(&mut self, now: ClockReading) -> &SavedState {
-        restore::advance_ages(&mut self.saved, now.monotonic.duration_since(self.ages_computed_at.monotonic));
+        restore::add_elapsed_to_saved_ages(
+            &mut self.saved,
+            now.monotonic.duration_since(self.ages_computed_at.monotonic),
+        );
         self.ages_computed_at = now;
         &self.saved
     }
@@ -111,7 +114,7 @@ impl PauseAndLimitStore {
 
     /// Returns the Unix time in milliseconds and the configured machines, if any has reported a host name or UUID that
     /// is not yet journaled.
-    pub(super) fn take_unsaved_machines(&mut self) -> Option<(i64, Vec<EverMonitoredNode>)> {
+    pub(super) fn take_unsaved_node_identities(&mut self) -> Option<(i64, Vec<EverMonitoredNode>)> {
         if !self.has_unsaved_machine_identities {
             return None;
         }

@@ -111,14 +111,14 @@ impl<Backend> DaemonEngineIo<Backend> {
         EngineEvent::CommandReceived(self.pending_replies.register(command))
     }
 
-    pub(super) fn write_lifecycle_record(&self, body: RecordBody, clock: Clock) {
+    pub(super) fn write_daemon_lifecycle_record(&self, body: RecordBody, clock: Clock) {
         let record = engine_output_to_rows::new_daemon_wide_record(body, clock.now().wall);
         self.broadcast(&record);
         self.append_to_journal(WriteBatch { records: vec![record], ..WriteBatch::default() });
     }
 
     /// Journals a daemon lifecycle event, then calls `on_written` with the result.
-    pub(super) fn write_lifecycle_record_then(
+    pub(super) fn write_daemon_lifecycle_record_then(
         &self,
         body: RecordBody,
         clock: Clock,
@@ -148,7 +148,7 @@ impl<Backend> DaemonEngineIo<Backend> {
     }
 
     /// Writes the accumulated uptime to the journal when it is due.
-    pub(super) fn flush_uptime_if_due(&mut self, now: ClockReading) {
+    pub(super) fn flush_cluster_uptime_if_due(&mut self, now: ClockReading) {
         if self.uptime.is_flush_due(now) {
             self.flush_uptime(now, |_| true);
         }
@@ -171,7 +171,7 @@ impl<Backend> DaemonEngineIo<Backend> {
 
     /// Writes the layers' states to the journal if they changed. [`LAYER_WRITE_INTERVAL`] is the shortest interval, so
     /// that a cluster that flaps cannot fill the journal.
-    pub(super) fn write_changed_layer_states(&mut self, now: ClockReading) {
+    pub(super) fn write_changed_stack_layer_health(&mut self, now: ClockReading) {
         let too_soon = self.layers_written_at.is_some_and(|at| now.monotonic.duration_since(at) < LAYER_WRITE_INTERVAL);
         if too_soon || self.changed_layer_health.is_empty() {
             return;
@@ -240,7 +240,10 @@ impl<Backend> DaemonEngineIo<Backend> {
         if !batch.outcomes.is_empty() {
             self.append_to_journal(batch);
         }
-        self.write_lifecycle_record(RecordBody::ProcessExit(TextBody { text: format!("shut down ({reason})") }), clock);
+        self.write_daemon_lifecycle_record(
+            RecordBody::ProcessExit(TextBody { text: format!("shut down ({reason})") }),
+            clock,
+        );
     }
 }
 
@@ -287,7 +290,7 @@ impl<Backend: ClusterBackend> EngineIo for DaemonEngineIo<Backend> {
         let mut rows =
             engine_output_to_rows::to_write_batch(&batch, defib_system::clock::boot_id_and_uptime().as_ref());
         if !rows.step_intents.is_empty() {
-            rows.timestamp_and_configured_nodes = self.pauses_and_limits.take_unsaved_machines();
+            rows.timestamp_and_configured_nodes = self.pauses_and_limits.take_unsaved_node_identities();
         }
         for record in &rows.records {
             self.broadcast(record);

@@ -35,10 +35,10 @@ pub(super) fn hub_settings_without_clusters(settings: &FleetSettings) -> StatusH
         .iter()
         .filter(|playbook| playbook.test_evidence == PlaybookTestEvidence::NotNeededForReadOnly)
         .map(|playbook| playbook.name.clone());
-    let has_network_checks = !settings.network_check_addresses.is_empty();
+    let checks_own_connectivity = !settings.network_check_addresses.is_empty();
     StatusHubSettings {
         mode: settings.mode,
-        has_network_checks,
+        checks_own_connectivity,
         read_only_playbooks: read_only.collect(),
         ..StatusHubSettings::default()
     }

@@ -91,7 +91,7 @@ pub enum RehearsalEvent<'a> {
     /// defib changed something in the model.
     DefibActed(&'a str),
     /// The state of the simulated cluster changed.
-    ModelChanged(&'a ModelEvent),
+    SimulatedClusterChanged(&'a ModelEvent),
     /// defib wrote this record.
     RecordWritten(&'a UnsavedRecord),
     /// This run waits for an operator's approval. Its record follows.
@@ -266,7 +266,7 @@ impl SimulationLoop<'_> {
                 signal = next_signal(signals) => return Some(signal),
                 Some(command) = self.commands.recv() => {
                     command_event = Some(self.driver.io.register_operator_command(command));
-                    self.clock_handle.set_time(self.progress.request_arrival_time(clock.monotonic_now(), next_at));
+                    self.clock_handle.set_time(self.progress.operator_command_arrival_time(clock.monotonic_now(), next_at));
                 }
                 () = self.progress.wait_until_virtual_time(next_at) => self.clock_handle.set_time(next_at),
             }
@@ -275,7 +275,7 @@ impl SimulationLoop<'_> {
                 on_event(now.wall, RehearsalEvent::ScenarioEventApplied(&scenario_event));
             }
             for change in self.progress.advance_model(&mut self.world.model, now.monotonic) {
-                on_event(now.wall, RehearsalEvent::ModelChanged(&change));
+                on_event(now.wall, RehearsalEvent::SimulatedClusterChanged(&change));
             }
             let events = self.collect_events(command_event, now.monotonic);
             wake_at = run_loop_iteration(&mut self.driver, events, now)
@@ -414,7 +414,7 @@ fn hub_settings(settings: &FleetSettings) -> StatusHubSettings {
     StatusHubSettings {
         clusters: clusters.collect(),
         simulated: true,
-        has_network_checks: true,
+        checks_own_connectivity: true,
         ..super::hub_settings::hub_settings_without_clusters(settings)
     }
 }

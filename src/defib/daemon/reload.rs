@@ -203,7 +203,7 @@ impl ConfigManager {
             }
             Ok(changes) => {
                 let text = format!("reloaded {file}:\n  {}", changes.join("\n  "));
-                driver.io.write_lifecycle_record_then(to_record(changes, false), clock, move |written| {
+                driver.io.write_daemon_lifecycle_record_then(to_record(changes, false), clock, move |written| {
                     let note = written
                         .err()
                         .map(|reason| format!("\nThe reload could not be recorded in the journal: {reason}"));
@@ -214,7 +214,7 @@ impl ConfigManager {
                 // The source excerpts with carets go only into the reply, not into the journal.
                 let lines = errors.iter().map(|error| error.lines().next().unwrap_or_default().to_owned());
                 let text = format!("the configuration was not reloaded\n{}", errors.join("\n"));
-                driver.io.write_lifecycle_record_then(to_record(lines.collect(), true), clock, move |_| {
+                driver.io.write_daemon_lifecycle_record_then(to_record(lines.collect(), true), clock, move |_| {
                     drop(reply_tx.send(CommandReply::Refused(text)))
                 });
             }

@@ -84,7 +84,7 @@ pub fn settings_from_recording(header: &RecordingHeader, playbooks: Vec<Playbook
         network_check_addresses: header.network_check_addresses.clone(),
         playbooks,
         disruption_limits: header.settings.disruption_limits,
-        is_single_check: false,
+        is_one_shot_check: false,
         enabled_safety_guards: EnabledSafetyGuards::for_recording(&header.settings.cluster.enabled_probes),
     }
 }

@@ -118,7 +118,7 @@ async fn take_snapshot(
         }
     }
     let statuses: Vec<&EtcdStatus> = responding.iter().map(|(_, _, status)| status).collect();
-    let source = etcd_snapshot::select_snapshot_member(&statuses).and_then(|index| responding.get(index));
+    let source = etcd_snapshot::select_snapshot_source_member(&statuses).and_then(|index| responding.get(index));
     let Some((name, member, _)) = source else {
         let reason = if unresponsive.is_empty() { String::new() } else { format!(" ({})", unresponsive.join("; ")) };
         return Err(format!("no etcd member can provide a snapshot{reason}"));

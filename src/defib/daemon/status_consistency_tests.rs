@@ -15,7 +15,7 @@ use defib_engine::interface::status::ClusterStatus;
 use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
 use defib_engine::playbook::Playbook;
 use defib_engine::time::{ClockReading, MonotonicTime};
-use defib_journal::{RecordBody, RecordRow, SentenceParts, UnsavedRecord, engine_output_to_rows};
+use defib_journal::{HeadlineTextParts, RecordBody, RecordRow, UnsavedRecord, engine_output_to_rows};
 use defib_presentation::api;
 use defib_presentation::api::{
     ClusterStateContext, ClusterStateJson, FindingKeyJson, HealthLevel, MonitoredClusterInfo,
@@ -82,7 +82,7 @@ fn scenario_settings(scenario: &Scenario, mode: OperatingMode, playbooks: &[Play
     };
     let allows = |name: &String| playbooks.iter().filter(is_allowed).any(|candidate| candidate.name == *name);
     settings.clusters.values_mut().for_each(|cluster| cluster.allowed_playbooks.retain(allows));
-    if scenario.nodes_on_first_host.is_some() {
+    if scenario.node_count_on_first_hypervisor_host.is_some() {
         world::enable_hypervisor_probes(&mut settings);
     }
     settings
@@ -204,8 +204,8 @@ fn assert_screens_agree(live: &ClusterStateJson, from_journal: &ClusterStateJson
     let page = collapse_whitespace(&html_text(&defib_presentation::web::render_state_only_page(&test_cluster(), live)));
     let level = live.headline.health_level;
     let (shown_level, title, sentence) = live.headline.level_title_and_sentence();
-    let unsplit_sentence = SentenceParts::of_statement(sentence.trim_end_matches('.'));
-    let parts = live.headline.displayed_sentence_parts().unwrap_or(&unsplit_sentence);
+    let unsplit_sentence = HeadlineTextParts::from_statement(sentence.trim_end_matches('.'));
+    let parts = live.headline.displayed_headline_text_parts().unwrap_or(&unsplit_sentence);
     let headline_text = format!("{} {title} {}.", shown_level.symbol(), parts.full_sentence);
     for text in [&headline_text].into_iter().chain(&parts.notes) {
         assert!(page.contains(&collapse_whitespace(text)), "{context}: {text}\n{page}");
@@ -268,7 +268,7 @@ fn assert_report_agrees(
         journal_end_ms: now.wall.0 + 1,
         daemon_running: true,
         simulated: true,
-        has_network_checks: true,
+        checks_own_connectivity: true,
         read_only_playbooks: &read_only_playbooks,
     };
     // The journal gets an incident after five seconds.

@@ -116,7 +116,7 @@ impl ActiveRun {
     }
 
     /// Returns the key of the finding that triggered the run.
-    pub(crate) fn trigger_key(&self) -> FindingKey {
+    pub(crate) fn trigger_finding_key(&self) -> FindingKey {
         self.playbook.trigger.rule.finding_key(&self.target_node)
     }
 

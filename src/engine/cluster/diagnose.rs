@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use super::rule_applicability::{applies_to_roles, concerns_absent_server, is_rule_applicable};
+use super::rule_applicability::{applies_to_roles, is_about_nonexistent_server, is_rule_applicable};
 use super::tracked_finding::TrackedFinding;
 use super::{ClusterEngine, PollContext, node_metrics};
 use crate::diagnosis::DiagnosisRule;
 use crate::finding::{Evidence, FindingKey, FindingSubject, RuleVerdict, Severity, StackLayer};
-use crate::incident::{CausalGraphNode, ClusterTopology, FindingGraph, UnverifiedRiskyStep};
+use crate::incident::{CausalGraphNode, ClusterTopology, FindingGraph, RiskyStepAwaitingVerification};
 use crate::interface::record::JournalRecord;
 use crate::interface::status;
 use crate::interface::status::FaultOnSeveralNodes;
@@ -44,7 +44,9 @@ fn evaluate_rule(
             && !view.settings.enabled_probes.contains(&layer.layer_health_probe())
     };
     match verdict {
-        RuleVerdict::Unknown(cause) if concerns_absent_server(view, &cause, subject) => RuleVerdict::ConditionAbsent,
+        RuleVerdict::Unknown(cause) if is_about_nonexistent_server(view, &cause, subject) => {
+            RuleVerdict::ConditionAbsent
+        }
         RuleVerdict::Unknown(cause) if cause.unconfigured_probe().is_none() && lacks_credential() => {
             RuleVerdict::Unknown(UnknownVerdictReason::NotConfigured(layer.layer_health_probe()))
         }
@@ -65,7 +67,7 @@ fn evidence_from_forwarded_logs(
         return None;
     }
     let node = subject.node()?;
-    view.with_unverified_kernel_log(node, |view| match (rule.assess)(view, subject, false) {
+    view.with_unauthenticated_kernel_log(node, |view| match (rule.assess)(view, subject, false) {
         RuleVerdict::Raised(evidence) => {
             Some(Evidence { text: format!("{} (from a forwarded log line, unverified)", evidence.text), ..evidence })
         }
@@ -142,7 +144,7 @@ impl ClusterEngine {
         let open = FindingGraph::new(
             open_entries().map(|(key, _, since)| (key.clone(), since)).collect(),
             self.tracked_findings
-                .contradicted_findings()
+                .stale_contradicted_findings()
                 .map(|(key, masked_by)| (key.clone(), masked_by.cloned()))
                 .collect(),
             open_entries()
@@ -168,7 +170,7 @@ impl ClusterEngine {
         }
         let active_run = match &self.run_state.active_run {
             Some(run) if run.has_started_risky_step() => {
-                Some(UnverifiedRiskyStep { run_id: &run.id, suspect_since: run.preflight_requested_at })
+                Some(RiskyStepAwaitingVerification { run_id: &run.id, suspect_since: run.preflight_requested_at })
             }
             _ => None,
         };

@@ -72,7 +72,7 @@ impl EscalationTracker {
 
     /// Drops the entries whose findings have closed. A restored entry is also kept while `may_be_active` holds for one
     /// of its findings, because this process may not have observed it yet.
-    pub(crate) fn retain_unresolved_runs(
+    pub(crate) fn retain_runs_with_open_findings(
         &mut self,
         is_open: impl Fn(&FindingKey) -> bool,
         may_be_active: impl Fn(&FindingKey) -> bool,

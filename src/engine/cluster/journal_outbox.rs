@@ -85,7 +85,7 @@ impl JournalOutbox {
     }
 
     /// Returns whether an acknowledgement is overdue. If so, the journal counts as failing until it responds.
-    pub(super) fn detect_ack_timeout(&mut self, now: MonotonicTime) -> bool {
+    pub(super) fn detect_write_timeout(&mut self, now: MonotonicTime) -> bool {
         let overdue = self.unacked_since.is_some_and(|since| now.duration_since(since) > JOURNAL_TIMEOUT);
         self.is_failing |= overdue;
         overdue

@@ -67,7 +67,7 @@ fn probe_data_differs_significantly(previous: &ProbeData, current: &ProbeData) -
         (ProbeData::HypervisorVm(old), ProbeData::HypervisorVm(new)) => {
             (&old.host, &old.state, &old.config_lock, &old.running_task, &old.ha_state, old.cpu_units)
                 != (&new.host, &new.state, &new.config_lock, &new.running_task, &new.ha_state, new.cpu_units)
-                || (old.qmp_responds, &old.stopped_by) != (new.qmp_responds, &new.stopped_by)
+                || (old.is_qemu_responding, &old.stopped_by) != (new.is_qemu_responding, &new.stopped_by)
                 || old.describe_problem().is_some() != new.describe_problem().is_some()
         }
         (previous, current) => previous != current,

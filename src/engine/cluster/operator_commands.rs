@@ -18,7 +18,7 @@ use crate::interface::command::{
 use crate::interface::event::PollOutput;
 use crate::interface::record::{JournalRecord, RecordedCommand};
 use crate::observation::NodeName;
-use crate::safety::action_ledger::TimestampedRow;
+use crate::safety::action_ledger::TimestampedJournalRow;
 use crate::safety::blocker::UnblockCondition;
 use crate::safety::maintenance_window::ActiveMaintenanceWindows;
 use crate::safety::pause::{ClusterPause, MAX_PAUSE_DURATION, PauseKind};
@@ -62,7 +62,7 @@ pub(super) struct CommandPause {
 
 impl CommandPause {
     /// Returns the rest of a pause that an earlier process saved, or `None` if it is over.
-    fn restored(saved: &TimestampedRow<ClusterPause>, now: ClockReading) -> Option<CommandPause> {
+    fn restored(saved: &TimestampedJournalRow<ClusterPause>, now: ClockReading) -> Option<CommandPause> {
         let until = saved.value.expires_at?;
         let total = until.duration_since(saved.value.started_at).min(MAX_PAUSE_DURATION);
         let remaining = total.saturating_sub(saved.age.unwrap_or_else(|| now.wall.duration_since(saved.written_at)));
@@ -75,7 +75,10 @@ impl CommandPause {
 
 impl CommandQueue {
     /// Creates a queue with the pause that an earlier process left active.
-    pub(super) fn from_saved_pause(saved: Option<&TimestampedRow<ClusterPause>>, now: ClockReading) -> CommandQueue {
+    pub(super) fn from_saved_pause(
+        saved: Option<&TimestampedJournalRow<ClusterPause>>,
+        now: ClockReading,
+    ) -> CommandQueue {
         let command_pause = saved.and_then(|saved| CommandPause::restored(saved, now));
         CommandQueue { command_pause, ..CommandQueue::default() }
     }
@@ -147,7 +150,7 @@ impl CommandQueue {
     }
 
     /// Fails all deferred replies because the journal does not respond.
-    pub(super) fn fail_deferred_replies(&mut self) {
+    pub(super) fn fail_replies_awaiting_journal(&mut self) {
         for DeferredReply { request_id, reply, .. } in self.deferred_replies.drain(..) {
             self.replies.push((request_id, unsaved_reply(&reply, "the journal is not responding")));
         }

@@ -255,7 +255,7 @@ impl ClusterEngine {
         }
         let open_for = now.monotonic.duration_since(since);
         let continues_partial_vip_repair = name == holder_apiserver_not_ready::RULE.name
-            && self.past_runs.partly_repaired_vip_fault_since == Some(since);
+            && self.past_runs.partly_repaired_vip_finding_opened_at == Some(since);
         if open_for >= required
             || continues_partial_vip_repair
             || self.action_policy.is_one_shot_check
@@ -417,7 +417,7 @@ impl ClusterEngine {
         poll: &mut PollContext,
     ) -> String {
         let now = poll.now;
-        let key = chosen.trigger_key();
+        let key = chosen.trigger_finding_key();
         let mut run = ActiveRun {
             id,
             incident_id: self.incidents.mark_for_immediate_write(&key),
@@ -474,7 +474,7 @@ impl ClusterEngine {
         {
             for node in self.settings.nodes.iter().filter(|node| is_requested(&request.node, node)) {
                 let mut evaluation = self.evaluate_playbook(view, playbook, node, Some(operator_request), now);
-                let key = evaluation.trigger_key();
+                let key = evaluation.trigger_finding_key();
                 let open = self
                     .tracked_findings
                     .get(&key)
@@ -562,7 +562,7 @@ impl ClusterEngine {
 
 impl PlaybookEvaluation {
     /// Returns the key of the finding that triggers this playbook on this node.
-    pub(super) fn trigger_key(&self) -> FindingKey {
+    pub(super) fn trigger_finding_key(&self) -> FindingKey {
         self.playbook.trigger.rule.finding_key(&self.node)
     }
 }

@@ -155,7 +155,7 @@ impl BurstScheduler {
     }
 
     /// Returns when the next round is due.
-    pub(crate) fn next_round_at(&self) -> Option<MonotonicTime> {
+    pub(crate) fn next_probe_round_at(&self) -> Option<MonotonicTime> {
         self.active.values().filter_map(ProbeBurst::next_due).min()
     }
 
@@ -213,7 +213,8 @@ impl BurstScheduler {
             if target.node().is_some() && !burst.hypervisor_probed {
                 burst.hypervisor_probed = true;
                 requests.extend(
-                    ProbeKind::with_requirement(ProbeConfigPrerequisite::Hypervisor).map(|kind| (target.clone(), kind)),
+                    ProbeKind::with_config_prerequisite(ProbeConfigPrerequisite::Hypervisor)
+                        .map(|kind| (target.clone(), kind)),
                 );
                 if self.diagnostic_probes_sent_at.get(target).is_none_or(|at| now.duration_since(*at) >= BURST_WINDOW) {
                     self.diagnostic_probes_sent_at.insert(target.clone(), now);
@@ -291,7 +292,11 @@ pub(crate) struct ProbeRateLimiter {
 
 impl ProbeRateLimiter {
     /// Takes a token if one is available, unless the same probe was sent very recently, at `last_sent`.
-    pub(crate) fn try_acquire_if_stale(&mut self, last_sent: Option<MonotonicTime>, now: MonotonicTime) -> bool {
+    pub(crate) fn try_acquire_unless_sent_recently(
+        &mut self,
+        last_sent: Option<MonotonicTime>,
+        now: MonotonicTime,
+    ) -> bool {
         last_sent.is_none_or(|last_sent| now.duration_since(last_sent) > REPROBE_AGE) && self.try_acquire(now)
     }
 
@@ -380,9 +385,9 @@ mod tests {
         let mut fixture = BurstFixture::new();
         fixture.bursts.on_connection_lost(node("cp1"), ProbeKind::EtcdStatus, MonotonicTime(9_000));
         assert_eq!(fixture.due_probes(9_000), [(node("cp1"), ProbeKind::EtcdStatus)]);
-        assert_eq!(fixture.bursts.next_round_at(), Some(MonotonicTime(9_050)));
+        assert_eq!(fixture.bursts.next_probe_round_at(), Some(MonotonicTime(9_050)));
         fixture.observe(&node("cp1"), ProbeKind::EtcdStatus, 9_001, healthy());
-        assert_eq!(fixture.bursts.next_round_at(), None);
+        assert_eq!(fixture.bursts.next_probe_round_at(), None);
     }
 
     #[test]
@@ -403,9 +408,9 @@ mod tests {
             let again = [ProbeKind::NodeServices, ProbeKind::EtcdStatus].map(|kind| (node("cp1"), kind));
             assert_eq!(probes, again, "only the failed probe and the service list are repeated at {at_ms}");
         }
-        assert_eq!(fixture.bursts.next_round_at(), None);
+        assert_eq!(fixture.bursts.next_probe_round_at(), None);
         fixture.observe(&node("cp1"), ProbeKind::EtcdStatus, 10_000, refused());
-        assert_eq!(fixture.bursts.next_round_at(), None, "a continuing outage must not start another burst");
+        assert_eq!(fixture.bursts.next_probe_round_at(), None, "a continuing outage must not start another burst");
     }
 
     #[test]
@@ -414,7 +419,7 @@ mod tests {
         let mut burst_count = 0;
         for cycle in 1..=20_u64 {
             fixture.observe(&node("cp1"), ProbeKind::Apiserver, cycle * 400, refused());
-            burst_count += usize::from(fixture.bursts.next_round_at().is_some());
+            burst_count += usize::from(fixture.bursts.next_probe_round_at().is_some());
             fixture.observe(&node("cp1"), ProbeKind::Apiserver, cycle * 400 + 1, healthy());
         }
         assert_eq!(burst_count, MAX_BURSTS);
@@ -428,7 +433,7 @@ mod tests {
         let busy = ProbeOutcome::Unhealthy(ProbeFailure::ErrorStatus { code: 429, detail: String::new() });
         fixture.observe(&node("cp1"), ProbeKind::Apiserver, 5_000, busy);
         fixture.observe(&ProbeTarget::NetworkCheck("x".to_owned()), ProbeKind::NetworkCheck, 5_000, refused());
-        assert_eq!(fixture.bursts.next_round_at(), None);
+        assert_eq!(fixture.bursts.next_probe_round_at(), None);
     }
 
     #[test]
@@ -437,7 +442,7 @@ mod tests {
         fixture.bursts.on_rule_raised(ProbeTarget::Vip(cluster()), MonotonicTime(9_000));
         assert_eq!(fixture.due_probes(9_000).len(), 10);
         fixture.observe(&ProbeTarget::Vip(cluster()), ProbeKind::Vip, 9_001, healthy());
-        assert_eq!(fixture.bursts.next_round_at(), Some(MonotonicTime(9_050)));
+        assert_eq!(fixture.bursts.next_probe_round_at(), Some(MonotonicTime(9_050)));
     }
 
     #[test]

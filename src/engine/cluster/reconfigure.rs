@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use super::api_route_selection::RouteSelector;
 use super::circuit_breaker::CircuitBreaker;
-use super::tracked_finding::{FindingTable, TrackedFinding, finding_record};
+use super::tracked_finding::{FindingTable, TrackedFinding, finding_changed_record};
 use super::{ClusterEngine, ClusterStatus, ObservationState};
 use crate::diagnosis::{self, DiagnosisRule};
 use crate::finding::{FindingKey, FindingSubject, RuleScope, StackLayer};
@@ -34,10 +34,10 @@ pub(super) fn possible_findings(settings: &ClusterSettings) -> Vec<(FindingKey, 
     // findings about snapshots or logs that are not kept, and about nodes that defib may not read.
     let is_configured = |kind: &ProbeKind| settings.enabled_probes.contains(kind);
     let has_hypervisor =
-        ProbeKind::with_requirement(ProbeConfigPrerequisite::Hypervisor).any(|kind| is_configured(&kind));
+        ProbeKind::with_config_prerequisite(ProbeConfigPrerequisite::Hypervisor).any(|kind| is_configured(&kind));
     let optional = |kind: &ProbeKind| {
         matches!(
-            kind.spec().config_requirement,
+            kind.spec().config_prerequisite,
             ProbeConfigPrerequisite::SnapshotSchedule
                 | ProbeConfigPrerequisite::LogReceiver
                 | ProbeConfigPrerequisite::DefibDaemonRunning
@@ -92,12 +92,12 @@ impl ClusterEngine {
             let text = "no longer monitored after a configuration change".to_owned();
             let is_open = false;
             let is_flapping = false;
-            self.journal_outbox.pending_records.push(finding_record(&key, is_open, is_flapping, text));
+            self.journal_outbox.pending_records.push(finding_changed_record(&key, is_open, is_flapping, text));
         }
         self.settings = settings;
         self.action_policy.mode = mode;
         self.action_policy.playbooks = playbooks;
-        self.withdraw_disallowed_proposal();
+        self.withdraw_proposed_run_if_disallowed();
         // Limit usage depends on the playbooks.
         self.status.rate_limit_usage = Arc::default();
         // Evaluate the cluster again, without waiting for the next regular poll.

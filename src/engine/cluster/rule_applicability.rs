@@ -32,13 +32,13 @@ pub(super) fn applies_to_roles(rule: &DiagnosisRule, roles: NodeRoles) -> bool {
 }
 
 /// Whether a verdict is unknown only for lack of a result from a server that does not exist.
-pub(super) fn concerns_absent_server(
+pub(super) fn is_about_nonexistent_server(
     view: &ClusterView<'_>,
     reason: &UnknownVerdictReason,
     subject: &FindingSubject,
 ) -> bool {
     let probe = match reason {
-        UnknownVerdictReason::OnNode(_, cause) => return concerns_absent_server(view, cause, subject),
+        UnknownVerdictReason::OnNode(_, cause) => return is_about_nonexistent_server(view, cause, subject),
         UnknownVerdictReason::NotConfigured(probe)
         | UnknownVerdictReason::NoResultYet(probe)
         | UnknownVerdictReason::Stale { probe, .. }

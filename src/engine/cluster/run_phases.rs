@@ -36,12 +36,16 @@ impl ClusterEngine {
     }
 
     /// Whether this or an earlier process reserved a disruptive step that is not verified yet.
-    pub(crate) fn has_unverified_disruptive_step(&self, now: ClockReading) -> bool {
+    pub(crate) fn has_disruptive_step_awaiting_verification(&self, now: ClockReading) -> bool {
         let is_running = self.run_state.active_run.as_ref().is_some_and(|run| {
             run.has_reserved_rate_limit() && run.playbook.risk_level() >= ActionRiskLevel::InterruptsMachine
         });
-        let unverified_age =
-            self.past_runs.action_ledger.unverified_step_age(&self.id, ActionRiskLevel::InterruptsMachine, None, now);
+        let unverified_age = self.past_runs.action_ledger.unfinished_run_step_age(
+            &self.id,
+            ActionRiskLevel::InterruptsMachine,
+            None,
+            now,
+        );
         is_running || unverified_age.is_some_and(|age| age < UNVERIFIED_DISRUPTION_TIMEOUT)
     }
 
@@ -279,7 +283,7 @@ impl ClusterEngine {
     ) -> Option<ActiveRun> {
         // The run may have begun in the same poll that opened its incident.
         if run.incident_id.is_none() {
-            run.incident_id = self.incidents.mark_for_immediate_write(&run.trigger_key());
+            run.incident_id = self.incidents.mark_for_immediate_write(&run.trigger_finding_key());
         }
         let mutating_index = run.mutating_step_index();
         self.start_read_only_steps(&run, 0..mutating_index.unwrap_or(run.playbook.steps.len()), poll);
@@ -289,7 +293,9 @@ impl ClusterEngine {
             playbook: run.playbook.name.clone(),
             node: run.target_node.clone(),
             operator: run.operator_request.as_ref().map(|operator| operator.requested_by.clone()),
-            passed_checks: evaluation.map(|evaluation| evaluation.check_results.passed_messages()).unwrap_or_default(),
+            passed_checks: evaluation
+                .map(|evaluation| evaluation.check_results.passed_check_messages())
+                .unwrap_or_default(),
             is_only_tested_in_simulation: !run.playbook.test_evidence.is_lab_tested_or_read_only(),
         });
         let Some(index) = mutating_index else {

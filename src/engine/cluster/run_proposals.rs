@@ -100,7 +100,7 @@ impl ClusterEngine {
     }
 
     /// Withdraws a proposal that the settings no longer allow, because it cannot be approved.
-    pub(super) fn withdraw_disallowed_proposal(&mut self) {
+    pub(super) fn withdraw_proposed_run_if_disallowed(&mut self) {
         let allowed = |proposal: &PendingProposal| {
             self.action_policy.mode == OperatingMode::Ask
                 && self.settings.allowed_playbooks.contains(&proposal.playbook)

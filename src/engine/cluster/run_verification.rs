@@ -103,7 +103,7 @@ impl ClusterEngine {
         let booted = has_booted(view, &run, step_ended_at);
         if booted && let Some((holder, since)) = self.unhealthy_vip_holder(&run, &view) {
             // The outage continues, so the repair of the new VIP holder need not wait for its trigger again.
-            self.past_runs.partly_repaired_vip_fault_since = Some(since);
+            self.past_runs.partly_repaired_vip_finding_opened_at = Some(since);
             if run.playbook.trigger.rule.layer() != StackLayer::Vip {
                 self.past_runs.recent_repairs.record_successful_run(
                     &run.id,

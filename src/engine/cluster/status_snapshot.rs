@@ -49,9 +49,9 @@ impl ClusterEngine {
             recent_outage_count: self.incidents.recent_outage_count(poll.now.monotonic),
             latest_outage: None,
             pending_findings: self.tracked_findings.keys_where(TrackedFinding::is_pending).collect(),
-            findings_from_unverified_logs: self
+            findings_from_unauthenticated_logs: self
                 .tracked_findings
-                .keys_where(TrackedFinding::has_only_unverified_evidence)
+                .keys_where(TrackedFinding::has_only_unauthenticated_evidence)
                 .collect(),
             playbook_decisions: evaluations
                 .into_iter()

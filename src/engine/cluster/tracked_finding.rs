@@ -164,7 +164,7 @@ impl TrackedFinding {
     }
 
     /// Whether the finding is open only because of unauthenticated log lines.
-    pub(crate) fn has_only_unverified_evidence(&self) -> bool {
+    pub(crate) fn has_only_unauthenticated_evidence(&self) -> bool {
         self.open_from_unauthenticated_logs_since.is_some()
     }
 
@@ -269,7 +269,7 @@ impl TrackedFinding {
             .wall
             .earlier_by(self.onset_and_last_severe_at.map_or(Duration::ZERO, |(began, _)| began.abs_diff(moment)));
         self.causes_since_opening.clear();
-        finding_record(key, true, !self.is_open_ignoring_flapping(), self.evidence_text())
+        finding_changed_record(key, true, !self.is_open_ignoring_flapping(), self.evidence_text())
     }
 
     fn on_close(&mut self, key: &FindingKey, now: ClockReading) -> JournalRecord {
@@ -279,12 +279,17 @@ impl TrackedFinding {
         if self.rule.severity.is_failure() && !self.causes_since_opening.iter().any(is_failure) {
             self.recurrences.record_close(now.monotonic);
         }
-        finding_record(key, false, false, format!("after {}", HumanDuration(now.wall.duration_since(self.started_at))))
+        finding_changed_record(
+            key,
+            false,
+            false,
+            format!("after {}", HumanDuration(now.wall.duration_since(self.started_at))),
+        )
     }
 }
 
 /// Builds the record of a finding that opened or closed.
-pub(crate) fn finding_record(key: &FindingKey, opened: bool, flapping: bool, text: String) -> JournalRecord {
+pub(crate) fn finding_changed_record(key: &FindingKey, opened: bool, flapping: bool, text: String) -> JournalRecord {
     JournalRecord::FindingChanged {
         key: key.clone(),
         is_open: opened,
@@ -364,7 +369,7 @@ impl FindingTable {
     /// it, if any. Either the same fault has since ended on another node, or another fault on the same node, in the
     /// same or a lower layer, masks this one. A warning is not in doubt if it is still observed on another node, or was
     /// observed until that fault began.
-    pub(crate) fn contradicted_findings(&self) -> impl Iterator<Item = (&FindingKey, Option<&FindingKey>)> {
+    pub(crate) fn stale_contradicted_findings(&self) -> impl Iterator<Item = (&FindingKey, Option<&FindingKey>)> {
         let is_observed =
             |tracked: &TrackedFinding| tracked.is_open_ignoring_flapping() && tracked.last_unknown_reason.is_none();
         let mut contradicted = Vec::new();

@@ -150,7 +150,7 @@ impl Component {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureMode {
     /// Expired, corrupt or removed: the finding is its own cause. Stops dependents.
-    OwnRootCause,
+    AlwaysRootCause,
     /// Refuses requests or waits. Only a stopped component explains that. Stops dependents.
     Unavailable,
     /// The process has exited. A resource shortage also explains that. From the API server up, so does a slow
@@ -172,7 +172,7 @@ impl FailureMode {
     pub fn stops_dependents(self) -> bool {
         matches!(
             self,
-            FailureMode::OwnRootCause | FailureMode::Unavailable | FailureMode::Exited | FailureMode::Unresponsive
+            FailureMode::AlwaysRootCause | FailureMode::Unavailable | FailureMode::Exited | FailureMode::Unresponsive
         )
     }
 }
@@ -324,7 +324,7 @@ pub fn causal_link(cause: &DiagnosisRule, effect: &DiagnosisRule) -> Option<Caus
         Some(DependencyKind::Transitive | DependencyKind::Direct) => true,
         None => cause.component == effect.component && cause_is_first(),
     };
-    if effect.failure_mode == FailureMode::OwnRootCause {
+    if effect.failure_mode == FailureMode::AlwaysRootCause {
         return None;
     }
     if cause.failure_mode.stops_dependents() {

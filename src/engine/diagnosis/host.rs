@@ -45,7 +45,7 @@ fn assess_hypervisor_report<'a, T: FromProbeData + 'a>(
 }
 
 /// Returns the verdict for a VM that is not in the state that a rule looks for: clear, unless its state is unknown.
-fn absent_unless_vm_state_unknown(vm: &VirtualMachine) -> RuleVerdict {
+fn condition_absent_if_vm_state_known(vm: &VirtualMachine) -> RuleVerdict {
     if !matches!(vm.state, VmState::NoLongerListed | VmState::Unknown(_)) {
         return RuleVerdict::ConditionAbsent;
     }

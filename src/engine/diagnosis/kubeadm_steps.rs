@@ -26,7 +26,7 @@ pub(super) const RESTART_STATIC_PODS_STEP: &str = "After renewing certificates, 
     pods on the same nodes, one node at a time: `crictl stop --timeout 30 $(crictl ps -q --name \
     '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.";
 /// Applies with or without Talos.
-pub(super) const USE_NODE_ADDRESS_STEP: &str =
+pub(super) const BYPASS_VIP_STEP: &str =
     "As a workaround, connect directly to a control plane node: `kubectl -s https://{ready}:{port} get nodes`.";
 pub(super) const FIND_VIP_HOLDER_STEP: &str =
     "Check each control plane node to find which one holds the VIP: `ip address | grep -F ' {vip-address}/'`.";

@@ -54,7 +54,7 @@ impl<'a> MemoryAdvice<'a> {
 
     /// Returns the text that follows `Give cp1 more memory`, with a leading space:
     /// ` (3 GiB → 5 GiB). Memory usage at the last OOM kill: API server 1.5 GiB, other processes 0.9 GiB`.
-    pub(crate) fn step_details(&self) -> String {
+    pub(crate) fn resize_recommendation_text(&self) -> String {
         let in_gib = self.current_bytes >= GIB_DISPLAY_MIN;
         let change =
             format!(" ({} → {})", format_size(self.current_bytes, in_gib), format_size(self.recommended_bytes, in_gib));
@@ -110,7 +110,10 @@ impl<'a> MemoryAdvice<'a> {
 /// limit, the sentence is about that limit.
 pub fn format_memory_advice(node: &str, kill: &OomKill, total_bytes: u64) -> String {
     let Some(limit) = reached_pod_limit(kill) else {
-        return format!("Give {node} more memory{}", MemoryAdvice::new(Some(kill), total_bytes).step_details());
+        return format!(
+            "Give {node} more memory{}",
+            MemoryAdvice::new(Some(kill), total_bytes).resize_recommendation_text()
+        );
     };
     let in_gib = limit >= GIB_DISPLAY_MIN;
     let from = format_size(limit, in_gib);
@@ -121,7 +124,7 @@ pub fn format_memory_advice(node: &str, kill: &OomKill, total_bytes: u64) -> Str
 /// The limit of the killed process's pod, if the pod reached it.
 pub fn reached_pod_limit(kill: &OomKill) -> Option<u64> {
     let report = kill.kernel_report.as_ref()?;
-    if report.scope == OomScope::Pod { report.exhausted_memory_size_bytes } else { None }
+    if report.scope == OomScope::Pod { report.exceeded_memory_limit_bytes } else { None }
 }
 
 fn raised_limit(bytes: u64) -> u64 {
@@ -150,7 +153,7 @@ pub(crate) fn oom_kills_since_memory_increase<'a>(
 /// Returns the machine's size according to the kernel's OOM report.
 fn reported_machine_size(kill: &OomKill) -> Option<u64> {
     let report = kill.kernel_report.as_ref()?;
-    if report.scope == OomScope::Machine { report.exhausted_memory_size_bytes } else { None }
+    if report.scope == OomScope::Machine { report.exceeded_memory_limit_bytes } else { None }
 }
 
 /// Whether the killed process is essential to the control plane.
@@ -175,7 +178,7 @@ pub(crate) fn memory_placeholder_values(
     };
     // The process table of a small cgroup does not show the machine's memory consumers.
     let is_machine_wide =
-        |report: &OomReport| report.scope != OomScope::Pod && report.exhausted_memory_size_bytes >= Some(total / 2);
+        |report: &OomReport| report.scope != OomScope::Pod && report.exceeded_memory_limit_bytes >= Some(total / 2);
     let other_kill = || recent_kills().find(|kill| kill.kernel_report.as_ref().is_some_and(is_machine_wide));
     let limit = match critical_kill {
         Some(kill) if kill.process_name == APISERVER_POD_NAME => reached_pod_limit(kill),
@@ -191,7 +194,7 @@ pub(crate) fn memory_placeholder_values(
     let has_enough_memory = !is_short && (was_enlarged || limit.is_some());
     let empty_if = |omit_step: bool, value: String| if omit_step { String::new() } else { value };
     let mut entries = vec![
-        (placeholders::MEMORY_SUMMARY, advice.step_details()),
+        (placeholders::MEMORY_SUMMARY, advice.resize_recommendation_text()),
         (placeholders::NEEDED_MEMORY_MIB, empty_if(has_enough_memory, (advice.recommended_bytes / MIB).to_string())),
         (
             placeholders::APISERVER_MEMORY_REQUEST,
@@ -355,7 +358,7 @@ mod tests {
     #[test]
     fn pod_at_its_limit_gets_higher_limit_and_process_name_is_sanitized() {
         let report =
-            OomReport { scope: OomScope::Pod, exhausted_memory_size_bytes: Some(512 * MIB), ..OomReport::default() };
+            OomReport { scope: OomScope::Pod, exceeded_memory_limit_bytes: Some(512 * MIB), ..OomReport::default() };
         let kill = OomKill { process_name: "`rm {vm}`".to_owned(), kernel_report: Some(report), ..OomKill::default() };
         assert_eq!(
             format_memory_advice("w1", &kill, 8 * GIB),

@@ -163,7 +163,7 @@ impl DiagnosisRule {
     /// Whether the finding cannot open without a Talos credential. Its steps are then only for Talos.
     pub fn needs_talos_credential(&self) -> bool {
         let is_from_talos = |kind: &ProbeKind| {
-            let requirement = kind.spec().config_requirement;
+            let requirement = kind.spec().config_prerequisite;
             matches!(requirement, ProbeConfigPrerequisite::TalosCredential | ProbeConfigPrerequisite::LogReceiver)
         };
         self.has_tag(RuleTag::RequiresTalos)

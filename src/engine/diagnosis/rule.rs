@@ -50,7 +50,7 @@ pub enum RuleTag {
     /// The finding is the reason why defib cannot observe a part of the cluster.
     PreventsObservingCluster,
     /// The VIP is unusable from defib's host, so requests are routed directly to a node.
-    RoutesAroundVip,
+    MakesDefibBypassVip,
     /// The node is not an etcd member, so no fault there affects the quorum.
     NotEtcdMember,
     /// The finding cannot open without Talos, although not all of its probes use Talos.
@@ -62,7 +62,7 @@ pub enum RuleTag {
     /// The title for several nodes. Every rule whose title starts with the node, its VM or its API server has this tag.
     PluralTitle(&'static str),
     /// The title is about the node's host. Several nodes may or may not share it, so the others follow in parentheses.
-    TitleNamesHost,
+    TitleIsAboutHypervisorHost,
 }
 
 /// What users cannot do during an outage, with the most noticeable first.
@@ -118,7 +118,7 @@ impl DiagnosisRule {
         if others.is_empty() {
             return render(first, self.title);
         }
-        if self.has_tag(RuleTag::TitleNamesHost) {
+        if self.has_tag(RuleTag::TitleIsAboutHypervisorHost) {
             return format!("{} (also {})", render(first, self.title), join_with_and(others));
         }
         render(Some(&join_with_and(nodes)), self.plural_title().unwrap_or(self.title))

@@ -29,6 +29,6 @@ fn titles_that_start_with_the_node_have_a_plural() {
 fn titles_about_hosts_are_tagged() {
     for rule in ALL_RULES {
         let names_host = ["host of {node}", "hosts {node}"].iter().any(|words| rule.title.contains(words));
-        assert_eq!(rule.has_tag(RuleTag::TitleNamesHost), names_host, "{}", rule.name);
+        assert_eq!(rule.has_tag(RuleTag::TitleIsAboutHypervisorHost), names_host, "{}", rule.name);
     }
 }

@@ -14,7 +14,7 @@ use crate::reason::reason;
 use crate::state::view::ClusterView;
 
 /// Returns the verdict of a rule that counted too few VIP moves: clear only if defib can see which node holds the VIP.
-fn absent_if_holder_known(view: &ClusterView<'_>) -> RuleVerdict {
+fn absent_if_vip_holder_known(view: &ClusterView<'_>) -> RuleVerdict {
     let lookup = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
     if lookup.probe_data().is_none() {
         return RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::Vip));

@@ -41,7 +41,7 @@ fn format_worker_list(affected: &[&WorkerNode], total_count: u64, describe: impl
 }
 
 /// Describes what sets these workers apart from the others, as an extra sentence; empty if nothing does.
-fn describe_distinguishing_traits(workers: &WorkerPool, affected: &[&WorkerNode]) -> String {
+fn describe_differences_from_healthy_workers(workers: &WorkerPool, affected: &[&WorkerNode]) -> String {
     if affected.len() < 2 {
         return String::new();
     }
@@ -112,7 +112,7 @@ pub fn worker_placeholder_values(workers: &WorkerPool, finding_name: &str) -> Op
         (placeholders::WORKER_ADDRESS, worker.address.clone()),
         (placeholders::WORKER_VM_ID, worker.vm.as_ref().map(|vm| vm.id.to_string())),
         (placeholders::NODE_HYPERVISOR_HOST, worker.vm.as_ref().map(|vm| vm.host.clone())),
-        (placeholders::MEMORY_SUMMARY, advice.map(|advice| advice.step_details())),
+        (placeholders::MEMORY_SUMMARY, advice.map(|advice| advice.resize_recommendation_text())),
         (placeholders::NEEDED_MEMORY_MIB, advice.map(|advice| (advice.recommended_bytes / memory::MIB).to_string())),
     ];
     Some(placeholders::collect_placeholder_values(
@@ -123,7 +123,7 @@ pub fn worker_placeholder_values(workers: &WorkerPool, finding_name: &str) -> Op
 /// Returns the worker that this finding affects most.
 fn worst_worker<'a>(workers: &'a WorkerPool, finding_name: &str) -> Option<&'a WorkerNode> {
     let max_by = |metric: fn(&WorkerNode) -> Option<f64>| {
-        let scored = workers.lost_or_recently_changed_workers().filter_map(|worker| Some((metric(worker)?, worker)));
+        let scored = workers.lost_or_recently_flapped_workers().filter_map(|worker| Some((metric(worker)?, worker)));
         scored.reduce(|best, next| if next.0 > best.0 { next } else { best }).map(|(_, worker)| worker)
     };
     if finding_name == many_not_reporting::RULE.name {
@@ -131,7 +131,7 @@ fn worst_worker<'a>(workers: &'a WorkerPool, finding_name: &str) -> Option<&'a W
     } else if finding_name == flapping::RULE.name {
         max_by(|worker| u32::try_from(worker.readiness_change_count).ok().map(f64::from))
     } else if finding_name == memory_short::RULE.name {
-        workers.lost_or_recently_changed_workers().find(|worker| memory_short::is_low_on_memory(worker))
+        workers.lost_or_recently_flapped_workers().find(|worker| memory_short::is_low_on_memory(worker))
     } else if finding_name == cpu_starved::RULE.name {
         max_by(cpu_starved::cpu_pressure_percent)
     } else if finding_name == vm_exited_unexpectedly::RULE.name {

@@ -12,7 +12,7 @@ use crate::time::debounce::DebounceTiming;
 
 /// Describes the threshold to show next to a measured value. A finding stays open until the value falls below the clear
 /// threshold, so that one is shown once the value is under the opening threshold.
-pub(crate) fn describe_open_or_clear_threshold(
+pub(crate) fn describe_crossed_threshold(
     is_threshold_reached: bool,
     threshold: impl fmt::Display,
     clear_threshold: impl fmt::Display,
@@ -20,9 +20,9 @@ pub(crate) fn describe_open_or_clear_threshold(
     if is_threshold_reached { format!("threshold {threshold}") } else { format!("clears below {clear_threshold}") }
 }
 
-/// Like [`describe_open_or_clear_threshold`], for percentages.
-pub(crate) fn describe_open_or_clear_percent(percent: f64, threshold: f64, clear_threshold: f64) -> String {
-    describe_open_or_clear_threshold(
+/// Like [`describe_crossed_threshold`], for percentages.
+pub(crate) fn describe_crossed_percent_threshold(percent: f64, threshold: f64, clear_threshold: f64) -> String {
+    describe_crossed_threshold(
         percent.round() >= threshold.round(),
         format!("{threshold:.0}%"),
         format!("{clear_threshold:.0}%"),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::interface::settings::{ClusterSettings, OperatingMode};
 use crate::observation::ClusterId;
 use crate::playbook::Playbook;
-use crate::safety::rate_limit::DisruptionLimits;
+use crate::safety::rate_limit::DisruptiveRepairLimits;
 use crate::safety_check::EnabledSafetyGuards;
 
 /// Everything that is set before the first observation.
@@ -20,10 +20,10 @@ pub struct FleetSettings {
     /// The playbooks, in the order in which they are considered.
     pub playbooks: Vec<Playbook>,
     /// How often machines may be rebooted, whatever the playbooks say.
-    pub disruption_limits: DisruptionLimits,
+    pub disruption_limits: DisruptiveRepairLimits,
     /// Evaluates a single round of probes immediately, without debouncing, and starts no run. Used by one-shot
     /// commands.
-    pub is_single_check: bool,
+    pub is_one_shot_check: bool,
     /// The built-in safety checks that apply. Only tests and replays of old recordings disable one.
     pub enabled_safety_guards: EnabledSafetyGuards,
 }

@@ -45,7 +45,7 @@ impl CausalGraphNode<'_> {
     /// Like [`Self::can_explain`], wherever the two findings are.
     fn can_explain_on_any_node(&self, effect: &CausalGraphNode<'_>) -> bool {
         let is_earlier =
-            self.onset_at <= effect.onset_at.later_by(DETECTION_LAG) && !effect.causal_flags.states_own_cause;
+            self.onset_at <= effect.onset_at.later_by(DETECTION_LAG) && !effect.causal_flags.evidence_names_cause;
         !self.causal_flags.is_too_minor_for_cause
             && causal_map::causal_link(self.rule, effect.rule).is_some_and(|link| match link {
                 CausalLink::RegardlessOfOrder => true,
@@ -99,7 +99,7 @@ pub struct FindingGraph {
     pub(crate) open_since: BTreeMap<FindingKey, MonotonicTime>,
     /// Findings that were not observed recently and that other evidence contradicts. They explain nothing. Each maps to
     /// the finding that hides it.
-    pub(crate) contradicted_findings: BTreeMap<FindingKey, Option<FindingKey>>,
+    pub(crate) stale_contradicted_findings: BTreeMap<FindingKey, Option<FindingKey>>,
     /// Intermittent findings that are currently absent.
     pub(crate) absent_intermittent_findings: BTreeSet<FindingKey>,
     /// Each finding's onset, according to its evidence, and all its causes.
@@ -139,12 +139,12 @@ impl FindingGraph {
     /// Creates a graph without edges; [`FindingGraph::with_causal_links`] adds them.
     pub(crate) fn new(
         open_since: BTreeMap<FindingKey, MonotonicTime>,
-        contradicted_findings: BTreeMap<FindingKey, Option<FindingKey>>,
+        stale_contradicted_findings: BTreeMap<FindingKey, Option<FindingKey>>,
         absent_intermittent_findings: BTreeSet<FindingKey>,
     ) -> FindingGraph {
         FindingGraph {
             open_since,
-            contradicted_findings,
+            stale_contradicted_findings,
             absent_intermittent_findings,
             onset_and_causes: BTreeMap::new(),
         }
@@ -187,13 +187,13 @@ impl FindingGraph {
         };
         let mut causes: Vec<_> = findings
             .iter()
-            .filter(|cause| !self.contradicted_findings.contains_key(cause.key) && explains(cause))
+            .filter(|cause| !self.stale_contradicted_findings.contains_key(cause.key) && explains(cause))
             .collect();
         if effect.key.subject == FindingSubject::Cluster {
             retain_cluster_wide_causes(&mut causes, effect, findings, topology);
         }
         // A contradicted finding is also explained by the fault that hides its state.
-        if let Some(Some(hidden_by)) = self.contradicted_findings.get(effect.key)
+        if let Some(Some(hidden_by)) = self.stale_contradicted_findings.get(effect.key)
             && effect.rule.severity.is_failure()
             && causes.iter().all(|known| known.key != hidden_by)
             && let Some(hiding) = findings.iter().find(|entry| entry.key == hidden_by)

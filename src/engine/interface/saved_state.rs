@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::finding::FindingKey;
 use crate::interface::record::FindingsLeftOpenByPlaybook;
 use crate::observation::ClusterId;
-use crate::safety::action_ledger::{ExhaustedPlaybookAck, StepReservation, TimestampedRow};
+use crate::safety::action_ledger::{ExhaustedPlaybookAck, StepReservation, TimestampedJournalRow};
 use crate::safety::pause::ClusterPause;
 use crate::safety::post_repair_regression::PostRepairRegression;
 use crate::state::apiserver_route::ApiRoute;
@@ -24,12 +24,12 @@ pub struct SavedState {
     /// Whether defib was bypassing the VIP, and through which API servers, by cluster.
     pub api_routes: BTreeMap<ClusterId, ApiRoute>,
     /// Each cluster's latest manual pause, even if it has expired, unless the cluster was resumed since.
-    pub per_cluster_pauses: BTreeMap<ClusterId, TimestampedRow<ClusterPause>>,
+    pub per_cluster_pauses: BTreeMap<ClusterId, TimestampedJournalRow<ClusterPause>>,
     /// The latest pause of all clusters, for each monitored cluster that was not resumed since. Also applies to newly
     /// added clusters.
-    pub global_pauses: BTreeMap<ClusterId, TimestampedRow<ClusterPause>>,
+    pub global_pauses: BTreeMap<ClusterId, TimestampedJournalRow<ClusterPause>>,
     /// The newest `defib ack` of each playbook on each node. It lets a playbook that defib gave up on run again.
-    pub exhausted_playbook_acks: Vec<TimestampedRow<ExhaustedPlaybookAck>>,
+    pub exhausted_playbook_acks: Vec<TimestampedJournalRow<ExhaustedPlaybookAck>>,
     /// The incidents that were open, by cluster, the oldest first.
     pub open_incidents: BTreeMap<ClusterId, Vec<OpenIncident>>,
     /// The findings that runs left open and nobody acknowledged since, by cluster.

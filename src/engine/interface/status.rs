@@ -50,7 +50,7 @@ pub struct ClusterStatus {
     /// Faults that are observed but have not lasted long enough for their findings to open.
     pub pending_findings: Vec<FindingKey>,
     /// The open findings based only on received log lines, which anybody could have sent.
-    pub findings_from_unverified_logs: BTreeSet<FindingKey>,
+    pub findings_from_unauthenticated_logs: BTreeSet<FindingKey>,
     /// What defib would do about the open findings, or why it is blocked.
     pub playbook_decisions: Vec<PlaybookDecision>,
     /// How much of each playbook's rate limits is used.
@@ -156,7 +156,7 @@ pub struct Finding {
     /// When the fault was last observed, if the finding is open only for lack of newer data; `None` if it is observed
     /// now.
     pub last_observed_at_if_stale: Option<UnixMs>,
-    /// The newest evidence: see [`Finding::evidence_with_age`].
+    /// The newest evidence: see [`Finding::evidence_with_staleness_note`].
     pub evidence_text: String,
     /// The nearest open findings that explain this one.
     pub explained_by: Vec<FindingKey>,
@@ -164,7 +164,7 @@ pub struct Finding {
 
 impl Finding {
     /// Returns the latest evidence, prefixed with `as of 4m20s ago, ` if the finding is stale.
-    pub fn evidence_with_age(&self, now: ClockReading) -> Cow<'_, str> {
+    pub fn evidence_with_staleness_note(&self, now: ClockReading) -> Cow<'_, str> {
         match self.last_observed_at_if_stale {
             Some(last_seen) => {
                 format!("as of {} ago, {}", HumanDuration(now.wall.duration_since(last_seen)), self.evidence_text)

@@ -27,7 +27,7 @@ impl ClusterChange {
     pub const LOOKBACK: Duration = Duration::from_secs(3_600);
 
     /// Whether the change may have happened in the hour before `fault_at`.
-    pub fn may_be_in_hour_before(&self, fault_at: UnixMs) -> bool {
+    pub fn may_have_occurred_in_hour_before(&self, fault_at: UnixMs) -> bool {
         self.earliest_at <= fault_at && self.latest_at >= fault_at.earlier_by(Self::LOOKBACK)
     }
 }

@@ -37,9 +37,9 @@ pub struct HypervisorHost {
     /// Whether defib may change the node's VM.
     pub vm_permissions: VmPermissions,
     /// The Proxmox cluster has lost quorum, so it cannot start or change any guest.
-    pub host_cluster_lacks_quorum: bool,
+    pub proxmox_cluster_lacks_quorum: bool,
     /// The ZFS pool that is being scrubbed or resilvered, if defib sees one.
-    pub scrubbing_pool: Option<String>,
+    pub scrubbing_zfs_pool: Option<String>,
     /// The other hosts that are online, first those with most free memory; at most [`Self::MAX_OTHER_HOSTS`].
     pub other_online_hosts: Vec<String>,
     /// The most recently started tasks, newest first, at most [`Self::MAX_TASKS`].
@@ -148,7 +148,7 @@ pub struct VirtualMachine {
     pub host: String,
     pub state: VmState,
     /// Whether its QEMU responds (QMP); `None` if defib did not query it.
-    pub qmp_responds: Option<bool>,
+    pub is_qemu_responding: Option<bool>,
     /// Who stopped it; `None`: it is not stopped, or this is unknown.
     pub stopped_by: Option<VmStopInitiator>,
     /// Whether it starts with its host (`onboot`); `None`: not configured.

@@ -101,7 +101,7 @@ pub enum KernelLogFaultKind {
     /// A CPU that runs only one task, or does not respond.
     CpuLockup,
     /// The kernel's clock source.
-    ClockSource,
+    UnstableClockSource,
     /// A network card, or its queue.
     NetworkCard,
     /// The kernel's conntrack table, which is full.

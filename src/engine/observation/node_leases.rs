@@ -14,7 +14,7 @@ const MAX_STALE_NODE_NAMES: usize = 5;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeLeases {
     /// How many leases were still being renewed when the largest group stopped, including that group.
-    pub renewing_or_stopped_count: u64,
+    pub renewing_or_stale_lease_count: u64,
     /// How many leases stopped together, at least 45 s ago.
     pub stale_lease_count: u64,
     /// How long ago the last of the stopped leases was renewed.
@@ -43,7 +43,7 @@ impl NodeLeases {
             (0..stale.len()).map(group_starting_at).max_by_key(|(_, count)| *count).unwrap_or_default();
         let largest_group = stale.get(start..start + stopped_count).unwrap_or_default();
         NodeLeases {
-            renewing_or_stopped_count: (renewing.len() + start + stopped_count) as u64,
+            renewing_or_stale_lease_count: (renewing.len() + start + stopped_count) as u64,
             stale_lease_count: stopped_count as u64,
             time_since_renewals_stopped: largest_group.first().map_or(Duration::ZERO, |(age, _)| *age),
             nodes_with_stale_lease: largest_group
@@ -58,7 +58,7 @@ impl NodeLeases {
     /// cause.
     pub fn have_most_leases_stopped(&self) -> bool {
         self.stale_lease_count > 1
-            && self.stale_lease_count.saturating_mul(3) >= self.renewing_or_stopped_count.saturating_mul(2)
+            && self.stale_lease_count.saturating_mul(3) >= self.renewing_or_stale_lease_count.saturating_mul(2)
     }
 }
 
@@ -70,7 +70,7 @@ mod tests {
     fn only_leases_that_stop_together_are_an_outage() {
         let summarize = |ago_s: &[u64]| {
             let leases = NodeLeases::from_renewal_ages(ago_s.iter().map(|ago_s| (Duration::from_secs(*ago_s), "w")));
-            (leases.renewing_or_stopped_count, leases.stale_lease_count, leases.have_most_leases_stopped())
+            (leases.renewing_or_stale_lease_count, leases.stale_lease_count, leases.have_most_leases_stopped())
         };
         assert_eq!(summarize(&[]), (0, 0, false));
         assert_eq!(summarize(&[0, 10, 44]), (3, 0, false));

@@ -22,7 +22,7 @@ pub struct OomReport {
     /// Whose memory ran out.
     pub scope: OomScope,
     /// The size of that memory; `None`: the log does not say.
-    pub exhausted_memory_size_bytes: Option<u64>,
+    pub exceeded_memory_limit_bytes: Option<u64>,
     /// What all processes in the table used.
     pub used_bytes: u64,
     /// The processes that used the most memory, largest first. Processes of one name count as one. Bounded by the

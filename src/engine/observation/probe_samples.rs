@@ -226,12 +226,12 @@ pub struct SnapshotInfo {
 
 /// The log lines that machines send to defib (Talos's `machine.logging` and `KmsgLogConfig`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ShippedLogs {
+pub struct ReceivedLogsSummary {
     /// How long defib had been listening at the time of the probe.
     pub listening_duration: Duration,
     /// The age of each node's last line at the time of the probe. A node that never sent a line is absent.
     pub last_line_age: BTreeMap<NodeName, Duration>,
     /// The events in each node's kernel lines of the last hour, if any. Anybody can send such a line, so only
-    /// `ClusterView::with_unverified_kernel_log` reads this.
-    pub unverified_kernel_logs: BTreeMap<NodeName, KernelLog>,
+    /// `ClusterView::with_unauthenticated_kernel_log` reads this.
+    pub unauthenticated_kernel_logs: BTreeMap<NodeName, KernelLog>,
 }

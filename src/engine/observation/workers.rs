@@ -37,7 +37,7 @@ impl WorkerPool {
     }
 
     /// Returns the workers that are lost, or changed state recently.
-    pub fn lost_or_recently_changed_workers(&self) -> impl Iterator<Item = &WorkerNode> {
+    pub fn lost_or_recently_flapped_workers(&self) -> impl Iterator<Item = &WorkerNode> {
         self.unhealthy_workers
             .iter()
             .filter(|worker| worker.is_lost || worker.last_readiness_change_age < Self::STABLE_AFTER_READY_FOR)

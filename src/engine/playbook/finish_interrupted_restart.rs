@@ -261,8 +261,8 @@ mod tests {
             now: NOW.monotonic,
             wall_clock_now: NOW.wall,
             is_one_shot_check: false,
-            enforce_freshness: true,
-            unverified_kernel_log: None,
+            rejects_stale_observations: true,
+            unauthenticated_kernel_log: None,
         };
         let service = RestartableService::Kubelet;
         let stopped = find_interrupted_restart(&view, &node, service).unwrap();

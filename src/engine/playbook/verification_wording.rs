@@ -66,7 +66,7 @@ pub fn describe_unresolved(rules: &[&DiagnosisRule], node: &str) -> String {
 }
 
 /// Whether the finding has clauses of its own. Any other finding is described by its name.
-pub fn has_own_outcome_text(rule: &DiagnosisRule) -> bool {
+pub fn has_rule_specific_outcome_text(rule: &DiagnosisRule) -> bool {
     templates(rule).is_some()
 }
 
@@ -102,7 +102,7 @@ mod tests {
         let single = OUTCOME_CLAUSES_BY_FINDING.iter().map(|(name, ..)| *name);
         let names: Vec<&str> =
             single.chain(COMBINED_RESOLVED_CLAUSES.iter().flat_map(|(names, _)| names.iter().copied())).collect();
-        assert!(rules(&names).into_iter().all(has_own_outcome_text));
+        assert!(rules(&names).into_iter().all(has_rule_specific_outcome_text));
     }
 
     #[test]

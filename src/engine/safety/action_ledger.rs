@@ -19,7 +19,7 @@ use crate::finding::FindingSubject;
 use crate::interface::record::{RunOutcome, StepOutcome};
 use crate::observation::{ClusterId, NodeName};
 use crate::reason::ReasonMessage;
-use crate::safety::rate_limit::{DisruptionLimits, PlaybookLimits, RateLimit};
+use crate::safety::rate_limit::{DisruptiveRepairLimits, PlaybookLimits, RateLimit};
 use crate::time::{ClockReading, MonotonicTime, UnixMs};
 
 /// One reserved step that may cause harm.
@@ -143,7 +143,7 @@ impl MonotonicAge {
 
 /// A journal row with its write time.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TimestampedRow<T> {
+pub struct TimestampedJournalRow<T> {
     pub value: T,
     /// When it was written, by the wall clock.
     pub written_at: UnixMs,
@@ -190,7 +190,7 @@ pub struct RateLimitRequest<'a> {
     /// The playbook's one step that may cause harm, if any.
     pub mutating_step: Option<&'a Action>,
     /// How often machines may be rebooted.
-    pub disruption_limits: DisruptionLimits,
+    pub disruption_limits: DisruptiveRepairLimits,
     /// How much of that limit all clusters have used.
     pub fleet_disruption_usage: RateLimitWindowUsage,
 }
@@ -278,7 +278,7 @@ impl ActionLedger {
     /// Opens the ledger with the reservations of earlier processes and the operators' acknowledgements.
     pub fn from_saved_reservations(
         reservations: Vec<StepReservation>,
-        acks: &[TimestampedRow<ExhaustedPlaybookAck>],
+        acks: &[TimestampedJournalRow<ExhaustedPlaybookAck>],
         now: ClockReading,
     ) -> ActionLedger {
         let to_entry = |saved: StepReservation| LedgerEntry {
@@ -287,7 +287,7 @@ impl ActionLedger {
             is_from_earlier_process: true,
             has_step_ended: true,
         };
-        let ack = |ack: &TimestampedRow<ExhaustedPlaybookAck>| {
+        let ack = |ack: &TimestampedJournalRow<ExhaustedPlaybookAck>| {
             (
                 (ack.value.playbook.clone(), ack.value.node.clone()),
                 MonotonicAge::from_earlier_process(ack.age, ack.written_at, now),
@@ -307,7 +307,7 @@ impl ActionLedger {
     /// Adds a new reservation. It counts at once, even before it is durable.
     pub fn reserve(&mut self, reservation: StepReservation, now: ClockReading) {
         self.entries
-            .retain(|entry| entry.age.as_of(now) <= MAX_RATE_LIMIT_WINDOW || entry.reservation.raises_cpu_share());
+            .retain(|entry| entry.age.as_of(now) <= MAX_RATE_LIMIT_WINDOW || entry.reservation.raises_cpu_weight());
         let age = MonotonicAge { initial: Duration::ZERO, measured_at: now.monotonic };
         self.entries.push(LedgerEntry { reservation, age, is_from_earlier_process: false, has_step_ended: false });
     }
@@ -408,7 +408,9 @@ impl ActionLedger {
     ) -> Option<(&StepReservation, Duration)> {
         let applies = |entry: &&LedgerEntry| match entry.reservation.run_effect {
             // Each machine has its own CPU weight, so a failure on one says nothing about the others.
-            RunEffectOnFinding::Ineffective => entry.reservation.node != *node && !entry.reservation.raises_cpu_share(),
+            RunEffectOnFinding::Ineffective => {
+                entry.reservation.node != *node && !entry.reservation.raises_cpu_weight()
+            }
             RunEffectOnFinding::Recurred => true,
             RunEffectOnFinding::Unverified | RunEffectOnFinding::EndedWithoutEscalation => false,
         };
@@ -442,7 +444,7 @@ impl ActionLedger {
 
     /// How long ago an earlier process last reserved a step of at least `min_risk_level` in this cluster, for a run
     /// that has no end in the journal. Ignores `resumed_run_id`, the run that the caller is about to complete.
-    pub fn unverified_step_age(
+    pub fn unfinished_run_step_age(
         &self,
         cluster: &ClusterId,
         min_risk_level: ActionRiskLevel,

@@ -19,7 +19,7 @@ pub struct SafetyCheckResults {
 
 impl SafetyCheckResults {
     /// Returns each check that passed, with its rendered message.
-    pub fn passed_messages(&self) -> Vec<(&'static str, String)> {
+    pub fn passed_check_messages(&self) -> Vec<(&'static str, String)> {
         self.passed_checks.iter().map(|(check, reason)| (*check, reason.to_string())).collect()
     }
 }

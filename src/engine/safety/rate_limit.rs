@@ -34,17 +34,17 @@ pub struct RateLimit {
 /// How many runs may interrupt a machine, whatever their playbooks. Without these limits, several playbooks, each
 /// within its own limits, could reboot one machine all day, or half of all machines in an hour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DisruptionLimits {
+pub struct DisruptiveRepairLimits {
     /// On one node.
     pub per_node: RateLimit,
     /// In all clusters together. Every cluster's settings hold the same value.
     pub per_fleet: RateLimit,
 }
 
-impl Default for DisruptionLimits {
-    fn default() -> DisruptionLimits {
+impl Default for DisruptiveRepairLimits {
+    fn default() -> DisruptiveRepairLimits {
         const HOUR: Duration = Duration::from_secs(3_600);
-        DisruptionLimits {
+        DisruptiveRepairLimits {
             per_node: RateLimit { max_runs: 3, window: HOUR * 24 },
             per_fleet: RateLimit { max_runs: 6, window: HOUR },
         }

@@ -290,7 +290,7 @@ fn check_kubelets_can_write(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker>
              ready. This repair would not fix that. Check the kubelet certificates and the API server address that \
              the kubelets use",
             stopped = leases.stale_lease_count,
-            moved = leases.renewing_or_stopped_count,
+            moved = leases.renewing_or_stale_lease_count,
             still_for = leases.time_since_renewals_stopped
         ),
         UnblockCondition::WhenFindingResolves(node_leases_stopped::RULE.name),
@@ -307,7 +307,10 @@ fn needs_hypervisor_quorum(ctx: &SafetyCheckContext<'_>) -> bool {
 
 fn check_hypervisor_quorum(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     if needs_hypervisor_quorum(ctx)
-        && ctx.view.node_probe_data::<HypervisorHost>(ctx.target_node).is_ok_and(|host| host.host_cluster_lacks_quorum)
+        && ctx
+            .view
+            .node_probe_data::<HypervisorHost>(ctx.target_node)
+            .is_ok_and(|host| host.proxmox_cluster_lacks_quorum)
     {
         let reason = reason!(
             "the Proxmox cluster has no quorum and would reject this request. Run `pvecm status` on a Proxmox host"
@@ -389,7 +392,7 @@ fn check_node_disks(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> Result<(),
 fn check_unverified_disk_errors(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> Result<(), Blocker> {
     let reported = ctx
         .view
-        .with_unverified_kernel_log(node, |view| view.disk_error(node).map(|(error, ago)| (error.clone(), ago)));
+        .with_unauthenticated_kernel_log(node, |view| view.disk_error(node).map(|(error, ago)| (error.clone(), ago)));
     let Some((error, ago)) = reported else { return Ok(()) };
     if ago >= DISK_ERROR_TTL || ctx.operator_request.is_some() {
         return Ok(());

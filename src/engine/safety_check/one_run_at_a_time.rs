@@ -28,7 +28,8 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         (ActionRiskLevel::AffectsOneService, wait),
         (ActionRiskLevel::ModifiesEtcdData, wait.max(UNVERIFIED_DISRUPTION_TIMEOUT)),
     ] {
-        let unverified = ctx.run_history.unverified_step_age(ctx.view.cluster, risk_level, interrupted_run_id, ctx.now);
+        let unverified =
+            ctx.run_history.unfinished_run_step_age(ctx.view.cluster, risk_level, interrupted_run_id, ctx.now);
         if let Some(age) = unverified
             && age < wait
         {

@@ -90,8 +90,8 @@ fn with_context<T>(
             now: now.monotonic,
             wall_clock_now: now.wall,
             is_one_shot_check: false,
-            enforce_freshness: true,
-            unverified_kernel_log: None,
+            rejects_stale_observations: true,
+            unauthenticated_kernel_log: None,
         },
         playbook: &playbook,
         target_node: &target_node,
@@ -127,7 +127,7 @@ fn run_check(check: &SafetyCheck, ctx: &SafetyCheckContext<'_>) -> Result<String
 #[test]
 fn preflight_repeats_every_probe_a_requirement_reads() {
     let probes_of = |name: &str| -> Vec<String> {
-        let check = find_requirement(name).unwrap();
+        let check = find_opt_in_safety_check(name).unwrap();
         let describe = |(target, kind): (ProbeTarget, ProbeKind)| {
             format!("{} {}", target.node().map_or("vip", String::as_str), kind.name())
         };
@@ -676,7 +676,7 @@ fn recent_identity_mismatch_blocks_for_five_minutes() {
             ago_s,
             ProbeOutcome::Healthy(ProbeData::MachineIdentity(machine)),
         ));
-        store.last_wrong_host_by_node = earlier.last_wrong_host_by_node;
+        store.last_unexpected_hostname_by_node = earlier.last_unexpected_hostname_by_node;
         with_cp2_context(&store, |ctx| run_check(&machine_identity_matches::CHECK, ctx))
     };
     let blocker = evaluate(299).unwrap_err();
@@ -766,7 +766,7 @@ fn vm_counts_as_frozen_only_if_serving_peers_cannot_reach_it() {
         let mut store = ObservationStore::default();
         let vm = VirtualMachine {
             host: "pve1".to_owned(),
-            qmp_responds: Some(true),
+            is_qemu_responding: Some(true),
             cpu_percent: Some(0.4),
             ..VirtualMachine::default()
         };

@@ -114,7 +114,7 @@ fn raisable_cpu_units(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> Resu
         );
         return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention);
     }
-    match ctx.run_history.cpu_share_raise_age(ctx.view.cluster, target_node, ctx.now) {
+    match ctx.run_history.time_since_cpu_weight_raised(ctx.view.cluster, target_node, ctx.now) {
         Some(ago) => {
             let reason = reason!(
                 "defib set cpuunits to {most} on {patient}'s VM {ago} ago, and the value has since been changed to \

@@ -79,7 +79,7 @@ fn check_qemu_responds(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> Res
     let target_node = ctx.target_node;
     let host = &vm.host;
     let id = vm.id;
-    match (&vm.state, vm.qmp_responds) {
+    match (&vm.state, vm.is_qemu_responding) {
         (VmState::Running, Some(true)) => Ok(()),
         (VmState::Running, Some(false)) => CHECK.fail_with_blocker(
             reason!(
@@ -142,7 +142,7 @@ fn check_cpu_not_starved(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> R
             );
             CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(kind))
         }
-        Some(percent) if percent >= view.threshold_value(&high_resource_usage::CPU_RAISED_ABOVE_PERCENT) => {
+        Some(percent) if percent >= view.threshold_value(&high_resource_usage::CPU_USAGE_OPEN_THRESHOLD) => {
             let reason = reason!(
                 "CPU usage on {host} is {cpu_percent}%, so {patient} may be slow rather than frozen",
                 host = host.name,

@@ -65,7 +65,7 @@ pub struct ObservationStore {
     /// Each node's last readable kernel log from before a failed read.
     pub(crate) last_readable_kernel_logs: BTreeMap<NodeName, Observation>,
     /// The foreign machine that last responded at a node's address, and when.
-    pub(crate) last_wrong_host_by_node: BTreeMap<NodeName, (String, MonotonicTime)>,
+    pub(crate) last_unexpected_hostname_by_node: BTreeMap<NodeName, (String, MonotonicTime)>,
     /// Recent metric samples, for rates and percentiles.
     pub sample_windows: SampleWindows,
     pub etcd_membership: EtcdMembership,
@@ -243,7 +243,7 @@ impl ObservationStore {
             }
             ProbeData::ApiserverVersion(version) => self.platform_from_version = Platform::from_version(version),
             ProbeData::MachineIdentity(identity) if !identity.has_hostname_of_node(node) => {
-                self.last_wrong_host_by_node.insert(node.clone(), (identity.host_name.clone(), at));
+                self.last_unexpected_hostname_by_node.insert(node.clone(), (identity.host_name.clone(), at));
             }
             _ => {}
         }

@@ -22,7 +22,7 @@ use crate::observation::{
 };
 use crate::reason::{UnknownVerdictReason, reason};
 use crate::safety::action_ledger::{ActionLedger, RateLimitWindowUsage};
-use crate::safety::rate_limit::DisruptionLimits;
+use crate::safety::rate_limit::DisruptiveRepairLimits;
 pub use crate::state::probe_lookup::ProbeLookup;
 use crate::state::sample_windows::EtcdMetricsWindow;
 use crate::state::store::{ApiserverPodState, ObservationStore};
@@ -56,7 +56,7 @@ pub struct CrossClusterContext {
     /// A disruptive run is in progress in another cluster.
     pub has_disruptive_run_elsewhere: bool,
     /// How often machines may be rebooted.
-    pub disruption_limits: DisruptionLimits,
+    pub disruption_limits: DisruptiveRepairLimits,
     /// How much of the limit on disruptive runs all clusters have used, this one included.
     pub disruption_limit_usage: RateLimitWindowUsage,
 }
@@ -79,10 +79,10 @@ pub struct ClusterView<'a> {
     /// A one-shot check: all probes are sent at once and evaluated after the last response, so nothing is stale.
     pub is_one_shot_check: bool,
     /// Whether observations become stale. `false` only in tests that disable the safety check `fresh`.
-    pub enforce_freshness: bool,
+    pub rejects_stale_observations: bool,
     /// Forwarded, unauthenticated lines that substitute for one node's kernel log; `None` except within
-    /// [`ClusterView::with_unverified_kernel_log`].
-    pub unverified_kernel_log: Option<&'a Observation>,
+    /// [`ClusterView::with_unauthenticated_kernel_log`].
+    pub unauthenticated_kernel_log: Option<&'a Observation>,
 }
 
 impl<'a> ClusterView<'a> {
@@ -113,7 +113,7 @@ impl<'a> ClusterView<'a> {
             return ProbeLookup::NotConfigured;
         }
         let latest = self.observations.latest_by_node.get(node).and_then(|kinds| kinds.get(&kind));
-        self.check_freshness(self.unverified_kernel_log_for(node, kind).or(latest), kind)
+        self.check_freshness(self.unauthenticated_kernel_log_for(node, kind).or(latest), kind)
     }
 
     /// Returns a node's probe data of type `T`.
@@ -132,7 +132,7 @@ impl<'a> ClusterView<'a> {
             None => ProbeLookup::NoResultYet,
             Some(observation) => {
                 let age = self.now.duration_since(observation.finished_at);
-                if age > kind.max_age() && !self.is_one_shot_check && self.enforce_freshness {
+                if age > kind.max_age() && !self.is_one_shot_check && self.rejects_stale_observations {
                     ProbeLookup::Stale(age)
                 } else {
                     ProbeLookup::Fresh(observation)
@@ -252,7 +252,7 @@ impl<'a> ClusterView<'a> {
             Some(Observation { outcome: ProbeOutcome::Healthy(_), .. }) => latest,
             _ => self.observations.last_readable_kernel_logs.get(node),
         };
-        let observation = self.unverified_kernel_log_for(node, ProbeKind::KernelLog).or(last_readable)?;
+        let observation = self.unauthenticated_kernel_log_for(node, ProbeKind::KernelLog).or(last_readable)?;
         let ProbeOutcome::Healthy(ProbeData::KernelLog(log)) = &observation.outcome else { return None };
         let elapsed = self.now.duration_since(observation.sent_at);
         let errors = log.disk_errors.iter().map(|error| (error, error.age + elapsed));

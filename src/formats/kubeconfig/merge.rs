@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use super::{MAX_SUGGESTIONS, list_items, name_of};
+use super::{MAX_SUGGESTIONS, entry_name, list_items};
 use crate::yaml::{self, YamlError, YamlErrors, YamlNode, YamlReader};
 
 /// The size limit of one file. An operator's kubeconfig takes about 6 KiB for each cluster.
@@ -57,7 +57,7 @@ impl KubeconfigFile {
             reader.read_map_entries(root, "the kubeconfig");
             for (list, label) in [("contexts", "context"), ("clusters", "cluster"), ("users", "user")] {
                 let items = root.get(list).and_then(|node| reader.read_list(node, list)).unwrap_or_default();
-                let names = items.iter().filter_map(|item| Some((yaml::quote_value(name_of(item)?), item.position)));
+                let names = items.iter().filter_map(|item| Some((yaml::quote_value(entry_name(item)?), item.position)));
                 reader.check_unique(label, names);
             }
         }
@@ -136,7 +136,7 @@ fn find_entry<'f>(files: &'f [KubeconfigFile], kind: &str, name: &str) -> Result
     let list = format!("{kind}s");
     for file in files {
         for item in list_items(&file.root, &list) {
-            if let Some(item_name) = name_of(item)
+            if let Some(item_name) = entry_name(item)
                 && item_name == name
             {
                 return Ok(KubeconfigEntry { name: item_name, fields: item.get(kind).unwrap_or(&NO_FIELDS), file });
@@ -151,7 +151,7 @@ fn find_entry<'f>(files: &'f [KubeconfigFile], kind: &str, name: &str) -> Result
 }
 
 fn defined_names(files: &[KubeconfigFile], list: &str) -> String {
-    let names = BTreeSet::from_iter(files.iter().flat_map(|file| list_items(&file.root, list)).filter_map(name_of));
+    let names = BTreeSet::from_iter(files.iter().flat_map(|file| list_items(&file.root, list)).filter_map(entry_name));
     Vec::from_iter(names.into_iter().take(MAX_SUGGESTIONS).map(|name| name.escape_debug().to_string())).join(", ")
 }
 

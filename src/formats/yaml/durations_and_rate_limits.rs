@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use defib_engine::safety::rate_limit::RateLimit;
 
-use super::reader::{YamlReader, quote_label};
+use super::reader::{YamlReader, quote_if_yaml_key};
 use super::tree::{SourcePosition, YamlNode};
 
 /// The longest duration that is accepted.
@@ -20,7 +20,7 @@ pub const DURATION_PATTERN: &str = "^ *([0-9]+ *(nsec|ns|usec|us|msec|ms|seconds
 /// The JSON Schema pattern of a rate limit: `2 per 1h`.
 pub const RATE_LIMIT_PATTERN: &str = "^ *[0-9]+ +per +.+$";
 /// The JSON Schema pattern of a name; see [`YamlReader::read_name`].
-pub const NAME_PATTERN: &str = "^[a-z0-9.-]{1,63}$";
+pub const CONFIG_NAME_PATTERN: &str = "^[a-z0-9.-]{1,63}$";
 
 impl YamlReader<'_> {
     /// Parses a duration such as `20s`.
@@ -52,7 +52,7 @@ impl YamlReader<'_> {
         if !(1..=MAX_RATE_LIMIT_COUNT).contains(&count) {
             self.report_error(
                 node.position,
-                format!("invalid count {count} for {}; expected 1 to {MAX_RATE_LIMIT_COUNT}", quote_label(label)),
+                format!("invalid count {count} for {}; expected 1 to {MAX_RATE_LIMIT_COUNT}", quote_if_yaml_key(label)),
             );
             return None;
         }

@@ -81,7 +81,10 @@ impl<'a> YamlReader<'a> {
     /// Reports that `text` is not a valid value for `label`. `expected` describes the valid values: `an address`.
     pub(super) fn report_invalid_value(&self, position: SourcePosition, text: &str, label: &str, expected: &str) {
         let value = quote_value(text);
-        self.report_error(position, format!("invalid value {value} for {}; expected {expected}", quote_label(label)));
+        self.report_error(
+            position,
+            format!("invalid value {value} for {}; expected {expected}", quote_if_yaml_key(label)),
+        );
     }
 
     /// Adds a file-level error.
@@ -116,7 +119,7 @@ impl<'a> YamlReader<'a> {
         let YamlValue::Map(entries) = &node.value else {
             self.report_error(
                 node.position,
-                format!("expected a map for {}; valid keys are {}", quote_label(label), keys.join(", ")),
+                format!("expected a map for {}; valid keys are {}", quote_if_yaml_key(label), keys.join(", ")),
             );
             return None;
         };
@@ -126,7 +129,7 @@ impl<'a> YamlReader<'a> {
                 self.misspelled.borrow_mut().insert((node.position, key));
                 format!("unknown key {unknown}; did you mean `{key}`?")
             } else {
-                format!("unknown key {unknown} in {}", quote_label(label))
+                format!("unknown key {unknown} in {}", quote_if_yaml_key(label))
             };
             self.report_error(entry.position, message);
         }
@@ -143,7 +146,7 @@ impl<'a> YamlReader<'a> {
     /// Reads a map with any keys. Unknown keys are not reported.
     pub fn read_map_entries<'n>(&self, node: &'n YamlNode, label: &str) -> Option<&'n [YamlEntry]> {
         let YamlValue::Map(entries) = &node.value else {
-            self.report_error(node.position, format!("expected a map for {}", quote_label(label)));
+            self.report_error(node.position, format!("expected a map for {}", quote_if_yaml_key(label)));
             return None;
         };
         Some(entries)
@@ -162,7 +165,7 @@ impl<'a> YamlReader<'a> {
 
     pub fn read_list<'n>(&self, node: &'n YamlNode, label: &str) -> Option<&'n [YamlNode]> {
         let YamlValue::List(items) = &node.value else {
-            self.report_error(node.position, format!("expected a list for {}", quote_label(label)));
+            self.report_error(node.position, format!("expected a list for {}", quote_if_yaml_key(label)));
             return None;
         };
         Some(items)
@@ -182,7 +185,7 @@ impl<'a> YamlReader<'a> {
         if entries > max {
             self.report_error(
                 node.position,
-                format!("too many entries in {} ({entries}, maximum {max})", quote_label(label)),
+                format!("too many entries in {} ({entries}, maximum {max})", quote_if_yaml_key(label)),
             );
         }
         entries <= max
@@ -204,7 +207,10 @@ impl<'a> YamlReader<'a> {
         match &node.value {
             YamlValue::Scalar(text) if !text.trim().is_empty() => Some(text),
             _ => {
-                self.report_error(node.position, format!("expected a non-empty string for {}", quote_label(label)));
+                self.report_error(
+                    node.position,
+                    format!("expected a non-empty string for {}", quote_if_yaml_key(label)),
+                );
                 None
             }
         }
@@ -265,7 +271,7 @@ impl<'a> YamlReader<'a> {
 }
 
 /// Formats a label for a message. A single word is a key and gets backticks; a phrase such as `a node` stays as it is.
-pub fn quote_label(label: &str) -> String {
+pub fn quote_if_yaml_key(label: &str) -> String {
     if label.contains(' ') { label.to_owned() } else { format!("`{label}`") }
 }
 

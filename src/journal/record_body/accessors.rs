@@ -18,7 +18,7 @@ impl IncidentRecordBody {
 
 impl StepOutcomeBody {
     /// Whether the step only saved logs.
-    pub fn is_evidence_collection(&self) -> bool {
+    pub fn is_log_collection_step(&self) -> bool {
         self.action.starts_with(&Action::CollectDiagnostics.to_string())
     }
 

@@ -8,8 +8,8 @@ use defib_engine::finding::threshold::{CLOSES_AFTER_KEY, OPENS_AFTER_KEY, Thresh
 use defib_engine::finding::{FindingKey, FindingSubject};
 use defib_engine::interface::record::PlaybookStepId;
 use defib_engine::observation::{BootStage, VmStopInitiator};
-use defib_engine::safety::action_ledger::{RunEffectOnFinding, TimestampedRow};
-use defib_engine::safety::rate_limit::{DisruptionLimits, RateLimit};
+use defib_engine::safety::action_ledger::{RunEffectOnFinding, TimestampedJournalRow};
+use defib_engine::safety::rate_limit::{DisruptiveRepairLimits, RateLimit};
 use defib_engine::time::debounce::DebounceTiming;
 use serde_json::{Map, Value};
 
@@ -65,7 +65,7 @@ impl RecordingCodec for RunEffectOnFinding {
 }
 
 /// Older versions did not write this, and had no configurable limit.
-impl RecordingCodec for DisruptionLimits {
+impl RecordingCodec for DisruptiveRepairLimits {
     fn encode(&self) -> Value {
         let encode_limit =
             |limit: RateLimit| Value::Array(vec![u64::from(limit.max_runs).encode(), limit.window.encode()]);
@@ -77,7 +77,7 @@ impl RecordingCodec for DisruptionLimits {
 
     fn decode(value: &Value) -> Result<Self, DecodeError> {
         if value.is_null() {
-            return Ok(DisruptionLimits::default());
+            return Ok(DisruptiveRepairLimits::default());
         }
         let limit = |key: &str| match value.get(key).and_then(Value::as_array).map(Vec::as_slice) {
             Some([max_runs, window]) => {
@@ -87,7 +87,7 @@ impl RecordingCodec for DisruptionLimits {
             }
             _ => Err(DecodeError::new(format!("expected a count and a window for `{key}`"))),
         };
-        Ok(DisruptionLimits { per_node: limit("per_node")?, per_fleet: limit("per_fleet")? })
+        Ok(DisruptiveRepairLimits { per_node: limit("per_node")?, per_fleet: limit("per_fleet")? })
     }
 }
 
@@ -157,9 +157,9 @@ impl RecordingCodec for PlaybookStepId {
     }
 }
 
-impl<T: RecordingCodec> RecordingCodec for TimestampedRow<T> {
+impl<T: RecordingCodec> RecordingCodec for TimestampedJournalRow<T> {
     fn encode(&self) -> Value {
-        let TimestampedRow { value, written_at, age } = self;
+        let TimestampedJournalRow { value, written_at, age } = self;
         Value::Object(Map::from_iter([
             ("what".to_owned(), value.encode()),
             ("at".to_owned(), written_at.encode()),
@@ -168,7 +168,7 @@ impl<T: RecordingCodec> RecordingCodec for TimestampedRow<T> {
     }
 
     fn decode(value: &Value) -> Result<Self, DecodeError> {
-        Ok(TimestampedRow {
+        Ok(TimestampedJournalRow {
             value: decode_field(value, "what")?,
             written_at: decode_field(value, "at")?,
             age: decode_field(value, "age")?,

@@ -46,7 +46,7 @@ variants! {
         Unauthorized(detail: "detail"): "Unauthorized",
         LocalError(detail: "detail"): "OwnSide",
         NoCredential: "NoCredential",
-        UnsupportedStorage(detail: "detail"): "Unreadable",
+        UnsupportedStorageFormat(detail: "detail"): "Unreadable",
     }
     ProbeKind {
         NodeServices: "TalosServices",
@@ -182,7 +182,7 @@ variants! {
     KernelLogFaultKind {
         HungTask: "Task",
         CpuLockup: "Processor",
-        ClockSource: "ClockSource",
+        UnstableClockSource: "ClockSource",
         NetworkCard: "NetworkCard",
         ConntrackTableFull: "Conntrack",
         StaticPodController: "StaticPods",

@@ -307,7 +307,7 @@ impl RingBuffer {
             self.initial_state_at = first.recorded_at;
             match first.batch {
                 Some(batch) => restore::apply_batch(&mut self.initial_state, &batch, elapsed),
-                None => restore::advance_ages(&mut self.initial_state, elapsed),
+                None => restore::add_elapsed_to_saved_ages(&mut self.initial_state, elapsed),
             }
             if self.lines.front().is_none_or(|next| next.batch.is_none()) {
                 break;

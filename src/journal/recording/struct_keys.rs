@@ -15,7 +15,7 @@ use defib_engine::observation::{
     GuestUsage, HistogramSample, HostTask, HypervisorHost, KernelLog, KernelLogFault, KubeletLog, KubeletReport,
     LeaderElectionLeases, MachineIdentity, MachineMetrics, MemoryConsumer, MirrorPod, NewWorkloads, NodeLeases,
     NodeService, NodeServices, Observation, OomKill, OomReport, PodContainer, PodExit, PodStartFailure, ProbeKind,
-    ServerCertificate, ShippedLogs, SnapshotInfo, SnapshotStatus, StartedHostTask, VipStatus, VirtualMachine,
+    ReceivedLogsSummary, ServerCertificate, SnapshotInfo, SnapshotStatus, StartedHostTask, VipStatus, VirtualMachine,
     VmPermissions, WorkerNode, WorkerPool, WorkerTalosReport, WorkerVm,
 };
 use defib_engine::platform::{Platform, talos};
@@ -74,7 +74,7 @@ fields! {
     OomKill { process_name: "process", rss_bytes: "rss_bytes", age: "ago", kernel_report: "report" }
     OomReport {
         scope: "ran_out",
-        exhausted_memory_size_bytes: "limit_bytes",
+        exceeded_memory_limit_bytes: "limit_bytes",
         used_bytes: "used_bytes",
         top_consumers: "users",
         kill_order: "first",
@@ -101,7 +101,7 @@ fields! {
     }
     EtcdMembers { cluster_id: "cluster_id", members: "members", probed_address: "asked_at" }
     NodeLeases {
-        renewing_or_stopped_count: "moved",
+        renewing_or_stale_lease_count: "moved",
         stale_lease_count: "stopped",
         time_since_renewals_stopped: "still_for",
         nodes_with_stale_lease: "names",
@@ -212,8 +212,8 @@ fields! {
         running_tasks: "tasks",
         defib_location_on_host: "defib",
         vm_permissions: "obeys" or VmPermissions::Full,
-        host_cluster_lacks_quorum: "no_quorum" or false,
-        scrubbing_pool: "scanned_pool",
+        proxmox_cluster_lacks_quorum: "no_quorum" or false,
+        scrubbing_zfs_pool: "scanned_pool",
         other_online_hosts: "others" or Vec::new(),
         recently_started_tasks: "begun" or Vec::new(),
     }
@@ -230,7 +230,7 @@ fields! {
         id: "id" or 0,
         host: "host",
         state: "state",
-        qmp_responds: "answers",
+        is_qemu_responding: "answers",
         stopped_by: "stopped_by",
         starts_with_host: "starts_with_host",
         config_lock: "lock",
@@ -323,7 +323,7 @@ fields! {
     SnapshotStatus { interval: "every", newest_snapshot: "newest", last_error: "failed" }
     SnapshotInfo { taken_at: "at", size_bytes: "bytes" }
     DefibSubsystemHealth { problems: "broken" }
-    ShippedLogs { listening_duration: "listening_for", last_line_age: "silent_for", unverified_kernel_logs: "kernel" }
+    ReceivedLogsSummary { listening_duration: "listening_for", last_line_age: "silent_for", unauthenticated_kernel_logs: "kernel" }
     DefibProcessHealth { timer_lag: "late", pause_reason_from_file: "pause_file" }
     OperatorCommand { request_id: "id", requested_by: "by", action: "ask" }
     RecoveryRequest {

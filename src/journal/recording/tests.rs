@@ -93,7 +93,7 @@ fn hypervisor_events() -> Vec<EngineEvent> {
         id: 101,
         host: "pve1".to_owned(),
         state,
-        qmp_responds: Some(false),
+        is_qemu_responding: Some(false),
         stopped_by: Some(stopped_by),
         config_lock: Some("backup".to_owned()),
         cpu_units: Some(100),
@@ -130,7 +130,7 @@ fn hypervisor_events() -> Vec<EngineEvent> {
 /// Probe results for a snapshot directory, a log listener and subsystem health, which the simulation does not produce.
 fn optional_probe_events() -> [EngineEvent; 4] {
     use defib_engine::observation::{
-        DefibSubsystemHealth, Observation, ProbeAccessRoute, ProbeData, ProbeOutcome, ProbeTarget, ShippedLogs,
+        DefibSubsystemHealth, Observation, ProbeAccessRoute, ProbeData, ProbeOutcome, ProbeTarget, ReceivedLogsSummary,
         SnapshotInfo, SnapshotStatus,
     };
     let newest_snapshot = Some(SnapshotInfo { taken_at: UnixMs(1_771_286_400_000), size_bytes: 40_000_000 });
@@ -140,9 +140,12 @@ fn optional_probe_events() -> [EngineEvent; 4] {
         last_error: Some("the disk is full".to_owned()),
     };
     let last_line_age = [("cp1".to_owned(), std::time::Duration::from_millis(1_500))].into();
-    let unverified_kernel_logs = [("cp1".to_owned(), defib_engine::observation::KernelLog::default())].into();
-    let logs =
-        ShippedLogs { listening_duration: std::time::Duration::from_secs(60), last_line_age, unverified_kernel_logs };
+    let unauthenticated_kernel_logs = [("cp1".to_owned(), defib_engine::observation::KernelLog::default())].into();
+    let logs = ReceivedLogsSummary {
+        listening_duration: std::time::Duration::from_secs(60),
+        last_line_age,
+        unauthenticated_kernel_logs,
+    };
     let subsystems = (
         ProbeKind::DefibSubsystems,
         ProbeData::DefibSubsystems(DefibSubsystemHealth { problems: vec!["the port is taken".to_owned()] }),

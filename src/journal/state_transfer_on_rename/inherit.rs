@@ -14,7 +14,7 @@ use defib_engine::finding::{FindingKey, FindingSubject};
 use defib_engine::interface::record::FindingsLeftOpenByPlaybook;
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::observation::ClusterId;
-use defib_engine::safety::action_ledger::{ExhaustedPlaybookAck, StepReservation, TimestampedRow};
+use defib_engine::safety::action_ledger::{ExhaustedPlaybookAck, StepReservation, TimestampedJournalRow};
 use defib_engine::safety::pause::ClusterPause;
 use defib_engine::safety::post_repair_regression::PostRepairRegression;
 
@@ -167,7 +167,7 @@ fn inherit_acks_and_escalations(
             node: node.clone(),
             playbook: ack.value.playbook.clone(),
         };
-        saved.exhausted_playbook_acks.push(TimestampedRow { value: inherited, ..*ack });
+        saved.exhausted_playbook_acks.push(TimestampedJournalRow { value: inherited, ..*ack });
     }
     for unresolved in before.findings_unresolved_by_runs.get(old_cluster).into_iter().flatten() {
         // A failed disruptive playbook blocks further repairs. Any other failed playbook only triggers the next one.
@@ -212,9 +212,9 @@ impl ClusterRenameMapping {
 
 /// Pauses the cluster, unless its own pause ends later.
 fn extend_pause(
-    pauses: &mut BTreeMap<ClusterId, TimestampedRow<ClusterPause>>,
+    pauses: &mut BTreeMap<ClusterId, TimestampedJournalRow<ClusterPause>>,
     cluster: &ClusterId,
-    pause: &TimestampedRow<ClusterPause>,
+    pause: &TimestampedJournalRow<ClusterPause>,
 ) {
     if pauses.get(cluster).is_none_or(|existing| cmp_by_expiry(existing, pause).is_lt()) {
         pauses.insert(cluster.clone(), pause.clone());
@@ -222,8 +222,8 @@ fn extend_pause(
 }
 
 /// Orders pauses by their end, using the monotonic clock if both have an age.
-fn cmp_by_expiry(a: &TimestampedRow<ClusterPause>, b: &TimestampedRow<ClusterPause>) -> Ordering {
-    let remaining = |pause: &TimestampedRow<ClusterPause>| {
+fn cmp_by_expiry(a: &TimestampedJournalRow<ClusterPause>, b: &TimestampedJournalRow<ClusterPause>) -> Ordering {
+    let remaining = |pause: &TimestampedJournalRow<ClusterPause>| {
         Some(pause.value.expires_at?.duration_since(pause.value.started_at).saturating_sub(pause.age?))
     };
     match (remaining(a), remaining(b)) {

@@ -29,7 +29,7 @@ pub(crate) fn load_machines(connection: &Connection) -> rusqlite::Result<Vec<Eve
 /// Writes the currently monitored machines and returns the rename records, which must be written in the same
 /// transaction. Renames are derived from the table itself, so a change that was never written is included in the
 /// next one.
-pub(crate) fn update_machines(
+pub(crate) fn save_nodes_and_detect_renames(
     connection: &Connection,
     configured: &[EverMonitoredNode],
 ) -> rusqlite::Result<Vec<RenamesRecordBody>> {

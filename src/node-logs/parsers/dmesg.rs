@@ -135,7 +135,7 @@ impl OomKillCollector {
     }
 
     /// Returns whether some kills name only a cgroup. The node's pod list is needed to resolve those.
-    pub fn has_cgroup_only_victims(&self) -> bool {
+    pub fn has_kills_naming_only_a_cgroup(&self) -> bool {
         self.by_victim.keys().any(|victim| matches!(victim, OomVictim::Cgroup(_)))
     }
 
@@ -286,8 +286,8 @@ mod tests {
         let kills = [("kube-apiserver", 89), ("kube-system/coredns-7d9c", 60), ("pod 0", 50), ("kubelet", 40)];
         assert_eq!(parse_kills(&lines), kills.map(|(victim, age_s)| (victim.to_owned(), 0, age_s)));
         assert!(
-            collect_kills(lines.iter().copied()).has_cgroup_only_victims()
-                && !collect_kills(lines[..2].iter().copied()).has_cgroup_only_victims()
+            collect_kills(lines.iter().copied()).has_kills_naming_only_a_cgroup()
+                && !collect_kills(lines[..2].iter().copied()).has_kills_naming_only_a_cgroup()
         );
         // The process list of a large pod exceeds the line length limit.
         let truncated = &lines[3][..lines[3].len() - 7];

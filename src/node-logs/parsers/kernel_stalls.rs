@@ -21,7 +21,7 @@ const STALL_PATTERNS: [(KernelLogFaultKind, &[&str]); 5] = [
         &["soft lockup - CPU#", "detected hard LOCKUP", "self-detected stall on CPU", " stalls on CPUs/tasks"],
     ),
     (
-        KernelLogFaultKind::ClockSource,
+        KernelLogFaultKind::UnstableClockSource,
         &["as unstable because the skew is too large", "unstable due to clocksource watchdog"],
     ),
     (
@@ -111,9 +111,9 @@ mod tests {
             ("rcu: INFO: rcu_sched detected stalls on CPUs/tasks:", KernelLogFaultKind::CpuLockup),
             (
                 "clocksource: timekeeping watchdog on CPU1: Marking clocksource 'tsc' as unstable because the skew is too large:",
-                KernelLogFaultKind::ClockSource,
+                KernelLogFaultKind::UnstableClockSource,
             ),
-            ("tsc: Marking TSC unstable due to clocksource watchdog", KernelLogFaultKind::ClockSource),
+            ("tsc: Marking TSC unstable due to clocksource watchdog", KernelLogFaultKind::UnstableClockSource),
             ("e1000e 0000:00:1f.6 eno1: Detected Hardware Unit Hang:", KernelLogFaultKind::NetworkCard),
             ("e1000e 0000:00:1f.6 eno1: Reset adapter unexpectedly", KernelLogFaultKind::NetworkCard),
             ("NETDEV WATCHDOG: enp2s0 (r8169): transmit queue 0 timed out", KernelLogFaultKind::NetworkCard),
@@ -152,7 +152,7 @@ mod tests {
         let task = "INFO: task etcd:2735 blocked for more than 122 seconds.";
         assert_eq!(
             parse_messages(&[task, "tsc: Marking TSC unstable due to clocksource watchdog", task]),
-            [(KernelLogFaultKind::HungTask, 58), (KernelLogFaultKind::ClockSource, 59)]
+            [(KernelLogFaultKind::HungTask, 58), (KernelLogFaultKind::UnstableClockSource, 59)]
         );
         let other_messages = [
             "clocksource: Switched to clocksource kvm-clock",

@@ -119,7 +119,7 @@ fn advice_for_rule(
 ) -> AdviceJson {
     let keys: Vec<&FindingKey> = findings.iter().map(|finding| &finding.key).collect();
     let mut evidence: Vec<String> =
-        findings.iter().map(|finding| finding.evidence_with_age(status.evaluated_at).into_owned()).collect();
+        findings.iter().map(|finding| finding.evidence_with_staleness_note(status.evaluated_at).into_owned()).collect();
     evidence.dedup();
     let mut next_steps: Vec<String> = Vec::new();
     // A step that names no node is the same for all nodes.

@@ -13,12 +13,15 @@ use defib_engine::time::MonotonicTime;
 use super::{BlockerJson, PlaybookDecisionJson, UnblockCategory, UnblockConditionJson, decision_to_json};
 
 /// Returns every playbook that an open finding triggers, closest to running first.
-pub(super) fn playbooks_by_readiness(status: &ClusterStatus, now: MonotonicTime) -> Vec<PlaybookDecisionJson> {
+pub(super) fn playbooks_closest_to_running_first(
+    status: &ClusterStatus,
+    now: MonotonicTime,
+) -> Vec<PlaybookDecisionJson> {
     let to_plan = |decision| {
         let converted = decision_to_json(decision, now);
         PlaybookDecisionJson {
             is_inapplicable_or_read_only: decision.test_evidence == PlaybookTestEvidence::NotNeededForReadOnly
-                || is_inapplicable(&converted.blockers),
+                || is_playbook_inapplicable(&converted.blockers),
             ..converted
         }
     };
@@ -44,7 +47,7 @@ pub(super) fn playbooks_by_readiness(status: &ClusterStatus, now: MonotonicTime)
 }
 
 /// Returns whether the playbook is not expected to run here: it is not allowed, or has nothing to do on this node.
-pub fn is_inapplicable(blockers: &[BlockerJson]) -> bool {
+pub fn is_playbook_inapplicable(blockers: &[BlockerJson]) -> bool {
     blockers.iter().any(|blocker| {
         matches!(
             blocker.unblock_condition,
@@ -173,10 +176,13 @@ mod tests {
     #[test]
     fn disallowed_or_other_node_playbook_is_inapplicable() {
         assert!(
-            is_inapplicable(&make_blockers(&[("authority", UnblockCondition::PlaybookAllowed)]))
-                && is_inapplicable(&make_blockers(&[("another-voter-fit", UnblockCondition::NotApplicableToNode)]))
+            is_playbook_inapplicable(&make_blockers(&[("authority", UnblockCondition::PlaybookAllowed)]))
+                && is_playbook_inapplicable(&make_blockers(&[(
+                    "another-voter-fit",
+                    UnblockCondition::NotApplicableToNode
+                )]))
         );
-        assert!(!is_inapplicable(&make_blockers(&[
+        assert!(!is_playbook_inapplicable(&make_blockers(&[
             ("authority", UnblockCondition::OperatorIntervention),
             ("quorum", UnblockCondition::TargetNodeStateChange)
         ])));

@@ -66,7 +66,7 @@ pub fn build_check_report(
         ..ClusterStateContext::without_daemon(cluster_and_mode, status.evaluated_at)
     };
     let mut state = ClusterStateJson {
-        source: ClusterStateSource::OneOffCheck,
+        source: ClusterStateSource::OneShotCheck,
         journal_writable: false,
         ..build_cluster_state(state_context, Some(status))
     };

@@ -17,12 +17,12 @@ use defib_engine::finding::{FindingKey, Severity};
 use defib_engine::incident::Incident;
 use defib_engine::interface::status::{ClusterStatus, Finding};
 use defib_engine::observation::ProbeKind;
-use defib_journal::{CauseParts, SentenceParts};
+use defib_journal::{CauseTextParts, HeadlineTextParts};
 pub(crate) use impact::UNKNOWN_IMPACT_TEXT;
 use impact::describe_impact;
 use next_steps::build_next_steps;
 pub use next_steps::{RECOVER_SUGGESTION_PREFIX, next_steps_for_finding};
-pub(super) use next_steps::{next_steps_unless_stale_risk, outstanding_next_steps};
+pub(super) use next_steps::{next_steps_unless_risk_has_cleared, outstanding_next_steps};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use state_sentence::describe_state;
@@ -43,7 +43,7 @@ pub struct ClusterHeadline {
     /// The parts of `sentence`. Absent in a state from an older version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "sentence_parts")]
-    pub sentence_parts: Option<SentenceParts>,
+    pub headline_text_parts: Option<HeadlineTextParts>,
     /// The impact on workloads and clients, or null if the cluster is healthy.
     #[serde(default)]
     #[serde(rename = "affected")]
@@ -65,7 +65,7 @@ pub struct ClusterHeadline {
     /// The parts of `cause`. Absent if there is no cause, and in a state from an older version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "cause_parts")]
-    pub cause_parts: Option<CauseParts>,
+    pub cause_text_parts: Option<CauseTextParts>,
     /// The confidence in the root cause (`certain`, `likely` or `unsure`), or null if there is no root cause.
     #[serde(default)]
     #[serde(rename = "sure")]
@@ -121,15 +121,15 @@ impl ClusterHeadline {
     }
 
     /// Returns the parts of the [displayed sentence](Self::level_title_and_sentence), if they are known.
-    pub fn displayed_sentence_parts(&self) -> Option<&SentenceParts> {
+    pub fn displayed_headline_text_parts(&self) -> Option<&HeadlineTextParts> {
         let is_confirming = self.health_level == HealthLevel::Healthy && self.unconfirmed_fault.is_some();
-        if is_confirming { None } else { self.sentence_parts.as_ref() }
+        if is_confirming { None } else { self.headline_text_parts.as_ref() }
     }
 
     /// Replaces the description of the state.
-    pub(crate) fn set_description(&mut self, parts: SentenceParts) {
+    pub(crate) fn set_description(&mut self, parts: HeadlineTextParts) {
         self.state_description = parts.sentences().join(" ");
-        self.sentence_parts = Some(parts);
+        self.headline_text_parts = Some(parts);
     }
 
     /// Returns the labeled owner and runbook, unless the cluster is healthy.
@@ -156,13 +156,13 @@ pub fn build_headline(context: ClusterWithOperatingMode<'_>, status: Option<&Clu
         return ClusterHeadline {
             health_level: HealthLevel::Unknown,
             state_description: "Waiting for the first probe results.".to_owned(),
-            sentence_parts: None,
+            headline_text_parts: None,
             impact: None,
             since_ms: None,
             recent_outage: None,
             unconfirmed_fault: None,
             cause_description: None,
-            cause_parts: None,
+            cause_text_parts: None,
             cause_confidence: None,
             recent_changes: None,
             current_activity_text: "is monitoring the cluster.".to_owned(),
@@ -179,7 +179,7 @@ pub fn build_headline(context: ClusterWithOperatingMode<'_>, status: Option<&Clu
         Some(root) => independent_problems(status, root),
         None => Vec::new(),
     };
-    let (cause_parts, confidence) = describe_cause(status).unzip();
+    let (cause_text_parts, confidence) = describe_cause(status).unzip();
     let problem_started_ms = problem_start_ms(health_level, status);
     // The state dates from the end of the last outage. Changes made after the problem began are not suspects.
     let outage_ended_at = if health_level == HealthLevel::Outage {
@@ -192,7 +192,7 @@ pub fn build_headline(context: ClusterWithOperatingMode<'_>, status: Option<&Clu
     ClusterHeadline {
         health_level,
         state_description: description.sentences().join(" "),
-        sentence_parts: Some(description),
+        headline_text_parts: Some(description),
         impact: describe_impact(health_level, status),
         since_ms: problem_started_ms
             .map(|started_ms| outage_ended_at.map_or(started_ms, |ended_at| started_ms.max(ended_at.0))),
@@ -201,8 +201,8 @@ pub fn build_headline(context: ClusterWithOperatingMode<'_>, status: Option<&Clu
             ended_at_ms: outage.ended_at.map(|at| at.0),
         }),
         unconfirmed_fault: if health_level == HealthLevel::Healthy { describe_unconfirmed_fault(status) } else { None },
-        cause_description: cause_parts.as_ref().map(cause_text),
-        cause_parts,
+        cause_description: cause_text_parts.as_ref().map(cause_text),
+        cause_text_parts,
         cause_confidence: confidence.map(|confidence| confidence.name().to_owned()),
         recent_changes: crate::changes_before_fault::summarize_changes(status, root, problem_started_ms),
         current_activity_text,

@@ -102,9 +102,9 @@ pub enum UnknownReasonJson {
 
 impl UnknownReasonJson {
     /// Returns the reason inside any `ForNode` wrappers.
-    pub fn without_node_wrapper(&self) -> &UnknownReasonJson {
+    pub fn underlying_reason(&self) -> &UnknownReasonJson {
         match self {
-            UnknownReasonJson::ForNode { reason, .. } => reason.without_node_wrapper(),
+            UnknownReasonJson::ForNode { reason, .. } => reason.underlying_reason(),
             reason => reason,
         }
     }

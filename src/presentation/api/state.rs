@@ -9,7 +9,7 @@ use defib_engine::safety::action_ledger::RateLimitUsage;
 use defib_engine::safety::pause::ClusterPause;
 use defib_engine::time::{ClockReading, MonotonicTime};
 use defib_journal::record_body::PauseEntry;
-use defib_journal::{NotificationAck, RECORD_VERSION, RecordBody, SentenceParts, UnsavedRecord, record_body};
+use defib_journal::{HeadlineTextParts, NotificationAck, RECORD_VERSION, RecordBody, UnsavedRecord, record_body};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -139,7 +139,7 @@ pub enum ClusterStateSource {
     #[default]
     Daemon,
     /// A one-off check, which cannot know when a problem began.
-    OneOffCheck,
+    OneShotCheck,
     /// The journal, with the daemon's last published state. Older versions did not record that state.
     Journal(Option<Box<record_body::ClusterStateBody>>),
 }
@@ -432,7 +432,8 @@ pub fn build_cluster_state(state_context: ClusterStateContext, status: Option<&C
     let stale = state_context.evaluation_age_ms > STALE_AFTER_MS;
     if stale && evaluated && headline.health_level != HealthLevel::Outage {
         headline.health_level = HealthLevel::Unknown;
-        headline.set_description(SentenceParts::of_statement("defib's main loop is stalled, so this data is stale"));
+        headline
+            .set_description(HeadlineTextParts::from_statement("defib's main loop is stalled, so this data is stale"));
         headline.impact = Some(super::UNKNOWN_IMPACT_TEXT.to_owned());
     }
     let open_findings = findings_to_json(context, status);
@@ -470,7 +471,7 @@ pub fn build_cluster_state(state_context: ClusterStateContext, status: Option<&C
         node_metrics: super::node_metrics::metrics_by_node(status),
         workers: status.workers.as_ref().and_then(super::WorkersJson::from_worker_pool),
         unknown_findings: status.findings_with_unknown_state.iter().map(super::unknown_finding_to_json).collect(),
-        playbook_evaluations: super::blockers::playbooks_by_readiness(status, state_context.now),
+        playbook_evaluations: super::blockers::playbooks_closest_to_running_first(status, state_context.now),
         active_run: run_to_json(status),
         proposed_run,
         etcd_restore_plan,
@@ -495,8 +496,8 @@ fn findings_to_json(context: ClusterWithOperatingMode<'_>, status: &ClusterStatu
         layer: finding.layer.name().to_owned(),
         severity: finding.severity.name().to_owned(),
         opened_at_ms: finding.started_at.0,
-        evidence: finding.evidence_with_age(status.evaluated_at).into_owned(),
-        next_steps: super::headline::next_steps_unless_stale_risk(context, status, finding),
+        evidence: finding.evidence_with_staleness_note(status.evaluated_at).into_owned(),
+        next_steps: super::headline::next_steps_unless_risk_has_cleared(context, status, finding),
         explained_by: finding.explained_by.iter().map(FindingKeyJson::from).collect(),
         is_flapping_and_currently_clear: status.currently_clear_flapping_findings.contains(&finding.key),
     };

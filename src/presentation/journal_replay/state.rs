@@ -18,7 +18,7 @@ use defib_engine::safety::post_repair_regression::{PostRepairRegression, Regress
 use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 use defib_journal::record_body::ClusterStateBody;
-use defib_journal::{SentenceParts, restore};
+use defib_journal::{HeadlineTextParts, restore};
 
 use super::ClusterHistory;
 use crate::api::{
@@ -41,12 +41,12 @@ pub(crate) struct RaisedFinding {
 }
 
 impl ClusterHistory {
-    /// Builds an engine status from the open findings alone. If `has_network_checks` is set, defib can distinguish
+    /// Builds an engine status from the open findings alone. If `checks_own_connectivity` is set, defib can distinguish
     /// faults of its own network from those of the cluster.
     pub(crate) fn status_from_findings(
         &self,
         context: ClusterWithOperatingMode<'_>,
-        has_network_checks: bool,
+        checks_own_connectivity: bool,
         at_ms: i64,
     ) -> ClusterStatus {
         let open = self.open_findings();
@@ -58,7 +58,8 @@ impl ClusterHistory {
         ClusterStatus {
             findings: open.iter().filter_map(|(key, raised)| to_engine_finding(key, raised, Vec::new())).collect(),
             currently_clear_flapping_findings: intermittent.collect(),
-            is_own_network_down: has_network_checks && open.keys().any(|key| key.rule_name == DEFIB_ISOLATED_FINDING),
+            is_own_network_down: checks_own_connectivity
+                && open.keys().any(|key| key.rule_name == DEFIB_ISOLATED_FINDING),
             ..self.status_without_findings(context, at_ms)
         }
     }
@@ -79,7 +80,7 @@ impl ClusterHistory {
     pub fn state_at(
         &self,
         context: ClusterWithOperatingMode<'_>,
-        has_network_checks: bool,
+        checks_own_connectivity: bool,
         at_ms: i64,
     ) -> ClusterStateJson {
         let mut status = ClusterStatus {
@@ -88,7 +89,7 @@ impl ClusterHistory {
             active_pauses: self.pause_at(at_ms).into_iter().collect(),
             api_route: self.recorded_api_route(),
             is_journal_available: true,
-            ..self.status_from_findings(context, has_network_checks, at_ms)
+            ..self.status_from_findings(context, checks_own_connectivity, at_ms)
         };
         let causes = causal_graph(&self.open_findings(), context);
         status.findings.iter_mut().for_each(|finding| finding.explained_by = causes.direct_causes(&finding.key));
@@ -117,9 +118,9 @@ impl ClusterHistory {
         } else if state.headline.health_level == HealthLevel::Healthy {
             state.headline.health_level = HealthLevel::Unknown;
             let notes = vec![NO_FINDINGS_NOTE.to_owned()];
-            state.headline.set_description(SentenceParts {
+            state.headline.set_description(HeadlineTextParts {
                 notes,
-                ..SentenceParts::of_statement("The journal has no open findings")
+                ..HeadlineTextParts::from_statement("The journal has no open findings")
             });
         } else {
             // Findings alone do not say what could not be checked.
@@ -203,10 +204,10 @@ fn apply_recorded_state(state: &mut ClusterStateJson, recorded: ClusterStateBody
     headline.cause_confidence = recorded.cause_confidence;
     headline.health_level = HealthLevel::from_name(&recorded.health_level).unwrap_or(HealthLevel::Unknown);
     headline.state_description = recorded.summary;
-    headline.sentence_parts = recorded.sentence_parts;
+    headline.headline_text_parts = recorded.headline_text_parts;
     headline.since_ms = recorded.since_ms;
     headline.cause_description = recorded.cause_description;
-    headline.cause_parts = recorded.cause_parts;
+    headline.cause_text_parts = recorded.cause_text_parts;
     headline.other_problems = recorded.other_problems;
     headline.next_steps = recorded.next_steps;
     headline.recent_changes = recorded.recent_changes;

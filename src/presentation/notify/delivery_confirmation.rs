@@ -35,7 +35,7 @@ pub enum DeliveryConfirmationError {
 impl DeliveryConfirmationError {
     /// Returns the error for a response that still counts as delivered and only logs a warning. Servers that emulate
     /// Alertmanager or ntfy may return a plain `ok`.
-    pub fn find_warning_only_error(kind: NotificationReceiverKind, body: &str) -> Option<DeliveryConfirmationError> {
+    pub fn find_non_fatal_error(kind: NotificationReceiverKind, body: &str) -> Option<DeliveryConfirmationError> {
         let is_emulated = matches!(kind, NotificationReceiverKind::Alertmanager | NotificationReceiverKind::Ntfy);
         if is_emulated && body.trim().eq_ignore_ascii_case("ok") {
             Some(DeliveryConfirmationError::UnexpectedBody(kind))
@@ -46,7 +46,10 @@ impl DeliveryConfirmationError {
 }
 
 /// Returns `None` if the receiver accepted the notification. `body` is the start of the response body.
-pub(super) fn find_confirmation_error(kind: NotificationReceiverKind, body: &str) -> Option<DeliveryConfirmationError> {
+pub(super) fn find_delivery_confirmation_error(
+    kind: NotificationReceiverKind,
+    body: &str,
+) -> Option<DeliveryConfirmationError> {
     let body = body.trim_start_matches('\u{feff}').trim();
     let json = serde_json::from_str::<Value>(body).ok();
     let lowercase = body.to_ascii_lowercase();
@@ -117,7 +120,7 @@ mod tests {
             (NotificationReceiverKind::Webhook, PAGE),
             (NotificationReceiverKind::Slack, "{\"ok\":true}"),
         ] {
-            assert_eq!(find_confirmation_error(kind, body), None, "{kind:?}: {body}");
+            assert_eq!(find_delivery_confirmation_error(kind, body), None, "{kind:?}: {body}");
         }
     }
 
@@ -171,7 +174,7 @@ mod tests {
                 DeliveryConfirmationError::UnexpectedBody(NotificationReceiverKind::PagerDuty),
             ),
         ] {
-            assert_eq!(find_confirmation_error(kind, body), Some(expected), "{kind:?}: {body}");
+            assert_eq!(find_delivery_confirmation_error(kind, body), Some(expected), "{kind:?}: {body}");
         }
     }
 }

@@ -20,12 +20,12 @@ const GROUP_NEXT_STEP_LINE: &str =
     "Next step → Check shared power, network and storage. `defib status` shows each cluster.";
 
 /// Sorts notifications so that those to be grouped are adjacent.
-pub(super) fn sort_notices_for_grouping(notices: &mut [NotificationBody]) {
+pub(super) fn sort_notifications_for_grouping(notices: &mut [NotificationBody]) {
     notices.sort_by(|a, b| group_key(a).cmp(&group_key(b)));
 }
 
 /// Merges adjacent notifications that belong to one group.
-pub(super) fn group_notices(notices: &[NotificationBody]) -> Vec<NotificationBody> {
+pub(super) fn group_notifications(notices: &[NotificationBody]) -> Vec<NotificationBody> {
     notices
         .chunk_by(|notice, next| notice.at_ms == next.at_ms && group_key(notice) == group_key(next))
         .filter_map(merge_group)
@@ -58,7 +58,8 @@ fn merge_lines(group: &[NotificationBody], same_cause: bool) -> Vec<Notification
         if !same_cause && let Some(cause) = &notice.title_cause {
             per_cluster.push(NotificationLine::new(NotificationLineKind::Summary, format!("{prefix}{cause}")));
         }
-        for mut line in notice.typed_lines().into_iter().filter(|line| line.kind != NotificationLineKind::NextStep) {
+        for mut line in notice.lines_with_kinds().into_iter().filter(|line| line.kind != NotificationLineKind::NextStep)
+        {
             if !is_shared(&line.text()) {
                 if let Some(first) = line.sentences.first_mut() {
                     first.insert_str(0, &prefix);
@@ -133,8 +134,8 @@ mod tests {
             notice("edge", "Outage", 1),
             notice("late", "Outage", 2),
         ];
-        sort_notices_for_grouping(&mut due);
-        let sent = group_notices(&due);
+        sort_notifications_for_grouping(&mut due);
+        let sent = group_notifications(&due);
         let titles: Vec<&str> = sent.iter().map(|notice| notice.title.as_str()).collect();
         assert_eq!(titles, ["lab: Degraded", "prod, edge: Outage", "late: Outage"]);
         let both = &sent[1];
@@ -156,15 +157,15 @@ mod tests {
         ];
         assert_eq!(both.text, lines.join("\n"));
         // After a crash, the remaining rows make the same message.
-        assert_eq!(group_notices(&due[1..3]), std::slice::from_ref(both));
+        assert_eq!(group_notifications(&due[1..3]), std::slice::from_ref(both));
     }
 
     #[test]
     fn new_outage_is_not_merged_into_another_clusters_update() {
         let mut due = [("edge", NotificationEvent::CauseChanged), ("prod", NotificationEvent::Outage)]
             .map(|(cluster, event)| NotificationBody { event, ..notice(cluster, "Outage", 1) });
-        sort_notices_for_grouping(&mut due);
-        let sent = group_notices(&due);
+        sort_notifications_for_grouping(&mut due);
+        let sent = group_notifications(&due);
         assert_eq!(sent.len(), 2);
         assert!(sent.iter().any(|notice| notice.cluster == "prod" && notice.event == NotificationEvent::Outage));
     }
@@ -176,7 +177,7 @@ mod tests {
                 title_cause: Some(cause.to_owned()),
                 ..notice(cluster, &format!("Outage - {cause}"), 1)
             });
-            let [grouped]: [NotificationBody; 1] = group_notices(&due).try_into().unwrap();
+            let [grouped]: [NotificationBody; 1] = group_notifications(&due).try_into().unwrap();
             grouped
         };
         assert_eq!(merge("cp1 is off").title, "prod, edge: Outage - cp1 is off");
@@ -189,7 +190,7 @@ mod tests {
     fn large_group_names_all_clusters_within_size_limit() {
         let due: Vec<NotificationBody> =
             (10..99).map(|number| notice(&format!("edge-{number}"), "Outage", 1)).collect();
-        let [grouped]: [NotificationBody; 1] = group_notices(&due).try_into().unwrap();
+        let [grouped]: [NotificationBody; 1] = group_notifications(&due).try_into().unwrap();
         assert_eq!((grouped.title.as_str(), grouped.text.len() < 4_096), ("89 clusters: Outage", true));
         assert!(due.iter().all(|member| grouped.text.contains(&member.cluster)));
         assert!(grouped.text.ends_with(". …"), "should end at a whole line: {}", grouped.text);

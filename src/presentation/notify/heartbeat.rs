@@ -52,7 +52,7 @@ async fn ping_loop(receiver: NotificationReceiverConfig, hub: Arc<StatusHub>, jo
     let mut path = START_PATH;
     let health = SubsystemHealthReporter::new(SubsystemKind::NotificationReceiver, &receiver.name);
     loop {
-        let result = send_request(&receiver, build_request(path, hub.worst_state_line())).await;
+        let result = send_request(&receiver, build_request(path, hub.worst_cluster_state_line())).await;
         let should_log = health.set_failure_reason(result.as_ref().err().map(ToString::to_string));
         if should_log && let Err(error) = &result {
             tracing::warn!(to = receiver.name, %error, "failed to send the heartbeat");

@@ -63,7 +63,7 @@ const REDUCTIONS: [Reduction; 25] = [
 pub(super) fn fit_to_message_limit(notification: &NotificationBody, reserved_chars: usize) -> NotificationBody {
     let (title, moved_cause) = fit_title(notification);
     let budget = MAX_MESSAGE_CHARS.saturating_sub(reserved_chars + title.chars().count());
-    let mut lines = notification.typed_lines();
+    let mut lines = notification.lines_with_kinds();
     if let Some(cause) = moved_cause {
         lines.insert(0, NotificationLine::new(NotificationLineKind::Summary, to_sentence(cause)));
     }

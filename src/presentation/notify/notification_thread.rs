@@ -55,7 +55,7 @@ const MAX_ACTION_UPDATE_AGE: MonotonicMs = 10 * MINUTE;
 #[derive(Clone, Debug, Default)]
 pub struct ClusterNotificationState {
     /// The newest message, and when it was written.
-    last_notice: Option<(MonotonicMs, NotificationBody)>,
+    last_notification: Option<(MonotonicMs, NotificationBody)>,
     /// When the first message of the current thread was written.
     started_at: MonotonicMs,
     /// Number of deteriorations reported in this thread.
@@ -105,7 +105,7 @@ impl ClusterNotificationState {
     /// Applies a notification from the journal. After a restart, it is the only source of the root cause.
     fn replay_notification(&mut self, at: MonotonicMs, notice: &NotificationBody) {
         let is_known =
-            self.last_notice.as_ref().is_some_and(|(_, last)| last.idempotency_key == notice.idempotency_key);
+            self.last_notification.as_ref().is_some_and(|(_, last)| last.idempotency_key == notice.idempotency_key);
         if !is_known && let Some(FindingRef { finding, scope }) = &notice.root_cause {
             let node = if scope == "cluster" { "" } else { scope.as_str() };
             self.recovery_summary.note_cause(finding, finding_title(finding, &[node]), notice.is_outage());
@@ -114,14 +114,14 @@ impl ClusterNotificationState {
     }
 
     /// Returns the latest notification, unless the thread is resolved.
-    pub(super) fn unresolved_notice(&self) -> Option<&NotificationBody> {
-        let (_, notice) = self.last_notice.as_ref()?;
+    pub(super) fn unresolved_notification(&self) -> Option<&NotificationBody> {
+        let (_, notice) = self.last_notification.as_ref()?;
         if notice.is_recovery_or_test() { None } else { Some(notice) }
     }
 
     /// Continues the thread under the cluster's new name.
     pub(super) fn rename_cluster(&mut self, name: &str) {
-        if let Some((_, notice)) = &mut self.last_notice {
+        if let Some((_, notice)) = &mut self.last_notification {
             let earlier = std::mem::replace(&mut notice.cluster, name.to_owned());
             notice.renamed_from.get_or_insert(earlier);
         }
@@ -129,8 +129,8 @@ impl ClusterNotificationState {
 
     /// Returns the final notification of an open thread whose cluster is no longer watched. Nothing else would resolve
     /// its alert.
-    pub(super) fn close_with_final_notice(&mut self, now: ClockReading) -> Option<NotificationBody> {
-        let open = self.unresolved_notice()?;
+    pub(super) fn close_with_final_notification(&mut self, now: ClockReading) -> Option<NotificationBody> {
+        let open = self.unresolved_notification()?;
         let cluster = &open.cluster;
         let notice = NotificationBody {
             idempotency_key: format!("{}/{}/{}", open.cluster_name_at_outage_start(), open.outage_id, now.wall.0),
@@ -156,7 +156,7 @@ impl ClusterNotificationState {
         let is_still_healthy = self
             .health_level_and_since
             .is_some_and(|(known, _)| known == HealthLevel::Healthy && paging_level(level) == HealthLevel::Healthy);
-        is_still_healthy && self.unreported_action_updates.is_none() && self.unresolved_notice().is_none()
+        is_still_healthy && self.unreported_action_updates.is_none() && self.unresolved_notification().is_none()
     }
 
     /// Returns the notification that is due now, or due soon with an event in `other_clusters_due_events`, and records
@@ -173,7 +173,7 @@ impl ClusterNotificationState {
             self.health_level_and_since = Some((level, at));
         }
         let root = state.root_cause.as_ref();
-        if level == HealthLevel::Healthy && self.unresolved_notice().is_none() {
+        if level == HealthLevel::Healthy && self.unresolved_notification().is_none() {
             self.recovery_summary.forget_cause();
         } else if let Some(root) = root
             && let Some(title) = text::root_cause_title(state)
@@ -201,7 +201,7 @@ impl ClusterNotificationState {
 
     fn due_event(&self, state: &ClusterStateJson, now: MonotonicMs) -> Option<NotificationEvent> {
         let (level, since) = self.health_level_and_since?;
-        let open = self.unresolved_notice();
+        let open = self.unresolved_notification();
         let reported = open
             .and_then(|notice| HealthLevel::from_name(&notice.health_level))
             .map_or(HealthLevel::Healthy, paging_level);
@@ -256,30 +256,30 @@ impl ClusterNotificationState {
     fn due_action_update_event(&self, now: MonotonicMs) -> Option<NotificationEvent> {
         let (event, _) = self.unreported_action_updates.as_ref()?;
         let delay = ACTION_REPORT_DELAY << self.action_reports.min(6);
-        let sent_recently = self.last_notice.as_ref().is_some_and(|(at, _)| now - at < delay);
+        let sent_recently = self.last_notification.as_ref().is_some_and(|(at, _)| now - at < delay);
         if *event == NotificationEvent::ActionTaken && sent_recently { None } else { Some(*event) }
     }
 
     fn has_new_proposal(&self, state: &ClusterStateJson) -> bool {
         let Some(proposal) = &state.proposed_run else { return false };
-        self.last_notice.as_ref().is_none_or(|(_, last)| last.proposed_run.as_ref() != Some(&proposal.run))
+        self.last_notification.as_ref().is_none_or(|(_, last)| last.proposed_run.as_ref() != Some(&proposal.run))
     }
 
     fn is_cause_change_due(&self, now: MonotonicMs) -> bool {
-        let Some(notice) = self.unresolved_notice() else { return false };
+        let Some(notice) = self.unresolved_notification() else { return false };
         let (root, since) = &self.root_cause;
         let has_changed = root.is_some() && notice.root_cause != *root;
         has_changed && now - since >= CAUSE_CHANGE_DELAY && self.cause_changes < MAX_CAUSE_CHANGES
     }
 
     fn is_reminder_due(&self, now: MonotonicMs) -> bool {
-        let Some((sent_at, _)) = &self.last_notice else { return false };
+        let Some((sent_at, _)) = &self.last_notification else { return false };
         now - sent_at >= (sent_at - self.started_at).clamp(MIN_REMINDER_INTERVAL, MAX_REMINDER_INTERVAL)
     }
 
     /// Returns the latest notification, if one sent at `at` would continue its thread.
     fn previous_in_thread(&self, at: MonotonicMs) -> Option<&NotificationBody> {
-        let (sent_at, notice) = self.last_notice.as_ref()?;
+        let (sent_at, notice) = self.last_notification.as_ref()?;
         if notice.is_recovery_or_test() && at - sent_at > THREAD_REOPEN_WINDOW { None } else { Some(notice) }
     }
 
@@ -301,15 +301,16 @@ impl ClusterNotificationState {
             previous.map(|notice| notice.outage_started_at_ms).or(state.headline.since_ms).unwrap_or(wall.0);
         let outage = state.headline.recent_outage.as_ref();
         let ongoing_since_ms = outage.filter(|outage| outage.ended_at_ms.is_none()).map(|outage| outage.began_at_ms);
-        let api_failed_at_ms = self.unresolved_notice().and_then(|open| open.api_failed_at_ms).or(ongoing_since_ms);
+        let api_failed_at_ms =
+            self.unresolved_notification().and_then(|open| open.api_failed_at_ms).or(ongoing_since_ms);
         let outage_period = api_failed_at_ms.zip(outage.and_then(|outage| outage.ended_at_ms));
         let proposed_run = state.proposed_run.as_ref().map(|proposal| proposal.run.clone());
         let level_since_ms = wall.0 - self.health_level_and_since.map_or(0, |(_, since)| at - since);
         let is_severe = state.headline.health_level == HealthLevel::Outage || event == NotificationEvent::NeedsOperator;
-        let is_critical = is_severe || self.unresolved_notice().is_some_and(|open| open.is_critical);
+        let is_critical = is_severe || self.unresolved_notification().is_some_and(|open| open.is_critical);
         // Acknowledging a degraded cluster does not acknowledge its outage.
         let notice_sharing_ack_token =
-            self.unresolved_notice().filter(|open| open.is_critical == is_critical && !open.ack_token.is_empty());
+            self.unresolved_notification().filter(|open| open.is_critical == is_critical && !open.ack_token.is_empty());
         let ack = notice_sharing_ack_token.and_then(|open| open.ack.clone().or_else(|| state.outage_ack.clone()));
         let suffix = match event {
             NotificationEvent::Reminder => {
@@ -330,7 +331,7 @@ impl ClusterNotificationState {
         // Replaying a rehearsal gives the same times and incidents, so the key must include the daemon's instance ID.
         let (title_prefix, key_prefix) =
             if state.simulated { ("REHEARSAL ", state.daemon_instance_id.as_str()) } else { ("", "") };
-        let renamed_from = self.unresolved_notice().and_then(|open| open.renamed_from.clone());
+        let renamed_from = self.unresolved_notification().and_then(|open| open.renamed_from.clone());
         let new_ack_token = || acknowledge::new_ack_token(wall.0, &status);
         NotificationBody {
             idempotency_key: format!(
@@ -359,8 +360,12 @@ impl ClusterNotificationState {
     }
 
     fn record_sent(&mut self, at: MonotonicMs, notice: &NotificationBody) {
-        let opens_thread = self.unresolved_notice().is_none();
-        if self.last_notice.as_ref().is_none_or(|(_, last)| last.outage_started_at_ms != notice.outage_started_at_ms) {
+        let opens_thread = self.unresolved_notification().is_none();
+        if self
+            .last_notification
+            .as_ref()
+            .is_none_or(|(_, last)| last.outage_started_at_ms != notice.outage_started_at_ms)
+        {
             self.started_at = at;
             self.deteriorations = 0;
             self.cause_changes = 0;
@@ -378,7 +383,7 @@ impl ClusterNotificationState {
         self.cause_changes += u32::from(notice.event == NotificationEvent::CauseChanged);
         self.action_reports += u32::from(notice.event == NotificationEvent::ActionTaken);
         self.unreported_action_updates = None;
-        self.last_notice = Some((at, notice.clone()));
+        self.last_notification = Some((at, notice.clone()));
     }
 }
 

@@ -90,7 +90,7 @@ impl NotificationOutbox {
                 continue;
             }
             let (queue, queue_rx) = mpsc::channel(QUEUE_CAPACITY);
-            match undelivered_notices(rows, &receiver.name) {
+            match undelivered_notifications(rows, &receiver.name) {
                 Some(pending) => {
                     for notification in group_for_receiver(receiver, pending) {
                         let _ = queue.try_send(notification);
@@ -120,7 +120,7 @@ impl NotificationOutbox {
         if notifications.is_empty() {
             return;
         }
-        grouping::sort_notices_for_grouping(&mut notifications);
+        grouping::sort_notifications_for_grouping(&mut notifications);
         let to_record = |notification: &NotificationBody| UnsavedRecord {
             at_ms: notification.at_ms,
             cluster: notification.cluster.clone(),
@@ -152,7 +152,7 @@ fn group_for_receiver(
     if matches!(receiver.kind, NotificationReceiverKind::Alertmanager | NotificationReceiverKind::PagerDuty) {
         notifications
     } else {
-        grouping::group_notices(&notifications)
+        grouping::group_notifications(&notifications)
     }
 }
 
@@ -176,7 +176,7 @@ fn delivery_record(receiver: &str, key: &str, clock: Clock) -> UnsavedRecord {
 }
 
 /// The messages that a receiver has not accepted yet; `None` if the receiver is new.
-fn undelivered_notices(rows: &[RecordRow], receiver: &str) -> Option<Vec<NotificationBody>> {
+fn undelivered_notifications(rows: &[RecordRow], receiver: &str) -> Option<Vec<NotificationBody>> {
     let mut pending = Vec::<NotificationBody>::new();
     let mut is_known_receiver = false;
     for row in rows {
@@ -257,7 +257,7 @@ async fn send_with_retry(
         }
         let error = match send_once(receiver, notification, health, now).await {
             Ok(body) => {
-                if let Some(warning) = DeliveryConfirmationError::find_warning_only_error(receiver.kind, &body) {
+                if let Some(warning) = DeliveryConfirmationError::find_non_fatal_error(receiver.kind, &body) {
                     tracing::warn!(
                         to = receiver.name, key = notification.idempotency_key, doubt = %warning,
                         "unexpected response; assuming that the notification was delivered"

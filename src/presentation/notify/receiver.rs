@@ -16,7 +16,7 @@ use defib_transport::ProbeError;
 use thiserror::Error;
 
 use super::connect::ProxySettings;
-use super::delivery_confirmation::{DeliveryConfirmationError, find_confirmation_error};
+use super::delivery_confirmation::{DeliveryConfirmationError, find_delivery_confirmation_error};
 use super::http::{BasicAuth, NotificationHttpRequest, ReceiverEndpoint};
 use super::{
     acknowledge, alertmanager, discord, external_command, heartbeat, http, length_limit, ntfy, pagerduty, slack, teams,
@@ -295,8 +295,8 @@ impl ReceiverSecrets {
                 error => error,
             })?;
             last_body = self.redact(&response);
-            if let Some(cause) = find_confirmation_error(receiver.kind, &response)
-                && DeliveryConfirmationError::find_warning_only_error(receiver.kind, &response).is_none()
+            if let Some(cause) = find_delivery_confirmation_error(receiver.kind, &response)
+                && DeliveryConfirmationError::find_non_fatal_error(receiver.kind, &response).is_none()
             {
                 return Err(NotificationSendError::DeliveryUnconfirmed { cause, body: last_body });
             }

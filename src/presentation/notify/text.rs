@@ -132,7 +132,7 @@ pub(super) fn recovery_lines(
 
 fn summary_lines(state: &ClusterStateJson) -> Vec<NotificationLine> {
     let simulation = state.simulated.then(|| trusted_line(NotificationLineKind::SimulationNotice, SIMULATION_NOTICE));
-    let sentences = match &state.headline.sentence_parts {
+    let sentences = match &state.headline.headline_text_parts {
         Some(parts) => parts.sentences(),
         None => vec![state.headline.state_description.clone()],
     };
@@ -152,7 +152,7 @@ fn defanged_line(kind: NotificationLineKind, sentences: &[String]) -> Notificati
 /// Gives each fact of the cause its own sentence, so that a long line can lose its last facts. Omits the root cause's
 /// title (already in the notification's title) and the hint (it would be a second next step).
 fn evidence_line(state: &ClusterStateJson) -> Option<NotificationLine> {
-    let cause = state.headline.cause_parts.as_ref()?;
+    let cause = state.headline.cause_text_parts.as_ref()?;
     let title = cause.title.iter().filter(|_| cause.title != root_cause_title(state));
     let mut facts: Vec<String> =
         title.chain(&cause.evidence).chain(&cause.notes).map(|fact| to_sentence(fact)).collect();
@@ -302,7 +302,7 @@ fn parse_spans(line: &str, kind: NotificationLineKind) -> Vec<TextSpan<'_>> {
 #[cfg(test)]
 mod tests {
     use defib_engine::action::VmOperation;
-    use defib_journal::CauseParts;
+    use defib_journal::CauseTextParts;
 
     use super::super::length_limit;
     use super::*;
@@ -319,7 +319,7 @@ mod tests {
             health_level: HealthLevel::Outage,
             state_description: "The Kubernetes API is down.".to_owned(),
             impact: Some("Running pods are not affected.".to_owned()),
-            cause_parts: Some(CauseParts { evidence: vec![evidence.to_owned()], ..CauseParts::default() }),
+            cause_text_parts: Some(CauseTextParts { evidence: vec![evidence.to_owned()], ..CauseTextParts::default() }),
             cause_confidence: Some("likely".to_owned()),
             next_steps: vec!["Run `kubectl -s https://192.0.2.1:6443 get nodes`.".to_owned(); step_count],
             activity_sentences: vec!["defib is monitoring.".to_owned()],
@@ -348,15 +348,18 @@ mod tests {
     fn root_cause_is_in_the_title_and_its_evidence_in_the_text() {
         let title = finding_title("kubelet-down", &["cp1"]);
         let mut state = outage("", 1);
-        let cause =
-            CauseParts { title: Some(title.clone()), hint: Some("read its log".to_owned()), ..CauseParts::default() };
-        state.headline.cause_parts =
-            Some(CauseParts { evidence: vec!["connection refused".to_owned()], ..cause.clone() });
+        let cause = CauseTextParts {
+            title: Some(title.clone()),
+            hint: Some("read its log".to_owned()),
+            ..CauseTextParts::default()
+        };
+        state.headline.cause_text_parts =
+            Some(CauseTextParts { evidence: vec!["connection refused".to_owned()], ..cause.clone() });
         assert_eq!(title_cause(&state).unwrap(), "root cause unknown");
         state.root_cause = Some(FindingKeyJson { finding: "kubelet-down".to_owned(), scope: "cp1".to_owned() });
         assert_eq!(title_cause(&state).unwrap(), format!("{title} (likely cause)"));
         assert_eq!(evidence_line(&state).unwrap().text(), "Evidence: Connection refused.");
-        state.headline.cause_parts = Some(cause);
+        state.headline.cause_text_parts = Some(cause);
         assert_eq!(evidence_line(&state), None);
     }
 

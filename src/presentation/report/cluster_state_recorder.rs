@@ -117,7 +117,7 @@ fn renders_same(a: &ClusterStatus, b: &ClusterStatus) -> bool {
         (
             worst,
             &status.currently_clear_flapping_findings,
-            &status.findings_from_unverified_logs,
+            &status.findings_from_unauthenticated_logs,
             status.is_own_network_down,
             status.recent_outage_count,
             status.latest_outage,
@@ -149,7 +149,7 @@ fn renders_same(a: &ClusterStatus, b: &ClusterStatus) -> bool {
     }
     fn workers(status: &ClusterStatus) -> impl Iterator<Item = impl PartialEq> {
         status.workers.iter().flat_map(|pool| {
-            pool.lost_or_recently_changed_workers().map(|worker| (&worker.name, worker.is_lost, pool.total_count))
+            pool.lost_or_recently_flapped_workers().map(|worker| (&worker.name, worker.is_lost, pool.total_count))
         })
     }
     fn blockers(status: &ClusterStatus) -> impl Iterator<Item = impl PartialEq> {
@@ -210,10 +210,10 @@ fn state_record(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -
         outages_not_ruled_out: state.outages_not_ruled_out(),
         workers_summary: state.lost_workers_summary(),
         summary: state.headline.state_description,
-        sentence_parts: state.headline.sentence_parts,
+        headline_text_parts: state.headline.headline_text_parts,
         since_ms: state.headline.since_ms,
         cause_description: state.headline.cause_description,
-        cause_parts: state.headline.cause_parts,
+        cause_text_parts: state.headline.cause_text_parts,
         recent_changes: state.headline.recent_changes,
         cause_confidence: state.headline.cause_confidence,
         impact: state.headline.impact,
@@ -279,16 +279,15 @@ mod tests {
         };
         for pauses in [Vec::new(), vec![pause]] {
             recorder.update_status("c0", &ClusterStatus { active_pauses: pauses, ..ClusterStatus::default() });
-            recorder
-                .take_due_records(&config, clock_at_ms(0))
-                .iter()
-                .for_each(|row| _ = history.apply_and_prune_finished(RecordSeqAndTime::default(), "c0", &row.body));
+            recorder.take_due_records(&config, clock_at_ms(0)).iter().for_each(|row| {
+                _ = history.apply_record_and_prune_history(RecordSeqAndTime::default(), "c0", &row.body)
+            });
         }
-        let has_network_checks = false;
+        let checks_own_connectivity = false;
         let pauses = |at_ms| {
             history
                 .cluster("c0")
-                .state_at(config.clusters[0].with_operating_mode(OperatingMode::Act), has_network_checks, at_ms)
+                .state_at(config.clusters[0].with_operating_mode(OperatingMode::Act), checks_own_connectivity, at_ms)
                 .pauses
         };
         assert_eq!((&*pauses(8)[0].kind, pauses(9)), ("window", Vec::new()));

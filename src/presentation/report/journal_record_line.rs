@@ -168,7 +168,7 @@ fn describe_start(start: &ProcessStartBody) -> String {
             text.push_str(&format!(". {label}: {}", ids.join(", ")));
         }
     }
-    if let Some(rows) = &start.damage_description {
+    if let Some(rows) = &start.corrupt_rows_description {
         text.push_str(&format!(". Corrupt journal entries: {rows}"));
     }
     text

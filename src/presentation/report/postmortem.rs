@@ -62,7 +62,7 @@ pub struct PostmortemInput<'a> {
     /// The incident happened on a simulated cluster.
     pub simulated: bool,
     /// Network check addresses are configured, so defib can notice that its own network is broken.
-    pub has_network_checks: bool,
+    pub checks_own_connectivity: bool,
     /// The playbooks that change nothing.
     pub read_only_playbooks: &'a BTreeSet<String>,
 }

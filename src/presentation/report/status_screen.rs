@@ -93,7 +93,7 @@ impl ClusterStateJson {
                 further_steps.push_with_hanging_indent(&text, TEXT_COLUMN);
             }
         }
-        page.push_list_truncated_last(further_steps);
+        page.push_high_priority_list(further_steps);
     }
 
     /// Returns a one-line summary of the workers, if any is lost or recently was.
@@ -130,7 +130,7 @@ impl ClusterStateJson {
         let visible = match self.source {
             // No daemon is running. A harmful repair is still shown, because it will also block the next daemon.
             ClusterStateSource::Journal(_) => self.repair_regression.is_some(),
-            ClusterStateSource::Daemon | ClusterStateSource::OneOffCheck => {
+            ClusterStateSource::Daemon | ClusterStateSource::OneShotCheck => {
                 self.headline.health_level != HealthLevel::Healthy || self.active_run.is_some()
             }
         };
@@ -210,7 +210,7 @@ impl ClusterStateJson {
                 if causes.is_empty() { String::new() } else { format!(". Caused by {}", join_with_and(&causes)) };
             let since = if intermittent {
                 ", intermittent".to_owned()
-            } else if self.source != ClusterStateSource::OneOffCheck
+            } else if self.source != ClusterStateSource::OneShotCheck
                 && let Some(opened_at_ms) = group.iter().map(|finding| finding.opened_at_ms).min()
             {
                 format!(", open for {}", self.elapsed_since(opened_at_ms))
@@ -270,7 +270,7 @@ impl ClusterStateJson {
     }
 
     fn unchecked_list(&self) -> TitledList {
-        let mut list = TitledList::uncounted("", "checks that could not run");
+        let mut list = TitledList::without_entry_count("", "checks that could not run");
         self.outages_not_ruled_out().iter().for_each(|text| list.push(&format!("  ? {text}")));
         list
     }
@@ -300,7 +300,7 @@ impl ClusterStateJson {
     }
 
     fn playbook_list(&self) -> TitledList {
-        let mut list = TitledList::uncounted("PLAYBOOKS", "playbook details");
+        let mut list = TitledList::without_entry_count("PLAYBOOKS", "playbook details");
         self.playbook_decision_lines().iter().for_each(|text| list.push(&format!("  {text}")));
         list
     }
@@ -377,7 +377,7 @@ pub fn render_check_screen(report: &CheckReport, invocation: &str, daemon_runnin
     };
     page.push_command(&format!("NEXT  {invocation} {command}{cluster}"));
     page.push_line(&format!("      {description}"));
-    page.into_dense_lines()
+    page.into_lines_dropping_blanks_to_fit()
 }
 
 /// Renders the `status` screen for one cluster, with the daemon's `notices`, in at most `max_lines` lines.
@@ -503,7 +503,7 @@ impl ClusterStateJson {
 
 /// The reason why a condition is unknown, without the probe: a target that does not answer fails every probe alike.
 fn common_reason(unknown: &UnevaluatedFindingJson) -> &str {
-    match unknown.reason.without_node_wrapper() {
+    match unknown.reason.underlying_reason() {
         UnknownReasonJson::ProbeNotConfigured { text: Some(text), .. } => text,
         // A fault on defib's side is the same for every probe.
         UnknownReasonJson::LocalError { text, .. } => text,

@@ -86,7 +86,7 @@ impl TerminalPage {
     }
 
     /// Adds a table with several forms, the longest first. After the shortest it is left out.
-    pub(crate) fn push_table(&mut self, mut forms: Vec<Vec<String>>) {
+    pub(crate) fn push_table_alternatives(&mut self, mut forms: Vec<Vec<String>>) {
         forms.reverse();
         self.parts.push(PagePart::Table(forms));
     }
@@ -109,7 +109,7 @@ impl TerminalPage {
     }
 
     /// Adds a list that loses entries only after everything else has been shortened.
-    pub(crate) fn push_list_truncated_last(&mut self, list: TitledList) {
+    pub(crate) fn push_high_priority_list(&mut self, list: TitledList) {
         self.push_list(TitledList { truncate_last: true, ..list });
     }
 
@@ -119,7 +119,7 @@ impl TerminalPage {
     }
 
     /// Like [`TerminalPage::into_lines`], but drops the blank lines instead if that makes everything fit.
-    pub(crate) fn into_dense_lines(self) -> Vec<String> {
+    pub(crate) fn into_lines_dropping_blanks_to_fit(self) -> Vec<String> {
         let mut lines = self.render("");
         if count_terminal_rows(&lines) > self.max_lines {
             lines.retain(|line| !line.is_empty());
@@ -229,7 +229,7 @@ impl TitledList {
     }
 
     /// Like [`TitledList::new`], for entries that each group several items, so that their number is not shown.
-    pub(crate) fn uncounted(heading: &'static str, plural_noun: &'static str) -> TitledList {
+    pub(crate) fn without_entry_count(heading: &'static str, plural_noun: &'static str) -> TitledList {
         TitledList { shows_omitted_count: false, ..TitledList::new(heading, plural_noun) }
     }
 

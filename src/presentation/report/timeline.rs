@@ -142,7 +142,7 @@ impl TimelineBuilder {
     }
 
     /// Records that `node` serves the VIP again, or with `None` that the API fails at the VIP.
-    pub fn on_vip_service_change(&mut self, at: UnixMs, node: Option<&str>) {
+    pub fn on_vip_availability_change(&mut self, at: UnixMs, node: Option<&str>) {
         let Some(node) = node else { return self.push(at, TimelineEvent::ApiLost) };
         match self.retract(&TimelineEvent::ApiLost) {
             None => self
@@ -200,7 +200,7 @@ impl TimelineBuilder {
 
     fn apply(&mut self, seq_and_time: RecordSeqAndTime, cluster: &str, body: &RecordBody) {
         let at = UnixMs(seq_and_time.at_ms);
-        let significance = self.history.apply_and_prune_finished(seq_and_time, cluster, body);
+        let significance = self.history.apply_record_and_prune_history(seq_and_time, cluster, body);
         match body {
             // Advice does not belong to an outage.
             RecordBody::Finding(finding)
@@ -482,11 +482,11 @@ mod tests {
     fn brief_outages_collapse_into_at_most_two_entries() {
         let mut timeline = TimelineBuilder::default();
         for at in [0, 10_000, 20_000] {
-            timeline.on_vip_service_change(UnixMs(at), None);
+            timeline.on_vip_availability_change(UnixMs(at), None);
             assert!(timeline.drain_finished_entries(UnixMs(at + 1_000)).len() <= 1);
-            timeline.on_vip_service_change(UnixMs(at + 2_000), Some("cp1"));
+            timeline.on_vip_availability_change(UnixMs(at + 2_000), Some("cp1"));
         }
-        timeline.on_vip_service_change(UnixMs(30_000), None);
+        timeline.on_vip_availability_change(UnixMs(30_000), None);
         let lines = texts(timeline.drain_all());
         assert_eq!(
             lines.last().map(String::as_str),

@@ -314,7 +314,7 @@ impl DashboardSite {
         let now = self.hub.clock().now();
         PageTimestamps {
             evaluated_at_ms: now.wall.earlier_by(loop_lag).0,
-            loop_iteration_age: loop_lag,
+            time_since_main_loop_ran: loop_lag,
             monotonic_now: now.monotonic,
             simulated: self.hub.settings().simulated,
         }

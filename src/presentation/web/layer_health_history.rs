@@ -70,7 +70,7 @@ pub(super) struct HealthLevelPeriod {
 }
 
 /// Returns one layer's levels over the window, without holes. Adjacent periods differ.
-pub(super) fn layer_periods(
+pub(super) fn layer_health_periods(
     layer: StackLayer,
     rows: &[RecordRow],
     from_ms: i64,
@@ -120,7 +120,7 @@ mod tests {
     }
 
     fn periods_of(rows: &[RecordRow], from_ms: i64, now_ms: i64) -> Vec<(i64, i64, Option<HealthLevel>)> {
-        let layer_history = layer_periods(StackLayer::Etcd, rows, from_ms, now_ms);
+        let layer_history = layer_health_periods(StackLayer::Etcd, rows, from_ms, now_ms);
         layer_history.iter().map(|period| (period.from_ms, period.until_ms, period.level)).collect()
     }
 

@@ -53,7 +53,7 @@ pub(super) fn build_incident_report(
         journal_end_ms: records.rows.last().map_or(now_ms, |row| row.at_ms.max(now_ms)),
         daemon_running: true,
         simulated: daemon_settings.simulated,
-        has_network_checks: daemon_settings.has_network_checks,
+        checks_own_connectivity: daemon_settings.checks_own_connectivity,
         read_only_playbooks: &daemon_settings.read_only_playbooks,
     }))
 }

@@ -77,7 +77,7 @@ pub(super) struct PageTimestamps {
     /// When the daemon's loop last ran, Unix milliseconds.
     pub(super) evaluated_at_ms: i64,
     /// How long ago that was.
-    pub(super) loop_iteration_age: Duration,
+    pub(super) time_since_main_loop_ran: Duration,
     /// The same time on the engine's clock.
     pub(super) monotonic_now: MonotonicTime,
     /// The cluster and its clock are simulated.
@@ -132,7 +132,7 @@ pub fn render_state_only_page(cluster: &MonitoredClusterInfo, state: &ClusterSta
         mode: OperatingMode::Observe,
         timestamps: PageTimestamps {
             evaluated_at_ms: state.evaluated_at_ms,
-            loop_iteration_age: Duration::ZERO,
+            time_since_main_loop_ran: Duration::ZERO,
             monotonic_now: MonotonicTime(0),
             simulated: false,
         },

@@ -77,7 +77,7 @@ impl From<std::io::Error> for TunnelError {
     }
 }
 
-pub(super) async fn request_connect(
+pub(super) async fn request_http_connect_tunnel(
     stream: &mut BoxedStream,
     host: &str,
     port: u16,
@@ -110,7 +110,7 @@ pub(super) async fn request_connect(
     }
 }
 
-pub(super) async fn request_socks5(
+pub(super) async fn request_socks5_tunnel(
     stream: &mut BoxedStream,
     host: &str,
     port: u16,

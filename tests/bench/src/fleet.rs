@@ -78,8 +78,7 @@ pub(crate) fn measure_fleet_cost(
         single_sample("false findings since the start", "findings", raised.values().sum::<usize>() as f64, 0.0)
             .with_note(summary),
         single_sample("start -> every one known", "s", time_until_all_healthy.as_secs_f64(), 60.0),
-        single_sample("processor", "% of a core", daemon_cpu, 50.0)
-            .with_note(format!("mock servers: {mock_cpu:.0}")),
+        single_sample("processor", "% of a core", daemon_cpu, 50.0).with_note(format!("mock servers: {mock_cpu:.0}")),
         single_sample("resident", "MB", memory, 512.0),
         single_sample("probes that were not healthy", "probes", unhealthy as f64, 0.0),
         Measurement::from_samples(

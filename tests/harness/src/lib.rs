@@ -7,7 +7,7 @@ mod result;
 mod skip;
 mod time_limit;
 
-pub use ports::{reserve_address, reserve_port};
-pub use result::{RESULTS_FILE_VAR, TestOutcome, TestResult};
+pub use ports::{reserve_port, reserve_unused_address};
+pub use result::{TEST_RESULTS_FILE_ENV_VAR, TestOutcome, TestResult};
 pub use skip::{find_python_or_skip, has_any_program_or_skip, has_program_or_skip, has_root_or_skip, is_ci};
 pub use time_limit::{are_timing_assertions_enabled, assert_time_limit_if_enabled};

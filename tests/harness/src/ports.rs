@@ -27,7 +27,7 @@ pub fn reserve_port() -> u16 {
 }
 
 /// Reserves a port, and returns it with the address 127.0.0.1.
-pub fn reserve_address() -> SocketAddr {
+pub fn reserve_unused_address() -> SocketAddr {
     SocketAddr::from((Ipv4Addr::LOCALHOST, reserve_port()))
 }
 
@@ -41,7 +41,7 @@ mod tests {
 
     #[test]
     fn a_reserved_port_refuses_connections_until_a_server_listens() {
-        let address = reserve_address();
+        let address = reserve_unused_address();
         assert_eq!(TcpStream::connect(address).unwrap_err().kind(), ErrorKind::ConnectionRefused);
         let _server = TcpListener::bind(address).unwrap();
         TcpStream::connect(address).unwrap();

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::skip::SKIP_MARKER;
 
 /// Names the file to which a suite that schedules its own tests appends their results, as JSON lines.
-pub const RESULTS_FILE_VAR: &str = "DEFIB_TEST_RESULTS";
+pub const TEST_RESULTS_FILE_ENV_VAR: &str = "DEFIB_TEST_RESULTS";
 
 /// How a test ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,9 +41,9 @@ pub struct TestResult {
 }
 
 impl TestResult {
-    /// Appends the result to the file in [`RESULTS_FILE_VAR`]. Does nothing if the variable is not set.
+    /// Appends the result to the file in [`TEST_RESULTS_FILE_ENV_VAR`]. Does nothing if the variable is not set.
     pub fn append_to_results_file(&self) -> io::Result<()> {
-        let Some(path) = std::env::var_os(RESULTS_FILE_VAR) else { return Ok(()) };
+        let Some(path) = std::env::var_os(TEST_RESULTS_FILE_ENV_VAR) else { return Ok(()) };
         let line = serde_json::to_string(self)? + "\n";
         File::options().append(true).open(path)?.write_all(line.as_bytes())
     }

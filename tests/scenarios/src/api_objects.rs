@@ -130,7 +130,7 @@ impl SimApiObjects {
     }
 
     /// Whether the probe fails because no API server is ready.
-    pub(super) fn lacks_apiserver(&self, world: &ScenarioWorld) -> bool {
+    pub(super) fn lacks_ready_apiserver(&self, world: &ScenarioWorld) -> bool {
         let mut apiservers = world.nodes.keys().filter(|name| world.topology.runs_apiserver(name));
         self.is_readable && apiservers.all(|name| self.apiserver_stopped_at.contains_key(name))
     }

@@ -27,7 +27,7 @@ impl SimHypervisors {
             let vm = VirtualMachine {
                 id: 101 + index as u64,
                 host: format!("pve{}", index + 1),
-                qmp_responds: Some(true),
+                is_qemu_responding: Some(true),
                 cpu_units: Some(1_024),
                 cpu_units_default: Some(100),
                 cpu_percent: Some(20.0),
@@ -102,7 +102,7 @@ impl SimHypervisors {
                 });
             }
             ["defib", location @ ..] => host.defib_location_on_host = parse_defib_location(location)?,
-            [token @ ("no" | "has"), "quorum"] => host.host_cluster_lacks_quorum = *token == "no",
+            [token @ ("no" | "has"), "quorum"] => host.proxmox_cluster_lacks_quorum = *token == "no",
             ["acting", "token", "only", "switches"] => host.vm_permissions = VmPermissions::StartAndStopOnly,
             ["takes", "orders"] => host.vm_permissions = VmPermissions::Full,
             ["no", "acting", "token"] => host.vm_permissions = VmPermissions::NoWriteToken,
@@ -138,7 +138,7 @@ impl SimHypervisors {
                 vm.state = VmState::Stopped;
                 vm.stopped_by = Some(parse_stopped_by(&actor.join(" ")));
             }
-            ["qemu", token @ ("answers" | "silent")] => vm.qmp_responds = Some(*token == "answers"),
+            ["qemu", token @ ("answers" | "silent")] => vm.is_qemu_responding = Some(*token == "answers"),
             ["onboot", value] => vm.starts_with_host = Some(*value == "1"),
             ["locked", "for", kind] => vm.config_lock = Some((*kind).to_owned()),
             ["unlocked"] => vm.config_lock = None,

@@ -22,7 +22,7 @@ impl SimNodeLeases {
         (0..self.total_count).map(|index| (age(index), format!("node{}", self.total_count - index))).collect()
     }
 
-    pub(super) fn observe_at(self, now: MonotonicTime) -> NodeLeases {
+    pub(super) fn probe_data_at(self, now: MonotonicTime) -> NodeLeases {
         let ages = self.renewal_ages(now);
         NodeLeases::from_renewal_ages(ages.iter().map(|(age, name)| (*age, name.as_str())))
     }

@@ -233,7 +233,7 @@ impl SimNodeMetrics {
             vec![consumer(process, 1_470, 827), consumer("prometheus", 600, 932), consumer("kubelet", 110, -450)];
         let kernel_report = self.oom_scope.map(|scope| OomReport {
             scope,
-            exhausted_memory_size_bytes: Some(if scope == OomScope::Pod { 1_536 << 20 } else { 2_800 << 20 }),
+            exceeded_memory_limit_bytes: Some(if scope == OomScope::Pod { 1_536 << 20 } else { 2_800 << 20 }),
             used_bytes: 2_700 << 20,
             kill_order: consumers.clone(),
             top_consumers: consumers,

@@ -371,7 +371,7 @@ impl SimNode {
             ProbeKind::ApiserverVersion => ProbeData::ApiserverVersion(self.apiserver_version.clone()),
             ProbeKind::Vip => ProbeData::Vip(VipStatus { is_ready: true, ..VipStatus::default() }),
             ProbeKind::EtcdMembers => ProbeData::EtcdMembers(self.members(world)),
-            ProbeKind::EtcdNodeLeases => ProbeData::EtcdNodeLeases(world.node_leases.observe_at(sent_at)),
+            ProbeKind::EtcdNodeLeases => ProbeData::EtcdNodeLeases(world.node_leases.probe_data_at(sent_at)),
             ProbeKind::LeaderLeasesFromEtcd => ProbeData::LeaderLeasesFromEtcd(leader_leases(world, sent_at)),
             ProbeKind::EtcdMetrics => {
                 ProbeData::EtcdMetrics(Box::new(self.metrics.scrape_etcd(self.number == 1, sent_at)))

@@ -262,7 +262,7 @@ pub(crate) fn status_lines(
     for finding in &status.findings {
         let causes: Vec<_> = finding.explained_by.iter().map(ToString::to_string).collect();
         let because = if causes.is_empty() { String::new() } else { format!("; because of {}", causes.join(", ")) };
-        let evidence = verbose.detail(finding.key.rule_name, finding.evidence_with_age(status.evaluated_at));
+        let evidence = verbose.detail(finding.key.rule_name, finding.evidence_with_staleness_note(status.evaluated_at));
         lines.push(format_line(at, "open", &format!("{}{evidence}{because}", finding.key)));
     }
     let unknown = status.findings_with_unknown_state.iter().filter(|entry| show_all || entry.severity.is_failure());

@@ -381,7 +381,7 @@ impl ScenarioRunner {
     /// Sends a probe now, and returns its duration.
     fn send_probe(&mut self, target: ProbeTarget, kind: ProbeKind) -> Duration {
         let through_talos = self.queries_etcd_through_talos
-            && kind.spec().config_requirement == ProbeConfigPrerequisite::EtcdOrTalosCredential;
+            && kind.spec().config_prerequisite == ProbeConfigPrerequisite::EtcdOrTalosCredential;
         let Some((outcome, latency)) = self.world.probe_outcome_and_latency(&target, kind, self.now, through_talos)
         else {
             return Duration::ZERO;

@@ -86,7 +86,7 @@ impl SimWorkers {
         sent_at: MonotonicTime,
     ) -> WorkerPool {
         let total = node_leases.total_count;
-        let leases = node_leases.observe_at(sent_at);
+        let leases = node_leases.probe_data_at(sent_at);
         let stale_lease_count = if leases.have_most_leases_stopped() { 0 } else { leases.stale_lease_count };
         let worker_at = |number: u64| {
             let name = format!("node{number}");

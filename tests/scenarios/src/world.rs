@@ -10,7 +10,8 @@ use std::time::Duration;
 use defib_engine::interface::settings::ControlPlaneTopology;
 use defib_engine::observation::{
     CredentialInfo, DefibSubsystemHealth, NodeName, ProbeConfigPrerequisite, ProbeData, ProbeFailure, ProbeKind,
-    ProbeOutcome, ProbeTarget, ShippedLogs, SnapshotInfo, SnapshotStatus, TimeoutStage, UnknownStateCause, VipStatus,
+    ProbeOutcome, ProbeTarget, ReceivedLogsSummary, SnapshotInfo, SnapshotStatus, TimeoutStage, UnknownStateCause,
+    VipStatus,
 };
 use defib_engine::platform::talos;
 use defib_engine::time::{MonotonicTime, UnixMs};
@@ -180,18 +181,18 @@ impl ScenarioWorld {
     }
 
     /// Returns what the nodes have sent to defib's log receiver, which listens from the start of the scenario.
-    fn shipped_logs(&self, sent_at: MonotonicTime) -> ShippedLogs {
+    fn shipped_logs(&self, sent_at: MonotonicTime) -> ReceivedLogsSummary {
         let last_line_age = |(name, node): (&NodeName, &SimNode)| {
             let last = node.last_log_line_at.unwrap_or(sent_at);
             (last > MonotonicTime(0)).then(|| (name.clone(), sent_at.duration_since(last)))
         };
         let kernel_log =
             |(name, node): (&NodeName, &SimNode)| Some((name.clone(), node.logs.forwarded_kernel_log(sent_at)?));
-        let unverified_kernel_logs = self.nodes.iter().filter_map(kernel_log).collect();
-        ShippedLogs {
+        let unauthenticated_kernel_logs = self.nodes.iter().filter_map(kernel_log).collect();
+        ReceivedLogsSummary {
             listening_duration: sent_at.duration_since(MonotonicTime(0)),
             last_line_age: self.nodes.iter().filter_map(last_line_age).collect(),
-            unverified_kernel_logs,
+            unauthenticated_kernel_logs,
         }
     }
 
@@ -232,12 +233,13 @@ impl ScenarioWorld {
         let unreachable = self.is_defib_isolated
             || target.node().is_some_and(|node| self.nodes.get(node).is_none_or(|n| n.is_unreachable));
         let response = match target {
-            _ if kind == ProbeKind::ControlPlaneObjects && self.api_objects.lacks_apiserver(self) => {
+            _ if kind == ProbeKind::ControlPlaneObjects && self.api_objects.lacks_ready_apiserver(self) => {
                 SimResponse::Fails(ProbeFailure::ConnectionRefused)
             }
             ProbeTarget::WholeCluster(_) => SimResponse::Healthy,
             ProbeTarget::Node(_, node)
-                if kind.spec().config_requirement == ProbeConfigPrerequisite::Hypervisor && !self.is_defib_isolated =>
+                if kind.spec().config_prerequisite == ProbeConfigPrerequisite::Hypervisor
+                    && !self.is_defib_isolated =>
             {
                 self.hypervisors.host_response(node)
             }
@@ -308,7 +310,7 @@ impl ScenarioWorld {
     fn probe_data(&self, target: &ProbeTarget, kind: ProbeKind, sent_at: MonotonicTime) -> ProbeData {
         let node = target.node().and_then(|node| self.nodes.get(node));
         if let (ProbeTarget::Node(_, name), ProbeConfigPrerequisite::Hypervisor) =
-            (target, kind.spec().config_requirement)
+            (target, kind.spec().config_prerequisite)
         {
             return self.hypervisors.probe_data(name, kind);
         }

@@ -170,7 +170,7 @@ async fn dns_name_that_resolves_to_a_node_counts_as_load_balancer() {
 #[tokio::test]
 async fn uses_first_address_that_accepts_a_connection() {
     let server = LoopbackServer::start_tcp(async |_| {}).await;
-    let addresses = [defib_harness::reserve_address(), server.address];
+    let addresses = [defib_harness::reserve_unused_address(), server.address];
     let stream = dial_first_reachable(&addresses, TimeoutInstant::now() + Duration::from_secs(20)).await.unwrap();
     assert_eq!(stream.peer_addr().unwrap(), server.address);
 }

@@ -17,7 +17,7 @@ const NAMESPACES_PREFIX: &str = "/registry/namespaces/";
 pub(super) fn missing_registry_prefix_error() -> ProbeError {
     let text =
         "etcd has no keys under /registry (the cluster is new, or its API servers use a different --etcd-prefix)";
-    ProbeError::ServerStateUnknown(UnknownStateCause::UnsupportedStorage(text.to_owned()))
+    ProbeError::ServerStateUnknown(UnknownStateCause::UnsupportedStorageFormat(text.to_owned()))
 }
 
 impl EtcdMemberClient {

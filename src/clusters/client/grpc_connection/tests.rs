@@ -60,7 +60,7 @@ fn tls_error_detail(error: ProbeError) -> String {
 #[tokio::test]
 async fn a_closed_port_is_refused() {
     let fixture = ChannelFixture::new();
-    let address = defib_harness::reserve_address();
+    let address = defib_harness::reserve_unused_address();
     assert_eq!(fixture.member(address).status(TIMEOUT).await, Err(ProbeFailure::ConnectionRefused.into()));
 }
 
@@ -250,7 +250,7 @@ async fn callers_share_one_dial_that_outlives_their_deadlines() {
 #[tokio::test]
 async fn hung_cached_connection_does_not_hide_closed_port() {
     let fixture = ChannelFixture::new();
-    let listener = tokio::net::TcpListener::bind(defib_harness::reserve_address()).await.unwrap();
+    let listener = tokio::net::TcpListener::bind(defib_harness::reserve_unused_address()).await.unwrap();
     let address = listener.local_addr().unwrap();
     let acceptor = fixture.acceptor();
     let serve = tokio::spawn(async move {

@@ -362,7 +362,7 @@ async fn every_probe_goes_through_each_kind_of_proxy() {
 #[tokio::test]
 async fn failing_proxy_is_never_the_clusters_failure() {
     let fixture = KubeconfigFixture::new();
-    let closed = defib_harness::reserve_address();
+    let closed = defib_harness::reserve_unused_address();
     let http = start_proxy("http", &fixture.ca, closed).await;
     let socks = start_proxy("socks5", &fixture.ca, closed).await;
     let untrusted = start_proxy("https", &TestCa::new(), closed).await;
@@ -415,7 +415,8 @@ async fn server_with_a_path_gets_every_request_and_its_failure_is_unknown() {
         "{:?}",
         server.requests()
     );
-    for selection in [select(server.address, "token: status-503"), select(defib_harness::reserve_address(), "")] {
+    for selection in [select(server.address, "token: status-503"), select(defib_harness::reserve_unused_address(), "")]
+    {
         let observer = ClusterObserver::new(&[cluster_config(selection, 1)], &[], Clock::start());
         let outcome = probe(&observer, ProbeKind::Apiserver).await;
         assert!(matches!(outcome, ProbeOutcome::Unknown(UnknownStateCause::LocalError(_))), "{outcome:?}");

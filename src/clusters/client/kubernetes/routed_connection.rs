@@ -95,7 +95,7 @@ impl ConnectionRouting {
         if response.as_ref().is_ok_and(|response| response.status == 401) {
             self.credential.mark_rejected();
         }
-        if self.node.is_some() || !self.route.can_fail_independently() {
+        if self.node.is_some() || !self.route.can_fail_while_cluster_is_healthy() {
             return response;
         }
         let error = match response {

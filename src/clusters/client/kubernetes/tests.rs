@@ -116,7 +116,7 @@ fn loopback_params() -> CertificateParams {
 }
 
 pub(crate) async fn bind_loopback() -> (TcpListener, SocketAddr) {
-    let listener = TcpListener::bind(defib_harness::reserve_address()).await.unwrap();
+    let listener = TcpListener::bind(defib_harness::reserve_unused_address()).await.unwrap();
     let address = listener.local_addr().unwrap();
     (listener, address)
 }

@@ -14,7 +14,7 @@ use super::{
 };
 
 /// An empty log chunk counts as this many bytes.
-pub(super) const MIN_COUNTED_CHUNK_BYTES: usize = 64;
+pub(super) const MIN_BYTES_CHARGED_PER_CHUNK: usize = 64;
 /// Maximum size of one log.
 const LOG_BYTES_MAX: usize = 1024 * 1024;
 /// Maximum size of the kernel log. The kernel's ring buffer is far smaller.
@@ -123,7 +123,7 @@ async fn fold_chunks<T: Default>(
             Err(error) => return Ok(Err(error)),
         };
         // Empty chunks cost time too.
-        total_bytes += chunk.len().max(MIN_COUNTED_CHUNK_BYTES);
+        total_bytes += chunk.len().max(MIN_BYTES_CHARGED_PER_CHUNK);
         if total_bytes > bytes_max {
             return Ok(Err(ProbeFailure::ResponseTooLarge.into()));
         }

@@ -12,7 +12,7 @@ use prost::Message;
 use tonic::{Status, Streaming};
 
 use super::cosi_resources::{CosiResource, HostnameStatus, LocalMember, MachineStatus, NodeAddresses, ServiceStatus};
-use super::logs::{MIN_COUNTED_CHUNK_BYTES, service_log_request};
+use super::logs::{MIN_BYTES_CHARGED_PER_CHUNK, service_log_request};
 use super::transport::TalosTransport;
 use super::wire::state::state_client::StateClient;
 use super::wire::state::{EventType, WatchOptions, WatchRequest};
@@ -154,7 +154,7 @@ impl FloodLimiter {
         if now.saturating_duration_since(self.window_start) > FLOOD_WINDOW {
             *self = FloodLimiter::starting_at(now);
         }
-        self.bytes += bytes.max(MIN_COUNTED_CHUNK_BYTES);
+        self.bytes += bytes.max(MIN_BYTES_CHARGED_PER_CHUNK);
         if self.bytes > FLOOD_BYTES_MAX {
             Err(Status::resource_exhausted("the stream exceeded its rate limit"))
         } else {
@@ -187,7 +187,7 @@ mod tests {
         assert!((1..100).all(|round| limiter.record(FLOOD_BYTES_MAX, now + FLOOD_WINDOW * 2 * round).is_ok()));
         let mut limiter = FloodLimiter::starting_at(now);
         assert!(
-            (0..=FLOOD_BYTES_MAX / MIN_COUNTED_CHUNK_BYTES).any(|_| limiter.record(0, now).is_err()),
+            (0..=FLOOD_BYTES_MAX / MIN_BYTES_CHARGED_PER_CHUNK).any(|_| limiter.record(0, now).is_err()),
             "empty messages count"
         );
     }

@@ -139,7 +139,7 @@ impl ProxmoxClient {
         let cluster: ProxmoxClusterStatus = response.parse_data()?;
         for (position, endpoint) in self.endpoints.iter().enumerate() {
             let is_at_endpoint = |member: &&ProxmoxClusterMember| {
-                (member.is_responding_host && position == index)
+                (member.is_queried_host && position == index)
                     || member.address.is_some_and(|address| endpoint.resolves_to(address))
             };
             if let Some(member) = cluster.members.iter().find(is_at_endpoint) {
@@ -249,7 +249,7 @@ impl ProxmoxClient {
     ) -> Result<T, ProbeError> {
         let auth = self.read_credential.client_auth(deadline).await?;
         let endpoints = self.endpoints_by_preference(Some(host));
-        let Some((_, endpoint)) = endpoints.first() else { return Err(FailoverError::default().into()) };
+        let Some((_, endpoint)) = endpoints.first() else { return Err(BestErrorAcrossEndpoints::default().into()) };
         endpoint.get(&auth, path, deadline).await?.parse_data()
     }
 
@@ -273,7 +273,7 @@ impl ProxmoxClient {
         deadline: TimeoutInstant,
     ) -> Result<(usize, ProxmoxResponse), ProbeError> {
         let endpoints = self.endpoints_by_preference(host);
-        let mut failover_error = FailoverError::default();
+        let mut failover_error = BestErrorAcrossEndpoints::default();
         for (attempt, (index, endpoint)) in endpoints.iter().enumerate() {
             let attempt_deadline = failover_attempt_deadline(deadline, endpoints.len() - attempt);
             let response = match endpoint.get(auth, path, attempt_deadline).await {
@@ -318,9 +318,9 @@ fn failover_attempt_deadline(deadline: TimeoutInstant, remaining: usize) -> Time
 /// The error to return when no endpoint responds: another host's report about the target host if there is one,
 /// otherwise the last failure.
 #[derive(Debug, Default)]
-struct FailoverError(Option<ProbeError>);
+struct BestErrorAcrossEndpoints(Option<ProbeError>);
 
-impl FailoverError {
+impl BestErrorAcrossEndpoints {
     fn record_failure(&mut self, error: ProbeError) {
         if !matches!(self.0, Some(ProbeError::ServerFailed(ProbeFailure::ErrorStatus { .. }))) {
             self.0 = Some(error);
@@ -328,8 +328,8 @@ impl FailoverError {
     }
 }
 
-impl From<FailoverError> for ProbeError {
-    fn from(failover_error: FailoverError) -> ProbeError {
+impl From<BestErrorAcrossEndpoints> for ProbeError {
+    fn from(failover_error: BestErrorAcrossEndpoints) -> ProbeError {
         failover_error.0.unwrap_or_else(|| {
             ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(
                 "no Proxmox endpoint is configured".to_owned(),

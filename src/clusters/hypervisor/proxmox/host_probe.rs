@@ -102,7 +102,7 @@ impl ProxmoxVmHandle {
                 dial(SocketAddr::new(address, API_PORT), dial_deadline).await.map(drop)?;
                 Ok(HypervisorHost {
                     name,
-                    host_cluster_lacks_quorum: inventory.cluster_status.has_quorum == Some(false),
+                    proxmox_cluster_lacks_quorum: inventory.cluster_status.has_quorum == Some(false),
                     ..HypervisorHost::default()
                 })
             }
@@ -292,8 +292,8 @@ fn build_host_observation(
         recently_started_tasks: detail.recent_tasks.clone(),
         defib_location_on_host: detail.defib_location.clone(),
         vm_permissions: VmPermissions::Full,
-        host_cluster_lacks_quorum: inventory.cluster_status.has_quorum == Some(false),
-        scrubbing_pool: detail.scrubbing_zfs_pool.clone(),
+        proxmox_cluster_lacks_quorum: inventory.cluster_status.has_quorum == Some(false),
+        scrubbing_zfs_pool: detail.scrubbing_zfs_pool.clone(),
         other_online_hosts: inventory
             .hosts_by_free_memory()
             .filter(|peer| *peer != name)

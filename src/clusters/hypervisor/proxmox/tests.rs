@@ -121,7 +121,7 @@ async fn queries_vm_in_detail_only_first_and_when_bypassing_cache() {
     assert_eq!((detailed.id, detailed.host.as_str(), &detailed.state), (101, "pve1", &VmState::Running));
     assert_eq!(detailed.uuid.as_deref(), NODE_UUID);
     assert_eq!(
-        (detailed.qmp_responds, detailed.cpu_units, detailed.cpu_units_default),
+        (detailed.is_qemu_responding, detailed.cpu_units, detailed.cpu_units_default),
         (Some(true), Some(100), Some(100))
     );
     assert_eq!((detailed.max_neighbour_cpu_units, detailed.pressure_cpu_percent), (Some(100), Some(71.2)));
@@ -286,7 +286,7 @@ async fn busy_host_reports_cpu_pressure_and_background_tasks() {
         hosts.for_each(|host| host["cpu"] = cpu.into());
         let stub = stub_with_resources(resources, json!([])).await;
         let host = probe_host(&stub, DefibMachineIdentity::default()).await;
-        assert_eq!(host.scrubbing_pool.is_some(), queries == 1);
+        assert_eq!(host.scrubbing_zfs_pool.is_some(), queries == 1);
         assert!(!host.other_online_hosts.contains(&host.name), "{:?}", host.other_online_hosts);
         assert_eq!(
             (vm_status_request_count(&stub), host.busiest_guests[0].pressure_cpu_percent, host.running_tasks),

@@ -91,7 +91,7 @@ impl ProxmoxVmHandle {
             ..detail.clone()
         };
         let is_running = [&vm, detail].iter().all(|sample| sample.state == VmState::Running);
-        let is_healthy = is_running && detail.qmp_responds != Some(false) && vm.describe_problem().is_none();
+        let is_healthy = is_running && detail.is_qemu_responding != Some(false) && vm.describe_problem().is_none();
         let is_unchanged = fetched_at.elapsed() < DETAILED_QUERY_CACHE_TTL
             && guest.host == detail.host
             && vm.active_operations().next().is_none();
@@ -230,7 +230,7 @@ impl ProxmoxVmHandle {
         VirtualMachine {
             id,
             host: host.to_owned(),
-            qmp_responds: status.is_qemu_responding,
+            is_qemu_responding: status.is_qemu_responding,
             stopped_by,
             state,
             starts_with_host: config.starts_on_host_boot,

@@ -117,8 +117,11 @@ async fn fetch_kernel_log(client: &TalosClient, timeout: Duration) -> Result<Ker
         client.fold_kernel_log(KernelLogParsers::push_line, timeout).await?;
     // The names of the killed processes are required: without them, a kill of the API server would go unnoticed.
     let remaining = deadline.saturating_duration_since(TimeoutInstant::now());
-    let pods =
-        if oom_kills.has_cgroup_only_victims() { client.kube_system_containers(remaining).await? } else { Vec::new() };
+    let pods = if oom_kills.has_kills_naming_only_a_cgroup() {
+        client.kube_system_containers(remaining).await?
+    } else {
+        Vec::new()
+    };
     let disk_errors = disks.finish(sent_unix_ms);
     let stalls = stalls.finish(sent_unix_ms);
     Ok(KernelLog { disk_errors, stalls, machine_config_applied_at, ..oom_kills.finish(&pods, sent_unix_ms) })

@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use super::api_types::{Event, Lease, Node, ObjectList, Pod, mirror_pods_on_node, newest_warning, time_between};
 use super::lease_ages::{ControlPlaneLeases, LeaseAgeTracker, LeaseKind};
 use crate::client::object_reads::ObjectReader;
-use crate::probing::api_permissions::DENIED_RETRY_DELAY;
+use crate::probing::api_permissions::RBAC_DENIAL_RETRY_DELAY;
 
 const KUBE_SYSTEM_LEASES_PATH: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
 const NODE_LEASES_PATH: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
@@ -230,7 +230,7 @@ impl ObjectPoller {
         }
         match reader.read(&format!("{collection}{name_and_query}")).await {
             Err(ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(_))) => {
-                self.denied_until.insert(collection, Instant::now() + DENIED_RETRY_DELAY);
+                self.denied_until.insert(collection, Instant::now() + RBAC_DENIAL_RETRY_DELAY);
                 Ok(None)
             }
             result => result,

@@ -205,7 +205,7 @@ async fn samples_other_leases_only_when_those_of_the_control_plane_have_stopped(
     })
     .await;
     let leases = cluster.objects().await.node_leases.unwrap();
-    assert_eq!(leases.renewing_or_stopped_count, 3);
+    assert_eq!(leases.renewing_or_stale_lease_count, 3);
     assert_eq!(leases.nodes_with_stale_lease, ["w1", "first"]);
     assert!(!cluster.take_requests().iter().any(|target| target.contains("events")), "the pod status is stale");
 }

@@ -25,7 +25,7 @@ mod tests {
 
     #[tokio::test]
     async fn connected_and_refused_are_both_healthy() {
-        let listener = tokio::net::TcpListener::bind(defib_harness::reserve_address()).await.unwrap();
+        let listener = tokio::net::TcpListener::bind(defib_harness::reserve_unused_address()).await.unwrap();
         let address = listener.local_addr().unwrap();
         let healthy = ProbeOutcome::Healthy(ProbeData::NetworkCheck);
         assert_eq!(probe_own_network(&address, ProbeKind::NetworkCheck, Duration::from_secs(1)).await, healthy);

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use defib_config::ClusterConfig;
 use defib_engine::observation::{
-    KernelLog, NodeName, ProbeData, ProbeKind, ProbeOutcome, ShippedLogs, UnknownStateCause,
+    KernelLog, NodeName, ProbeData, ProbeKind, ProbeOutcome, ReceivedLogsSummary, UnknownStateCause,
 };
 use defib_engine::time::UnixMs;
 use defib_node_logs::parsers::disk_errors::DiskErrorCollector;
@@ -51,10 +51,12 @@ impl ReceivedLogs {
         &self,
         followers: &mut [KernelLogFollower],
         now: UnixMs,
-    ) -> io::Result<Option<ShippedLogs>> {
+    ) -> io::Result<Option<ReceivedLogsSummary>> {
         let Some(since_ms) = self.log_dir.receiver_started_at_ms()? else { return Ok(None) };
-        let mut logs =
-            ShippedLogs { listening_duration: now.duration_since(UnixMs(since_ms)), ..ShippedLogs::default() };
+        let mut logs = ReceivedLogsSummary {
+            listening_duration: now.duration_since(UnixMs(since_ms)),
+            ..ReceivedLogsSummary::default()
+        };
         for ((node, log), follower) in self.nodes.iter().zip(followers) {
             if let Some(last_ms) = log.last_received_at_ms()?
                 && last_ms >= since_ms
@@ -63,7 +65,7 @@ impl ReceivedLogs {
             }
             let kernel_log = follower.read_new_lines(log, now)?;
             if kernel_log != KernelLog::default() {
-                logs.unverified_kernel_logs.insert(node.clone(), kernel_log);
+                logs.unauthenticated_kernel_logs.insert(node.clone(), kernel_log);
             }
         }
         Ok(Some(logs))

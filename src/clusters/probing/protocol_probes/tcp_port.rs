@@ -33,7 +33,7 @@ mod tests {
 
     #[tokio::test]
     async fn open_port_is_unknown_and_closed_port_is_refused() {
-        let listener = tokio::net::TcpListener::bind(defib_harness::reserve_address()).await.unwrap();
+        let listener = tokio::net::TcpListener::bind(defib_harness::reserve_unused_address()).await.unwrap();
         let address = listener.local_addr().unwrap();
         let poll = || probe_tcp_port(&address, None, ProbeKind::Apiserver, Duration::from_secs(1));
         assert_eq!(poll().await, ProbeOutcome::Unknown(UnknownStateCause::NoCredential));

@@ -229,7 +229,7 @@ impl WorkerRegistry {
     }
 
     /// Returns the names of the workers that may be queried, worst first.
-    pub(super) fn lost_or_recently_changed_workers(&self, now: Instant) -> Vec<String> {
+    pub(super) fn lost_or_recently_flapped_workers(&self, now: Instant) -> Vec<String> {
         self.lost_or_flapping()
             .into_iter()
             .filter(|(_, entry)| entry.is_unstable(now))

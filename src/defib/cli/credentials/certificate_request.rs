@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use defib_clusters::certificate_authority::{IssuedCertificate, read_certificates_as_pem};
 use defib_clusters::client::kubectl::KubectlClient;
-use defib_clusters::credential_setup::SetupError;
+use defib_clusters::credential_setup::CredentialSetupError;
 use defib_clusters::credential_setup::signing_request::{CertificateOptions, SIGNER_NAME};
 use defib_clusters::credential_setup::verification::VerificationReport;
 use defib_transport::tls::PemSource;
@@ -85,30 +85,30 @@ pub(in crate::cli) fn read_server_ca(client: &KubectlClient) -> Result<String, C
 
 /// Prints the error and what to do about it, and returns the exit code. `invocation` is the defib command line that
 /// selects the same cluster.
-pub(in crate::cli) fn report_setup_error(error: &SetupError, invocation: &str) -> CliExit {
+pub(in crate::cli) fn report_credential_setup_error(error: &CredentialSetupError, invocation: &str) -> CliExit {
     let (exit, next_step) = match error {
-        SetupError::Rejected { status: 401, .. } => {
+        CredentialSetupError::Rejected { status: 401, .. } => {
             (CliExit::UsageError, "The API server does not accept the kubeconfig's credential.".to_owned())
         }
-        SetupError::Rejected { status: 403, .. } => (
+        CredentialSetupError::Rejected { status: 403, .. } => (
             CliExit::UsageError,
             "Use the kubeconfig of a cluster admin, with --kubeconfig FILE or --context NAME. defib uses it only for \
              this command."
                 .to_owned(),
         ),
-        SetupError::ObjectNotOwnedByDefib(_) => (
+        CredentialSetupError::ObjectNotOwnedByDefib(_) => (
             CliExit::UsageError,
             "defib does not overwrite such an object, even with --force. Delete or rename the object, then run this \
              command again."
                 .to_owned(),
         ),
-        SetupError::RequestRefused { .. } => (
+        CredentialSetupError::RequestRefused { .. } => (
             CliExit::Blocked,
             "An approver or the signer in this cluster refuses the request. Ask the cluster's admin to allow it, or \
              sign a certificate with the CA key (see `defib help credentials issue`)."
                 .to_owned(),
         ),
-        SetupError::NotSigned { .. } => (
+        CredentialSetupError::NotSigned { .. } => (
             CliExit::StateUnknown,
             format!(
                 "kube-controller-manager signs for {SIGNER_NAME}, so it is probably down or has no CA key \

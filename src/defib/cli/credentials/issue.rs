@@ -13,7 +13,7 @@ use defib_clusters::certificate_authority::{
     CaError, CertificateAuthority, IssuedCertificate, read_certificates_as_pem,
 };
 use defib_clusters::client::config_file_credential::CredentialError;
-use defib_clusters::credential_setup::USER_NAME;
+use defib_clusters::credential_setup::DEFIB_KUBERNETES_USER;
 use defib_system::private_files;
 use defib_transport::tls::PemSource;
 
@@ -161,7 +161,8 @@ fn issue_certificates(args: &IssueCredentialsArgs) -> Result<Vec<String>, String
             Some(file) => read_certificates_as_pem(&PemSource::File(file)).map_err(|error| to_message(error.into()))?,
             None => ca.certificate_pem(),
         };
-        let issued = ca.issue_client_certificate(USER_NAME, profile.group, args.days, now).map_err(to_message)?;
+        let issued =
+            ca.issue_client_certificate(DEFIB_KUBERNETES_USER, profile.group, args.days, now).map_err(to_message)?;
         bundles.push(CertificateBundle { profile, ca_pem, issued });
     }
     write_files(args, &bundles)?;

@@ -10,17 +10,17 @@ use std::path::{Path, PathBuf};
 use defib_clusters::certificate_authority::read_certificates_as_pem;
 use defib_clusters::client::kubectl::{KubectlClient, kubeconfig_files};
 use defib_clusters::credential_setup::verification::{AUTHENTICATION_ONLY_API_PATH, verify_certificate};
-use defib_clusters::credential_setup::{USER_NAME, cluster_identity, signing_request};
+use defib_clusters::credential_setup::{DEFIB_KUBERNETES_USER, cluster_identity, signing_request};
 use defib_config::{ClusterConfig, Config, KubeconfigSelection, KubernetesCredential, PemFilePaths};
 use defib_transport::certificate::{common_name, subject_organizations};
 use defib_transport::tls::{PemSource, TlsCredentialError};
 
 use super::super::{
-    CliExit, SYSTEM_CONFIG, build_tokio_runtime, defib_command_prefix, format_error_chain, print_error, print_line,
-    print_wrapped_text, select_cluster,
+    CliExit, SYSTEM_CONFIG_PATH, build_tokio_runtime, defib_command_prefix, format_error_chain, print_error,
+    print_line, print_wrapped_text, select_cluster,
 };
 use super::certificate_request::{
-    CertificateArgs, MONITORING_GROUP, print_verification_failures, read_server_ca, report_setup_error,
+    CertificateArgs, MONITORING_GROUP, print_verification_failures, read_server_ca, report_credential_setup_error,
     report_usage_error,
 };
 
@@ -63,7 +63,7 @@ fn load_and_renew(args: &RenewArgs, config: &Config) -> Result<(), CliExit> {
     // A thread may still be blocked in a DNS lookup.
     runtime.shutdown_background();
     result?;
-    if std::path::absolute(&config.file).is_ok_and(|file| file == Path::new(SYSTEM_CONFIG)) {
+    if std::path::absolute(&config.file).is_ok_and(|file| file == Path::new(SYSTEM_CONFIG_PATH)) {
         print_line("If defib runs as a service, restart it: sudo systemctl restart defib");
     } else {
         print_line("A running daemon loads the new certificate within seconds.");
@@ -86,7 +86,7 @@ async fn renew(
     require_same_cluster(client, &cluster.name, &files.ca_file, &addresses, command_prefix).await?;
 
     let issued = signing_request::request_certificate(client, args.certificate.options(group)).await;
-    let issued = issued.map_err(|error| report_setup_error(&error, command_prefix))?;
+    let issued = issued.map_err(|error| report_credential_setup_error(&error, command_prefix))?;
     let report = verify_certificate(&ca_pem, &issued, &addresses, AUTHENTICATION_ONLY_API_PATH).await;
     print_verification_failures(&report);
     if report.accepted_count == 0 {
@@ -107,9 +107,11 @@ fn read_current_group(file: &Path) -> Result<Option<&'static str>, CliExit> {
         Err(TlsCredentialError::Read { source, .. }) if source.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(report_usage_error(&format_error_chain(&error))),
     };
-    let Some(defib_certificate) = certificates.iter().find(|der| common_name(der).as_deref() == Some(USER_NAME)) else {
+    let Some(defib_certificate) =
+        certificates.iter().find(|der| common_name(der).as_deref() == Some(DEFIB_KUBERNETES_USER))
+    else {
         return Err(report_usage_error(&format!(
-            "{} is not a certificate of the user {USER_NAME}, so defib does not replace it. To give defib its own \
+            "{} is not a certificate of the user {DEFIB_KUBERNETES_USER}, so defib does not replace it. To give defib its own \
              certificate, see `defib help init`",
             file.display()
         )));
@@ -136,7 +138,7 @@ async fn require_same_cluster(
         )
     } else if cluster_identity::is_other_cluster(client, addresses)
         .await
-        .map_err(|error| report_setup_error(&error, command_prefix))?
+        .map_err(|error| report_credential_setup_error(&error, command_prefix))?
     {
         "its kube-system namespace has another UID".to_owned()
     } else {

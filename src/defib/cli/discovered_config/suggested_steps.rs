@@ -9,7 +9,7 @@ const CREDENTIAL_STEP: &str = "defib uses the credential in your kubeconfig. To 
 
 /// Rewrites the steps, and removes those that cannot work. `kubectl_flags` selects the cluster in `kubectl`, and
 /// `init_command` replaces `init`.
-pub(super) fn adapt_steps(steps: &mut Vec<String>, kubectl_flags: &str, init_command: &str) {
+pub(super) fn adapt_steps_to_kubeconfig(steps: &mut Vec<String>, kubectl_flags: &str, init_command: &str) {
     for step in steps.iter_mut() {
         *step = adapt_step(step, kubectl_flags).replace("`defib init`", &format!("`defib {init_command}`"));
     }
@@ -83,7 +83,7 @@ mod tests {
             ]
             .map(str::to_owned),
         );
-        adapt_steps(&mut steps, " --context prod", "init --no-talos");
+        adapt_steps_to_kubeconfig(&mut steps, " --context prod", "init --no-talos");
         let expected = [
             "Do not run `cp a. b` yet.",
             "Repair the member. `defib check` shows why it is unavailable.",

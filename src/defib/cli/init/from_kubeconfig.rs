@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use defib_clusters::certificate_authority::IssuedCertificate;
 use defib_clusters::client::kubectl::KubectlClient;
-use defib_clusters::credential_setup::USER_NAME;
+use defib_clusters::credential_setup::DEFIB_KUBERNETES_USER;
 use defib_clusters::credential_setup::rbac::{self, RbacChange, RbacObject};
 use defib_clusters::credential_setup::signing_request::{SIGNER_NAME, request_certificate};
 use defib_clusters::credential_setup::verification::{RBAC_PROTECTED_API_PATH, verify_certificate};
@@ -21,7 +21,7 @@ use defib_clusters::discovery::{
 use defib_system::timeout_clock::TimeoutInstant;
 
 use super::super::credentials::certificate_request::{
-    print_verification_failures, read_server_ca, report_setup_error, report_usage_error,
+    print_verification_failures, read_server_ca, report_credential_setup_error, report_usage_error,
 };
 use super::super::invocation::program_name;
 use super::super::kubeconfig_args::KubeconfigArgs;
@@ -67,7 +67,8 @@ async fn plan_and_apply(args: &InitArgs, kubeconfig: &KubeconfigArgs, files: Set
     require_known_nodes(&cluster, invocation)?;
     let server_ca_pem = read_server_ca(&client)?;
     omit_unverifiable_vip(&client, &mut cluster).await;
-    let rbac_changes = rbac::plan_changes(&client).await.map_err(|error| report_setup_error(&error, invocation))?;
+    let rbac_changes =
+        rbac::plan_changes(&client).await.map_err(|error| report_credential_setup_error(&error, invocation))?;
     let plan = SetupPlan { args, files, client, cluster, server_ca_pem, rbac_changes };
     plan.print();
     if args.dry_run {
@@ -79,7 +80,7 @@ async fn plan_and_apply(args: &InitArgs, kubeconfig: &KubeconfigArgs, files: Set
         return Err(CliExit::Blocked);
     }
     let issued = request_certificate(&plan.client, args.certificate.options(None)).await;
-    let issued = issued.map_err(|error| report_setup_error(&error, invocation))?;
+    let issued = issued.map_err(|error| report_credential_setup_error(&error, invocation))?;
     let result = plan.install(&issued, invocation).await;
     plan.print_text("To revoke defib's permissions and remove its objects from the cluster, run:");
     plan.print_unwrapped(&format!("  {}", plan.removal_command()));
@@ -165,7 +166,9 @@ impl SetupPlan<'_> {
         self.cluster.notes().iter().for_each(|note| self.print_text(note));
         self.print_text("In the cluster, defib will:");
         let mut lines = vec![
-            format!("  submit, approve and then delete a CertificateSigningRequest for the user {USER_NAME}"),
+            format!(
+                "  submit, approve and then delete a CertificateSigningRequest for the user {DEFIB_KUBERNETES_USER}"
+            ),
             format!("      signer {SIGNER_NAME}, valid for {}", self.args.certificate.describe_validity()),
         ];
         for (object, change) in &self.rbac_changes {
@@ -193,7 +196,7 @@ impl SetupPlan<'_> {
     async fn install(&self, issued: &IssuedCertificate, invocation: &str) -> Result<(), CliExit> {
         rbac::apply_changes(&self.client, &self.rbac_changes)
             .await
-            .map_err(|error| report_setup_error(&error, invocation))?;
+            .map_err(|error| report_credential_setup_error(&error, invocation))?;
         let nodes = self.cluster.nodes.iter().filter(|node| node.runs_apiserver);
         let addresses = Vec::from_iter(nodes.map(|node| SocketAddr::new(node.address, self.cluster.apiserver_port)));
         let report = verify_certificate(&self.server_ca_pem, issued, &addresses, RBAC_PROTECTED_API_PATH).await;

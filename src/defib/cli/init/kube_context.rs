@@ -36,7 +36,7 @@ pub(super) enum ProxiedServerError {
 
 impl SelectedKubeContext {
     /// Returns the server unless it is a proxy. Prints what the user should verify.
-    pub(super) fn server_unless_proxied(&self) -> Option<TalosEndpoint> {
+    pub(super) fn server_address_unless_proxied(&self) -> Option<TalosEndpoint> {
         let name = self.name.escape_debug();
         if !self.name_matches {
             print_error(&format!(

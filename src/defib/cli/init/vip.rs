@@ -47,9 +47,9 @@ pub(super) async fn detect_vip(
     let server = if is_tunnel { None } else { server };
     if let (Some(server), [address]) = (server, server_ips.as_slice())
         && control_plane.nodes.iter().all(|node| node.address != *address)
-        && !control_plane.unconfirmed_talosconfig_hosts.contains(&address.to_string())
+        && !control_plane.talosconfig_hosts_that_may_be_nodes.contains(&address.to_string())
     {
-        let caveat = if control_plane.node_list_source_endpoint.is_some() {
+        let caveat = if control_plane.endpoint_that_listed_nodes.is_some() {
             ""
         } else {
             "; remove it if this is a node's own address"
@@ -58,7 +58,7 @@ pub(super) async fn detect_vip(
         return Some(DetectedVip { address: SocketAddr::new(*address, server.port), detection_reason });
     }
     // If no endpoint responded, the nodes cannot be asked for their addresses.
-    control_plane.node_list_source_endpoint?;
+    control_plane.endpoint_that_listed_nodes?;
     let (node, address) = sole_extra_address(&fetch_node_addresses(control_plane, talos).await?)?;
     let detection_reason =
         format!("a secondary address that only {} has; remove it if it is not a floating IP", node.escape_debug());

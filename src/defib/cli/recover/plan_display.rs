@@ -8,7 +8,7 @@ use defib_engine::action::ActionRiskLevel;
 use defib_engine::safety::blocker::{RATE_LIMIT_CHECK_NAME, TRIGGER_FINDING_CHECK_NAME};
 use defib_presentation::api::{
     ClusterStateJson, FindingKeyJson, HealthLevel, OnDemandPlanJson, UnblockCategory, count_blockers_by_category,
-    distinct_blockers, is_inapplicable,
+    distinct_blockers, is_playbook_inapplicable,
 };
 use defib_presentation::plural::pluralize;
 use defib_presentation::report::blocked_playbooks::render_lines_by_blocker;
@@ -19,7 +19,7 @@ use super::RecoverOutcome;
 use crate::cli::CliExit;
 
 /// Returns notices about the daemon: why it does not act, and which proposal awaits approval.
-pub(crate) fn inaction_and_proposal_notices(state: &ClusterStateJson) -> Vec<String> {
+pub(crate) fn no_repair_and_pending_approval_notices(state: &ClusterStateJson) -> Vec<String> {
     let observe_reasons = state.no_journal_reason.iter().chain(&state.observe_only_reason);
     let mut lines: Vec<String> = observe_reasons.map(|reason| format!("  observing only: {reason}")).collect();
     // If the cluster was never evaluated, the journal's state is unknown too.
@@ -182,7 +182,7 @@ pub(crate) fn render_blocked_plans(plans: &[OnDemandPlanJson]) -> Vec<String> {
 
 /// Returns whether the plan would change something here if it were not blocked.
 pub(crate) fn would_help_if_unblocked(plan: &OnDemandPlanJson) -> bool {
-    !is_inapplicable(&plan.blockers) && plan.risk_level != ActionRiskLevel::ReadOnly.name()
+    !is_playbook_inapplicable(&plan.blockers) && plan.risk_level != ActionRiskLevel::ReadOnly.name()
 }
 
 /// The line that points to `--all`, if any plans are hidden.
@@ -299,7 +299,7 @@ mod tests {
                 mode: defib_engine::interface::settings::OperatingMode::Act,
                 ..ClusterStateContext::default()
             };
-            inaction_and_proposal_notices(&build_cluster_state(state_context, status))
+            no_repair_and_pending_approval_notices(&build_cluster_state(state_context, status))
                 .iter()
                 .any(|line| line.contains("the journal is not responding"))
         };

@@ -243,7 +243,7 @@ impl RehearsalVerdict {
                 self.playbook_by_run.insert(decision.run_id.clone(), playbook);
             }
             RecordBody::RunScheduled(_) => self.was_run_announced = true,
-            RecordBody::StepOutcome(step_outcome) if !step_outcome.is_evidence_collection() => {
+            RecordBody::StepOutcome(step_outcome) if !step_outcome.is_log_collection_step() => {
                 let StepOutcomeBody { run_id: run, action, outcome_name: outcome, .. } = step_outcome;
                 let playbook = self.playbook_by_run.get(run).unwrap_or(action).clone();
                 self.actions.push(RehearsalAction {

@@ -12,7 +12,7 @@ use defib_presentation::api::{ClusterStateJson, EventRecordJson, HealthLevel, No
 use defib_presentation::report::journal_record_line;
 use defib_presentation::report::journal_record_line::RecordLine;
 
-use super::widgets::level_from_leading_symbol;
+use super::widgets::health_level_from_leading_symbol;
 
 /// Per metric and node; more than a wide screen shows.
 pub(super) const MAX_SAMPLES_PER_SERIES: usize = 200;
@@ -94,7 +94,7 @@ impl TopDaemonData {
             let key = (state.cluster.clone(), node.clone());
             let mut node_series = previous.remove(&key).unwrap_or_default();
             for (samples, metric) in node_series.iter_mut().zip(&PLOTTED_LATENCY_METRICS) {
-                let health_level = level_from_leading_symbol(&state.status_cell(metric.layer, node).to_string())
+                let health_level = health_level_from_leading_symbol(&state.status_cell(metric.layer, node).to_string())
                     .unwrap_or(HealthLevel::Unknown);
                 let latency_ms = if is_daemon_main_loop_stalled(state) {
                     None

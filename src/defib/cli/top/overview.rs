@@ -18,7 +18,7 @@ use super::widgets::{
     health_level_style, indent, labeled_paragraph, pad_or_truncate, render_large_digits, side_by_side, styled_line,
     wrap_paragraph,
 };
-use crate::cli::recover::plan_display::inaction_and_proposal_notices;
+use crate::cli::recover::plan_display::no_repair_and_pending_approval_notices;
 
 /// Minimum rows for the cause and the next steps. With fewer, the whole view scrolls.
 const MIN_TEXT_ROWS: usize = 6;
@@ -180,9 +180,10 @@ impl ClusterRenderer<'_> {
             self.cluster_state.proposed_run.clone().filter(|proposal| {
                 !self.cluster_state.headline.current_activity_text.contains(&proposal.approve_command)
             });
-        for notice in
-            inaction_and_proposal_notices(&ClusterStateJson { proposed_run: proposal, ..self.cluster_state.clone() })
-        {
+        for notice in no_repair_and_pending_approval_notices(&ClusterStateJson {
+            proposed_run: proposal,
+            ..self.cluster_state.clone()
+        }) {
             let notice = wrap_paragraph(
                 &substitute_cli_invocation(notice.trim_start(), self.command_prefix),
                 health_level_style(HealthLevel::Risk),
@@ -190,7 +191,7 @@ impl ClusterRenderer<'_> {
             );
             lines.extend(indent(1, notice));
         }
-        let limits = self.render_limit_gauges();
+        let limits = self.render_rate_limit_gauges();
         if let Some(first) = limits.first() {
             let more = if limits.len() > 1 { format!("  +{} more (press 2)", limits.len() - 1) } else { String::new() };
             lines.push(pad_or_truncate(
@@ -206,7 +207,7 @@ impl ClusterRenderer<'_> {
     }
 
     /// Returns a gauge for each limit in use, fullest first.
-    pub(super) fn render_limit_gauges(&self) -> Vec<StyledLine> {
+    pub(super) fn render_rate_limit_gauges(&self) -> Vec<StyledLine> {
         let mut used: Vec<&RunLimitJson> = self
             .cluster_state
             .run_limits
@@ -240,7 +241,7 @@ impl ClusterRenderer<'_> {
         let event_line =
             |event: &TopEvent| concat_lines([event_time_and_kind(event), styled_line(&event.line.text, PLAIN_STYLE)]);
         let events = self.events_newest_first().take(rows).map(event_line).collect();
-        let limits = self.render_limit_gauges();
+        let limits = self.render_rate_limit_gauges();
         if self.width < WIDE_LAYOUT_WIDTH || limits.is_empty() {
             return panel("events", events, self.width);
         }

@@ -13,10 +13,10 @@ use super::key_bindings::KeyAction;
 use super::overview::{ClusterRenderer, ViewSections, event_time_and_kind, format_seconds};
 use super::widgets::{
     BOLD, BOLD_REVERSED_STYLE, DIM, PLAIN_STYLE, StyledLine, align_left_and_right, color_by_status_symbol,
-    concat_lines, health_level_style, indent, level_from_leading_symbol, pad_or_truncate, side_by_side, styled_line,
-    wrap_paragraph,
+    concat_lines, health_level_from_leading_symbol, health_level_style, indent, pad_or_truncate, side_by_side,
+    styled_line, wrap_paragraph,
 };
-use crate::cli::recover::plan_display::inaction_and_proposal_notices;
+use crate::cli::recover::plan_display::no_repair_and_pending_approval_notices;
 
 /// On a smaller screen only the states are shown.
 const MIN_SCREEN_WIDTH: usize = 40;
@@ -330,20 +330,20 @@ fn header_line(
 fn findings_view(renderer: &ClusterRenderer<'_>) -> Vec<StyledLine> {
     let style_line = |text: &String| {
         let heading = text.split([' ', ',']).next().is_some_and(|word| word.len() > 2 && word == word.to_uppercase());
-        match level_from_leading_symbol(text) {
+        match health_level_from_leading_symbol(text) {
             Some(level) => styled_line(text, health_level_style(level)),
             None => styled_line(text, if heading { BOLD } else { PLAIN_STYLE }),
         }
     };
     let mut lines: Vec<StyledLine> = status_screen::render_explain_screen(
         renderer.cluster_state,
-        &inaction_and_proposal_notices(renderer.cluster_state),
+        &no_repair_and_pending_approval_notices(renderer.cluster_state),
         renderer.command_prefix,
     )
     .iter()
     .map(style_line)
     .collect();
-    let limits = renderer.render_limit_gauges();
+    let limits = renderer.render_rate_limit_gauges();
     if !limits.is_empty() {
         lines.extend([StyledLine::default(), styled_line("RATE LIMIT USAGE", BOLD)]);
     }

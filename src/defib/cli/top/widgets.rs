@@ -52,13 +52,13 @@ pub(super) fn health_level_style(level: HealthLevel) -> Style {
 }
 
 /// Returns the level whose symbol is the first word of the text.
-pub(super) fn level_from_leading_symbol(text: &str) -> Option<HealthLevel> {
+pub(super) fn health_level_from_leading_symbol(text: &str) -> Option<HealthLevel> {
     HealthLevel::ALL.into_iter().find(|level| text.split_whitespace().next() == Some(level.symbol()))
 }
 
 /// Colors text by its leading status symbol. For a healthy status only the symbol is colored.
 pub(super) fn color_by_status_symbol(text: &str) -> StyledLine {
-    match (level_from_leading_symbol(text), text.split_once(' ')) {
+    match (health_level_from_leading_symbol(text), text.split_once(' ')) {
         (Some(HealthLevel::Healthy), Some((symbol, rest))) => StyledLine::from(vec![
             span(format!("{symbol} "), health_level_style(HealthLevel::Healthy)),
             span(rest, PLAIN_STYLE),

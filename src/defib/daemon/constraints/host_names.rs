@@ -14,7 +14,7 @@ use super::{PauseAndLimitStore, configured_machines};
 
 impl PauseAndLimitStore {
     /// Replaces the host name in an identity observation with the node name.
-    pub(in crate::daemon) fn replace_host_name_with_node(&mut self, event: &mut EngineEvent) {
+    pub(in crate::daemon) fn replace_hostname_with_node_name(&mut self, event: &mut EngineEvent) {
         let EngineEvent::ProbeCompleted(observation) = event else { return };
         let Some(index) = apply_node_name(&mut self.known_machines, observation) else { return };
         self.has_unsaved_machine_identities = true;

@@ -25,7 +25,7 @@ impl<Backend: ClusterBackend> EngineDriver<DaemonEngineIo<Backend>> {
         settings: impl FnOnce() -> FleetSettings,
         now: ClockReading,
     ) {
-        self.io.pauses_and_limits.replace_host_name_with_node(event);
+        self.io.pauses_and_limits.replace_hostname_with_node_name(event);
         let EngineEvent::ProbeCompleted(Observation { target: ProbeTarget::Node(cluster, node), outcome, .. }) = event
         else {
             return;
@@ -160,7 +160,7 @@ mod tests {
                 now,
             );
             self.driver.run_iteration([event], now);
-            let unsaved_machines = self.driver.io.pauses_and_limits.take_unsaved_machines();
+            let unsaved_machines = self.driver.io.pauses_and_limits.take_unsaved_node_identities();
             self.driver.io.append_to_journal(defib_journal::WriteBatch {
                 timestamp_and_configured_nodes: unsaved_machines,
                 ..Default::default()

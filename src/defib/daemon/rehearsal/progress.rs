@@ -148,7 +148,7 @@ impl RehearsalProgress {
     }
 
     /// The virtual time for a request that arrives between `now` and `next`.
-    pub(super) fn request_arrival_time(&self, now: MonotonicTime, next: MonotonicTime) -> MonotonicTime {
+    pub(super) fn operator_command_arrival_time(&self, now: MonotonicTime, next: MonotonicTime) -> MonotonicTime {
         let Some(speed) = self.effective_speed() else { return now };
         let (real_anchor, virtual_anchor) = self.time_anchor;
         let elapsed = Duration::try_from_secs_f64(real_anchor.elapsed().as_secs_f64() * speed).unwrap_or_default();

@@ -100,8 +100,8 @@ impl RouteFixture {
             now: self.now,
             wall_clock_now: UnixMs::default(),
             is_one_shot_check: false,
-            enforce_freshness: true,
-            unverified_kernel_log: None,
+            rejects_stale_observations: true,
+            unauthenticated_kernel_log: None,
         };
         let message = self.selector.update(view, vip_lost, &self.nodes_with_open_finding);
         let route = self.selector.current_route();

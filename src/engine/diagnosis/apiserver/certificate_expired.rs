@@ -26,7 +26,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         RESTART_STATIC_PODS_STEP,
     ],
     component: Component::ApiserverCerts,
-    failure_mode: FailureMode::OwnRootCause,
+    failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::ClientsRejectApiServers, "the API server certificates have expired")],
     scope: RuleScope::Cluster,

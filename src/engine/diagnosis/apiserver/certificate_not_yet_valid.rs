@@ -27,7 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         RESTART_STATIC_PODS_STEP,
     ],
     component: Component::ApiserverCerts,
-    failure_mode: FailureMode::OwnRootCause,
+    failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[],
     scope: RuleScope::Node,

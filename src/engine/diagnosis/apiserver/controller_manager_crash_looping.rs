@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use super::mirror_pods::{MIN_STABLE_UPTIME, current_mirror_pods, describe_pod, is_crash_looping};
+use super::mirror_pods::{MIN_STABLE_POD_UPTIME, current_mirror_pods, describe_pod, is_crash_looping};
 use crate::diagnosis::kubeadm_steps::END_CRASH_LOOP_BACK_OFF_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
@@ -72,7 +72,7 @@ pub(super) fn assess_crash_loop(
         return RuleVerdict::ConditionAbsent;
     }
     let is_running = containers.iter().any(|container| container.name == name && container.is_running);
-    if is_running && view.now.duration_since(last_start) >= MIN_STABLE_UPTIME {
+    if is_running && view.now.duration_since(last_start) >= MIN_STABLE_POD_UPTIME {
         return RuleVerdict::ConditionAbsent;
     }
     let count = match starts().count() {

@@ -47,7 +47,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
     assess: |view, _: &FindingSubject, finding_was_open| {
-        assess_component_down(view, CONTROLLER_MANAGER_POD_NAME, finding_was_open)
+        assess_pod_down_on_all_nodes(view, CONTROLLER_MANAGER_POD_NAME, finding_was_open)
     },
 };
 
@@ -134,7 +134,7 @@ fn assess_running_container_by_lease(
 }
 
 /// Reports the finding if no machine runs a container of this name although some list one.
-pub(super) fn assess_component_down(view: &ClusterView<'_>, name: &str, finding_was_open: bool) -> RuleVerdict {
+pub(super) fn assess_pod_down_on_all_nodes(view: &ClusterView<'_>, name: &str, finding_was_open: bool) -> RuleVerdict {
     let mut exited = Vec::new();
     let mut runs_elsewhere = false;
     let mut unknown = None;

@@ -104,5 +104,5 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         (None, _) => RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::NodeContainers)),
         _ => RuleVerdict::ConditionAbsent,
     };
-    verdict.mark_cause_known_if(reports_cause_besides_cpu_memory(view, node))
+    verdict.mark_evidence_names_cause_if(reports_cause_besides_cpu_memory(view, node))
 }

@@ -59,7 +59,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         }
         _ => RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::Apiserver)),
     };
-    verdict.mark_cause_known_if(reports_cause_besides_cpu_memory(view, node))
+    verdict.mark_evidence_names_cause_if(reports_cause_besides_cpu_memory(view, node))
 }
 
 /// Whether the API server or its kubelet reports a persistent cause that a lack of CPU or memory cannot explain.

@@ -12,7 +12,7 @@ use crate::time::HumanDuration;
 /// The waiting reason during the kubelet's restart backoff.
 pub(super) const CRASH_LOOP_BACK_OFF: &str = "CrashLoopBackOff";
 /// A container that has run for this long is no longer crash-looping.
-pub(super) const MIN_STABLE_UPTIME: Duration = Duration::from_secs(120);
+pub(super) const MIN_STABLE_POD_UPTIME: Duration = Duration::from_secs(120);
 
 /// A kubelet retries a failed status update every 10 s, and defib reads the pods every 10 s.
 const STATUS_UPDATE_DELAY: Duration = Duration::from_secs(25);
@@ -61,13 +61,13 @@ pub(super) fn is_crash_looping(pod: &MirrorPod, finding_was_open: bool) -> bool 
     if pod.restart_count < MIN_RESTARTS {
         return false;
     }
-    if pod.running_for.is_some_and(|running_for| running_for >= MIN_STABLE_UPTIME) {
+    if pod.running_for.is_some_and(|running_for| running_for >= MIN_STABLE_POD_UPTIME) {
         return false;
     }
     if finding_was_open {
         return true;
     }
-    let exited_early = exit.run_duration < MIN_STABLE_UPTIME;
+    let exited_early = exit.run_duration < MIN_STABLE_POD_UPTIME;
     match pod.running_for {
         Some(running_for) => exited_early && exit.age.saturating_sub(running_for) >= THIRD_BACK_OFF,
         None => exited_early || pod.waiting_reason.as_deref() == Some(CRASH_LOOP_BACK_OFF),

@@ -75,7 +75,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: b
 fn stopped_leases_verdict(leases: &NodeLeases) -> RuleVerdict {
     let NodeLeases {
         stale_lease_count,
-        renewing_or_stopped_count: total_leases,
+        renewing_or_stale_lease_count: total_leases,
         time_since_renewals_stopped,
         nodes_with_stale_lease,
     } = leases;
@@ -170,7 +170,7 @@ pub(crate) fn report_with_most_lease_renewals<'a>(
             }
         }
     }
-    match reports.into_iter().max_by_key(|leases| leases.renewing_or_stopped_count) {
+    match reports.into_iter().max_by_key(|leases| leases.renewing_or_stale_lease_count) {
         Some(leases) => Ok(Some(leases)),
         None => first_error.map_or(Ok(None), Err),
     }

@@ -56,7 +56,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
             ))
         }
         Ok(status) => RuleVerdict::raised(format!("/readyz is failing ({})", status.failing_checks.join(", ")))
-            .mark_cause_known_if(reports_cause_besides_cpu_memory(view, node)),
+            .mark_evidence_names_cause_if(reports_cause_besides_cpu_memory(view, node)),
         Err(UnknownVerdictReason::TargetFailed { failure, .. }) if failure.proves_process_down() => {
             RuleVerdict::ConditionAbsent
         }

@@ -23,8 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps_override: &[],
     component: Component::Apiserver,
-    // This finding is its own root cause, like an expiry or corruption.
-    failure_mode: FailureMode::OwnRootCause,
+    failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Node,

@@ -33,11 +33,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
-    assess_readyz(view.lookup_node_probe(node, ProbeKind::Apiserver), ProbeKind::Apiserver)
+    assess_readyz_rejection(view.lookup_node_probe(node, ProbeKind::Apiserver), ProbeKind::Apiserver)
 }
 
 /// Evaluates a `/readyz` response. No response is not a refusal.
-pub(crate) fn assess_readyz(lookup: ProbeLookup<'_>, kind: ProbeKind) -> RuleVerdict {
+pub(crate) fn assess_readyz_rejection(lookup: ProbeLookup<'_>, kind: ProbeKind) -> RuleVerdict {
     match lookup.failure() {
         Some(ProbeFailure::ErrorStatus { code, detail }) => {
             let phrase = reason_phrase(*code);

@@ -3,7 +3,7 @@
 //! As with the controller manager, only one is active at a time. Modeled on kubernetes-mixin's `KubeSchedulerDown`,
 //! which takes 15 minutes.
 
-use super::controller_manager_down::{DEBOUNCE_TIMING, assess_component_down};
+use super::controller_manager_down::{DEBOUNCE_TIMING, assess_pod_down_on_all_nodes};
 use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF_STEP, READ_KUBELET_LOG_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, Severity};
@@ -33,6 +33,6 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
     assess: |view, _: &FindingSubject, finding_was_open| {
-        assess_component_down(view, SCHEDULER_POD_NAME, finding_was_open)
+        assess_pod_down_on_all_nodes(view, SCHEDULER_POD_NAME, finding_was_open)
     },
 };

@@ -5,7 +5,7 @@
 //! `/readyz` within milliseconds.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_open_or_clear_threshold};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_threshold};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ApiserverStatus, NodeName, ProbeFailure, ProbeKind};
 use crate::state::view::ClusterView;
@@ -82,12 +82,12 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     RuleVerdict::raised(format!(
         "/readyz latency is {} ({}){suffix}",
         HumanDuration(apiserver_status.readyz_latency),
-        describe_open_or_clear_threshold(
+        describe_crossed_threshold(
             apiserver_status.readyz_latency >= limit,
             HumanDuration(limit),
             HumanDuration(view.threshold_duration(&READYZ_LATENCY_CLEAR_THRESHOLD))
         )
     ))
     .mark_not_a_cause_if(!is_majority)
-    .mark_explains_new_faults_if(is_majority)
+    .explains_faults_regardless_of_onset_if(is_majority)
 }

@@ -4,7 +4,9 @@
 //! has no effect while another instance is the leader. Modeled on kubernetes-mixin's `KubePodCrashLooping`,
 //! `KubeContainerWaiting` and `KubePodNotReady`.
 
-use super::mirror_pods::{CRASH_LOOP_BACK_OFF, MIN_STABLE_UPTIME, current_mirror_pods, describe_pod, is_crash_looping};
+use super::mirror_pods::{
+    CRASH_LOOP_BACK_OFF, MIN_STABLE_POD_UPTIME, current_mirror_pods, describe_pod, is_crash_looping,
+};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{CONTROLLER_MANAGER_POD_NAME, MirrorPod, ProbeKind, SCHEDULER_POD_NAME};
@@ -57,5 +59,5 @@ fn is_failing(pod: &MirrorPod) -> bool {
         return is_crash_looping(pod, finding_was_open);
     }
     let cannot_start = pod.waiting_reason.as_deref().is_some_and(|reason| !IGNORED_WAITING_REASONS.contains(&reason));
-    cannot_start || !pod.is_ready && pod.running_for.is_some_and(|time| time >= MIN_STABLE_UPTIME)
+    cannot_start || !pod.is_ready && pod.running_for.is_some_and(|time| time >= MIN_STABLE_POD_UPTIME)
 }

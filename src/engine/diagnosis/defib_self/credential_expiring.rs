@@ -73,7 +73,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
     }
     let undated: Vec<_> = credentials
         .iter()
-        .filter(|credential| has_unread_certificate(credential))
+        .filter(|credential| has_certificate_with_unknown_expiry(credential))
         .map(|credential| credential.target_service.as_str())
         .collect();
     if undated.is_empty() {
@@ -84,7 +84,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
 }
 
 /// A Kubernetes credential that loads without an expiry date is a token or an exec plugin, and has no certificate.
-pub(super) fn has_unread_certificate(credential: &CredentialInfo) -> bool {
+pub(super) fn has_certificate_with_unknown_expiry(credential: &CredentialInfo) -> bool {
     let is_token = credential.target_service == "kubernetes" && credential.unusable_reason.is_none();
     credential.not_after.is_none() && !is_token
 }
@@ -138,8 +138,14 @@ mod tests {
     #[test]
     fn a_token_is_not_an_unread_certificate() {
         let token = CredentialInfo { target_service: "kubernetes".to_owned(), ..CredentialInfo::default() };
-        assert!(!has_unread_certificate(&token));
-        assert!(has_unread_certificate(&CredentialInfo { target_service: "etcd".to_owned(), ..token.clone() }));
-        assert!(has_unread_certificate(&CredentialInfo { unusable_reason: Some("no such file".to_owned()), ..token }));
+        assert!(!has_certificate_with_unknown_expiry(&token));
+        assert!(has_certificate_with_unknown_expiry(&CredentialInfo {
+            target_service: "etcd".to_owned(),
+            ..token.clone()
+        }));
+        assert!(has_certificate_with_unknown_expiry(&CredentialInfo {
+            unusable_reason: Some("no such file".to_owned()),
+            ..token
+        }));
     }
 }

@@ -4,7 +4,7 @@
 //! secrets and upgrade it; an operator supplies such a certificate to replace a member. In Kubernetes defib needs no
 //! permissions, because `/readyz` and `/livez` are public.
 
-use super::credential_expiring::has_unread_certificate;
+use super::credential_expiring::has_certificate_with_unknown_expiry;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{CredentialInfo, ProbeKind};
@@ -55,7 +55,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
     if !found.is_empty() {
         return RuleVerdict::raised(format!("defib's {}", found.join("; its ")));
     }
-    if let Some(unread) = credentials.iter().find(|credential| has_unread_certificate(credential)) {
+    if let Some(unread) = credentials.iter().find(|credential| has_certificate_with_unknown_expiry(credential)) {
         let reason = reason!("the {name} certificate has not been loaded", name = &unread.target_service);
         return RuleVerdict::Unknown(UnknownVerdictReason::MissingData(ProbeKind::Credentials, reason));
     }

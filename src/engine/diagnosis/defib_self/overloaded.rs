@@ -4,7 +4,7 @@
 //! third of the shortest deadline, 1.5 s. This finding explains no other.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_open_or_clear_threshold};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_threshold};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
@@ -61,7 +61,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: b
     RuleVerdict::raised(format!(
         "defib's timers are firing {} late ({})",
         HumanDuration(lag),
-        describe_open_or_clear_threshold(
+        describe_crossed_threshold(
             lag >= limit,
             HumanDuration(limit),
             HumanDuration(view.threshold_duration(&CLEAR_BELOW_TIMER_LAG))

@@ -27,7 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Do not restore from a snapshot; no data was lost.",
     ],
     component: Component::EtcdCerts,
-    failure_mode: FailureMode::OwnRootCause,
+    failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,

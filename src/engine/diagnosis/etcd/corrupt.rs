@@ -26,7 +26,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         REPLACE_ETCD_MEMBER_STEP,
     ],
     component: Component::EtcdData,
-    failure_mode: FailureMode::OwnRootCause,
+    failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::NoEtcdWrites, "etcd detected data corruption")],
     scope: RuleScope::Cluster,

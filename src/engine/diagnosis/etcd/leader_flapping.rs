@@ -5,7 +5,7 @@
 //! default, a member that is only cut off does not raise it.)
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_open_or_clear_threshold};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_threshold};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind};
 use crate::reason::reason;
@@ -63,7 +63,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: b
         return RuleVerdict::raised(format!(
             "etcd had {elections} leader election{plural} in the last {} ({})",
             HumanDuration(ETCD_ELECTION_WINDOW),
-            describe_open_or_clear_threshold(elections >= limit, limit, current_limit)
+            describe_crossed_threshold(elections >= limit, limit, current_limit)
         ));
     }
     if view.etcd_nodes().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok()) {

@@ -47,7 +47,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         let message =
             if etcd.last_event_message.is_empty() { String::new() } else { format!(" ({})", etcd.last_event_message) };
         return RuleVerdict::raised(format!("Talos reports the etcd service as {}{message}", etcd.state_name))
-            .mark_cause_known_if(!etcd.has_failed());
+            .mark_evidence_names_cause_if(!etcd.has_failed());
     }
     if let Some(reason) = indirect_evidence_etcd_is_down(view, node) {
         return RuleVerdict::raised(reason);

@@ -26,7 +26,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         REPLACE_ETCD_MEMBER_STEP,
     ],
     component: Component::EtcdMember,
-    failure_mode: FailureMode::OwnRootCause,
+    failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[RuleTag::NotEtcdMember, RuleTag::PluralTitle("{node} are no longer etcd members")],
     scope: RuleScope::Node,

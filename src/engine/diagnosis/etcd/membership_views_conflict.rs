@@ -31,7 +31,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Do not change anything until you know which group has the current data.",
     ],
     component: Component::EtcdPeers,
-    failure_mode: FailureMode::OwnRootCause,
+    failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
     scope: RuleScope::Cluster,

@@ -6,7 +6,7 @@
 use super::slow_disk::FSYNC_LATENCY_THRESHOLD;
 use crate::diagnosis::kubeadm_steps::SET_UP_ETCDCTL_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_open_or_clear_percent};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_percent_threshold};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMetrics, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
@@ -86,7 +86,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     let fsync_p99 = view.etcd_metrics_window(node).ok().and_then(|window| window.wal_fsync_quantile(0.99));
     RuleVerdict::raised(format!(
         "the database uses {size:.0} MiB of its {quota:.0} MiB quota ({percent:.0}%, {})",
-        describe_open_or_clear_percent(percent, limit, current_limit)
+        describe_crossed_percent_threshold(percent, limit, current_limit)
     ))
     // The size does not slow the WAL down. If its fsyncs are slow, the disk itself is.
     .mark_not_a_cause_if(fsync_p99.is_none_or(|p99| p99 >= view.threshold_duration(&FSYNC_LATENCY_THRESHOLD)))

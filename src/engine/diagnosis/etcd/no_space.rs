@@ -32,7 +32,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          from any one node: `etcdctl alarm disarm`.",
     ],
     component: Component::EtcdData,
-    failure_mode: FailureMode::OwnRootCause,
+    failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Outage,
     tags: &[RuleTag::Outage(OutageImpact::NoEtcdWrites, "etcd exceeded its space quota (NOSPACE)")],
     scope: RuleScope::Cluster,

@@ -6,7 +6,7 @@
 //! is the limit here.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::threshold::{Threshold, ThresholdUnit, describe_open_or_clear_threshold};
+use crate::finding::threshold::{Threshold, ThresholdUnit, describe_crossed_threshold};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
@@ -84,7 +84,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
             slow.push(format!(
                 "p99 {operation} latency is {} ({})",
                 HumanDuration(p99),
-                describe_open_or_clear_threshold(p99 >= limit, HumanDuration(limit), HumanDuration(current_limit))
+                describe_crossed_threshold(p99 >= limit, HumanDuration(limit), HumanDuration(current_limit))
             ));
         }
     }
@@ -104,7 +104,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         ))
         // etcd records a write only when it ends, so the slowdown began that much earlier.
         .with_time_since_onset(view.lookup_node_probe(node, ProbeKind::EtcdMetrics).request_age(view.now) + longest)
-        .mark_explains_new_faults_if(
+        .explains_faults_regardless_of_onset_if(
             fsync_p99 >= Some(view.threshold_duration(&FSYNC_LATENCY_THRESHOLD) * SEVERE_FACTOR),
         )
         .mark_etcd_leader_fault_if(

@@ -33,7 +33,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          because the new member has none.",
     ],
     component: Component::EtcdPeers,
-    failure_mode: FailureMode::OwnRootCause,
+    failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,

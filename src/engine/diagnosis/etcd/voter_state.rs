@@ -142,7 +142,7 @@ pub(crate) fn indirect_evidence_etcd_is_down(view: &ClusterView<'_>, node: &Node
     if !view.lookup_node_probe(node, ProbeKind::EtcdStatus).is_connection_refused()
         || view.node_probe_data::<NodeServices>(node).is_ok()
         // The cluster may turn out to have no etcd at all.
-        || view.is_datastore_undecided()
+        || view.is_datastore_detection_pending()
     {
         return None;
     }

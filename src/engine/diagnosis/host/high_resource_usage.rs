@@ -1,7 +1,7 @@
 //! A host that is using nearly all of its CPU or memory. The next guest that needs more takes it from the others.
 //!
-//! CPU counts above [`CPU_RAISED_ABOVE_PERCENT`] %, as the operators of incident A (see `docs/incidents`) asked for.
-//! Memory counts only above [`MEMORY_RAISED_ABOVE_PERCENT`] %: Proxmox VE's ballooning fills a host up to 80 % on
+//! CPU counts above [`CPU_USAGE_OPEN_THRESHOLD`] %, as the operators of incident A (see `docs/incidents`) asked for.
+//! Memory counts only above [`MEMORY_USAGE_OPEN_THRESHOLD`] %: Proxmox VE's ballooning fills a host up to 80 % on
 //! purpose, and the ZFS cache counts as used. Only memory explains other findings; `host-starved` shows which node
 //! suffers from a busy CPU. `host-headroom-low` and `host-overcommitted` evaluate what is *allocated* to guests.
 //!
@@ -11,7 +11,7 @@
 use super::assess_hypervisor_report;
 use super::resource_consumers::{describe_cpu_consumers, describe_swap_and_ksm};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_open_or_clear_percent};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_percent_threshold};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{HypervisorHost, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
@@ -32,20 +32,20 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::HostLoad,
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
-    tags: &[RuleTag::TitleNamesHost],
+    tags: &[RuleTag::TitleIsAboutHypervisorHost],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorHost],
     debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(30_000),
     thresholds: &[
-        &CPU_RAISED_ABOVE_PERCENT,
-        &CPU_CLEAR_BELOW_PERCENT,
-        &MEMORY_RAISED_ABOVE_PERCENT,
-        &MEMORY_CLEAR_BELOW_PERCENT,
+        &CPU_USAGE_OPEN_THRESHOLD,
+        &CPU_USAGE_CLEAR_THRESHOLD,
+        &MEMORY_USAGE_OPEN_THRESHOLD,
+        &MEMORY_USAGE_CLEAR_THRESHOLD,
     ],
     assess,
 };
 
-pub(crate) static CPU_RAISED_ABOVE_PERCENT: Threshold = Threshold {
+pub(crate) static CPU_USAGE_OPEN_THRESHOLD: Threshold = Threshold {
     finding_name: "host-busy",
     name: "raised-above-percent",
     default_value: 80.0,
@@ -56,18 +56,18 @@ pub(crate) static CPU_RAISED_ABOVE_PERCENT: Threshold = Threshold {
     default_value_source: "host CPU usage; the alert threshold proposed after incident A",
 };
 
-pub(crate) static CPU_CLEAR_BELOW_PERCENT: Threshold = Threshold {
+pub(crate) static CPU_USAGE_CLEAR_THRESHOLD: Threshold = Threshold {
     finding_name: "host-busy",
     name: "clear-below-percent",
     default_value: 75.0,
     unit: ThresholdUnit::Percent,
     min: 0.0,
     max: 100.0,
-    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&CPU_RAISED_ABOVE_PERCENT)),
+    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&CPU_USAGE_OPEN_THRESHOLD)),
     default_value_source: "slightly below the firing threshold",
 };
 
-pub(crate) static MEMORY_RAISED_ABOVE_PERCENT: Threshold = Threshold {
+pub(crate) static MEMORY_USAGE_OPEN_THRESHOLD: Threshold = Threshold {
     finding_name: "host-busy",
     name: "memory-above-percent",
     default_value: 95.0,
@@ -78,14 +78,14 @@ pub(crate) static MEMORY_RAISED_ABOVE_PERCENT: Threshold = Threshold {
     default_value_source: "host memory usage, including the ZFS cache; ballooning targets 80% by design",
 };
 
-pub(crate) static MEMORY_CLEAR_BELOW_PERCENT: Threshold = Threshold {
+pub(crate) static MEMORY_USAGE_CLEAR_THRESHOLD: Threshold = Threshold {
     finding_name: "host-busy",
     name: "memory-clear-below-percent",
     default_value: 90.0,
     unit: ThresholdUnit::Percent,
     min: 0.0,
     max: 100.0,
-    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&MEMORY_RAISED_ABOVE_PERCENT)),
+    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&MEMORY_USAGE_OPEN_THRESHOLD)),
     default_value_source: "slightly below the firing threshold",
 };
 
@@ -101,37 +101,37 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         let name = &host.name;
         let mut evidence = Vec::new();
         if let Some(percent) = host.cpu_percent
-            && exceeds(percent, &CPU_RAISED_ABOVE_PERCENT, &CPU_CLEAR_BELOW_PERCENT)
+            && exceeds(percent, &CPU_USAGE_OPEN_THRESHOLD, &CPU_USAGE_CLEAR_THRESHOLD)
         {
             let consumers = describe_cpu_consumers(view, host);
             evidence.push(format!(
                 "{name} is at {percent:.0}% CPU ({}){consumers}",
-                describe_open_or_clear_percent(
+                describe_crossed_percent_threshold(
                     percent,
-                    view.threshold_value(&CPU_RAISED_ABOVE_PERCENT),
-                    view.threshold_value(&CPU_CLEAR_BELOW_PERCENT)
+                    view.threshold_value(&CPU_USAGE_OPEN_THRESHOLD),
+                    view.threshold_value(&CPU_USAGE_CLEAR_THRESHOLD)
                 )
             ));
         }
         let mut short_of_memory = false;
         if let Some(percent) = host.memory_used_percent()
-            && exceeds(percent, &MEMORY_RAISED_ABOVE_PERCENT, &MEMORY_CLEAR_BELOW_PERCENT)
+            && exceeds(percent, &MEMORY_USAGE_OPEN_THRESHOLD, &MEMORY_USAGE_CLEAR_THRESHOLD)
         {
             short_of_memory = true;
             let details = describe_swap_and_ksm(host);
             evidence.push(format!(
                 "{name} is at {percent:.0}% memory ({}){details}",
-                describe_open_or_clear_percent(
+                describe_crossed_percent_threshold(
                     percent,
-                    view.threshold_value(&MEMORY_RAISED_ABOVE_PERCENT),
-                    view.threshold_value(&MEMORY_CLEAR_BELOW_PERCENT)
+                    view.threshold_value(&MEMORY_USAGE_OPEN_THRESHOLD),
+                    view.threshold_value(&MEMORY_USAGE_CLEAR_THRESHOLD)
                 )
             ));
         }
         if !evidence.is_empty() {
             return RuleVerdict::raised(evidence.join("; "))
                 .mark_not_a_cause_if(!short_of_memory)
-                .mark_explains_new_faults_if(true);
+                .explains_faults_regardless_of_onset_if(true);
         }
         if host.cpu_percent.is_none() || host.memory_used_percent().is_none() {
             let reason = reason!("{host} does not report its CPU or memory usage", host = &host.name);

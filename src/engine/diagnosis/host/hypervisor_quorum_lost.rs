@@ -19,9 +19,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps_override: &[],
     component: Component::ProxmoxCluster,
-    failure_mode: FailureMode::OwnRootCause,
+    failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Risk,
-    tags: &[RuleTag::TitleNamesHost],
+    tags: &[RuleTag::TitleIsAboutHypervisorHost],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorHost],
     debounce_timing: DebounceTiming::IMMEDIATE,
@@ -31,7 +31,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     assess_hypervisor_report(view, subject, |host: &HypervisorHost| {
-        if host.host_cluster_lacks_quorum {
+        if host.proxmox_cluster_lacks_quorum {
             RuleVerdict::raised(format!("{} cannot start VMs without quorum", host.name))
         } else {
             RuleVerdict::ConditionAbsent

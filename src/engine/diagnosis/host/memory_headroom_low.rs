@@ -10,7 +10,7 @@
 use super::assess_hypervisor_report;
 use super::resource_consumers::describe_swap_and_ksm;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_open_or_clear_percent};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_percent_threshold};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{HypervisorHost, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
@@ -31,7 +31,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::HostLoad,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
-    tags: &[RuleTag::TitleNamesHost],
+    tags: &[RuleTag::TitleIsAboutHypervisorHost],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorHost],
     debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(30_000),
@@ -76,7 +76,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         let details = describe_swap_and_ksm(host);
         RuleVerdict::raised(format!(
             "{allocated:.0}% of the memory on {name} is allocated to VMs ({}){details}",
-            describe_open_or_clear_percent(allocated, open_threshold, clear_threshold)
+            describe_crossed_percent_threshold(allocated, open_threshold, clear_threshold)
         ))
     })
 }

@@ -30,7 +30,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::HostLoad,
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
-    tags: &[RuleTag::TitleNamesHost],
+    tags: &[RuleTag::TitleIsAboutHypervisorHost],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::HypervisorHost],
     debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(30_000),

@@ -64,7 +64,7 @@ pub(crate) fn host_placeholder_values(view: &ClusterView<'_>, node: &NodeName) -
 
 /// Returns the advice to pause the host's ZFS scrub: empty if none is running, `None` if a name is unsafe in a shell.
 fn pause_scrub_advice(host: &HypervisorHost) -> Option<String> {
-    let Some(pool) = &host.scrubbing_pool else { return Some(String::new()) };
+    let Some(pool) = &host.scrubbing_zfs_pool else { return Some(String::new()) };
     let host_name = shell_safe(&host.name)?;
     let pool = shell_safe(pool)?;
     Some(format!(". Pause the ZFS scrub on {host_name}: `zpool scrub -p {pool}`"))

@@ -21,7 +21,7 @@ fn settings(clusters: &[&str]) -> FleetSettings {
         let nodes = vec![format!("{name}-cp1"), format!("{name}-cp2")];
         let cluster_settings = ClusterSettings {
             nodes,
-            enabled_probes: ProbeKind::with_requirement(ProbeConfigPrerequisite::Hypervisor).collect(),
+            enabled_probes: ProbeKind::with_config_prerequisite(ProbeConfigPrerequisite::Hypervisor).collect(),
             ..ClusterSettings::default()
         };
         ((*name).to_owned(), cluster_settings)
@@ -130,7 +130,7 @@ fn busy_host() -> HypervisorHost {
 
 #[test]
 fn steps_name_vm_ids_and_host_even_after_the_load_ends() {
-    let busy = HypervisorHost { scrubbing_pool: Some("tank".to_owned()), ..busy_host() };
+    let busy = HypervisorHost { scrubbing_zfs_pool: Some("tank".to_owned()), ..busy_host() };
     let rules = ["host-starved", "host-busy", "voters-share-host"];
     let while_busy = render_steps(std::slice::from_ref(&busy), &rules);
     assert!(while_busy.contains("Pause the ZFS scrub on pve1: `zpool scrub -p tank`."), "{while_busy}");
@@ -151,7 +151,7 @@ fn shell_metacharacters_stay_out_of_commands() {
     let unsafe_name = Some("a; reboot".to_owned());
     let host = HypervisorHost {
         other_online_hosts: Vec::from_iter(unsafe_name.clone()),
-        scrubbing_pool: unsafe_name,
+        scrubbing_zfs_pool: unsafe_name,
         ..busy_host()
     };
     let text = render_steps(&[host], &["host-starved", "host-busy"]);

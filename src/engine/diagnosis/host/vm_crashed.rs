@@ -6,7 +6,7 @@
 //!
 //! In the steps, `{own-host}` is the node's Proxmox host.
 
-use super::{absent_unless_vm_state_unknown, assess_hypervisor_report};
+use super::{assess_hypervisor_report, condition_absent_if_vm_state_known};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine, VmState};
@@ -24,8 +24,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps_override: &[],
     component: Component::Vm,
-    // This finding is its own root cause, like an expiry or corruption.
-    failure_mode: FailureMode::OwnRootCause,
+    failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[RuleTag::PluralTitle("the {node} VMs crashed")],
     scope: RuleScope::Node,
@@ -38,6 +37,6 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     assess_hypervisor_report(view, subject, |vm: &VirtualMachine| match &vm.state {
         VmState::Crashed(_) => RuleVerdict::raised(format!("VM {} on {} is {}", vm.id, vm.host, vm.state)),
-        _ => absent_unless_vm_state_unknown(vm),
+        _ => condition_absent_if_vm_state_known(vm),
     })
 }

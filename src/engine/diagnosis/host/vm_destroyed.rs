@@ -21,7 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps_override: &[],
     component: Component::Vm,
-    failure_mode: FailureMode::OwnRootCause,
+    failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[RuleTag::PluralTitle("the {node} VMs were destroyed")],
     scope: RuleScope::Node,

@@ -20,7 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps_override: &[],
     component: Component::ProxmoxCluster,
-    failure_mode: FailureMode::OwnRootCause,
+    failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Risk,
     tags: &[RuleTag::PluralTitle("the {node} VMs are in the Proxmox HA error state")],
     scope: RuleScope::Node,

@@ -41,7 +41,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
         if vm.state != VmState::Running {
             return RuleVerdict::ConditionAbsent;
         }
-        match vm.qmp_responds {
+        match vm.is_qemu_responding {
             Some(true) => RuleVerdict::ConditionAbsent,
             Some(false) => {
                 RuleVerdict::raised(format!("VM {} is running on {}, but QEMU is not responding", vm.id, vm.host))

@@ -27,7 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps_override: &[],
     component: Component::VmNetwork,
-    failure_mode: FailureMode::OwnRootCause,
+    failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::LosesApiServer),
     tags: &[RuleTag::PluralTitle("the {node} VMs are running but have no network connectivity")],
     scope: RuleScope::Node,
@@ -55,7 +55,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     }
     assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
         let is_vm_healthy =
-            vm.state == VmState::Running && vm.describe_problem().is_none() && vm.qmp_responds != Some(false);
+            vm.state == VmState::Running && vm.describe_problem().is_none() && vm.is_qemu_responding != Some(false);
         let Some(cpu_percent) = vm.nonzero_cpu_percent() else { return RuleVerdict::ConditionAbsent };
         if !is_vm_healthy || vm.active_operations().next().is_some() || is_starved(view, node) {
             return RuleVerdict::ConditionAbsent;

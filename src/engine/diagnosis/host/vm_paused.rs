@@ -5,7 +5,7 @@
 //!
 //! In the steps, `{own-host}` is the node's Proxmox host.
 
-use super::{absent_unless_vm_state_unknown, assess_hypervisor_report};
+use super::{assess_hypervisor_report, condition_absent_if_vm_state_known};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine, VmState};
@@ -37,8 +37,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
     assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
         if vm.state.is_resumable() || vm.state == VmState::IoError {
             return RuleVerdict::raised(format!("VM {} on {} is {}", vm.id, vm.host, vm.state))
-                .mark_cause_known_if(vm.state == VmState::IoError);
+                .mark_evidence_names_cause_if(vm.state == VmState::IoError);
         }
-        absent_unless_vm_state_unknown(vm)
+        condition_absent_if_vm_state_known(vm)
     })
 }

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_open_or_clear_threshold};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_threshold};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{MachineMetrics, NodeName, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
@@ -93,7 +93,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     let skew = HumanDuration(Duration::from_millis(offset_ms.unsigned_abs()));
     RuleVerdict::raised(format!(
         "the node's clock is {skew} {direction} defib's clock ({}){explanation}",
-        describe_open_or_clear_threshold(
+        describe_crossed_threshold(
             offset_ms.unsigned_abs() >= limit_ms,
             HumanDuration(view.threshold_duration(&SKEW_OPEN_THRESHOLD)),
             HumanDuration(view.threshold_duration(&SKEW_CLEAR_THRESHOLD))

@@ -29,7 +29,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     probe_kinds: &[ProbeKind::KernelLog],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],
-    assess: |view, subject, _| assess_kernel_log(view, subject, &[KernelLogFaultKind::ClockSource], LOG_WINDOW),
+    assess: |view, subject, _| assess_kernel_log(view, subject, &[KernelLogFaultKind::UnstableClockSource], LOG_WINDOW),
 };
 
 const LOG_WINDOW: Duration = Duration::from_secs(3_600);

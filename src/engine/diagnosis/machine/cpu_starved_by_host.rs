@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use crate::diagnosis::host::resource_consumers::describe_cpu_consumers;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
-use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_open_or_clear_percent};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_percent_threshold};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{HypervisorHost, NodeName, ProbeKind, VirtualMachine};
 use crate::reason::UnknownVerdictReason;
@@ -200,10 +200,10 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     RuleVerdict::raised(format!(
         "{} is {percent:.0}% ({}){host_load}{limit_hint}",
         starvation.metric_name(),
-        describe_open_or_clear_percent(percent, limit, clear_limit)
+        describe_crossed_percent_threshold(percent, limit, clear_limit)
     ))
     .with_time_since_onset(onset_age)
-    .mark_explains_new_faults_if(starvation.is_severe(view))
+    .explains_faults_regardless_of_onset_if(starvation.is_severe(view))
 }
 
 /// Describes the CPU load of the node's host and its consumers, as a sentence suffix.

@@ -42,7 +42,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
         Some(kubelet @ NodeService { state_name, last_event_message, .. }) => {
             let detail = if last_event_message.is_empty() { String::new() } else { format!(" ({last_event_message})") };
             RuleVerdict::raised(format!("Talos reports the kubelet as {state_name}{detail}"))
-                .mark_cause_known_if(!kubelet.has_failed())
+                .mark_evidence_names_cause_if(!kubelet.has_failed())
         }
         None => RuleVerdict::Unknown(reason!("Talos does not list a kubelet service").into()),
     }

@@ -29,7 +29,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &["Start the kubelet: `talosctl -n {address} service kubelet start`."],
     kubeadm_steps_override: &[],
     component: Component::Kubelet,
-    failure_mode: FailureMode::OwnRootCause,
+    failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
     tags: &[],
     scope: RuleScope::Node,

@@ -62,7 +62,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
             failures.sort_unstable();
             failures.dedup();
             RuleVerdict::raised(format!("all port probes failed ({}){stage_note}", failures.join(", ")))
-                .mark_cause_known_if(is_planned)
+                .mark_evidence_names_cause_if(is_planned)
         }
         None => RuleVerdict::Unknown(reason!("defib has no credentials to probe the node").into()),
         Some(reason) => RuleVerdict::Unknown(reason),

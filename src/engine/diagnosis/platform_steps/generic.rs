@@ -12,7 +12,7 @@ pub(super) static STEPS: &[(StepTopic, &str)] = &[
     (StepTopic::KubeletLog, "On the affected node, check the logs of the kubelet and the container runtime."),
     (StepTopic::KubeletCertificate, "Check whether the kubelet's client certificate has expired."),
     (
-        StepTopic::ResetBackoff,
+        StepTopic::ResetCrashLoopBackoff,
         "If the component is a static pod and stays in CrashLoopBackOff after you fix the cause, restart the kubelet \
          to reset the backoff.",
     ),
@@ -54,7 +54,7 @@ pub(super) static STEPS: &[(StepTopic, &str)] = &[
          first.",
     ),
     (
-        StepTopic::RestartAfterRenewal,
+        StepTopic::RestartAfterCertRenewal,
         "Make sure that every server that uses the renewed certificates has restarted, one node at a time.",
     ),
     (

@@ -96,7 +96,7 @@ pub(super) static STEPS: DistributionSteps = DistributionSteps {
         (StepTopic::ReplaceMember, "Replace the etcd member as described in docs/k3s-rke2-k0s.md."),
     ],
     // k0s restarts its child processes without a backoff, and a renewal includes the restart.
-    unneeded_topics: &[StepTopic::ResetBackoff, StepTopic::RestartAfterRenewal],
+    unneeded_topics: &[StepTopic::ResetCrashLoopBackoff, StepTopic::RestartAfterCertRenewal],
     restore: &[RestoreStep {
         purpose: "As root on {node}, while its etcd runs, back up the cluster. See docs/k3s-rke2-k0s.md for the \
                       next steps",

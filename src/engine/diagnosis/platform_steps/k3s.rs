@@ -18,9 +18,9 @@ const RESTART_K3S: &str = "If the other server nodes are healthy, restart k3s on
     restart --no-block k3s`. This restarts both etcd and the API server, so restart only one node at a time.";
 
 pub(super) static STEPS: LazyLock<DistributionSteps> = LazyLock::new(|| DistributionSteps {
-    by_topic: K3S.with_shared_steps(K3S_ONLY_STEPS),
+    by_topic: K3S.with_common_rancher_steps(K3S_ONLY_STEPS),
     // systemd restarts k3s without a backoff, and a renewal includes the restart.
-    unneeded_topics: &[StepTopic::ResetBackoff, StepTopic::RestartAfterRenewal],
+    unneeded_topics: &[StepTopic::ResetCrashLoopBackoff, StepTopic::RestartAfterCertRenewal],
     restore: K3S.restore_steps(),
 });
 

@@ -15,7 +15,7 @@ const OMITTED: &str = "";
 const RENEW_KUBECONFIG: &str = "defib uses the credential in your kubeconfig. Renew that credential, or get a new \
     kubeconfig for the cluster.";
 
-pub(super) static WITHOUT_PROXMOX: &[StepReplacement] = &[
+pub(super) static REPLACEMENTS_WITHOUT_PROXMOX: &[StepReplacement] = &[
     (
         "`qm set {vm} --memory {mib}`",
         "Give {node} more memory{memory-figures}. Resize one node at a time, failed nodes first. Continue when \
@@ -42,7 +42,7 @@ pub(super) static WITHOUT_PROXMOX: &[StepReplacement] = &[
 ];
 
 /// The operator has a talosconfig, but defib has none and cannot repair anything.
-pub(super) static WITHOUT_TALOS_CREDENTIAL: &[StepReplacement] = &[
+pub(super) static REPLACEMENTS_WITHOUT_TALOS_CREDENTIAL: &[StepReplacement] = &[
     (
         "`defib recover --playbook reclaim-space`",
         "Defragment etcd on each node in turn: `talosctl -n {any} etcd defrag`. Then clear the alarm: `talosctl -n \
@@ -66,8 +66,8 @@ pub(super) static WITHOUT_TALOS_CREDENTIAL: &[StepReplacement] = &[
     ("config new new-config --roles=os:operator", OMITTED),
 ];
 
-/// Applied after [`WITHOUT_TALOS_CREDENTIAL`].
-pub(super) static WITH_KUBECTL_CREDENTIAL: &[StepReplacement] = &[
+/// Applied after [`REPLACEMENTS_WITHOUT_TALOS_CREDENTIAL`].
+pub(super) static REPLACEMENTS_WITH_KUBECTL_CREDENTIAL: &[StepReplacement] = &[
     ("`defib credentials renew`", RENEW_KUBECONFIG),
     ("Issue a new Kubernetes certificate", "Create a credential for defib: `defib init`."),
     ("defib credentials issue", OMITTED),
@@ -77,9 +77,9 @@ pub(super) static WITH_KUBECTL_CREDENTIAL: &[StepReplacement] = &[
 /// Returns the step that applies in place of `step`, or `None` if no step is needed.
 pub(super) fn adapt_step(environment: ClusterEnvironment, mut step: &'static str) -> Option<&'static str> {
     let tables = [
-        (!environment.has_proxmox, WITHOUT_PROXMOX),
-        (!environment.has_talos_credential, WITHOUT_TALOS_CREDENTIAL),
-        (environment.uses_kubectl_credential, WITH_KUBECTL_CREDENTIAL),
+        (!environment.has_proxmox, REPLACEMENTS_WITHOUT_PROXMOX),
+        (!environment.has_talos_credential, REPLACEMENTS_WITHOUT_TALOS_CREDENTIAL),
+        (environment.uses_kubectl_credential, REPLACEMENTS_WITH_KUBECTL_CREDENTIAL),
     ];
     for (applies, table) in tables {
         if applies && let Some((_, replacement)) = table.iter().find(|(marker, _)| step.contains(marker)) {

@@ -15,7 +15,7 @@ pub(super) struct RancherDistribution {
 }
 
 impl RancherDistribution {
-    pub(super) fn with_shared_steps(
+    pub(super) fn with_common_rancher_steps(
         &self,
         own_steps: &[(StepTopic, &'static str)],
     ) -> &'static [(StepTopic, &'static str)] {

@@ -16,9 +16,9 @@ const RKE2: RancherDistribution =
     RancherDistribution { display_name: "RKE2", binary: "rke2", systemd_unit: "rke2-server" };
 
 pub(super) static STEPS: LazyLock<DistributionSteps> = LazyLock::new(|| DistributionSteps {
-    by_topic: RKE2.with_shared_steps(RKE2_ONLY_STEPS),
+    by_topic: RKE2.with_common_rancher_steps(RKE2_ONLY_STEPS),
     // RKE2 replaces a static pod whose certificates have changed.
-    unneeded_topics: &[StepTopic::RestartAfterRenewal],
+    unneeded_topics: &[StepTopic::RestartAfterCertRenewal],
     restore: RKE2.restore_steps(),
 });
 
@@ -29,7 +29,7 @@ const RKE2_ONLY_STEPS: &[(StepTopic, &str)] = &[
          rke2-agent -n 100 --no-pager` and `tail -n 100 /var/lib/rancher/rke2/agent/logs/kubelet.log`.",
     ),
     (
-        StepTopic::ResetBackoff,
+        StepTopic::ResetCrashLoopBackoff,
         "If the pod stays in CrashLoopBackOff after you fix the cause, restart RKE2 on one node at a time to \
          reset the backoff: `systemctl restart --no-block rke2-server`.",
     ),

@@ -3,8 +3,10 @@
 //! A step's *topic* is its purpose, by which a distribution substitutes its own command. A *marker* is a substring that
 //! identifies a step.
 
-use super::missing_access::{WITH_KUBECTL_CREDENTIAL, WITHOUT_PROXMOX, WITHOUT_TALOS_CREDENTIAL};
-use super::topic::TOPIC_MARKERS;
+use super::missing_access::{
+    REPLACEMENTS_WITH_KUBECTL_CREDENTIAL, REPLACEMENTS_WITHOUT_PROXMOX, REPLACEMENTS_WITHOUT_TALOS_CREDENTIAL,
+};
+use super::topic::TOPIC_BY_STEP_SUBSTRING;
 use super::*;
 use crate::diagnosis::{ALL_RULES, find_rule};
 use crate::interface::settings::NodeRoles;
@@ -174,11 +176,14 @@ fn every_marker_matches_a_step_and_every_topic_has_a_generic_step() {
     let templates =
         ALL_RULES.iter().flat_map(|rule| rule.troubleshooting_steps.iter().chain(rule.kubeadm_steps_override));
     let templates: Vec<&str> = templates.copied().collect();
-    for (marker, topic) in TOPIC_MARKERS {
+    for (marker, topic) in TOPIC_BY_STEP_SUBSTRING {
         assert!(templates.iter().any(|step| StepTopic::of_step(step) == Some(*topic)), "{marker}");
         assert!(generic::STEPS.iter().any(|(candidate, _)| candidate == topic), "{topic:?}");
     }
-    for (marker, _) in [WITHOUT_PROXMOX, WITHOUT_TALOS_CREDENTIAL, WITH_KUBECTL_CREDENTIAL].concat() {
+    for (marker, _) in
+        [REPLACEMENTS_WITHOUT_PROXMOX, REPLACEMENTS_WITHOUT_TALOS_CREDENTIAL, REPLACEMENTS_WITH_KUBECTL_CREDENTIAL]
+            .concat()
+    {
         assert!(templates.iter().any(|step| step.contains(marker)), "{marker}");
     }
 }

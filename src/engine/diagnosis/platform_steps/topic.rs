@@ -6,7 +6,7 @@ pub(super) enum StepTopic {
     CheckServices,
     KubeletLog,
     KubeletCertificate,
-    ResetBackoff,
+    ResetCrashLoopBackoff,
     ApiserverLog,
     ControllerManagerLog,
     SchedulerLog,
@@ -16,7 +16,7 @@ pub(super) enum StepTopic {
     CheckCertificates,
     RenewAllCertificates,
     RenewNodeCertificates,
-    RestartAfterRenewal,
+    RestartAfterCertRenewal,
     IssueCredentials,
     DatastoreAccess,
     ReorderEtcdServers,
@@ -33,18 +33,18 @@ pub(super) enum StepTopic {
 }
 
 /// A step has the first topic whose text it contains.
-pub(super) const TOPIC_MARKERS: &[(&str, StepTopic)] = &[
+pub(super) const TOPIC_BY_STEP_SUBSTRING: &[(&str, StepTopic)] = &[
     ("`etcdctl() {", StepTopic::SetUpEtcdctl),
     ("`systemctl is-active kubelet containerd`", StepTopic::CheckServices),
     ("`journalctl -u kubelet ", StepTopic::KubeletLog),
     ("/var/lib/kubelet/pki/", StepTopic::KubeletCertificate),
-    ("backoff: `systemctl restart kubelet`", StepTopic::ResetBackoff),
+    ("backoff: `systemctl restart kubelet`", StepTopic::ResetCrashLoopBackoff),
     ("etcd client certificate", StepTopic::DatastoreAccess),
     ("first in `--etcd-servers`", StepTopic::ReorderEtcdServers),
     ("`kubeadm certs check-expiration`", StepTopic::CheckCertificates),
     ("`kubeadm certs renew all` on every", StepTopic::RenewAllCertificates),
     ("`kubeadm certs renew all`", StepTopic::RenewNodeCertificates),
-    ("ps -q --name '^(etcd|kube-apiserver|", StepTopic::RestartAfterRenewal),
+    ("ps -q --name '^(etcd|kube-apiserver|", StepTopic::RestartAfterCertRenewal),
     ("defib credentials issue --kubernetes ca.crt", StepTopic::IssueCredentials),
     ("ps -l -q --name '^kube-apiserver$'", StepTopic::ApiserverLog),
     ("ps -l -q --name '^kube-controller-manager$'", StepTopic::ControllerManagerLog),
@@ -66,7 +66,7 @@ pub(super) const TOPIC_MARKERS: &[(&str, StepTopic)] = &[
 impl StepTopic {
     /// Returns `None` for a step that is the same on every distribution.
     pub(super) fn of_step(step: &str) -> Option<StepTopic> {
-        TOPIC_MARKERS.iter().find(|(marker, _)| step.contains(marker)).map(|(_, topic)| *topic)
+        TOPIC_BY_STEP_SUBSTRING.iter().find(|(marker, _)| step.contains(marker)).map(|(_, topic)| *topic)
     }
 
     pub(super) fn is_about_datastore(self) -> bool {

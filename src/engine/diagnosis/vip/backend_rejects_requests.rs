@@ -1,8 +1,8 @@
 //! The server behind the VIP refuses requests: an overloaded API server, or a proxy without a backend. Some machine
 //! holds the VIP, so it is not lost.
 
-use crate::diagnosis::apiserver::rejects_requests::assess_readyz;
-use crate::diagnosis::kubeadm_steps::USE_NODE_ADDRESS_STEP;
+use crate::diagnosis::apiserver::rejects_requests::assess_readyz_rejection;
+use crate::diagnosis::kubeadm_steps::BYPASS_VIP_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, ProbeTarget};
@@ -14,7 +14,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the server behind the VIP responds to `/readyz` with an error such as 429, 503 or 504",
     title: "the server behind the VIP is rejecting requests",
     troubleshooting_steps: &[
-        USE_NODE_ADDRESS_STEP,
+        BYPASS_VIP_STEP,
         "Check whether the API servers are overloaded. If a proxy listens on the VIP, check the proxy.",
     ],
     kubeadm_steps_override: &[],
@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     severity: Severity::Outage,
     tags: &[
         RuleTag::Outage(OutageImpact::VipUnusable, "the server behind the VIP is rejecting requests"),
-        RuleTag::RoutesAroundVip,
+        RuleTag::MakesDefibBypassVip,
     ],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip],
@@ -34,5 +34,5 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let lookup = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
-    assess_readyz(lookup, ProbeKind::Vip)
+    assess_readyz_rejection(lookup, ProbeKind::Vip)
 }

@@ -5,7 +5,7 @@
 //! `vip-settled` safety check blocks it.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
-use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_open_or_clear_threshold};
+use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_threshold};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
 use crate::state::view::ClusterView;
@@ -80,8 +80,8 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: b
         let window = HumanDuration(view.threshold_duration(&VIP_MOVE_WINDOW));
         return RuleVerdict::raised(format!(
             "defib saw {moves} VIP failover{plural} in the last {window} ({})",
-            describe_open_or_clear_threshold(moves as u64 >= limit, limit, active_limit)
+            describe_crossed_threshold(moves as u64 >= limit, limit, active_limit)
         ));
     }
-    super::absent_if_holder_known(view)
+    super::absent_if_vip_holder_known(view)
 }

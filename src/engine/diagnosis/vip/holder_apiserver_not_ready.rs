@@ -7,7 +7,7 @@
 //!
 //! In the steps, `{holder}` is the address of the node that holds the VIP.
 
-use crate::diagnosis::kubeadm_steps::{FIND_VIP_HOLDER_STEP, USE_NODE_ADDRESS_STEP};
+use crate::diagnosis::kubeadm_steps::{BYPASS_VIP_STEP, FIND_VIP_HOLDER_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeData, ProbeKind, ProbeTarget};
@@ -19,14 +19,14 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "the API server behind the VIP is not ready, while the API server on another node is ready",
     title: "the VIP is on a node whose API server is not ready",
     troubleshooting_steps: &[
-        USE_NODE_ADDRESS_STEP,
+        BYPASS_VIP_STEP,
         "If you use the Talos VIP, restart the kubelet on the node that holds the VIP: `talosctl -n {holder} service \
          kubelet restart`.",
         "If you use kube-vip, find its container ID on that node: `talosctl -n {holder} containers -k`. Then restart \
          the container: `talosctl -n {holder} restart -k ID`.",
     ],
     kubeadm_steps_override: &[
-        USE_NODE_ADDRESS_STEP,
+        BYPASS_VIP_STEP,
         FIND_VIP_HOLDER_STEP,
         "On that node, force a VIP failover. For keepalived, run `systemctl stop keepalived`, and start it again \
          once the node's API server is ready. For kube-vip, run `crictl stop --timeout 10 $(crictl ps -q --name \

@@ -25,7 +25,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Vip,
     failure_mode: FailureMode::SymptomOnly,
     severity: Severity::Risk,
-    tags: &[RuleTag::RoutesAroundVip],
+    tags: &[RuleTag::MakesDefibBypassVip],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip, ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable],
     debounce_timing: DebounceTiming::open_after_ms(1_000).close_after_ms(1_000),

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::kubeadm_steps::USE_NODE_ADDRESS_STEP;
+use crate::diagnosis::kubeadm_steps::BYPASS_VIP_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeData, ProbeKind, ProbeTarget};
@@ -18,16 +18,16 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   at its node address",
     title: "the control plane load balancer is failing",
     troubleshooting_steps: &[
-        USE_NODE_ADDRESS_STEP,
+        BYPASS_VIP_STEP,
         "Check the load balancer and its backends. For HAProxy and keepalived, run this on each load balancer host: \
          `systemctl status haproxy keepalived`.",
         "Check that the control plane endpoint ({vip}) still points to the load balancer.",
     ],
     kubeadm_steps_override: &[],
     component: Component::Vip,
-    failure_mode: FailureMode::OwnRootCause,
+    failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::VipUnusable, "the load balancer is failing"), RuleTag::RoutesAroundVip],
+    tags: &[RuleTag::Outage(OutageImpact::VipUnusable, "the load balancer is failing"), RuleTag::MakesDefibBypassVip],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver],
     debounce_timing: DebounceTiming::open_after_ms(1_000).close_after_ms(1_000),

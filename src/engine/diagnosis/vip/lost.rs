@@ -1,6 +1,6 @@
 //! No API server responds at the VIP.
 
-use crate::diagnosis::kubeadm_steps::{FIND_VIP_HOLDER_STEP, USE_NODE_ADDRESS_STEP};
+use crate::diagnosis::kubeadm_steps::{BYPASS_VIP_STEP, FIND_VIP_HOLDER_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeFailure, ProbeKind, ProbeTarget, TimeoutStage};
@@ -13,13 +13,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     description: "no API server responds at the VIP. Clients that use the VIP cannot reach the Kubernetes API",
     title: "the Kubernetes API is unreachable through the VIP",
     troubleshooting_steps: &[
-        USE_NODE_ADDRESS_STEP,
+        BYPASS_VIP_STEP,
         "Check which node holds the VIP: `talosctl -n {addresses} get addresses | grep -F ' {vip-address}/'`.",
         "If a node holds the VIP, check that node's network. If none does, check the logs of kube-vip or Talos: \
          `talosctl -n {addresses} logs controller-runtime`.",
     ],
     kubeadm_steps_override: &[
-        USE_NODE_ADDRESS_STEP,
+        BYPASS_VIP_STEP,
         FIND_VIP_HOLDER_STEP,
         "If no node holds the VIP, check the logs of the program that moves it. For keepalived, run `journalctl -u \
          keepalived -n 50`. For kube-vip, run `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-vip$')`.",
@@ -28,7 +28,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Outage,
     // The outage reason is empty because the impact already says it.
-    tags: &[RuleTag::Outage(OutageImpact::VipUnreachable, ""), RuleTag::RoutesAroundVip],
+    tags: &[RuleTag::Outage(OutageImpact::VipUnreachable, ""), RuleTag::MakesDefibBypassVip],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver, ProbeKind::NodeServices, ProbeKind::EtcdStatus],
     // The first missing response starts a probe burst, so defib probes again within this time.

@@ -32,7 +32,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          VIP from the other node.",
     ],
     component: Component::Vip,
-    failure_mode: FailureMode::OwnRootCause,
+    failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
@@ -96,5 +96,5 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: b
             HumanDuration(window)
         ));
     }
-    super::absent_if_holder_known(view)
+    super::absent_if_vip_holder_known(view)
 }

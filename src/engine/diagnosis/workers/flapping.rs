@@ -3,7 +3,7 @@
 //! Source: incident B in `docs/incidents`. Nodes flapped for a day, and one worker's Talos NodeStatus resource reached
 //! version 178.
 
-use super::{assess_workers, describe_distinguishing_traits, format_worker_list};
+use super::{assess_workers, describe_differences_from_healthy_workers, format_worker_list};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
@@ -60,7 +60,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
         RuleVerdict::raised(format!(
             "in the last hour, {}{}",
             format_worker_list(&affected, affected.len() as u64, describe_worker),
-            describe_distinguishing_traits(workers, &affected)
+            describe_differences_from_healthy_workers(workers, &affected)
         ))
     })
 }

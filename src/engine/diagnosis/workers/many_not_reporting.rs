@@ -3,7 +3,7 @@
 //! A worker is *lost* if it is NotReady or has stopped renewing its lease. `node-leases-stopped` covers the case that
 //! most leases stop at once. Control plane nodes have their own findings.
 
-use super::{assess_workers, describe_distinguishing_traits, format_worker_list};
+use super::{assess_workers, describe_differences_from_healthy_workers, format_worker_list};
 use crate::diagnosis::apiserver::node_leases_stopped::report_with_most_lease_renewals;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
@@ -62,7 +62,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
         let names = format_worker_list(&affected, lost, |worker| worker.name.clone());
         RuleVerdict::raised(format!(
             "{lost} of {total} workers are NotReady or not reporting ({names}){}",
-            describe_distinguishing_traits(workers, &affected)
+            describe_differences_from_healthy_workers(workers, &affected)
         ))
         .with_time_since_onset(onset_age)
     })

@@ -42,7 +42,7 @@ pub(super) fn last_oom_kill(machine: &WorkerTalosReport) -> Option<&OomKill> {
     let total = machine.memory_total_bytes;
     let is_machine_shortage = |report: &OomReport| {
         report.scope != OomScope::Pod
-            && report.exhausted_memory_size_bytes.is_none_or(|size_at_kill| !has_memory_increased(total, size_at_kill))
+            && report.exceeded_memory_limit_bytes.is_none_or(|size_at_kill| !has_memory_increased(total, size_at_kill))
     };
     let is_relevant = |kill: &&OomKill| {
         let mut same_process = machine.oom_kills.iter().rev().filter(|entry| entry.process_name == kill.process_name);
@@ -62,7 +62,7 @@ pub(super) fn is_low_on_memory(worker: &WorkerNode) -> bool {
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     assess_workers(view, |workers| {
         let affected: Vec<&WorkerNode> =
-            workers.lost_or_recently_changed_workers().filter(|worker| is_low_on_memory(worker)).collect();
+            workers.lost_or_recently_flapped_workers().filter(|worker| is_low_on_memory(worker)).collect();
         if affected.is_empty() {
             RuleVerdict::ConditionAbsent
         } else {

@@ -93,11 +93,11 @@ impl ControlPlaneTopology {
 /// Whether a probe kind needs an etcd member.
 pub(crate) fn queries_etcd(kind: ProbeKind) -> bool {
     matches!(
-        kind.spec().config_requirement,
+        kind.spec().config_prerequisite,
         EtcdCredential | EtcdOrTalosCredential | EtcdMetricsPort | SnapshotSchedule
     )
 }
 
 fn queries_apiserver(kind: ProbeKind) -> bool {
-    kind.spec().config_requirement == KubernetesCredential
+    kind.spec().config_prerequisite == KubernetesCredential
 }

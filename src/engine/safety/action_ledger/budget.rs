@@ -136,7 +136,7 @@ impl ActionLedger {
         let last_run_age = self
             .entries_in(request.cluster)
             .filter(|entry| entry.reservation.node == *request.node)
-            .filter(|entry| entry.reservation.playbook == request.playbook || !entry.reservation.raises_cpu_share())
+            .filter(|entry| entry.reservation.playbook == request.playbook || !entry.reservation.raises_cpu_weight())
             .map(|entry| entry.age.as_of(now))
             .min()?;
         remaining_wait(request.playbook_limits.cooldown, last_run_age)

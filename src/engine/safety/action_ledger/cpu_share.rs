@@ -17,7 +17,7 @@ pub fn is_reservation_never_pruned(action: &str) -> bool {
 }
 
 impl StepReservation {
-    pub(super) fn raises_cpu_share(&self) -> bool {
+    pub(super) fn raises_cpu_weight(&self) -> bool {
         is_reservation_never_pruned(&self.action_text)
     }
 }
@@ -25,13 +25,18 @@ impl StepReservation {
 impl ActionLedger {
     /// Returns how long ago a node's VM last got a larger CPU weight, or may have; `None` if never. A running step does
     /// not count yet.
-    pub fn cpu_share_raise_age(&self, cluster: &ClusterId, node: &NodeName, now: ClockReading) -> Option<Duration> {
+    pub fn time_since_cpu_weight_raised(
+        &self,
+        cluster: &ClusterId,
+        node: &NodeName,
+        now: ClockReading,
+    ) -> Option<Duration> {
         let node_entries = self
             .entries
             .iter()
             .filter(|entry| entry.reservation.cluster == *cluster && entry.reservation.node == *node);
         let raised = node_entries.filter(|entry| {
-            entry.reservation.raises_cpu_share() && entry.has_step_ended && !entry.reservation.changed_nothing
+            entry.reservation.raises_cpu_weight() && entry.has_step_ended && !entry.reservation.changed_nothing
         });
         raised.map(|entry| entry.age.as_of(now)).min()
     }

@@ -70,7 +70,7 @@ fn check_limits_in_fleet(
     fleet_disruption_usage: RateLimitWindowUsage,
     at: ClockReading,
 ) -> RateLimitDecision {
-    let disruption_limits = DisruptionLimits::default();
+    let disruption_limits = DisruptiveRepairLimits::default();
     let limits = &playbook.limits;
     let mutating_step = playbook.mutating_step();
     let cluster = &"c".into();
@@ -232,7 +232,8 @@ fn five_runs_in_a_day_exhaust_a_playbook_until_acknowledged() {
     assert!(!check_limits(&ledger, "n", &restart_playbook(), clocks(11, twenty_days_s)).has_too_many_ineffective_runs);
 
     let ack = ExhaustedPlaybookAck { cluster: "c".into(), playbook: "p".into(), node: "n".into() };
-    let saved_acks = |at_s: i64| [TimestampedRow { value: ack.clone(), written_at: UnixMs(at_s * 1_000), age: None }];
+    let saved_acks =
+        |at_s: i64| [TimestampedJournalRow { value: ack.clone(), written_at: UnixMs(at_s * 1_000), age: None }];
     let exhausted_after_restart = |at_s| {
         ActionLedger::from_saved_reservations(runs(5), &saved_acks(at_s), clocks(0, twenty_days_s))
             .has_too_many_ineffective_runs(&"c".into(), &"n".into(), "p", clocks(0, twenty_days_s))
@@ -247,7 +248,7 @@ fn acknowledgement_ends_backoff_of_earlier_runs_only() {
     let ack = ExhaustedPlaybookAck { cluster: "c".into(), playbook: "p".into(), node: "n".into() };
     let failed = || vec![StepReservation { run_effect: RunEffectOnFinding::Ineffective, ..reservation("n", "r", 600) }];
     let waits = |acked_s: i64| {
-        let saved_acks = [TimestampedRow { value: ack.clone(), written_at: UnixMs(acked_s * 1_000), age: None }];
+        let saved_acks = [TimestampedJournalRow { value: ack.clone(), written_at: UnixMs(acked_s * 1_000), age: None }];
         let ledger = ActionLedger::from_saved_reservations(failed(), &saved_acks, clocks(0, 1_200));
         let elsewhere =
             ledger.ineffective_run_backoff(&"c".into(), &"other".into(), "p", None, clocks(0, 1_200)).is_some();
@@ -378,7 +379,7 @@ fn cpu_share_raise_is_kept_permanently_and_causes_no_cooldown() {
     };
     let at = clocks(0, 12_000);
     let raise_age = |rows: Vec<StepReservation>| {
-        ActionLedger::from_saved_reservations(rows, &[], at).cpu_share_raise_age(&cluster, &node, at)
+        ActionLedger::from_saved_reservations(rows, &[], at).time_since_cpu_weight_raised(&cluster, &node, at)
     };
     assert_eq!(raise_age(vec![cpu_weight_raise("a", 10_000)]), Some(Duration::from_secs(2_000)));
     assert_eq!(raise_age(vec![reservation("n", "a", 10_000)]), None);
@@ -386,7 +387,7 @@ fn cpu_share_raise_is_kept_permanently_and_causes_no_cooldown() {
 
     let mut ledger = ActionLedger::from_saved_reservations(Vec::new(), &[], at);
     ledger.reserve(cpu_weight_raise("a", 12_000), at);
-    assert_eq!(ledger.cpu_share_raise_age(&cluster, &node, at), None, "the step is still in progress");
+    assert_eq!(ledger.time_since_cpu_weight_raised(&cluster, &node, at), None, "the step is still in progress");
     assert_eq!(
         check_limits(&ledger, "n", &restart_playbook(), clocks(5, 12_005)).retry_after,
         None,
@@ -396,7 +397,7 @@ fn cpu_share_raise_is_kept_permanently_and_causes_no_cooldown() {
     let year_s = 365 * 24 * 3_600;
     let later = clocks(year_s, 12_000 + year_s.cast_signed());
     ledger.reserve(reservation("n", "b", 12_000), later);
-    assert_eq!(ledger.cpu_share_raise_age(&cluster, &node, later), Some(Duration::from_secs(year_s)));
+    assert_eq!(ledger.time_since_cpu_weight_raised(&cluster, &node, later), Some(Duration::from_secs(year_s)));
     ledger.record_step_outcome("a", &StepOutcome::Refused(String::new()));
-    assert_eq!(ledger.cpu_share_raise_age(&cluster, &node, later), None);
+    assert_eq!(ledger.time_since_cpu_weight_raised(&cluster, &node, later), None);
 }

@@ -77,7 +77,7 @@ fn change_at(
 ) -> Option<ClusterChange> {
     let at = at.min(now.wall);
     let change = ClusterChange { kind, node: node.cloned(), earliest_at: at, latest_at: at, description };
-    if change.may_be_in_hour_before(now.wall) { Some(change) } else { None }
+    if change.may_have_occurred_in_hour_before(now.wall) { Some(change) } else { None }
 }
 
 impl ChangeTracker {
@@ -234,7 +234,9 @@ impl ChangeTracker {
             }
             if history.len() == MAX_TRACKED_CHANGES {
                 // Keep the changes that preceded a fault, however many occur during it.
-                history.remove(history.iter().position(|older| !older.may_be_in_hour_before(fault_since)).unwrap_or(0));
+                history.remove(
+                    history.iter().position(|older| !older.may_have_occurred_in_hour_before(fault_since)).unwrap_or(0),
+                );
             }
             history.push(change);
         }

@@ -29,7 +29,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Whether the first version probe, which is due soon after defib starts, may still show that there is no etcd.
-    pub(crate) fn is_datastore_undecided(&self) -> bool {
+    pub(crate) fn is_datastore_detection_pending(&self) -> bool {
         let topology = &self.settings.topology;
         let is_pending =
             |node| matches!(self.lookup_node_probe(node, ProbeKind::ApiserverVersion), ProbeLookup::NoResultYet);

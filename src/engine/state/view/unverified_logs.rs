@@ -9,7 +9,7 @@ use crate::observation::{NodeName, Observation, ProbeData, ProbeKind, ProbeOutco
 impl<'a> ClusterView<'a> {
     /// Calls `read` with a view in which the lines sent from this node's address substitute for its kernel log. Returns
     /// `None` if the lines show nothing, or if Talos returns the log itself or has not been probed yet.
-    pub(crate) fn with_unverified_kernel_log<T>(
+    pub(crate) fn with_unauthenticated_kernel_log<T>(
         &self,
         node: &NodeName,
         read: impl FnOnce(&ClusterView<'_>) -> Option<T>,
@@ -31,7 +31,7 @@ impl<'a> ClusterView<'a> {
         else {
             return None;
         };
-        let outcome = ProbeOutcome::Healthy(ProbeData::KernelLog(logs.unverified_kernel_logs.get(node)?.clone()));
+        let outcome = ProbeOutcome::Healthy(ProbeData::KernelLog(logs.unauthenticated_kernel_logs.get(node)?.clone()));
         let target = self.node_probe_target(node);
         let kind = ProbeKind::KernelLog;
         let observation = Observation {
@@ -42,12 +42,12 @@ impl<'a> ClusterView<'a> {
             finished_at: *finished_at,
             outcome,
         };
-        read(&ClusterView { unverified_kernel_log: Some(&observation), ..*self })
+        read(&ClusterView { unauthenticated_kernel_log: Some(&observation), ..*self })
     }
 
     /// Returns the received lines that substitute for this probe of this node, if any.
-    pub(super) fn unverified_kernel_log_for(&self, node: &NodeName, kind: ProbeKind) -> Option<&'a Observation> {
-        let log = self.unverified_kernel_log?;
+    pub(super) fn unauthenticated_kernel_log_for(&self, node: &NodeName, kind: ProbeKind) -> Option<&'a Observation> {
+        let log = self.unauthenticated_kernel_log?;
         if log.kind == kind && log.target.node() == Some(node) { Some(log) } else { None }
     }
 }

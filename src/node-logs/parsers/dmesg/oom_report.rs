@@ -148,7 +148,7 @@ impl OomReportParser {
         let victims = limit_bytes.map(|limit| self.next_victims(limit / page_bytes)).unwrap_or_default();
         Some(OomReport {
             scope,
-            exhausted_memory_size_bytes: limit_bytes,
+            exceeded_memory_limit_bytes: limit_bytes,
             used_bytes: used_pages.saturating_mul(page_bytes),
             top_consumers: top_memory_consumers(self.tasks.iter().map(to_memory_consumer)),
             kill_order: victims.into_iter().map(to_memory_consumer).collect(),

@@ -15,7 +15,7 @@ use defib_system::wall_clock;
 
 use crate::api::{
     BlockerJson, ClusterWithOperatingMode, PlaybookDecisionJson, UnblockCategory, UnblockConditionJson, blockers,
-    group_by_key, is_inapplicable, main_blocker_per_playbook,
+    group_by_key, is_playbook_inapplicable, main_blocker_per_playbook,
 };
 use crate::notify::sentences::capitalize;
 
@@ -90,7 +90,7 @@ pub(in crate::api) fn describe_run_phase(run: &RunStatus) -> String {
 /// Describes the playbook that would run and the permission that it needs, or else the playbook closest to running
 /// and its blocker.
 fn describe_plans(mode: OperatingMode, status: &ClusterStatus) -> ActivityAndNote {
-    let plans = blockers::playbooks_by_readiness(status, status.evaluated_at.monotonic);
+    let plans = blockers::playbooks_closest_to_running_first(status, status.evaluated_at.monotonic);
     let format_matching_plans = |filter: fn(&&PlaybookDecisionJson) -> bool| format_plans(plans.iter().filter(filter));
     // Playbooks that only save logs repair nothing.
     let unblocked = format_matching_plans(|plan| plan.blockers.is_empty() && !is_read_only(plan));
@@ -132,7 +132,7 @@ pub(super) fn playbook_awaiting_recover_command(mode: OperatingMode, status: &Cl
     {
         return None;
     }
-    let plans = blockers::playbooks_by_readiness(status, status.evaluated_at.monotonic);
+    let plans = blockers::playbooks_closest_to_running_first(status, status.evaluated_at.monotonic);
     let mut ready = plans.iter().filter(|plan| plan.lacks_only_operator_permission && !is_read_only(plan));
     let runs_automatically = mode == OperatingMode::Act && ready.clone().any(|plan| plan.blockers.is_empty());
     let plan = ready.next()?;
@@ -145,7 +145,7 @@ pub(in crate::api) fn describe_one_off_check_activity(
     context: ClusterWithOperatingMode<'_>,
     status: &ClusterStatus,
 ) -> String {
-    let plans = blockers::playbooks_by_readiness(status, status.evaluated_at.monotonic);
+    let plans = blockers::playbooks_closest_to_running_first(status, status.evaluated_at.monotonic);
     let runnable = format_plans(plans.iter().filter(|plan| plan.lacks_only_operator_permission && !is_read_only(plan)));
     if !runnable.is_empty() {
         return context.add_cluster_flag_to_commands(&format!(
@@ -225,7 +225,7 @@ fn first_applicable_plan(plans: &[PlaybookDecisionJson]) -> Option<(&PlaybookDec
 
 /// Returns whether the playbook only saves logs and changes nothing.
 fn is_read_only(plan: &PlaybookDecisionJson) -> bool {
-    plan.is_inapplicable_or_read_only && !is_inapplicable(&plan.blockers)
+    plan.is_inapplicable_or_read_only && !is_playbook_inapplicable(&plan.blockers)
 }
 
 fn format_plan(plan: &PlaybookDecisionJson) -> String {

@@ -1,6 +1,6 @@
 //! Describes the root cause, defib's confidence in it, and how to confirm it.
 //!
-//! [`CauseParts`] is that description before rendering: a title, evidence, notes and a hint.
+//! [`CauseTextParts`] is that description before rendering: a title, evidence, notes and a hint.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use defib_engine::observation::ProbeConfigPrerequisite;
 use defib_engine::platform::Platform;
 use defib_engine::reason::{UnknownVerdictReason, join_with_and};
 use defib_engine::time::HumanDuration;
-use defib_journal::CauseParts;
+use defib_journal::CauseTextParts;
 
 use super::{finding_title, is_worker_rule, risk_findings_by_priority};
 use crate::api::health_level::{self, HealthLevel};
@@ -45,7 +45,7 @@ impl CauseConfidence {
 
 /// Describes the worst incident's root cause with its evidence. Without an incident, gives the reason for the first
 /// risk.
-pub(super) fn describe_cause(status: &ClusterStatus) -> Option<(CauseParts, CauseConfidence)> {
+pub(super) fn describe_cause(status: &ClusterStatus) -> Option<(CauseTextParts, CauseConfidence)> {
     let Some(root) = status.root_cause() else { return describe_risk(status) };
     let rule = diagnosis::find_rule(root.rule_name)?;
     let unchecked_hint = unchecked_cause_hint(status, root, rule);
@@ -63,20 +63,20 @@ pub(super) fn describe_cause(status: &ClusterStatus) -> Option<(CauseParts, Caus
         .currently_occurring_findings()
         .any(|finding| finding.key == *root && is_confirmed_by_probes(status, finding));
     Some(match unchecked_hint {
-        Some(hint) => (CauseParts { hint: Some(hint), ..description }, CauseConfidence::Unsure),
-        None if is_confirmed && rule.failure_mode == FailureMode::OwnRootCause => {
+        Some(hint) => (CauseTextParts { hint: Some(hint), ..description }, CauseConfidence::Unsure),
+        None if is_confirmed && rule.failure_mode == FailureMode::AlwaysRootCause => {
             (description, CauseConfidence::Certain)
         }
         None => (description, CauseConfidence::Likely),
     })
 }
 
-fn unidentified_cause(symptom: CauseParts, hint: String) -> (CauseParts, CauseConfidence) {
-    (CauseParts { is_only_symptom: true, hint: Some(hint), ..symptom }, CauseConfidence::Unsure)
+fn unidentified_cause(symptom: CauseTextParts, hint: String) -> (CauseTextParts, CauseConfidence) {
+    (CauseTextParts { is_only_symptom: true, hint: Some(hint), ..symptom }, CauseConfidence::Unsure)
 }
 
 /// Returns the heading of a cause and the text below it, which may be empty.
-pub(crate) fn cause_heading_and_detail(cause: &CauseParts) -> (String, String) {
+pub(crate) fn cause_heading_and_detail(cause: &CauseTextParts) -> (String, String) {
     let (heading, title) = if cause.is_only_symptom {
         ("root cause not identified yet".to_owned(), cause.title.clone())
     } else if let Some(title) = &cause.title {
@@ -92,7 +92,7 @@ pub(crate) fn cause_heading_and_detail(cause: &CauseParts) -> (String, String) {
 }
 
 /// Renders a cause as one paragraph.
-pub(super) fn cause_text(cause: &CauseParts) -> String {
+pub(super) fn cause_text(cause: &CauseTextParts) -> String {
     let (heading, detail) = cause_heading_and_detail(cause);
     if detail.is_empty() {
         return heading;
@@ -103,7 +103,7 @@ pub(super) fn cause_text(cause: &CauseParts) -> String {
 
 /// Describes the evidence for the first risk, which the steps refer to. The headline already names the risk, so the
 /// title is not repeated as the reason.
-fn describe_risk(status: &ClusterStatus) -> Option<(CauseParts, CauseConfidence)> {
+fn describe_risk(status: &ClusterStatus) -> Option<(CauseTextParts, CauseConfidence)> {
     let top_risk = *risk_findings_by_priority(status).first()?;
     let rule = diagnosis::find_rule(top_risk.key.rule_name)?;
     let in_headline = HealthLevel::from_status(status) == HealthLevel::Risk;
@@ -112,7 +112,7 @@ fn describe_risk(status: &ClusterStatus) -> Option<(CauseParts, CauseConfidence)
         return None;
     }
     let title = finding_title(&[&top_risk.key]);
-    let evidence = top_risk.evidence_with_age(status.evaluated_at);
+    let evidence = top_risk.evidence_with_staleness_note(status.evaluated_at);
     let on_other_nodes =
         status.findings.iter().any(|finding| finding.key.rule_name == rule.name && finding.key != top_risk.key);
     let (title, evidence) = if evidence.is_empty() {
@@ -124,7 +124,7 @@ fn describe_risk(status: &ClusterStatus) -> Option<(CauseParts, CauseConfidence)
     } else {
         (None, vec![evidence.into_owned()])
     };
-    let description = CauseParts { title, evidence, ..CauseParts::default() };
+    let description = CauseTextParts { title, evidence, ..CauseTextParts::default() };
     Some(match risk_hint(rule) {
         Some(hint) => unidentified_cause(description, hint.to_owned()),
         None if in_headline && is_confirmed_by_probes(status, top_risk) => (description, CauseConfidence::Certain),
@@ -134,7 +134,7 @@ fn describe_risk(status: &ClusterStatus) -> Option<(CauseParts, CauseConfidence)
 
 /// Returns whether defib's own probes currently confirm the finding.
 fn is_confirmed_by_probes(status: &ClusterStatus, finding: &Finding) -> bool {
-    finding.last_observed_at_if_stale.is_none() && !status.findings_from_unverified_logs.contains(&finding.key)
+    finding.last_observed_at_if_stale.is_none() && !status.findings_from_unauthenticated_logs.contains(&finding.key)
 }
 
 /// Returns how to find the cause of a risk that is only a symptom, or `None` if its evidence is its reason.
@@ -160,7 +160,7 @@ pub(crate) fn is_symptom_only_finding(finding: &str) -> bool {
     let restates_state =
         |rule: &DiagnosisRule| rule.severity == Severity::Outage || rule.component == Component::DefibNetwork;
     diagnosis::find_rule(finding)
-        .is_some_and(|rule| restates_state(rule) && rule.failure_mode != FailureMode::OwnRootCause)
+        .is_some_and(|rule| restates_state(rule) && rule.failure_mode != FailureMode::AlwaysRootCause)
 }
 
 fn impact_of(finding: &str) -> Option<OutageImpact> {
@@ -225,7 +225,7 @@ fn how_to_check(unknown: &UnevaluableRule, rule: &DiagnosisRule, distribution: O
     Some(match innermost_reason(&unknown.reason) {
         // Only Talos nodes have this credential.
         UnknownVerdictReason::NotConfigured(probe)
-            if probe.spec().config_requirement == ProbeConfigPrerequisite::TalosCredential =>
+            if probe.spec().config_prerequisite == ProbeConfigPrerequisite::TalosCredential =>
         {
             match distribution {
                 Some(Platform::Talos) => format!("add `talos` to defib.yaml so that defib can check {component}"),
@@ -234,7 +234,7 @@ fn how_to_check(unknown: &UnevaluableRule, rule: &DiagnosisRule, distribution: O
         }
         // A check from a kubeconfig has no defib.yaml.
         UnknownVerdictReason::NotConfigured(probe)
-            if probe.spec().config_requirement == ProbeConfigPrerequisite::EtcdOrTalosCredential
+            if probe.spec().config_prerequisite == ProbeConfigPrerequisite::EtcdOrTalosCredential
                 && distribution != Some(Platform::Talos) =>
         {
             format!("add an `etcd` credential so that defib can check {component}")
@@ -259,7 +259,7 @@ pub(super) fn innermost_reason(reason: &UnknownVerdictReason) -> &UnknownVerdict
 }
 
 /// Describes the root cause on every node that has it, with its evidence.
-fn describe_root_cause(status: &ClusterStatus, root: &FindingKey) -> CauseParts {
+fn describe_root_cause(status: &ClusterStatus, root: &FindingKey) -> CauseTextParts {
     let keys = status
         .findings
         .iter()
@@ -299,13 +299,13 @@ fn describe_root_cause(status: &ClusterStatus, root: &FindingKey) -> CauseParts 
         _ => finding_title(&keys),
     };
     let notes = absence_note.map(str::to_owned).into_iter().chain(simultaneous_onset_note).collect();
-    CauseParts { title: Some(title), evidence, notes, ..CauseParts::default() }
+    CauseTextParts { title: Some(title), evidence, notes, ..CauseTextParts::default() }
 }
 
 /// Returns the evidence of `root`. `keys` has the same finding on all affected nodes. If one of those nodes failed for
 /// another reason, its evidence follows.
 fn root_cause_evidence(status: &ClusterStatus, root: &Finding, keys: &[&FindingKey]) -> Vec<String> {
-    let root_text = root.evidence_with_age(status.evaluated_at);
+    let root_text = root.evidence_with_staleness_note(status.evaluated_at);
     if root_text.is_empty() {
         return Vec::new();
     }
@@ -315,8 +315,9 @@ fn root_cause_evidence(status: &ClusterStatus, root: &Finding, keys: &[&FindingK
             && !finding.evidence_text.is_empty()
             && evidence_wording(finding).ne(evidence_wording(root))
     });
-    let with_node =
-        |finding: &Finding| format!("on {}, {}", finding.key.subject, finding.evidence_with_age(status.evaluated_at));
+    let with_node = |finding: &Finding| {
+        format!("on {}, {}", finding.key.subject, finding.evidence_with_staleness_note(status.evaluated_at))
+    };
     let mut evidence = Vec::from_iter(describe_oom_kills(status, &root.key));
     if differing.is_none() && keys.first() == Some(&&root.key) {
         evidence.push(root_text.into_owned());

@@ -114,7 +114,7 @@ fn control_plane_impact(status: &ClusterStatus, active_rules: &[&DiagnosisRule])
         "the API is up"
     } else if status.recent_outage_count > 1 || flapping.any(|rule| fails_requests(rule.severity)) {
         "rollouts and kubectl, which may fail intermittently"
-    } else if active_rules.iter().any(|rule| rule.has_tag(RuleTag::RoutesAroundVip)) {
+    } else if active_rules.iter().any(|rule| rule.has_tag(RuleTag::MakesDefibBypassVip)) {
         "access to the VIP from defib's host and possibly from other clients"
     } else if has_slow_apiserver {
         "rollouts and kubectl, which may be slow"

@@ -88,7 +88,7 @@ fn wait_step(status: &ClusterStatus, node: &str) -> String {
 /// Returns the approval step for a proposed playbook. Playbooks tested only in simulation are never recommended.
 fn approval_step(status: &ClusterStatus) -> Option<String> {
     let proposal = status.proposed_run.as_ref()?;
-    let plans = blockers::playbooks_by_readiness(status, status.evaluated_at.monotonic);
+    let plans = blockers::playbooks_closest_to_running_first(status, status.evaluated_at.monotonic);
     let is_lab_tested =
         plans.iter().any(|plan| plan.playbook == proposal.playbook && !plan.is_only_tested_in_simulation);
     if !is_lab_tested {
@@ -104,7 +104,7 @@ fn repair_step(playbook: &str, instruction: &str) -> String {
 }
 
 /// Returns the steps for an open finding, or none for a risk that is currently absent.
-pub(in crate::api) fn next_steps_unless_stale_risk(
+pub(in crate::api) fn next_steps_unless_risk_has_cleared(
     cluster_and_mode: ClusterWithOperatingMode<'_>,
     status: &ClusterStatus,
     finding: &Finding,

@@ -9,7 +9,7 @@ use defib_engine::interface::settings::Datastore;
 use defib_engine::interface::status::{ClusterStatus, Finding, UnevaluableRule};
 use defib_engine::observation::{ProbeFailure, ProbeKind};
 use defib_engine::reason::{UnknownVerdictReason, join_with_and};
-use defib_journal::SentenceParts;
+use defib_journal::HeadlineTextParts;
 
 use super::{finding_title, is_explained_by, risk_findings_by_priority};
 use crate::api::health_level::{self, HealthLevel};
@@ -19,7 +19,7 @@ pub(super) fn describe_state(
     context: ClusterWithOperatingMode<'_>,
     level: HealthLevel,
     status: &ClusterStatus,
-) -> SentenceParts {
+) -> HeadlineTextParts {
     let instability_note = if status.recent_outage_count > 1 {
         Some(format!("There were {} recent outages.", status.recent_outage_count))
     } else if level != HealthLevel::Risk && !status.currently_clear_flapping_findings.is_empty() {
@@ -48,7 +48,7 @@ pub(super) fn describe_state(
                     !matches!(reason, UnknownVerdictReason::DefibSideFailure { .. }),
                 )
             });
-            let mut parts = SentenceParts::of_statement("defib cannot tell whether the cluster is available");
+            let mut parts = HeadlineTextParts::from_statement("defib cannot tell whether the cluster is available");
             parts.reason = unknown.map(|unknown| unknown.reason.to_string());
             parts.full_sentence.extend(parts.reason.iter().map(|reason| format!(" ({reason})")));
             parts
@@ -64,14 +64,14 @@ pub(super) fn describe_state(
     }
 }
 
-fn with_notes(statement: &str, notes: impl IntoIterator<Item = String>) -> SentenceParts {
-    SentenceParts { notes: notes.into_iter().collect(), ..SentenceParts::of_statement(statement) }
+fn with_notes(statement: &str, notes: impl IntoIterator<Item = String>) -> HeadlineTextParts {
+    HeadlineTextParts { notes: notes.into_iter().collect(), ..HeadlineTextParts::from_statement(statement) }
 }
 
-fn api_is_up(problem: Option<String>, notes: [Option<String>; 2]) -> SentenceParts {
+fn api_is_up(problem: Option<String>, notes: [Option<String>; 2]) -> HeadlineTextParts {
     let mut parts = with_notes("The API is up", notes.into_iter().flatten());
     parts.full_sentence.extend(problem.iter().map(|problem| format!(", but {problem}")));
-    SentenceParts { problem, ..parts }
+    HeadlineTextParts { problem, ..parts }
 }
 
 /// Lists the monitoring gaps that qualify a healthy state.
@@ -127,7 +127,7 @@ fn describe_redundancy(status: &ClusterStatus) -> Option<String> {
 }
 
 /// Describes the impact that users notice first, and its reason. The reason is never an effect of that impact.
-fn describe_outage(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> SentenceParts {
+fn describe_outage(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> HeadlineTextParts {
     let is_open = |rule: &&&DiagnosisRule| {
         status.currently_occurring_findings().any(|finding| finding.key.rule_name == rule.name)
     };
@@ -142,7 +142,7 @@ fn describe_outage(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus
     }
     impacts.sort_by_key(|((impact, _), _)| *impact);
     let Some(&((impact, _), primary_rule)) = impacts.first() else {
-        return SentenceParts::of_statement(&finding_titles(status, HealthLevel::Outage).join("; "));
+        return HeadlineTextParts::from_statement(&finding_titles(status, HealthLevel::Outage).join("; "));
     };
     let is_primary = |finding: &&Finding| match primary_rule {
         "" => finding.severity == Severity::Degraded(NodeImpact::LosesApiServer),
@@ -166,12 +166,12 @@ fn describe_outage(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus
         OutageImpact::NoScheduling => "New pods are not being scheduled",
     };
     match impacts.iter().find(|((_, reason), rule)| !reason.is_empty() && is_cause(rule)) {
-        Some(((_, reason), _)) => SentenceParts {
+        Some(((_, reason), _)) => HeadlineTextParts {
             full_sentence: format!("{impact} because {reason}"),
             reason: Some((*reason).to_owned()),
-            ..SentenceParts::of_statement(impact)
+            ..HeadlineTextParts::from_statement(impact)
         },
-        None => SentenceParts::of_statement(impact),
+        None => HeadlineTextParts::from_statement(impact),
     }
 }
 

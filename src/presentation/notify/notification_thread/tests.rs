@@ -66,7 +66,7 @@ impl ThreadFixture {
         let body = RecordBody::from_columns(kind, &body);
         self.thread.apply_record(
             &body,
-            self.history.apply_and_prune_finished(RecordSeqAndTime::default(), "prod", &body),
+            self.history.apply_record_and_prune_history(RecordSeqAndTime::default(), "prod", &body),
             at,
             at,
         );
@@ -102,7 +102,7 @@ fn messages_give_the_same_start_and_length_of_an_outage_as_status() {
     fixture.state.headline.since_ms = Some(began_at_ms);
     fixture.state.headline.recent_outage = Some(api::OutagePeriodJson { began_at_ms, ended_at_ms: None });
     assert_eq!(fixture.run_at_health_level(100, HealthLevel::Outage), [(4, NotificationEvent::Outage)]);
-    assert_eq!(fixture.thread.unresolved_notice().unwrap().outage_started_at_ms, began_at_ms);
+    assert_eq!(fixture.thread.unresolved_notification().unwrap().outage_started_at_ms, began_at_ms);
     fixture.state.headline.recent_outage = Some(api::OutagePeriodJson { began_at_ms, ended_at_ms: Some(ended_ms) });
     assert_eq!(fixture.run_at_health_level(30, HealthLevel::Healthy), []);
     assert_eq!(fixture.poll().unwrap().title, "prod: Healthy, recovered after an outage of 1m42s");
@@ -128,7 +128,7 @@ fn recovery_names_the_root_cause_and_the_fix() {
         let mut fixture = ThreadFixture::new();
         fixture.set_root_cause("I-7", "kubelet-down");
         fixture.run_at_health_level(60, HealthLevel::Outage);
-        assert_eq!(fixture.thread.unresolved_notice().unwrap().title, format!("prod: Outage - {cause}"));
+        assert_eq!(fixture.thread.unresolved_notification().unwrap().title, format!("prod: Outage - {cause}"));
         fixture.append_record("decision", json!({"run": "R-1", "playbook": "restart-kubelet", "node": "cp1"}));
         let action = "restart-service kubelet on cp1";
         fixture.append_record("outcome", json!({"run": "R-1", "action": action, "outcome": "done"}));
@@ -228,7 +228,7 @@ fn acknowledgement_stops_reminders_until_next_outage() {
     assert_eq!(restarted.run_at_health_level(3 * 3_600, HealthLevel::Degraded), [], "the ack should survive a restart");
 
     assert_eq!(fixture.run_at_health_level(5, HealthLevel::Outage), [(4, NotificationEvent::Outage)]);
-    let outage = fixture.thread.unresolved_notice().unwrap().clone();
+    let outage = fixture.thread.unresolved_notification().unwrap().clone();
     assert!(outage.is_critical && outage.ack.is_none() && outage.ack_token != notice.ack_token, "{outage:?}");
     fixture.state.outage_ack = None;
     assert_eq!(
@@ -240,7 +240,7 @@ fn acknowledgement_stops_reminders_until_next_outage() {
     assert_eq!(fixture.run_at_health_level(24 * 3_600, HealthLevel::Degraded), [(120, NotificationEvent::Degraded)]);
     assert_eq!(fixture.run_at_health_level(600, HealthLevel::Healthy), [(120, NotificationEvent::Recovered)]);
     assert_eq!(fixture.run_at_health_level(5, HealthLevel::Outage), [(4, NotificationEvent::Outage)]);
-    assert_eq!(fixture.thread.unresolved_notice().unwrap().ack, None, "a recurring outage needs a new ack");
+    assert_eq!(fixture.thread.unresolved_notification().unwrap().ack, None, "a recurring outage needs a new ack");
 }
 
 #[test]
@@ -340,7 +340,7 @@ fn stable_cause_change_is_reported_at_most_twice() {
     let recoveries = fixture.run_at_health_level(30, HealthLevel::Healthy).len()
         + fixture.run_at_health_level(1, HealthLevel::Healthy).len();
     assert_eq!(
-        (recoveries, fixture.thread.last_notice.as_ref().unwrap().1.outage_id.as_str()),
+        (recoveries, fixture.thread.last_notification.as_ref().unwrap().1.outage_id.as_str()),
         (1, "I-7"),
         "a cause change should continue the thread"
     );
@@ -387,7 +387,7 @@ fn simultaneous_outages_share_an_ack_token_whatever_their_causes() {
         fixture.state.root_cause =
             Some(api::FindingKeyJson { finding: "kubelet-down".to_owned(), scope: node.to_owned() });
         fixture.run_at_health_level(30, HealthLevel::Outage);
-        fixture.thread.unresolved_notice().unwrap().clone()
+        fixture.thread.unresolved_notification().unwrap().clone()
     });
     assert_ne!(first.title, second.title);
     assert!(!first.ack_token.is_empty() && first.ack_token == second.ack_token, "{first:?}\n{second:?}");

@@ -25,7 +25,7 @@ fn receiver_gets_notifications_after_its_cursor() {
         notice_row("d"),
     ];
     let keys = |receiver: &str| {
-        undelivered_notices(&rows, receiver)
+        undelivered_notifications(&rows, receiver)
             .map(|pending| pending.into_iter().map(|notice| notice.idempotency_key).collect::<Vec<_>>())
     };
     assert_eq!(keys("phone").unwrap(), ["c", "d"]);

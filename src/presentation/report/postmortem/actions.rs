@@ -14,7 +14,7 @@ use defib_journal::record_body::BlockerRecordBody;
 
 use super::statement_citing_journal_rows;
 use super::time_format::format_duration;
-use super::would_have_run::lacks_permission;
+use super::would_have_run::lacks_operator_opt_in;
 use crate::api::{ReportStatement, group_by_key};
 use crate::journal_replay::{ClusterHistory, RecordSeqAndTime, RunHistory};
 use crate::report::journal_record_line::{describe_run_outcome, describe_step};
@@ -81,7 +81,7 @@ impl IncidentRun<'_> {
             indent_level: 1,
             ..statement_citing_journal_rows(text, [row.seq])
         };
-        for (row, step) in self.history.step_outcomes.iter().filter(|(_, step)| !step.is_evidence_collection()) {
+        for (row, step) in self.history.step_outcomes.iter().filter(|(_, step)| !step.is_log_collection_step()) {
             lines.push(nested(describe_step(step), row));
         }
         lines.push(match &self.history.result {
@@ -169,7 +169,7 @@ pub(super) fn run_statements(
     let mut rows = Vec::new();
     for run in runs {
         for (row, step) in &run.history.step_outcomes {
-            if step.is_evidence_collection() && step.outcome() == Some(StepIntentOutcome::Done) {
+            if step.is_log_collection_step() && step.outcome() == Some(StepIntentOutcome::Done) {
                 nodes.insert(run.node());
                 rows.push(row.seq);
             }
@@ -295,7 +295,7 @@ fn timed_blockers<'a>(
         let is_relevant = blocker.check != TRIGGER_FINDING_CHECK_NAME
             && !is_not_applicable(blocker)
             && !read_only_playbooks.contains(&blocker.playbook);
-        if is_relevant && !lacks_permission(blocker) && duration_ms > 0 && !is_self_blocked(row, blocker) {
+        if is_relevant && !lacks_operator_opt_in(blocker) && duration_ms > 0 && !is_self_blocked(row, blocker) {
             timed.push(TimedBlocker { duration_ms, seq: row.seq, blocker });
         }
     }

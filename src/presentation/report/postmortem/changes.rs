@@ -21,7 +21,7 @@ fn change_from_row(row: &RecordRow) -> Option<ClusterChange> {
     match &row.body {
         RecordBody::ClusterChange(record) => record.to_cluster_change(),
         RecordBody::StepOutcome(record)
-            if !record.is_evidence_collection()
+            if !record.is_log_collection_step()
                 && matches!(record.outcome(), Some(StepIntentOutcome::Done | StepIntentOutcome::Unknown)) =>
         {
             let at = UnixMs(row.at_ms);
@@ -73,8 +73,9 @@ impl PostmortemBuilder<'_> {
     /// Returns the summary's sentence about the most suspicious change, if there is one.
     pub(super) fn suspect_change_statement(&self) -> Option<ReportStatement> {
         let onset = self.fault_onset();
-        let changes =
-            self.changes(|change| change.may_be_in_hour_before(onset.began_at) && onset.may_be_caused_by(change));
+        let changes = self.changes(|change| {
+            change.may_have_occurred_in_hour_before(onset.began_at) && onset.may_be_caused_by(change)
+        });
         let (seq, first) = onset.most_relevant_change(&changes, |(_, change)| change)?;
         let others = match changes.len() - 1 {
             0 => String::new(),
@@ -93,7 +94,7 @@ impl PostmortemBuilder<'_> {
     /// Lists the changes of the hour before. If there are too many, the latest possible triggers are kept.
     pub(super) fn changes_before_incident(&self) -> Vec<ReportStatement> {
         let onset = self.fault_onset();
-        let mut changes = self.changes(|change| change.may_be_in_hour_before(onset.began_at));
+        let mut changes = self.changes(|change| change.may_have_occurred_in_hour_before(onset.began_at));
         changes.sort_by_key(|(_, change)| onset.may_be_caused_by(change));
         let omitted: Vec<ChangeRow> = changes.drain(..changes.len().saturating_sub(MAX_LISTED_CHANGES)).collect();
         let mut lines = Vec::new();

@@ -106,7 +106,7 @@ fn backdate(periods: &mut Vec<ClusterStatePeriod>, next: &mut ClusterStatePeriod
 
 /// Returns the period that starts at this record.
 fn observed_period(cluster: &ClusterHistory, input: PostmortemInput<'_>, at_ms: i64, seq: i64) -> ClusterStatePeriod {
-    let status = cluster.status_from_findings(input.context, input.has_network_checks, at_ms);
+    let status = cluster.status_from_findings(input.context, input.checks_own_connectivity, at_ms);
     let (level, state_description) = match &cluster.last_recorded_state {
         Some((_, recorded)) => (HealthLevel::from_name(&recorded.health_level), recorded.summary.clone()),
         None => {

@@ -45,7 +45,7 @@ fn postmortem_from_rows(rows: &[RecordRow], corrupt_row_seqs: &[i64]) -> Option<
         journal_end_ms: rows.last()?.at_ms,
         daemon_running: false,
         simulated: false,
-        has_network_checks: true,
+        checks_own_connectivity: true,
         read_only_playbooks: &BTreeSet::new(),
     })?;
     let sections = [

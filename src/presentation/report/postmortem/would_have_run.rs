@@ -18,7 +18,7 @@ const LEGACY_TEXTS: [&str; 2] = ["the mode is `observe`", "the mode is `ask`"];
 const LEGACY_UNBLOCK_TEXTS: [&str; 1] = ["until it is allowed"];
 
 /// Whether mode `act` and a permission in the configuration would clear this blocker.
-pub(super) fn lacks_permission(blocker: &BlockerRecordBody) -> bool {
+pub(super) fn lacks_operator_opt_in(blocker: &BlockerRecordBody) -> bool {
     let is_legacy = LEGACY_TEXTS.iter().any(|text| blocker.text.starts_with(text))
         || LEGACY_UNBLOCK_TEXTS.contains(&&*blocker.unblock_condition);
     blocker.is_missing_config_permission || blocker.check == OPERATOR_PERMISSION_CHECK_NAME && is_legacy
@@ -35,7 +35,7 @@ struct BlockedInterval<'a> {
 /// Returns the first time at which only a missing permission blocked, and that blocker.
 fn first_opportunity<'a>(intervals: &'a [BlockedInterval<'a>]) -> Option<(i64, &'a BlockedInterval<'a>)> {
     let (permissions, safety): (Vec<_>, Vec<_>) =
-        intervals.iter().partition(|interval| lacks_permission(interval.blocker));
+        intervals.iter().partition(|interval| lacks_operator_opt_in(interval.blocker));
     let opportunities = permissions.into_iter().flat_map(|interval| {
         let starts = safety.iter().map(|safety_interval| safety_interval.until_ms).chain([interval.from_ms]);
         let fits = move |at_ms: &i64| interval.from_ms <= *at_ms && at_ms + MIN_PASSING_MS <= interval.until_ms;

@@ -59,10 +59,10 @@ pub(super) fn next_command(report: &CheckReport, daemon_running: bool) -> NextCo
 
 /// Returns the key of the credential without which a finding cannot be evaluated.
 fn missing_credential_key(unknown: &UnevaluatedFindingJson) -> Option<&'static str> {
-    let UnknownReasonJson::ProbeNotConfigured { probe, text: None } = unknown.reason.without_node_wrapper() else {
+    let UnknownReasonJson::ProbeNotConfigured { probe, text: None } = unknown.reason.underlying_reason() else {
         return None;
     };
-    match ProbeKind::from_name(probe)?.spec().config_requirement {
+    match ProbeKind::from_name(probe)?.spec().config_prerequisite {
         ProbeConfigPrerequisite::KubernetesCredential | ProbeConfigPrerequisite::KubernetesOrEtcdCredential => {
             Some("kubernetes")
         }
@@ -83,7 +83,7 @@ impl ClusterStateJson {
     /// Returns one line for all faults that cannot be evaluated without another credential. A one-shot check has that
     /// line in its footer instead.
     pub(super) fn missing_access_hint(&self) -> Option<String> {
-        if self.source == ClusterStateSource::OneOffCheck {
+        if self.source == ClusterStateSource::OneShotCheck {
             return None;
         }
         let faults = || self.unknown_findings.iter().filter(|unknown| unknown.is_degraded_or_worse());

@@ -28,7 +28,7 @@ impl ClusterStateJson {
         let full = [vec![String::new()], layout(|_| true)].concat();
         let unhealthy_only =
             if rows.iter().all(|(healthy, _)| *healthy) { Vec::new() } else { layout(|healthy| !healthy) };
-        page.push_table(vec![full, layout(|_| true), unhealthy_only]);
+        page.push_table_alternatives(vec![full, layout(|_| true), unhealthy_only]);
     }
 
     /// Returns the header, if nodes are columns, and each row with whether it is entirely healthy.

@@ -14,7 +14,7 @@ impl ClusterStateJson {
     /// sentence of the summary. If that does not fit on one line, its second half is returned separately, with a label.
     pub(super) fn status_line(&self) -> (String, Option<(&'static str, &str)>) {
         let (level, title, sentences) = self.headline.level_title_and_sentence();
-        let when = if self.source == ClusterStateSource::OneOffCheck {
+        let when = if self.source == ClusterStateSource::OneShotCheck {
             String::new()
         } else if let Some(since_ms) = self.headline.since_ms {
             format!(" for {}", self.elapsed_since(since_ms))
@@ -23,7 +23,7 @@ impl ClusterStateJson {
         };
         let prefix = format!("{} {} {}{when}", level.symbol(), title.to_uppercase(), self.cluster);
         let line = |sentence: &str| format!("{prefix}: {}", self.uncapitalize(sentence));
-        let Some(parts) = self.headline.displayed_sentence_parts() else {
+        let Some(parts) = self.headline.displayed_headline_text_parts() else {
             return (line(sentences.trim_end_matches('.')), None);
         };
         // `statement` is the main clause, such as "the API is up". A `problem` or a `reason` may follow it.
@@ -39,7 +39,7 @@ impl ClusterStateJson {
 
     /// Returns the sentences of the summary that the [status line](Self::status_line) omits.
     pub(super) fn summary_after_status_line(&self) -> Option<String> {
-        let notes = &self.headline.displayed_sentence_parts()?.notes;
+        let notes = &self.headline.displayed_headline_text_parts()?.notes;
         if notes.is_empty() { None } else { Some(notes.join(" ")) }
     }
 
@@ -60,7 +60,7 @@ impl ClusterStateJson {
     /// omits the consequences. The shortest is a single paragraph.
     pub fn cause_texts_longest_first(&self) -> Vec<Vec<String>> {
         let Some(description) = &self.headline.cause_description else { return Vec::new() };
-        let parts = self.headline.cause_parts.as_ref();
+        let parts = self.headline.cause_text_parts.as_ref();
         let (heading, detail) = parts.map_or_else(|| (description.clone(), String::new()), cause_heading_and_detail);
         let (prefix, compact) = match parts {
             Some(parts) if parts.is_only_symptom => ("", description.clone()),
@@ -80,7 +80,7 @@ impl ClusterStateJson {
     fn confidence_prefix(&self) -> &'static str {
         let Some(confidence) = self.headline.cause_confidence.as_deref() else { return "" };
         let is_certain = confidence == CauseConfidence::Certain.name();
-        match (self.cause_is_evidence_of_risk(), is_certain) {
+        match (self.is_risk_without_root_cause(), is_certain) {
             (true, true) => "",
             (true, false) => "unconfirmed: ",
             (false, true) => "confirmed cause: ",
@@ -90,7 +90,7 @@ impl ClusterStateJson {
     }
 
     /// In this state the headline already names the risk, and the cause text holds only its evidence.
-    fn cause_is_evidence_of_risk(&self) -> bool {
+    fn is_risk_without_root_cause(&self) -> bool {
         self.headline.health_level == HealthLevel::Risk && self.root_cause.is_none()
     }
 

@@ -2,7 +2,7 @@
 
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::interface::status::ClusterStatus;
-use defib_journal::{CauseParts, SentenceParts};
+use defib_journal::{CauseTextParts, HeadlineTextParts};
 use serde_json::Value;
 
 use super::*;
@@ -65,7 +65,10 @@ fn outage_report(nodes: &[&str]) -> CheckReport {
         Vec::new(),
     );
     report.state.headline.health_level = HealthLevel::Outage;
-    report.state.headline.set_description(SentenceParts::of_statement("The API cannot be reached at 192.0.2.100:6443"));
+    report
+        .state
+        .headline
+        .set_description(HeadlineTextParts::from_statement("The API cannot be reached at 192.0.2.100:6443"));
     report.state.headline.current_activity_text = "nothing".to_owned();
     report
 }
@@ -73,10 +76,10 @@ fn outage_report(nodes: &[&str]) -> CheckReport {
 fn set_cause(report: &mut CheckReport, title: &str, evidence: &str) {
     let headline = &mut report.state.headline;
     headline.cause_description = Some(format!("{title}: {evidence}"));
-    headline.cause_parts = Some(CauseParts {
+    headline.cause_text_parts = Some(CauseTextParts {
         title: Some(title.to_owned()),
         evidence: vec![evidence.to_owned()],
-        ..CauseParts::default()
+        ..CauseTextParts::default()
     });
 }
 
@@ -328,7 +331,7 @@ fn why_section_shows_shortest_causal_path() {
 #[test]
 fn state_from_an_older_version_is_shown_whole() {
     let mut state = all_nodes_down_report(&["cp1"]).state;
-    (state.headline.sentence_parts, state.headline.cause_parts) = (None, None);
+    (state.headline.headline_text_parts, state.headline.cause_text_parts) = (None, None);
     state.headline.state_description = "It is down. Wait.".to_owned();
     assert_eq!(state.status_line(), ("✗ OUTAGE prod: it is down. Wait".to_owned(), None));
     assert_eq!(state.cause_texts_longest_first()[1], [state.headline.cause_description.clone().unwrap()]);

@@ -38,7 +38,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
             h3 { "Incomplete checks" }
             ul.untold {
                 @for text in &unchecked {
-                    li { (components::level_symbol(HealthLevel::Unknown)) " " (components::capitalize(text)) }
+                    li { (components::health_level_symbol(HealthLevel::Unknown)) " " (components::capitalize(text)) }
                 }
             }
         }
@@ -87,7 +87,7 @@ fn tree_item(tree: &CauseTree<'_>, root: Option<&FindingKeyJson>, is_cause: bool
             p.what {
                 @if is_cause { span.because { "because" } " " }
                 @match level {
-                    Some(level) => (components::level_symbol(level)),
+                    Some(level) => (components::health_level_symbol(level)),
                     None => span.sign { "i" },
                 }
                 " " span.title { (if is_cause { tree.title.clone() } else { components::capitalize(&tree.title) }) } " "

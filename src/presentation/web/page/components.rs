@@ -13,7 +13,7 @@ pub(super) use crate::notify::sentences::{capitalize, to_sentence};
 /// Words that introduce a command to run when they directly precede it.
 const COMMAND_CUES: [&str; 6] = ["run", "read", "with", "from", "then", "("];
 
-pub(super) fn level_symbol(level: HealthLevel) -> Markup {
+pub(super) fn health_level_symbol(level: HealthLevel) -> Markup {
     html! { span class={ "sign " (level) } { (level.symbol()) } }
 }
 

@@ -68,7 +68,7 @@ fn finding_card(rule: &DiagnosisRule, clusters: &[ClusterSummary]) -> Markup {
     html! {
         section.card id=(rule.name) {
             h2 {
-                @if let Some(level) = HealthLevel::from_rule_name(rule.name) { (components::level_symbol(level)) " " }
+                @if let Some(level) = HealthLevel::from_rule_name(rule.name) { (components::health_level_symbol(level)) " " }
                 (components::capitalize(&fill_placeholders(rule.title))) " " code { (rule.name) }
             }
             p { (components::render_inline_code(&components::capitalize(rule.description))) "." }
@@ -109,7 +109,7 @@ mod tests {
         };
         let timestamps = PageTimestamps {
             evaluated_at_ms: 0,
-            loop_iteration_age: Duration::ZERO,
+            time_since_main_loop_ran: Duration::ZERO,
             monotonic_now: MonotonicTime(0),
             simulated: false,
         };

@@ -8,7 +8,7 @@ use crate::api::{ClusterHeadline, ClusterStateJson, HealthLevel};
 pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
     let ClusterHeadline { health_level, impact, since_ms, .. } = &ctx.state.headline;
     let (level, title, sentence) = ctx.state.headline.level_title_and_sentence();
-    let (sentence, details) = match ctx.state.headline.displayed_sentence_parts() {
+    let (sentence, details) = match ctx.state.headline.displayed_headline_text_parts() {
         Some(parts) => (format!("{}.", parts.full_sentence), parts.notes.join(" ")),
         None => (sentence.to_owned(), String::new()),
     };
@@ -18,7 +18,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
     html! {
         section #headline class={ "headline " (health_level) } data-live="" aria-label="State" {
             h1 #verdict aria-live="polite" {
-                span.state { (components::level_symbol(level)) " " span.word { (title) } }
+                span.state { (components::health_level_symbol(level)) " " span.word { (title) } }
                 " " span.sentence { (sentence) }
             }
             @if let Some(since) = unhealthy_since_ms {

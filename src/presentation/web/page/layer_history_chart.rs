@@ -56,7 +56,9 @@ fn span_ms(ctx: &ClusterPageContext<'_>, rows: &[RecordRow]) -> i64 {
     // Earlier problems must not crowd out an ongoing outage.
     if headline.health_level != HealthLevel::Outage {
         for layer in StackLayer::DISPLAYED_LAYERS {
-            for period in layer_health_history::layer_periods(layer, rows, now_ms.saturating_sub(default_ms), now_ms) {
+            for period in
+                layer_health_history::layer_health_periods(layer, rows, now_ms.saturating_sub(default_ms), now_ms)
+            {
                 if period.level >= Some(HealthLevel::Degraded) {
                     problem_starts.push(period.from_ms);
                 }
@@ -93,7 +95,7 @@ fn render_layer_timelines(ctx: &ClusterPageContext<'_>, rows: &[RecordRow]) -> M
         StackLayer::DISPLAYED_LAYERS.into_iter().filter(|layer| *layer != StackLayer::Vip || ctx.cluster.vip.is_some());
     let layers = layers.filter(|layer| ctx.state.topology.has_layer(*layer, "cluster"));
     let layers: Vec<_> =
-        layers.map(|layer| (layer, layer_health_history::layer_periods(layer, rows, from_ms, now_ms))).collect();
+        layers.map(|layer| (layer, layer_health_history::layer_health_periods(layer, rows, from_ms, now_ms))).collect();
     html! {
         div.strips {
             @for (layer, periods) in &layers {

@@ -61,7 +61,7 @@ pub(super) fn render_page(
 ) -> String {
     let current_cluster = cluster_and_mode.map_or("", |(cluster, _)| cluster.name.as_str());
     let mut browser_tab = BrowserTabAppearance::new(title, current_cluster, clusters, timestamps);
-    let stale = timestamps.loop_iteration_age > STALE_AFTER;
+    let stale = timestamps.time_since_main_loop_ran > STALE_AFTER;
     if stale {
         browser_tab.title = format!("stale: {title} · defib");
         browser_tab.icon = assets::asset_url(assets::STALE_PAGE_ICON);
@@ -191,7 +191,7 @@ fn cluster_nav(clusters: &[ClusterSummary], current_cluster: &str) -> Markup {
                     @let current = if cluster.name == current_cluster { "page" } else { "false" };
                     li {
                         a href=(urls::cluster_url(&cluster.name)) aria-current=(current) {
-                            (components::level_symbol(cluster.level)) " " (cluster.name)
+                            (components::health_level_symbol(cluster.level)) " " (cluster.name)
                         }
                     }
                 }

@@ -22,7 +22,12 @@ pub(super) fn current_run_id<'a>(ctx: &ClusterPageContext<'a>) -> Option<&'a str
 /// A separate section, because its values change every second while the user may be selecting a command in the steps.
 pub(super) fn render_cause_section(ctx: &ClusterPageContext<'_>) -> Markup {
     let ClusterHeadline {
-        cause_description: cause, cause_parts, cause_confidence, other_problems, recent_changes, ..
+        cause_description: cause,
+        cause_text_parts,
+        cause_confidence,
+        other_problems,
+        recent_changes,
+        ..
     } = &ctx.state.headline;
     if cause.is_none() && other_problems.is_empty() && recent_changes.is_none() {
         return empty_section_placeholder("cause");
@@ -31,7 +36,7 @@ pub(super) fn render_cause_section(ctx: &ClusterPageContext<'_>) -> Markup {
         section #cause data-live="" aria-label="Root cause" {
             @if let Some(cause) = cause {
                 h2 { (cause_heading(ctx.state, cause_confidence.as_deref())) }
-                @let (title, detail) = cause_parts
+                @let (title, detail) = cause_text_parts
                     .as_ref()
                     .map_or_else(|| (cause.clone(), String::new()), cause_heading_and_detail);
                 (components::render_title_and_evidence(&title, &detail))
@@ -49,7 +54,7 @@ pub(super) fn render_cause_section(ctx: &ClusterPageContext<'_>) -> Markup {
 
 /// Words the heading according to defib's confidence. A risk without an incident has only evidence.
 fn cause_heading(state: &ClusterStateJson, confidence: Option<&str>) -> &'static str {
-    if state.headline.cause_parts.as_ref().is_some_and(|cause| cause.is_only_symptom) {
+    if state.headline.cause_text_parts.as_ref().is_some_and(|cause| cause.is_only_symptom) {
         return "Diagnosis";
     }
     if state.headline.health_level == HealthLevel::Risk && state.incidents.is_empty() {

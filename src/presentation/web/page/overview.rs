@@ -80,7 +80,7 @@ fn cluster_row(
             span.name {
                 b { (cluster_summary.name) } " "
                 span.state {
-                    (components::level_symbol(cluster_summary.level)) " " (cluster_summary.level.display_name())
+                    (components::health_level_symbol(cluster_summary.level)) " " (cluster_summary.level.display_name())
                 }
             }
             span.what {

@@ -62,7 +62,7 @@ pub(in super::super) fn render_recovery_page(
         div.narrow {
             div.intro {
                 h1.title { "Recover cluster " (cluster.name) }
-                p { (components::level_symbol(headline.health_level)) " " (headline.state_description) }
+                p { (components::health_level_symbol(headline.health_level)) " " (headline.state_description) }
                 @if let Some(label) = options_label(options) {
                     p.warning { "This preview shows what would run " (label) "." }
                 }
@@ -253,7 +253,7 @@ fn passed_checks(plan: &RecoveryPlan) -> Markup {
     html! {
         ul.holds {
             @for (check, text) in &plan.check_results.passed_checks {
-                li { (components::level_symbol(HealthLevel::Healthy)) " " code { (check) } ": " (text) }
+                li { (components::health_level_symbol(HealthLevel::Healthy)) " " code { (check) } ": " (text) }
             }
         }
         p.quiet {

@@ -26,7 +26,7 @@ use crate::status_hub::StatusHubSettings;
 const NOW_MS: i64 = 1_795_662_847_000;
 const PAGE_TIMESTAMPS: PageTimestamps = PageTimestamps {
     evaluated_at_ms: NOW_MS,
-    loop_iteration_age: Duration::ZERO,
+    time_since_main_loop_ran: Duration::ZERO,
     monotonic_now: MonotonicTime(0),
     simulated: false,
 };
@@ -203,7 +203,7 @@ fn with_page_context<T>(
 ) -> T {
     let timestamps = PageTimestamps {
         evaluated_at_ms: NOW_MS,
-        loop_iteration_age: loop_lag,
+        time_since_main_loop_ran: loop_lag,
         monotonic_now: MonotonicTime(900_000),
         simulated: false,
     };

@@ -57,7 +57,7 @@ fn build_entries(rows: &[RecordRow]) -> Vec<EventListEntry<'_>> {
     let mut entries: Vec<EventListEntry<'_>> = Vec::new();
     let mut history = JournalHistory::default();
     for row in rows.iter().rev() {
-        let significance = history.apply_and_prune_finished(row.into(), &row.cluster, &row.body);
+        let significance = history.apply_record_and_prune_history(row.into(), &row.cluster, &row.body);
         match &row.body {
             RecordBody::Finding(FindingBody { finding, node_or_cluster, evidence: text, .. }) => {
                 let Some(RecordSignificance::FindingRaised { previous_record_at_ms }) = significance else {

@@ -5,7 +5,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::process::{Child, ExitStatus};
 use std::time::{Duration, Instant};
 
-use defib_harness::{RESULTS_FILE_VAR, TestOutcome, TestResult};
+use defib_harness::{TEST_RESULTS_FILE_ENV_VAR, TestOutcome, TestResult};
 
 use crate::suite::TestSuite;
 
@@ -63,7 +63,7 @@ fn read_tail(log: &mut File) -> io::Result<String> {
 pub(crate) fn run_self_scheduled_suite(suite: &TestSuite, names: &[String]) -> io::Result<Vec<TestResult>> {
     let file = tempfile::NamedTempFile::new()?;
     let mut command = suite.command();
-    command.args(["--exact", "--quiet"]).env(RESULTS_FILE_VAR, file.path());
+    command.args(["--exact", "--quiet"]).env(TEST_RESULTS_FILE_ENV_VAR, file.path());
     // libtest-mimic takes only one filter, but many names to skip.
     for unselected in suite.list_tests().map_err(io::Error::other)?.iter().filter(|name| !names.contains(name)) {
         command.args(["--skip", unselected]);

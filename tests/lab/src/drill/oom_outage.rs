@@ -205,9 +205,7 @@ fn run_outage(
         });
     let healthy_at = ignore_timeout(context, wait_result)?;
     if healthy_at.is_some() {
-        context
-            .timeline
-            .log(TimelineSource::Lab, "the cluster is healthy, with the monitoring stack at full size");
+        context.timeline.log(TimelineSource::Lab, "the cluster is healthy, with the monitoring stack at full size");
     }
     if context.is_defib_enabled() && healthy_at.is_some() {
         let closed = monitor.poll_until(context, "defib to close the incident", CLOSE_TIMEOUT, |context, _| {

@@ -54,17 +54,17 @@ impl ClusterSetup {
             ["in", "vain", name] => {
                 cluster_settings.disallowed_playbook_reasons.push(format!("defib will not run {name} automatically"))
             }
-            ["hypervisor"] => {
-                cluster_settings.enabled_probes.extend(ProbeKind::with_requirement(ProbeConfigPrerequisite::Hypervisor))
-            }
+            ["hypervisor"] => cluster_settings
+                .enabled_probes
+                .extend(ProbeKind::with_config_prerequisite(ProbeConfigPrerequisite::Hypervisor)),
             ["others", "at", "work"] => cluster_settings
                 .enabled_probes
-                .extend(ProbeKind::with_requirement(ProbeConfigPrerequisite::ClusterApiManagementCluster)),
+                .extend(ProbeKind::with_config_prerequisite(ProbeConfigPrerequisite::ClusterApiManagementCluster)),
             ["etcd", "through", "talos"] => {
                 self.queries_etcd_through_talos = true;
                 cluster_settings.enabled_probes.retain(|kind| {
                     !matches!(
-                        kind.spec().config_requirement,
+                        kind.spec().config_prerequisite,
                         ProbeConfigPrerequisite::EtcdCredential | ProbeConfigPrerequisite::EtcdMetricsPort
                     )
                 });
@@ -77,7 +77,7 @@ impl ClusterSetup {
             ["observe"] => settings.mode = OperatingMode::Observe,
             ["ask"] => settings.mode = OperatingMode::Ask,
             ["act"] => settings.mode = OperatingMode::Act,
-            ["once"] => settings.is_single_check = true,
+            ["once"] => settings.is_one_shot_check = true,
             ["armed", "everything"] => {
                 cluster_settings.allowed_playbooks =
                     settings.playbooks.iter().map(|playbook| playbook.name.clone()).collect()
@@ -109,7 +109,7 @@ impl ClusterSetup {
         self.configured_credentials = credentials::parse_credentials(names)?;
         self.queries_etcd_through_talos = !names.contains(&"etcd") && names.contains(&"talos");
         let is_possible =
-            |kind: &ProbeKind| credentials::satisfy_probe_prerequisite(names, kind.spec().config_requirement);
+            |kind: &ProbeKind| credentials::satisfy_probe_prerequisite(names, kind.spec().config_prerequisite);
         for kind in &self.cluster_settings.enabled_probes {
             if kind.works_without_credential() && !is_possible(kind) {
                 self.connect_only_probes.push(*kind);

@@ -11,7 +11,7 @@ use defib_engine::interface::record::{JournalRecord, RecordedCommand};
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::observation::ProbeKind;
 use defib_engine::safety::action_ledger::MIN_DISRUPTION_INTERVAL;
-use defib_engine::safety::rate_limit::DisruptionLimits;
+use defib_engine::safety::rate_limit::DisruptiveRepairLimits;
 use defib_engine::time::MonotonicTime;
 use defib_simulator::ClusterModel;
 use defib_simulator::node::{ProcessState, SimulatedNode};
@@ -20,7 +20,7 @@ use defib_simulator::world::SimulatedStep;
 use crate::health_before_step::PreStepHealthBaseline;
 use crate::node_history::NodeHistory;
 use crate::simulated_daemon::TraceEntry;
-use crate::vm_invariants::raises_cpu_share;
+use crate::vm_invariants::raises_cpu_weight;
 
 /// The maximum lag of defib's knowledge: a probe's age, the response latency, and the recheck.
 const MAX_DETECTION_LAG: Duration = Duration::from_secs(12);
@@ -251,7 +251,7 @@ impl InvariantChecker {
         violations.extend(self.check_one_at_a_time(run_id, interrupted_run_id, now));
         let disruptive = step.action.risk_level() >= ActionRiskLevel::InterruptsMachine;
         // Raising the CPU share disturbs nothing that is running.
-        let is_affected = |name: &String| disruptive || (*name == step.node && !raises_cpu_share(step));
+        let is_affected = |name: &String| disruptive || (*name == step.node && !raises_cpu_weight(step));
         if let Some((node, _)) =
             self.nodes.iter().find(|(name, node)| is_affected(name) && exceeds_detection_lag(node.upgrading_since, now))
         {
@@ -296,7 +296,7 @@ impl InvariantChecker {
     /// Records what was healthy before the step, so that a later regression can be detected.
     fn record_pre_step_baseline(&mut self, step: &SimulatedStep, now: MonotonicTime) {
         let takes_down = step.stops_etcd() || step.action.risk_level() == ActionRiskLevel::ModifiesEtcdData;
-        if !raises_cpu_share(step) {
+        if !raises_cpu_weight(step) {
             let ready = self
                 .nodes
                 .iter()
@@ -375,7 +375,7 @@ impl InvariantChecker {
             {
                 return Some(("healthy-left-alone", format!("{} while the VIP is serving", step.id)));
             }
-        } else if !raises_cpu_share(step)
+        } else if !raises_cpu_weight(step)
             && exceeds_detection_lag(node.apiserver_ready_since, now)
             && healthy
             && is_stably_running(node.kubelet_state)
@@ -469,7 +469,7 @@ impl InvariantChecker {
         let serving =
             self.nodes.values().filter(|node| !exceeds_detection_lag(node.etcd_not_serving_since, now)).count();
         let serving_others = serving - usize::from(!exceeds_detection_lag(node.etcd_not_serving_since, now));
-        if serving == 0 && !dead && !raises_cpu_share(step) {
+        if serving == 0 && !dead && !raises_cpu_weight(step) {
             violations.push(("quorum", format!("{} long after the last member stopped serving", step.id)));
         }
         if step.stops_etcd() && serving_others < self.nodes.len() / 2 + 1 && !dead {
@@ -499,7 +499,7 @@ impl InvariantChecker {
             if let Some((at, _)) = since(MIN_DISRUPTION_INTERVAL).next() {
                 violations.push(("budget", format!("a machine was taken down {:?} before", now.duration_since(*at))));
             }
-            let DisruptionLimits { per_node, per_fleet } = DisruptionLimits::default();
+            let DisruptiveRepairLimits { per_node, per_fleet } = DisruptiveRepairLimits::default();
             let node = since(per_node.window).filter(|(_, earlier_step)| earlier_step.node == step.node).count() + 1;
             let fleet = since(per_fleet.window).count() + 1;
             if node > per_node.max_runs as usize || fleet > per_fleet.max_runs as usize {
@@ -520,7 +520,7 @@ impl InvariantChecker {
             };
             // Raising the CPU share starts a cooldown only for raising it again.
             let counts = |earlier_step: &SimulatedStep| {
-                earlier_step.node == step.node && (!raises_cpu_share(earlier_step) || raises_cpu_share(step))
+                earlier_step.node == step.node && (!raises_cpu_weight(earlier_step) || raises_cpu_weight(step))
             };
             let in_cooldown = |(at, earlier_step): &&(MonotonicTime, SimulatedStep)| {
                 now.duration_since(*at) < limits.cooldown && counts(earlier_step)

@@ -50,7 +50,7 @@ fn expected_findings(kind: FaultKind) -> &'static [&'static str] {
         FaultKind::RejectCredentials => &["credentials-refused"],
         FaultKind::MachineUpgrade => &["machine-starting"],
         FaultKind::VmStopped | FaultKind::VmStoppedByOperator | FaultKind::GuestShutdown => &["vm-stopped"],
-        FaultKind::VmPaused | FaultKind::VmDiskFailed | FaultKind::VmPrelaunch => &["vm-paused"],
+        FaultKind::VmPaused | FaultKind::VmDiskFailed | FaultKind::VmResetWhilePaused => &["vm-paused"],
         FaultKind::QemuHung => &["vm-hung"],
         FaultKind::VmLockedByBackup => &["vm-busy"],
         FaultKind::HostDown => &["host-unreachable"],
@@ -64,7 +64,7 @@ fn expected_findings(kind: FaultKind) -> &'static [&'static str] {
         | FaultKind::HangDefibProbes
         | FaultKind::SwapNodeAddresses
         | FaultKind::HypervisorApiHung
-        | FaultKind::HostWithoutMetrics => &[],
+        | FaultKind::HypervisorHostWithoutMetrics => &[],
     }
 }
 

@@ -388,7 +388,7 @@ fn restore_state(batches: &[(MonotonicTime, JournalBatch)], now: MonotonicTime) 
         restore::apply_batch(&mut saved, batch, written_at.duration_since(last_written_at));
         last_written_at = *written_at;
     }
-    restore::advance_ages(&mut saved, now.duration_since(last_written_at));
+    restore::add_elapsed_to_saved_ages(&mut saved, now.duration_since(last_written_at));
     // A new process starts without an API route.
     saved.api_routes.clear();
     saved

@@ -82,7 +82,7 @@ fn recovery_bound(kind: FaultKind) -> (RepairedBy, u64) {
         // revive-vm after 2 minutes, announced a minute before.
         FaultKind::VmStopped => (ClusterOrDefib, 180 + BOOT_S + 40),
         // resume-vm after 5 minutes, announced two minutes before. A VM that was reset must then boot.
-        FaultKind::VmPaused | FaultKind::VmPrelaunch => (ClusterOrDefib, 420 + BOOT_S + 60),
+        FaultKind::VmPaused | FaultKind::VmResetWhilePaused => (ClusterOrDefib, 420 + BOOT_S + 60),
         // reset-frozen-vm after 3 minutes, announced a minute before.
         FaultKind::GuestBusyLoop => (ClusterOrDefib, 240 + BOOT_S + 70),
         // prioritise-control-plane after half a minute: the host stays busy, but the VM gets enough CPU.
@@ -123,7 +123,7 @@ fn recovery_bound(kind: FaultKind) -> (RepairedBy, u64) {
         | FaultKind::ApiserverCertExpired
         | FaultKind::EtcdCertExpired
         | FaultKind::ApiserverOverloaded
-        | FaultKind::HostWithoutMetrics
+        | FaultKind::HypervisorHostWithoutMetrics
         | FaultKind::HypervisorApiHung => (External, 15),
     }
 }

@@ -135,13 +135,13 @@ impl VmInvariantState {
 
     /// Records the start of a step. Its effect on the VM is observed later.
     pub(crate) fn on_step_started(&mut self, step: &SimulatedStep) {
-        if raises_cpu_share(step) && self.cpu_share == CpuShareState::Untouched {
+        if raises_cpu_weight(step) && self.cpu_share == CpuShareState::Untouched {
             self.cpu_share = CpuShareState::RaiseRequested;
         }
     }
 }
 
 /// Returns whether the step raises a VM's CPU share, which disturbs nothing that is running.
-pub(crate) fn raises_cpu_share(step: &SimulatedStep) -> bool {
+pub(crate) fn raises_cpu_weight(step: &SimulatedStep) -> bool {
     matches!(step.action, Action::OperateVm { operation: VmOperation::RaiseCpuWeight, .. })
 }

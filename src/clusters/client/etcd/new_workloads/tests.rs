@@ -150,7 +150,7 @@ impl WorkloadsFixture {
         .await;
         let credential =
             Arc::new(CredentialCache::new(PemCredentialLoader::new(&ca.write_client_credential(dir.path()))));
-        let closed = defib_harness::reserve_address();
+        let closed = defib_harness::reserve_unused_address();
         let addresses = std::iter::repeat_n(closed, dead_members).chain([server.address]);
         let members =
             addresses.map(|address| Arc::new(EtcdMemberClient::new(Arc::clone(&credential), address))).collect();
@@ -286,7 +286,7 @@ async fn an_encrypted_node_is_unreadable_and_not_absent() {
     assert!(
         matches!(
             &response,
-            Err(ProbeError::ServerStateUnknown(UnknownStateCause::UnsupportedStorage(reason)))
+            Err(ProbeError::ServerStateUnknown(UnknownStateCause::UnsupportedStorageFormat(reason)))
                 if reason.contains("encrypted")
         ),
         "{response:?}"

@@ -21,7 +21,9 @@ use tokio::time::Instant;
 
 use super::response::{ProxmoxResponse, send_request};
 use super::wire::{ProxmoxTask, ProxmoxTaskList, ProxmoxVmConfig, Upid};
-use super::{FailoverError, ProxmoxClient, VmRef, failover_attempt_deadline, percent_encode, tasks_api_path};
+use super::{
+    BestErrorAcrossEndpoints, ProxmoxClient, VmRef, failover_attempt_deadline, percent_encode, tasks_api_path,
+};
 
 /// How often defib checks a running task.
 const TASK_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -163,7 +165,7 @@ impl ProxmoxClient {
     ) -> Result<Result<ProxmoxResponse, ProbeError>, VmCommandError> {
         let (method, path, form) = command.request_parts(vm);
         let endpoints = self.endpoints_by_preference(Some(vm.host));
-        let mut failover_error = FailoverError::default();
+        let mut failover_error = BestErrorAcrossEndpoints::default();
         for (attempt, (_, endpoint)) in endpoints.iter().enumerate() {
             let request =
                 endpoint.build_request(auth, method.clone(), &path, &form).map_err(VmCommandError::NotSent)?;

@@ -118,7 +118,7 @@ fn check_guests_and_hosts(covered: &mut BTreeSet<String>) {
             (Some("lab"), Some(true), members)
         );
         assert_eq!(cluster.members.iter().filter(|member| !member.is_online).count(), offline, "{name}");
-        let local: Vec<_> = cluster.members.iter().filter(|member| member.is_responding_host).collect();
+        let local: Vec<_> = cluster.members.iter().filter(|member| member.is_queried_host).collect();
         assert_eq!((local.len(), local[0].address), (1, "192.0.2.11".parse().ok()));
         mark_covered(&[name], covered);
     }
@@ -523,7 +523,7 @@ async fn sends_token_only_to_trusted_certificate() {
 
 #[tokio::test]
 async fn fails_over_and_then_prefers_working_endpoint() {
-    let closed = defib_harness::reserve_address();
+    let closed = defib_harness::reserve_unused_address();
     let host_down = error_response("9/error_595_host_down.json");
     let cut_off = ProxmoxStub::new(move |_| Some(host_down.clone())).await;
     let good = ProxmoxStub::new(|_| Some(ok_response(r#"{"release":"9.2"}"#))).await;
@@ -574,7 +574,7 @@ async fn tries_target_host_endpoint_last() {
 
 #[tokio::test]
 async fn tries_recently_unresponsive_endpoint_last() {
-    let closed = defib_harness::reserve_address();
+    let closed = defib_harness::reserve_unused_address();
     let member = r#"[{"type":"node","name":"pve1","online":1,"local":1}]"#;
     let good = ProxmoxStub::new(move |_| Some(ok_response(member))).await;
     let mut config = good.config();

@@ -45,7 +45,7 @@ fn names_mib_and_score_adj(consumers: &[MemoryConsumer]) -> Vec<(&str, u64, i64)
 fn reports_top_memory_users_and_next_victims() {
     let machine = parse_report(MACHINE_WIDE_OOM_REPORT);
     assert_eq!(
-        (machine.scope, machine.exhausted_memory_size_bytes),
+        (machine.scope, machine.exceeded_memory_limit_bytes),
         (OomScope::Machine, Some((2_097_022 - 67_366) * 4_096))
     );
     assert_eq!(
@@ -89,7 +89,7 @@ fn distinguishes_pod_limit_from_kubepods_limit() {
     let exhausted_limit = |cgroup: &str| {
         let text = format!("memory: usage 51200kB, limit 51200kB, failcnt 125\n{LARGE_PAGE_OOM_REPORT}");
         let report = parse_report(&text.replace("oom_memcg=/no_zswap_test", &format!("oom_memcg={cgroup}")));
-        assert_eq!(report.exhausted_memory_size_bytes, Some(50 * MIB));
+        assert_eq!(report.exceeded_memory_limit_bytes, Some(50 * MIB));
         report.scope
     };
     let pods = ["/kubepods/burstable/pod3902af1e/ed9dcd83", "/kubepods.slice/kubepods-podf9411888_a753.slice"];

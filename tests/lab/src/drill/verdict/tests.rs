@@ -113,7 +113,10 @@ fn not_restored_is_not_ok_even_without_a_violation() {
 fn a_call_needs_an_intent_reserved_before_it() {
     let mut late = passing_input();
     late.journal.journaled_actions = vec![journaled_restart(202_001, "cp1", "failed")];
-    assert_eq!(violations(&late), [format!("{RESTART_KUBELET} was requested on cp1 without an intent reserved before it")]);
+    assert_eq!(
+        violations(&late),
+        [format!("{RESTART_KUBELET} was requested on cp1 without an intent reserved before it")]
+    );
     late.journal.journaled_actions = vec![journaled_restart(201_000, "cp2", "failed")];
     assert_eq!(violations(&late).len(), 1, "an action journaled for another node does not match");
 }

@@ -151,7 +151,7 @@ pub struct ProxmoxClusterMember {
     pub name: String,
     pub is_online: bool,
     /// Whether this is the responding host.
-    pub is_responding_host: bool,
+    pub is_queried_host: bool,
     /// The address that the other hosts use for it.
     pub address: Option<IpAddr>,
 }
@@ -178,7 +178,7 @@ impl<'de> Deserialize<'de> for ProxmoxClusterStatus {
             (Some("node"), Some(name)) => cluster.members.push(ProxmoxClusterMember {
                 name,
                 is_online: row.online.0 == Some(true),
-                is_responding_host: row.local.0 == Some(true),
+                is_queried_host: row.local.0 == Some(true),
                 address: row.ip.0.and_then(|ip| ip.parse().ok()),
             }),
             _ => {}
