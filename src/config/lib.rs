@@ -36,8 +36,7 @@ use std::path::PathBuf;
 
 pub use api_fallback::{ApiFallbackConfig, FallbackKubeconfigSettings};
 use defib_engine::finding::threshold::ThresholdOverrides;
-use defib_engine::interface::settings::OperatingMode;
-pub use defib_engine::interface::settings::{Datastore, NodeRoles};
+use defib_engine::interface::settings::{Datastore, NodeRoles, OperatingMode};
 use defib_engine::platform::Platform;
 use defib_engine::safety::maintenance_window::MaintenanceWindow;
 use defib_engine::safety::rate_limit::DisruptiveRepairLimits;

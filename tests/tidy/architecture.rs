@@ -24,9 +24,15 @@ impl SourceFile {
         stem == "tests" || stem.ends_with("_tests") || self.path.contains("/tests/")
     }
 
-    /// Returns the numbered lines before the test module, without `//` comments.
+    /// Returns the numbered lines before the inline test module, without `//` comments.
     fn code_lines(&self) -> impl Iterator<Item = (usize, &str)> {
-        let lines = self.text.lines().take_while(|line| *line != "#[cfg(test)]").enumerate();
+        let starts_inline_module = |offset: &usize| {
+            let item = self.text[*offset..].lines().nth(1).unwrap_or_default();
+            item.contains("mod ") && item.ends_with('{')
+        };
+        let mut attributes = self.text.match_indices("#[cfg(test)]\n").map(|(offset, _)| offset);
+        let end = attributes.find(starts_inline_module).unwrap_or(self.text.len());
+        let lines = self.text[..end].lines().enumerate();
         lines.map(|(index, line)| (index + 1, line.split("//").next().unwrap_or_default()))
     }
 

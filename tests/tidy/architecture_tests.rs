@@ -134,7 +134,7 @@ const RULE_CASES: &[ArchitectureRuleCase] = &[
     ),
     (
         architecture::crates_are_not_reexported,
-        ("src/x.rs", "pub use defib_engine::time;"),
+        ("src/x.rs", "#[cfg(test)]\nmod tests;\npub use defib_engine::time;"),
         ("src/x.rs", "use defib_engine::time;"),
     ),
     (architecture::modules_have_no_path_attribute, ("src/x.rs", r#"#[path = "y.rs"] mod x;"#), ("src/x.rs", "mod x;")),
@@ -200,7 +200,10 @@ fn architecture_rules_detect_violations() {
     let long = "x\n".repeat(601);
     assert_eq!(architecture::files_are_short(&source_of(("src/x.rs", &long))).len(), 1);
     assert!(architecture::files_are_short(&source_of(("src/x/tests.rs", &long))).is_empty());
-    assert!(architecture::files_are_short(&source_of(("src/x.rs", &format!("#[cfg(test)]\n{long}")))).is_empty());
+    assert!(
+        architecture::files_are_short(&source_of(("src/x.rs", &format!("#[cfg(test)]\nmod tests {{\n{long}"))))
+            .is_empty()
+    );
     assert_eq!(architecture::engine_depends_on_nothing("[dependencies]\nrand = \"1\"\n").len(), 1);
     assert_eq!(architecture::presentation_does_not_depend_on_clusters("defib-clusters = {}\n").len(), 1);
     assert!(architecture::presentation_does_not_depend_on_clusters("defib-engine = {}\n").is_empty());

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use defib_config::Datastore;
+use defib_engine::interface::settings::Datastore;
 use defib_engine::platform::Platform;
 
 use super::{DEFAULT_APISERVER_PORT, DEFAULT_ETCD_PORT, DatastoreKind, DiscoveredCluster, DiscoveredNode};
