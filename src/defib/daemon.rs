@@ -207,6 +207,7 @@ async fn run_loop(
     let weak_journal = journal.as_ref().map(Arc::downgrade).unwrap_or_default();
     let saved = startup.pauses_and_limits.saved_state_at(clock.now()).clone();
     let daemon_inputs = DaemonInputs {
+        records_for_replay: true,
         clock,
         settings: &settings,
         hub_settings: status_hub_settings(&config, &settings, no_journal_reason.clone()),

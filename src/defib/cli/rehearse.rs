@@ -206,11 +206,14 @@ pub(super) fn main(args: &RehearseArgs, config_file: &Path) -> CliExit {
     if scenario.node_count_on_first_hypervisor_host.is_some() {
         world::enable_hypervisor_probes(&mut engine_settings);
     }
+    let speed_factor = speed_factor(args.speed, &scenario, !notification_receivers.is_empty());
     let rehearsal = RehearsalConfig {
         engine_settings,
         journal_dir: dir.path.clone(),
         dashboard_address,
-        speed_factor: speed_factor(args.speed, &scenario, !notification_receivers.is_empty()),
+        speed_factor,
+        // At maximum speed, a temporary journal is removed before anyone could replay it.
+        records_for_replay: args.journal.is_some() || args.keep || speed_factor.is_some(),
         random_seed: args.seed,
         keep_running: args.keep,
         notification_receivers,

@@ -32,6 +32,8 @@ pub(super) struct DaemonInputs<'a> {
     /// The journal, or why there is none.
     pub(super) journal: Result<Arc<Journal>, String>,
     pub(super) journal_dir: &'a Path,
+    /// Whether to record the engine's input beside the journal, for `defib replay`.
+    pub(super) records_for_replay: bool,
     /// The dashboard's listener, if there is one.
     pub(super) dashboard_listener: Option<WebServerSetup>,
     /// The queue of the thread that prints journal records for the operator.
@@ -67,6 +69,7 @@ impl<B: ClusterBackend> AssembledDaemon<B> {
             mut constraints,
             journal,
             journal_dir,
+            records_for_replay,
             dashboard_listener,
             printer_tx,
             start_record,
@@ -87,7 +90,7 @@ impl<B: ClusterBackend> AssembledDaemon<B> {
         let backend = make_backend(&status_hub)?;
         let started_at = clock.now();
         let saved = &constraints.saved_state_at(started_at).clone();
-        let recorder = if journal.is_ok() {
+        let recorder = if records_for_replay && journal.is_ok() {
             FlightRecorder::start_beside_journal(journal_dir, settings, saved, started_at, simulated)
         } else {
             None

@@ -69,6 +69,8 @@ pub struct RehearsalConfig {
     pub engine_settings: FleetSettings,
     /// The journal's directory. It must not contain a journal yet.
     pub journal_dir: PathBuf,
+    /// Whether to record the engine's input beside the journal, for `defib replay`.
+    pub records_for_replay: bool,
     /// Where the dashboard is served. `None` disables the dashboard.
     pub dashboard_address: Option<SocketAddr>,
     /// Virtual seconds for each real second. `None`: as fast as possible.
@@ -162,6 +164,7 @@ pub async fn run_rehearsal(
         constraints: PauseAndLimitStore::new(SavedState::default(), Vec::new(), clock.now()),
         journal: Ok(journal),
         journal_dir: &rehearsal.journal_dir,
+        records_for_replay: rehearsal.records_for_replay,
         dashboard_listener,
         printer_tx: print_tx,
         start_record: start_record(&rehearsal),
