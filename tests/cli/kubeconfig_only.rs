@@ -272,7 +272,7 @@ fn a_cluster_that_an_earlier_run_found_to_be_managed_is_unknown_when_unreachable
             cluster.forbid(NODES_PATH);
         }
         assert_endpoint_only(&cluster, explanation);
-        cluster.stop_apiservers(&[VIP_HOST]);
+        cluster.stop_apiservers(&[VIP_LAST_OCTET]);
         let (code, report, stderr) = check(&cluster, &[]);
         assert_eq!((code, &report["state"]), (4, &json!("unknown")), "{version}: {report:#}");
         assert!(stderr.contains(explanation), "{stderr}");

@@ -24,15 +24,19 @@ impl SourceFile {
         stem == "tests" || stem.ends_with("_tests") || self.path.contains("/tests/")
     }
 
-    /// Returns the numbered lines before the inline test module, without `//` comments.
-    fn code_lines(&self) -> impl Iterator<Item = (usize, &str)> {
+    fn text_before_inline_tests(&self) -> &str {
         let starts_inline_module = |offset: &usize| {
             let item = self.text[*offset..].lines().nth(1).unwrap_or_default();
             item.contains("mod ") && item.ends_with('{')
         };
         let mut attributes = self.text.match_indices("#[cfg(test)]\n").map(|(offset, _)| offset);
         let end = attributes.find(starts_inline_module).unwrap_or(self.text.len());
-        let lines = self.text[..end].lines().enumerate();
+        &self.text[..end]
+    }
+
+    /// Returns the numbered lines before the inline test module, without `//` comments.
+    fn code_lines(&self) -> impl Iterator<Item = (usize, &str)> {
+        let lines = self.text_before_inline_tests().lines().enumerate();
         lines.map(|(index, line)| (index + 1, line.split("//").next().unwrap_or_default()))
     }
 
@@ -146,7 +150,7 @@ pub(crate) fn engine_module_dependencies(sources: &[SourceFile]) -> Vec<ModuleDe
         let from = layered_module(&module);
         // `super` leaves the layer if this file is the root of a nested module that has its own.
         let parent = module.split_once("::").filter(|_| module == from).map(|(parent, _)| parent);
-        let code = source.text.split("\n#[cfg(test)]\n").next().unwrap_or_default();
+        let code = source.text_before_inline_tests();
         for line in code.lines().filter(|line| !line.trim_start().starts_with("//")) {
             let line = match parent {
                 Some(parent) => line.replace("super::", &format!("crate::{parent}::")),

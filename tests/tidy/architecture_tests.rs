@@ -200,10 +200,8 @@ fn architecture_rules_detect_violations() {
     let long = "x\n".repeat(601);
     assert_eq!(architecture::files_are_short(&source_of(("src/x.rs", &long))).len(), 1);
     assert!(architecture::files_are_short(&source_of(("src/x/tests.rs", &long))).is_empty());
-    assert!(
-        architecture::files_are_short(&source_of(("src/x.rs", &format!("#[cfg(test)]\nmod tests {{\n{long}"))))
-            .is_empty()
-    );
+    let long_tests = format!("#[cfg(test)]\nmod tests {{\n{long}");
+    assert!(architecture::files_are_short(&source_of(("src/x.rs", &long_tests))).is_empty());
     assert_eq!(architecture::engine_depends_on_nothing("[dependencies]\nrand = \"1\"\n").len(), 1);
     assert_eq!(architecture::presentation_does_not_depend_on_clusters("defib-clusters = {}\n").len(), 1);
     assert!(architecture::presentation_does_not_depend_on_clusters("defib-engine = {}\n").is_empty());

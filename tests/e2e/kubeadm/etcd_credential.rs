@@ -10,7 +10,7 @@ use super::cluster::KubeadmCluster;
 const WITH_ETCD_CONFIG: &str = "with-etcd.yaml";
 const WITHOUT_ETCD_CONFIG: &str = "without-etcd.yaml";
 
-/// Writes the credentials and configurations, and checks that the cluster is healthy with and without etcd's.
+/// Writes the credentials and configurations, and checks that the cluster is healthy with each.
 pub(super) fn set_up(cluster: &KubeadmCluster) {
     let write = |name: &str, text: &str| {
         defib_system::private_files::write_atomic(&cluster.home.join(name), text).unwrap();
