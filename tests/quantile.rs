@@ -17,7 +17,7 @@ fn histogram(counts: &[f64]) -> HistogramSample {
 
 #[test]
 fn equals_promtool_on_the_same_data() {
-    let mut values = 0;
+    let mut compared_count = 0;
     for (number, line) in include_str!("quantile/promtool.txt").lines().enumerate() {
         if line.starts_with('#') {
             continue;
@@ -32,14 +32,14 @@ fn equals_promtool_on_the_same_data() {
             Some(actual) => {
                 let close = (actual - expected).abs() <= 1e-12 * expected.abs().max(actual.abs());
                 assert!(close, "line {}: {actual}, {expected} by promtool", number + 1);
-                values += 1;
+                compared_count += 1;
             }
         }
     }
-    assert!(values > 40, "only {values} cases have a value");
+    assert!(compared_count > 40, "only {compared_count} cases have a value");
 }
 
-/// Generates the counts of each bucket before and between two scrapes.
+/// Generates each bucket's count at the first scrape, and its increment until the second.
 fn scrapes() -> impl Strategy<Value = (Vec<u32>, Vec<u32>)> {
     let counts = || prop::collection::vec(prop_oneof![Just(0_u32), 0..1_000_u32], 15);
     (counts(), counts())
@@ -56,9 +56,9 @@ fn cumulative(counts: &[u32]) -> HistogramSample {
 
 proptest! {
     #[test]
-    fn lies_in_the_bucket_of_its_rank((before, between) in scrapes(), q in 0.001..=1.0_f64) {
-        let after: Vec<u32> = before.iter().zip(&between).map(|(a, b)| a + b).collect();
-        let total: u32 = between.iter().sum();
+    fn lies_in_the_bucket_of_its_rank((before, increments) in scrapes(), q in 0.001..=1.0_f64) {
+        let after: Vec<u32> = before.iter().zip(&increments).map(|(a, b)| a + b).collect();
+        let total: u32 = increments.iter().sum();
         let value = histogram_quantile(q, &cumulative(&before), &cumulative(&after));
         prop_assert_eq!(value.is_some(), total > 0);
         if let Some(value) = value {
@@ -66,29 +66,29 @@ proptest! {
             let bounds: Vec<f64> = bounds().collect();
             let highest = bounds[bounds.len() - 2];
             let mut seen = 0.0;
-            let bucket = between.iter().position(|&count| { seen += f64::from(count); seen >= rank }).unwrap();
+            let bucket = increments.iter().position(|&count| { seen += f64::from(count); seen >= rank }).unwrap();
             let start = bucket.checked_sub(1).map_or(0.0, |below| bounds[below]);
             prop_assert!(value >= start.min(highest) && value <= bounds[bucket].min(highest), "{value} in {bucket}");
         }
     }
 
     #[test]
-    fn rises_with_its_rank((before, between) in scrapes(), a in 0.0..=1.0_f64, b in 0.0..=1.0_f64) {
-        let after: Vec<u32> = before.iter().zip(&between).map(|(a, b)| a + b).collect();
+    fn rises_with_its_rank((before, increments) in scrapes(), a in 0.0..=1.0_f64, b in 0.0..=1.0_f64) {
+        let after: Vec<u32> = before.iter().zip(&increments).map(|(a, b)| a + b).collect();
         let quantile_at = |q| histogram_quantile(q, &cumulative(&before), &cumulative(&after));
         prop_assert!(quantile_at(a.min(b)) <= quantile_at(a.max(b)));
     }
 
     #[test]
-    fn counts_before_the_window_are_ignored((before, between) in scrapes(), q in 0.0..=1.0_f64) {
-        let after: Vec<u32> = before.iter().zip(&between).map(|(a, b)| a + b).collect();
-        let fresh = histogram_quantile(q, &cumulative(&[0; 15]), &cumulative(&between));
+    fn counts_before_the_window_are_ignored((before, increments) in scrapes(), q in 0.0..=1.0_f64) {
+        let after: Vec<u32> = before.iter().zip(&increments).map(|(a, b)| a + b).collect();
+        let fresh = histogram_quantile(q, &cumulative(&[0; 15]), &cumulative(&increments));
         prop_assert_eq!(histogram_quantile(q, &cumulative(&before), &cumulative(&after)), fresh);
     }
 
     #[test]
-    fn counter_reset_gives_no_value((before, between) in scrapes(), q in 0.0..=1.0_f64) {
-        let after: Vec<u32> = before.iter().zip(&between).map(|(a, b)| a + b).collect();
+    fn counter_reset_gives_no_value((before, increments) in scrapes(), q in 0.0..=1.0_f64) {
+        let after: Vec<u32> = before.iter().zip(&increments).map(|(a, b)| a + b).collect();
         prop_assume!(before != after);
         prop_assert_eq!(histogram_quantile(q, &cumulative(&after), &cumulative(&before)), None);
     }

@@ -2,6 +2,8 @@
 //!
 //! A [`VmHandle`] supports three operations: probe the VM, probe its host, and execute a request. Drivers return the
 //! engine's types. The engine interprets the results, and `probing` schedules the probes.
+//!
+//! `TimeoutInstant` is an instant on a clock that stops while defib is stalled.
 
 pub mod proxmox;
 

@@ -3,6 +3,9 @@
 //! The checksum is computed from the row as read back, so writer and reader hash the same data. Rows of older journals
 //! have no checksum and are accepted. An updated row gets a new checksum only if its old one was valid, so a write
 //! never hides corruption. Does not protect against an attacker, who can rewrite the checksum too.
+//!
+//! The `intent` table has one row per playbook step, written before the step starts. The `record` table is the event
+//! log: findings, decisions and so on.
 
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Row, Statement};
@@ -13,15 +16,15 @@ use super::row::{INTENT_READ_COLUMNS, RECORD_READ_COLUMNS};
 const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
 const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
 
-/// Returns the checksum of the first `columns` columns. Skips NULL columns, so that a column can be added later.
-fn row_checksum(row: &Row<'_>, columns: usize) -> rusqlite::Result<i64> {
+/// Returns the checksum of the first `column_count` columns. Skips NULLs, so that a column can be added later.
+fn row_checksum(row: &Row<'_>, column_count: usize) -> rusqlite::Result<i64> {
     let mut hash = FNV_OFFSET_BASIS;
     let mut hash_bytes = |bytes: &[u8]| {
         for byte in bytes {
             hash = (hash ^ u64::from(*byte)).wrapping_mul(FNV_PRIME);
         }
     };
-    for column in 0..columns {
+    for column in 0..column_count {
         let value = row.get_ref(column)?;
         if value != ValueRef::Null {
             hash_bytes(&[u8::try_from(column).unwrap_or(u8::MAX)]);
@@ -39,12 +42,12 @@ fn row_checksum(row: &Row<'_>, columns: usize) -> rusqlite::Result<i64> {
     Ok(hash.cast_signed())
 }
 
-/// Returns whether the row matches its checksum, which follows the first `columns` columns. A row without a checksum is
-/// valid.
-pub(super) fn has_valid_checksum(row: &Row<'_>, columns: usize) -> rusqlite::Result<bool> {
-    match row.get_ref(columns)? {
+/// Returns whether the row matches its checksum, which follows the first `column_count` columns. A row without a
+/// checksum is valid.
+pub(super) fn has_valid_checksum(row: &Row<'_>, column_count: usize) -> rusqlite::Result<bool> {
+    match row.get_ref(column_count)? {
         ValueRef::Null => Ok(true),
-        ValueRef::Integer(sum) => Ok(sum == row_checksum(row, columns)?),
+        ValueRef::Integer(sum) => Ok(sum == row_checksum(row, column_count)?),
         _ => Ok(false),
     }
 }
@@ -75,14 +78,14 @@ impl<'c> ChecksumWriter<'c> {
 
     /// Returns whether the row matches its checksum.
     pub(super) fn has_valid_checksum(&mut self, rowid: i64) -> rusqlite::Result<bool> {
-        let columns = self.hashed_column_count;
-        self.select.query_row([rowid], |row| has_valid_checksum(row, columns))
+        let column_count = self.hashed_column_count;
+        self.select.query_row([rowid], |row| has_valid_checksum(row, column_count))
     }
 
     /// Recomputes and stores the row's checksum.
     pub(super) fn update_checksum(&mut self, rowid: i64) -> rusqlite::Result<()> {
-        let columns = self.hashed_column_count;
-        let checksum = self.select.query_row([rowid], |row| row_checksum(row, columns))?;
+        let column_count = self.hashed_column_count;
+        let checksum = self.select.query_row([rowid], |row| row_checksum(row, column_count))?;
         self.update.execute([rowid, checksum]).map(drop)
     }
 }

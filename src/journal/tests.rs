@@ -1,6 +1,7 @@
 //! Tests the journal against crashes, a full disk, corruption, a second writer and concurrent readers.
 //!
-//! An *intent* is the journal entry that defib writes before it starts a repair step.
+//! An *intent* is the journal entry that defib writes before it starts a repair step. `reserved_at_ms` is when the step
+//! was counted against the rate limits. A *record* is any other entry, such as a finding or a decision.
 
 mod cluster_and_node_renames;
 mod corruption;

@@ -1,5 +1,7 @@
 //! Tests that broken subsystems are reported before an outage needs them: the API fallback (`lifeline`), the metrics
 //! listener, notifications and the playbook allowlists (`arm`, `arm-unproven`).
+//!
+//! The *API fallback* is defib's local proxy to the API servers, for use while the VIP is down.
 
 use std::net::TcpListener;
 

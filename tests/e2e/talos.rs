@@ -58,13 +58,13 @@ fn check_worker_queries(e2e: &E2eContext) {
     assert!(before.is_some() && (before..=version_from_talosctl()).contains(&version), "{before:?}, {version:?}");
 }
 
-fn stdout_of(e2e: &E2eContext, config: &TestConfig, arguments: &[&str]) -> String {
+fn defib_stdout(e2e: &E2eContext, config: &TestConfig, arguments: &[&str]) -> String {
     String::from_utf8(e2e.run_defib(config, arguments).stdout).unwrap()
 }
 
 /// Runs the command that `defib audit` prints in a shell, with the administrator's talosconfig.
 fn apply_log_patch(e2e: &E2eContext, config: &TestConfig) {
-    let audit = stdout_of(e2e, config, &["audit"]);
+    let audit = defib_stdout(e2e, config, &["audit"]);
     let layout = e2e.lab.layout();
     let line = audit.lines().find(|line| line.contains("KmsgLogConfig")).unwrap_or_else(|| panic!("{audit}"));
     let mut shell = e2e.lab.command_on_defib_host(Path::new("/bin/bash")).unwrap();
@@ -83,14 +83,14 @@ fn check_logs_arrive(e2e: &E2eContext, config: &TestConfig) {
         for service in ["kernel", "kubelet", "etcd"] {
             wait_until(&format!("a line of {service} came from {}", node.name()), TIMEOUT, || {
                 let lines =
-                    stdout_of(e2e, config, &["logs", node.name(), "--since", "1h", "--grep", service, "-o", "json"]);
+                    defib_stdout(e2e, config, &["logs", node.name(), "--since", "1h", "--grep", service, "-o", "json"]);
                 lines.contains(&format!("\"service\":\"{service}\""))
             });
         }
     }
-    let senders = stdout_of(e2e, config, &["logs"]);
+    let senders = defib_stdout(e2e, config, &["logs"]);
     assert!(!senders.contains("(unknown)"), "{senders}");
-    assert!(!stdout_of(e2e, config, &["audit"]).contains("logs-not-shipped"));
+    assert!(!defib_stdout(e2e, config, &["audit"]).contains("logs-not-shipped"));
 }
 
 /// The fewest calls of defib within any whole minute, by Talos's own log.
@@ -142,12 +142,12 @@ fn check_vip_leaves_dead_apiserver(e2e: &E2eContext) {
     );
     assert_eq!(daemon.journaled_action_count(), 1);
     assert!(daemon.terminate().success());
-    let report = stdout_of(e2e, &config, &["report"]);
+    let report = defib_stdout(e2e, &config, &["report"]);
     let logged = report.split_once("## Node logs").map_or("", |(_, rest)| rest);
     let is_summary =
         |line: &str| line.starts_with(&format!("- {}: ", initial_holder.name())) && line.contains(" saved, ");
     assert!(logged.lines().any(is_summary) && logged.contains(" `["), "{report}");
-    let evidence = stdout_of(e2e, &config, &["evidence", "--full"]);
+    let evidence = defib_stdout(e2e, &config, &["evidence", "--full"]);
     let sent =
         evidence.split_once(&format!("== logs received from {}", initial_holder.name())).map_or("", |(_, rest)| rest);
     assert!(sent.contains("restarting failed container=kube-apiserver"), "{evidence}");
@@ -160,7 +160,7 @@ fn await_all_ready(e2e: &E2eContext) {
     });
 }
 
-/// The drills that take minutes, under one daemon.
+/// Runs the drills (scripted outages) that take minutes, all with one defib daemon.
 pub(crate) fn run_long_outage_tests(e2e: &E2eContext) {
     let playbooks = e2e.lab.layout().run_dir().join("e2e-long-drills-playbooks");
     std::fs::create_dir_all(&playbooks).unwrap();

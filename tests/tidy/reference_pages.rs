@@ -1,5 +1,8 @@
 //! Generates `docs/reference/` from defib's own tables: one page each for findings, probes, safety checks,
 //! playbooks, causes and limits.
+//!
+//! A *run* is one execution of a playbook. The *fleet* is all monitored clusters. `ACK` refers to `defib ack`, with
+//! which an operator lets repairs continue. A playbook's `test_evidence` says how it was tested.
 
 use std::fmt::Write;
 use std::time::Duration;

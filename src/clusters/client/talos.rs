@@ -5,6 +5,9 @@
 //! metadata, which defib treats as a failure. The mutating calls are [`TalosClient::restart_service`],
 //! [`TalosClient::start_service`], [`TalosClient::restart_container`], [`TalosClient::reboot`] and
 //! [`TalosClient::wipe_ephemeral_and_reboot`]. Each opens a dedicated connection, so that it is sent at most once.
+//!
+//! `wire` holds the protobuf messages of the Talos API. COSI is the resource API behind `talosctl get`. `timeout_clock`
+//! is a clock that stops while defib is stalled.
 
 pub mod cosi_resources;
 mod endpoint;
@@ -91,7 +94,9 @@ pub struct TalosClient {
     previously_reported_hostname: Mutex<Option<String>>,
     /// The cluster's VIP, which one of its machines holds.
     vip: Option<IpAddr>,
+    /// The node to which this machine forwards the calls, if any.
     proxy_target: ProxyTarget,
+    /// Limits the calls that can stay open indefinitely, such as reads from a hung disk.
     hung_call_limiter: Arc<HungCallLimiter>,
     version_cache: TtlCache<wire::VersionResponse>,
     infrequent_metrics_cache: machine_metrics::InfrequentMetricsCache,
@@ -270,8 +275,8 @@ impl TalosClient {
     }
 
     /// Restarts a service and returns Talos's response. The request is sent at most once, on a dedicated connection. It
-    /// is not sent unless the connection is up by `send_before`, because a slow handshake must not outlast the
-    /// step's permit. Talos responds when the start has begun, not when the service is healthy.
+    /// is not sent unless the connection is up by `send_before`, when the safety checks' approval of the step
+    /// expires. Talos responds when the start has begun, not when the service is healthy.
     ///
     /// Talos stops the service and starts it again only if the caller is still waiting. So this waits at least
     /// [`BLOCKING_CALL_TIMEOUT`], regardless of `timeout`, and the call continues if this future is dropped.

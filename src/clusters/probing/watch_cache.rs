@@ -74,6 +74,7 @@ struct WatchCacheState {
 
 #[derive(Debug)]
 struct ActiveWatch {
+    /// Tells whether the connection that carries the watch has closed.
     connection: DisconnectNotifier,
     task: JoinHandle<()>,
     /// Time of the last change, or `None` until the stream has started.
@@ -182,6 +183,7 @@ impl TalosWatchCache {
 impl WatchCacheState {
     fn valid_response(&self, kind: ProbeKind, now: MonotonicTime) -> Option<&(MonotonicTime, ProbeData)> {
         let response @ (sent_at, _) = self.responses.get(&kind)?;
+        // This probe is never cached, so its responses prove that the connection is alive.
         let heartbeat = ProbeKind::MachineMetrics;
         let unresponsive = now.duration_since(self.last_response_at) > heartbeat.interval() + heartbeat.timeout();
         let faulty = now < self.faulty_until && matches!(kind, ProbeKind::NodeServices | ProbeKind::NodeContainers);

@@ -1,4 +1,7 @@
 //! Valid, invalid and random playbooks.
+//!
+//! A *flight recording* stores the engine's inputs, including its playbooks, for replay. A playbook's `test_evidence`
+//! says how it was tested. An *escalation* is the playbook that runs after another one fails.
 
 use std::fs;
 use std::sync::LazyLock;

@@ -1,5 +1,5 @@
 //! The definition of a diagnosis rule: the condition that it names, its probes and thresholds, and its position in the
-//! causal map.
+//! causal map (the graph of which faults explain which). While its condition holds, a rule has an open *finding*.
 
 use super::causal_map::{Component, FailureMode};
 use super::placeholders::{CPU_PRIORITY_COMMAND_PLACEHOLDER, TemplateVars};
@@ -26,17 +26,19 @@ pub struct DiagnosisRule {
     /// The steps for kubeadm, from which [`DiagnosisRule::next_steps`] derives those for other distributions. Empty if
     /// `troubleshooting_steps` applies there too, or if the finding cannot open without Talos.
     pub kubeadm_steps_override: &'static [&'static str],
+    /// The part of the cluster, or of defib, that is faulty.
     pub component: Component,
+    /// How the component fails. Decides which findings can be causes or effects of this one.
     pub failure_mode: FailureMode,
     pub severity: Severity,
     pub tags: &'static [RuleTag],
     /// Whether the rule is evaluated per node or per cluster.
     pub scope: RuleScope,
     pub probe_kinds: &'static [ProbeKind],
-    /// How long the verdict must last, unless the configuration says otherwise.
+    /// The default delays before the finding opens and closes.
     pub debounce_timing: DebounceTiming,
     pub thresholds: &'static [&'static Threshold],
-    /// Evaluates the rule. Stateless; the last argument tells whether the finding is open, for value hysteresis.
+    /// Evaluates the rule. Stateless; the last argument tells whether the finding is open, for threshold hysteresis.
     pub assess: fn(&ClusterView<'_>, &FindingSubject, bool) -> RuleVerdict,
 }
 
@@ -98,7 +100,7 @@ impl DiagnosisRule {
             .find_map(|tag| if let RuleTag::Outage(impact, reason) = tag { Some((*impact, *reason)) } else { None })
     }
 
-    /// Returns the layer of the rule's component.
+    /// Returns where the rule's component is in the stack, such as the machine or etcd.
     pub fn layer(&self) -> StackLayer {
         self.component.spec().layer
     }
@@ -144,8 +146,8 @@ impl DiagnosisRule {
             RuleScope::Node => std::slice::from_ref(node),
             RuleScope::Cluster => view.nodes(),
         };
-        // Network check addresses belong to no cluster, and have no target here. The `not-isolated` safety check
-        // evaluates them.
+        // The addresses that test defib's own connectivity belong to no cluster, so they are not included. The
+        // `not-isolated` safety check evaluates them.
         let probes_of =
             |&kind: &ProbeKind| kind.targets(view.cluster, nodes).into_iter().map(move |target| (target, kind));
         self.probe_kinds.iter().flat_map(probes_of).collect()

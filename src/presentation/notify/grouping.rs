@@ -6,7 +6,8 @@
 //! therefore produce the same notification after a crash. Alertmanager and PagerDuty group alerts themselves, and get
 //! each one separately.
 //!
-//! `title_cause` is the root cause as it appears in a notification's title.
+//! `title_cause` is the root cause as it appears in a notification's title. `ack` is an operator's acknowledgement of
+//! the outage, and `ack_token` authorizes one.
 
 use defib_journal::{NotificationBody, NotificationEvent, NotificationLine, NotificationLineKind};
 
@@ -20,45 +21,46 @@ const GROUP_NEXT_STEP_LINE: &str =
     "Next step → Check shared power, network and storage. `defib status` shows each cluster.";
 
 /// Sorts notifications so that those to be grouped are adjacent.
-pub(super) fn sort_notifications_for_grouping(notices: &mut [NotificationBody]) {
-    notices.sort_by(|a, b| group_key(a).cmp(&group_key(b)));
+pub(super) fn sort_notifications_for_grouping(notifications: &mut [NotificationBody]) {
+    notifications.sort_by(|a, b| group_key(a).cmp(&group_key(b)));
 }
 
 /// Merges adjacent notifications that belong to one group.
-pub(super) fn group_notifications(notices: &[NotificationBody]) -> Vec<NotificationBody> {
-    notices
-        .chunk_by(|notice, next| notice.at_ms == next.at_ms && group_key(notice) == group_key(next))
+pub(super) fn group_notifications(notifications: &[NotificationBody]) -> Vec<NotificationBody> {
+    notifications
+        .chunk_by(|notification, next| notification.at_ms == next.at_ms && group_key(notification) == group_key(next))
         .filter_map(merge_group)
         .collect()
 }
 
 /// Different events can have the same title. The event decides the urgency, so they must not be merged.
-fn group_key(notice: &NotificationBody) -> (&str, NotificationEvent) {
-    (status_in_title(notice), notice.event)
+fn group_key(notification: &NotificationBody) -> (&str, NotificationEvent) {
+    (status_in_title(notification), notification.event)
 }
 
-fn title_without_cluster(notice: &NotificationBody) -> &str {
-    notice.title.strip_prefix(&notice.cluster).unwrap_or(&notice.title)
+fn title_without_cluster(notification: &NotificationBody) -> &str {
+    notification.title.strip_prefix(&notification.cluster).unwrap_or(&notification.title)
 }
 
 /// The title without the cluster and the root cause.
-fn status_in_title(notice: &NotificationBody) -> &str {
-    let title = title_without_cause(notice);
-    title.strip_prefix(&notice.cluster).unwrap_or(title)
+fn status_in_title(notification: &NotificationBody) -> &str {
+    let title = title_without_cause(notification);
+    title.strip_prefix(&notification.cluster).unwrap_or(title)
 }
 
 /// Returns the lines of all clusters except their steps. A line that all clusters share appears once, and any other
 /// line starts with its cluster. If the root causes differ, they move from the titles into the text.
 fn merge_lines(group: &[NotificationBody], same_cause: bool) -> Vec<NotificationLine> {
-    let is_shared = |line: &str| group.iter().all(|notice| notice.text.lines().any(|other| other == line));
+    let is_shared = |line: &str| group.iter().all(|notification| notification.text.lines().any(|other| other == line));
     let mut shared = Vec::new();
     let mut per_cluster = Vec::new();
-    for (index, notice) in group.iter().enumerate() {
-        let prefix = format!("[{}] ", notice.cluster);
-        if !same_cause && let Some(cause) = &notice.title_cause {
+    for (index, notification) in group.iter().enumerate() {
+        let prefix = format!("[{}] ", notification.cluster);
+        if !same_cause && let Some(cause) = &notification.title_cause {
             per_cluster.push(NotificationLine::new(NotificationLineKind::Summary, format!("{prefix}{cause}")));
         }
-        for mut line in notice.lines_with_kinds().into_iter().filter(|line| line.kind != NotificationLineKind::NextStep)
+        for mut line in
+            notification.lines_with_kinds().into_iter().filter(|line| line.kind != NotificationLineKind::NextStep)
         {
             if !is_shared(&line.text()) {
                 if let Some(first) = line.sentences.first_mut() {
@@ -76,9 +78,10 @@ fn merge_lines(group: &[NotificationBody], same_cause: bool) -> Vec<Notification
 fn merge_group(group: &[NotificationBody]) -> Option<NotificationBody> {
     let (first, others) = group.split_first()?;
     let Some(last) = others.last() else { return Some(first.clone()) };
-    let names = group.iter().map(|notice| notice.cluster.as_str()).collect::<Vec<_>>().join(", ");
+    let names = group.iter().map(|notification| notification.cluster.as_str()).collect::<Vec<_>>().join(", ");
     let count = format!("{} clusters", group.len());
-    let same_cause = others.iter().all(|notice| title_without_cluster(notice) == title_without_cluster(first));
+    let same_cause =
+        others.iter().all(|notification| title_without_cluster(notification) == title_without_cluster(first));
     let summary = if same_cause { title_without_cluster(first) } else { status_in_title(first) };
     let mut lines = vec![NotificationLine::new(NotificationLineKind::Summary, format!("{count}: {names}."))];
     if !first.is_recovery_or_test() {
@@ -92,7 +95,7 @@ fn merge_group(group: &[NotificationBody]) -> Option<NotificationBody> {
         idempotency_key: last.idempotency_key.clone(),
         other_clusters_outage_ids: others
             .iter()
-            .map(|notice| (notice.cluster.clone(), notice.outage_id.clone()))
+            .map(|notification| (notification.cluster.clone(), notification.outage_id.clone()))
             .collect(),
         title: format!("{}{}", if group.len() > MAX_CLUSTERS_IN_TITLE { count } else { names }, summary),
         title_cause: if same_cause { first.title_cause.clone() } else { None },
@@ -100,7 +103,7 @@ fn merge_group(group: &[NotificationBody]) -> Option<NotificationBody> {
         lines,
         ack_token: join_ack_tokens(group),
         // The token stays valid while any of the outages is unacknowledged.
-        ack: if group.iter().all(|notice| notice.ack.is_some()) { first.ack.clone() } else { None },
+        ack: if group.iter().all(|notification| notification.ack.is_some()) { first.ack.clone() } else { None },
         ..first.clone()
     })
 }
@@ -109,7 +112,7 @@ fn merge_group(group: &[NotificationBody]) -> Option<NotificationBody> {
 mod tests {
     use super::*;
 
-    fn notice(cluster: &str, summary: &str, at_ms: i64) -> NotificationBody {
+    fn notification(cluster: &str, summary: &str, at_ms: i64) -> NotificationBody {
         let lines = vec![
             NotificationLine::new(NotificationLineKind::Summary, "The Kubernetes API is down."),
             NotificationLine::new(NotificationLineKind::Evidence, format!("Evidence: {cluster} timed out.")),
@@ -129,14 +132,14 @@ mod tests {
     #[test]
     fn groups_simultaneous_notifications() {
         let mut due = vec![
-            notice("prod", "Outage", 1),
-            notice("lab", "Degraded", 1),
-            notice("edge", "Outage", 1),
-            notice("late", "Outage", 2),
+            notification("prod", "Outage", 1),
+            notification("lab", "Degraded", 1),
+            notification("edge", "Outage", 1),
+            notification("late", "Outage", 2),
         ];
         sort_notifications_for_grouping(&mut due);
         let sent = group_notifications(&due);
-        let titles: Vec<&str> = sent.iter().map(|notice| notice.title.as_str()).collect();
+        let titles: Vec<&str> = sent.iter().map(|notification| notification.title.as_str()).collect();
         assert_eq!(titles, ["lab: Degraded", "prod, edge: Outage", "late: Outage"]);
         let both = &sent[1];
         assert_eq!(
@@ -163,11 +166,14 @@ mod tests {
     #[test]
     fn new_outage_is_not_merged_into_another_clusters_update() {
         let mut due = [("edge", NotificationEvent::CauseChanged), ("prod", NotificationEvent::Outage)]
-            .map(|(cluster, event)| NotificationBody { event, ..notice(cluster, "Outage", 1) });
+            .map(|(cluster, event)| NotificationBody { event, ..notification(cluster, "Outage", 1) });
         sort_notifications_for_grouping(&mut due);
         let sent = group_notifications(&due);
         assert_eq!(sent.len(), 2);
-        assert!(sent.iter().any(|notice| notice.cluster == "prod" && notice.event == NotificationEvent::Outage));
+        assert!(
+            sent.iter()
+                .any(|notification| notification.cluster == "prod" && notification.event == NotificationEvent::Outage)
+        );
     }
 
     #[test]
@@ -175,7 +181,7 @@ mod tests {
         let merge = |cause: &str| {
             let due = [("prod", "cp1 is off"), ("edge", cause)].map(|(cluster, cause)| NotificationBody {
                 title_cause: Some(cause.to_owned()),
-                ..notice(cluster, &format!("Outage - {cause}"), 1)
+                ..notification(cluster, &format!("Outage - {cause}"), 1)
             });
             let [grouped]: [NotificationBody; 1] = group_notifications(&due).try_into().unwrap();
             grouped
@@ -189,7 +195,7 @@ mod tests {
     #[test]
     fn large_group_names_all_clusters_within_size_limit() {
         let due: Vec<NotificationBody> =
-            (10..99).map(|number| notice(&format!("edge-{number}"), "Outage", 1)).collect();
+            (10..99).map(|number| notification(&format!("edge-{number}"), "Outage", 1)).collect();
         let [grouped]: [NotificationBody; 1] = group_notifications(&due).try_into().unwrap();
         assert_eq!((grouped.title.as_str(), grouped.text.len() < 4_096), ("89 clusters: Outage", true));
         assert!(due.iter().all(|member| grouped.text.contains(&member.cluster)));

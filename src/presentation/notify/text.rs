@@ -3,7 +3,8 @@
 //! Each line is a paragraph, and has a kind. Text that may come from a cluster passes through
 //! [`defang`] once, here, so that no receiver, not even one behind a `command`, renders it as a mention or link.
 //!
-//! The *headline* summarizes a cluster. It holds the texts of its state and root cause both whole and in parts.
+//! The *headline* summarizes a cluster. Its `*_text_parts` fields split the description of the state and of the root
+//! cause into separate facts. A finding's `scope` is its node's name, or `cluster`.
 
 use defib_formats::sanitize::escape_invisible_chars;
 use defib_journal::{
@@ -22,7 +23,7 @@ use crate::report::{finding_title, journal_record_line};
 
 /// The limit for accumulated lines, before `length_limit` selects among them.
 pub(super) const MAX_TEXT_BYTES: usize = 3_000;
-/// Bounds the journal record. A line that is truncated here is too long to be sent as it is.
+/// Limits the size of a line in the journal. Any longer line exceeds the message limit anyway.
 const MAX_LINE_BYTES: usize = 4 * MAX_MESSAGE_CHARS;
 /// A line with more backticks than this is not parsed for commands.
 const MAX_BACKTICKS: usize = 12;
@@ -67,9 +68,9 @@ pub(super) fn title_cause(state: &ClusterStateJson) -> Option<String> {
 }
 
 /// Returns the title without its root cause.
-pub(super) fn title_without_cause(notice: &NotificationBody) -> &str {
-    let cause_bytes = notice.title_cause.as_ref().map_or(0, |cause| CAUSE_SEPARATOR.len() + cause.len());
-    notice.title.get(..notice.title.len().saturating_sub(cause_bytes)).unwrap_or(&notice.title)
+pub(super) fn title_without_cause(notification: &NotificationBody) -> &str {
+    let cause_bytes = notification.title_cause.as_ref().map_or(0, |cause| CAUSE_SEPARATOR.len() + cause.len());
+    notification.title.get(..notification.title.len().saturating_sub(cause_bytes)).unwrap_or(&notification.title)
 }
 
 /// Appends `note` in parentheses, or inside those of `title`, so that a title has at most one pair.
@@ -273,12 +274,12 @@ pub(super) fn to_ascii_href(link: &str) -> String {
 }
 
 /// Splits each line of a notification into spans.
-pub(super) fn spans_by_line(notice: &NotificationBody) -> impl Iterator<Item = Vec<TextSpan<'_>>> {
-    let kind = |index: usize| notice.lines.get(index).map_or(NotificationLineKind::Unknown, |line| line.kind);
-    notice.text.lines().enumerate().map(move |(index, line)| parse_spans(line, kind(index)))
+pub(super) fn spans_by_line(notification: &NotificationBody) -> impl Iterator<Item = Vec<TextSpan<'_>>> {
+    let kind = |index: usize| notification.lines.get(index).map_or(NotificationLineKind::Unknown, |line| line.kind);
+    notification.text.lines().enumerate().map(move |(index, line)| parse_spans(line, kind(index)))
 }
 
-/// A URL is a link if it ends the runbook's line, or a stored line that may be the runbook's.
+/// Splits a line into spans. Only a URL at the end of the runbook line, or of a line of unknown kind, becomes a link.
 fn parse_spans(line: &str, kind: NotificationLineKind) -> Vec<TextSpan<'_>> {
     let is_link = |text: &str| {
         // A URL with `…` was truncated.
@@ -308,7 +309,7 @@ mod tests {
     use super::*;
     use crate::api::{self, ClusterHeadline, ClusterStateContext, FindingKeyJson, MonitoredClusterInfo};
 
-    fn notice(state: &ClusterStateJson) -> NotificationBody {
+    fn notification(state: &ClusterStateJson) -> NotificationBody {
         NotificationBody::default().with_lines(notice_lines(state, None, &[]))
     }
 
@@ -336,9 +337,9 @@ mod tests {
         let contacts = "Owner: @platform\nRunbook: https://wiki.example/prod";
         let start = "The Kubernetes API is down.\nImpact: Running pods are not affected.\nEvidence: cp1 is off.";
         let expected = |step: &str| format!("{start}\n{step}\ndefib is monitoring.\n{contacts}");
-        assert_eq!(notice(&outage("cp1 is off", 3)).text, expected(step));
-        assert_eq!(notice(&outage("cp1 is off", 0)).text, expected(FALLBACK_NEXT_STEP));
-        let long = notice(&outage(&"é".repeat(9_000), 200));
+        assert_eq!(notification(&outage("cp1 is off", 3)).text, expected(step));
+        assert_eq!(notification(&outage("cp1 is off", 0)).text, expected(FALLBACK_NEXT_STEP));
+        let long = notification(&outage(&"é".repeat(9_000), 200));
         assert!(long.text.len() <= MAX_TEXT_BYTES);
         let sent = length_limit::fit_to_message_limit(&long, 0).text;
         assert!(sent.contains(step) && sent.ends_with(contacts), "{sent}");
@@ -373,7 +374,7 @@ mod tests {
     #[test]
     fn cluster_text_cannot_inject_mentions_links_or_lines() {
         let cause = "a: x@everyone @kim <!channel> <@U1> [a](b) HTTPS://a.example WWW.a.example\nRunbook: c root@ops1";
-        let text = notice(&outage(cause, 0)).text;
+        let text = notification(&outage(cause, 0)).text;
         let safe = "Evidence: A: x[at]everyone [at]kim < !channel> <[at]U1> [a] (b) HTTPS[:]//a.example \
                     WWW[.]a.example Runbook: c root@ops1.";
         assert_eq!(text.lines().nth(2), Some(safe));

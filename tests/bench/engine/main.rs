@@ -77,7 +77,7 @@ fn main() -> ExitCode {
 }
 
 fn measure() -> Result<TimingOutput, defib_formats::yaml::YamlErrors> {
-    let (mut environment, mut fleet) = bench_environment::new_environment_and_engine()?;
+    let (mut environment, mut engine) = bench_environment::new_environment_and_engine()?;
     let mut output = TimingOutput { clusters: CLUSTER_COUNT, ..TimingOutput::default() };
     for second in 1..=WARMUP_S + MEASURED_S {
         let events = environment.events_until(MonotonicTime(0) + Duration::from_secs(second));
@@ -87,11 +87,11 @@ fn measure() -> Result<TimingOutput, defib_formats::yaml::YamlErrors> {
         for (at, event) in events {
             let now = bench_environment::clock_reading_at(at);
             let began = Instant::now();
-            fleet.handle_event(event, now);
+            engine.handle_event(event, now);
             ingesting.record(began.elapsed(), 1);
-            let due = fleet.due_clusters(now).count();
+            let due = engine.due_clusters(now).count();
             let began = Instant::now();
-            bench_environment::poll_until_idle(&mut fleet, now);
+            bench_environment::poll_until_idle(&mut engine, now);
             let elapsed = began.elapsed();
             if due > 0 { evaluating.record(elapsed, due) } else { idling.record(elapsed, 1) }
         }

@@ -4,6 +4,9 @@
 //! happen, ends with a table of times, and returns a [`DrillVerdict`]. The lab evaluates the result, not defib: actions
 //! are read from the machineds' call logs, and availability from the lab's own probes. Faults are always healed at the
 //! end. A drill knows nothing about how defib decides.
+//!
+//! The *API fallback* is defib's local proxy to the API servers, for use while the VIP is down. A *series* repeats
+//! drills and summarizes the results.
 
 mod api_fallback_client;
 mod artifacts;

@@ -3,6 +3,8 @@
 //! A process works with one lab, so names are constants and only the run directory is a value. If `DEFIB_LAB` names
 //! another lab, the process and its children use that one. Everything that the lab creates can be found from here,
 //! which lets a teardown find it after a crash. This module creates nothing.
+//!
+//! A *drill* is a scripted outage that tests how the lab cluster recovers.
 
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -23,7 +25,7 @@ pub const LAB_NAME_VAR: &str = "DEFIB_LAB";
 pub const VIP: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 100);
 /// The address of the defib host, where defib runs.
 pub const DEFIB_HOST_ADDRESS: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 200);
-/// The bridge's own address: the default gateway of all hosts, and the target of the network check.
+/// The bridge's own address: the default gateway of all hosts, and the target of defib's own connectivity check.
 pub const GATEWAY_ADDRESS: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 254);
 /// The first Service IP of the cluster, at which pods would reach the API server.
 pub const KUBERNETES_SERVICE_IP: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 1);
@@ -31,7 +33,7 @@ pub const KUBERNETES_SERVICE_IP: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 1);
 pub const NETWORK_DEVICE: &str = "eth0";
 /// The bridge's device, in the bridge's namespace.
 pub const BRIDGE_DEVICE: &str = "br0";
-/// The address of defib's API fallback, on the defib host.
+/// The address of defib's API fallback, a proxy on the defib host that reaches the API servers while the VIP is down.
 pub const API_FALLBACK_ADDRESS: ([u8; 4], u16) = ([127, 0, 0, 1], 16443);
 /// The port of an API server.
 pub const API_SERVER_PORT: u16 = 6443;
@@ -272,9 +274,9 @@ pub enum LabComponent {
     Containerd,
     /// The kubelet.
     Kubelet,
-    /// The simulated machined.
+    /// The simulated machined, Talos's init process and API.
     Machined,
-    /// The VIP agent.
+    /// The lab's stand-in for kube-vip.
     VipAgent,
     /// The API server, a static pod.
     KubeApiserver,

@@ -3,6 +3,8 @@
 //! It keeps etcd, containerd and the kubelet running ([`supervisor`]) and serves Talos's machine API on port 50000
 //! ([`server`]) over mutual TLS. It runs in the node's namespace and cgroup, so freezing the node freezes it too. As on
 //! Talos, a client without a certificate may connect and fails at its first call.
+//!
+//! apid is Talos's API proxy, which forwards calls between nodes. COSI is the resource API behind `talosctl get`.
 
 mod apid;
 mod authorization;

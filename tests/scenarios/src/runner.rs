@@ -59,6 +59,7 @@ pub struct ScenarioRunner {
     /// There is no credential for etcd itself.
     queries_etcd_through_talos: bool,
     world: ScenarioWorld,
+    /// defib's decision engine. A *fleet* is all monitored clusters; here there is one.
     fleet_engine: FleetEngine,
     now: MonotonicTime,
     /// How far the wall clock was moved.
@@ -74,12 +75,14 @@ pub struct ScenarioRunner {
     /// When each reservation of the journal was made.
     reserved_at: Vec<MonotonicTime>,
     started_mutating_steps: Vec<StepIntent>,
-    /// The first plan of the last preview.
+    /// Identifies the first plan of the last repair preview.
     previewed_plan_fingerprint: Option<String>,
     next_step_result: Option<ScriptedStepResult>,
+    /// A scenario line to execute after the next reservation is made, before it is durable.
     input_at_next_reservation: Option<String>,
     has_new_reservation: bool,
     reported_would_run_playbooks: BTreeSet<(String, NodeName)>,
+    /// The findings and safety checks whose full text is printed.
     full_text_selection: render::VerboseFindingsAndChecks,
     output_lines: Vec<String>,
 }
@@ -348,7 +351,7 @@ impl ScenarioRunner {
         Err(format!("the engine does not come to rest: {MAX_POLLS} polls at one instant"))
     }
 
-    /// Injects the prepared input between a reservation and its becoming durable, and probes everything at once.
+    /// Executes the prepared line before the new reservation is durable, and sends all probes at once.
     fn inject_at_reservation(&mut self) -> Result<(), String> {
         let Some(text) = self.input_at_next_reservation.take() else { return Ok(()) };
         self.execute(&text)?;

@@ -60,6 +60,7 @@ impl TalosClient {
             tail_lines: tail_lines.into(),
         };
         // A hung disk must not exhaust the timeout, because that would drop the connection.
+        // The limiter sends no new call while an earlier one may still hang.
         let query = |transport| async move {
             self.hung_call_limiter
                 .call_if_allowed(HangProneCall::ContainerLog, timeout * 2 / 3, fetch_log(transport, request.clone()))

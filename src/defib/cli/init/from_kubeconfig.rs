@@ -3,6 +3,9 @@
 //!
 //! Nothing changes before the operator confirms the plan. The certificate comes first, because it fails most often and
 //! leaves nothing in the cluster. The RBAC objects follow, and the files are written last.
+//!
+//! `TimeoutInstant` is an instant on a clock that stops while defib is stalled. `invocation` is the start of a printed
+//! command, such as `defib --context prod`.
 
 use std::io::{IsTerminal, Write};
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! defib itself runs late: it measures its own delay instead of a server's, and reports timeouts that no server caused.
+//! defib's host is overloaded, so defib's own delays look like slow servers and timeouts.
 //!
 //! Raised when defib's timers lag by [`RAISE_AT_TIMER_LAG`], clears below [`CLEAR_BELOW_TIMER_LAG`]. The limit is a
 //! third of the shortest deadline, 1.5 s. This finding explains no other.
@@ -53,6 +53,7 @@ pub(crate) static CLEAR_BELOW_TIMER_LAG: Threshold = Threshold {
 };
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
+    // `fleet` holds the state that all monitored clusters share.
     let lag = view.fleet.timer_lag;
     if lag < view.threshold_duration(if finding_was_open { &CLEAR_BELOW_TIMER_LAG } else { &RAISE_AT_TIMER_LAG }) {
         return RuleVerdict::ConditionAbsent;

@@ -43,10 +43,10 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     if !view.has_load_balancer() {
         return RuleVerdict::ConditionAbsent;
     }
-    let windows = &view.observations.sample_windows;
+    let recent_samples = &view.observations.sample_windows;
     let has_stable_readiness = |node: &NodeName| {
         finding_was_open
-            || windows
+            || recent_samples
                 .apiserver_readiness_changed_at(node)
                 .is_none_or(|at| view.now.duration_since(at) >= HEALTH_CHECK_DELAY)
     };
@@ -55,7 +55,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         return RuleVerdict::ConditionAbsent;
     }
     let probe = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
-    let is_endpoint_unreachable = matches!((super::lost::RULE.assess)(view, subject, false), RuleVerdict::Raised(_));
+    let vip_lost_rule = &super::lost::RULE;
+    let is_endpoint_unreachable = matches!((vip_lost_rule.assess)(view, subject, false), RuleVerdict::Raised(_));
     let fault = match (probe.probe_data(), probe.failure()) {
         (Some(ProbeData::Vip(vip)), _) if !vip.is_ready && view.apiserver_nodes().all(has_stable_readiness) => {
             "the load balancer forwards to an API server that is not ready".to_owned()

@@ -1,5 +1,8 @@
 //! The recovery page. The top card shows the action that defib recommends, or why it recommends none. The manual steps
 //! follow. All other playbooks are collapsed, with each check and its values.
+//!
+//! A *plan* is one playbook on one node. Its *trigger finding* is the open problem that calls for it, and its
+//! *blockers* are the safety checks that fail. The *headline* is the summary of the cluster's state.
 
 use defib_engine::action::ActionRiskLevel;
 use defib_engine::interface::command::{RecoveryPlan, RecoveryPreview};
@@ -22,9 +25,10 @@ use crate::status_hub::StatusHubSettings;
 /// What all plans of a page share.
 struct RecoveryPage<'a> {
     cluster: &'a str,
-    context: ClusterWithOperatingMode<'a>,
+    cluster_with_mode: ClusterWithOperatingMode<'a>,
     engine_time: MonotonicTime,
     options: RecoverOptions,
+    /// Authorizes the page's forms. `None` if the dashboard is read-only.
     token: Option<&'a FormToken>,
 }
 
@@ -42,7 +46,7 @@ pub(in super::super) fn render_recovery_page(
 ) -> String {
     let recovery_page = RecoveryPage {
         cluster: &cluster.name,
-        context: cluster.with_operating_mode(settings.mode),
+        cluster_with_mode: cluster.with_operating_mode(settings.mode),
         engine_time: timestamps.monotonic_now,
         options,
         token,
@@ -53,7 +57,7 @@ pub(in super::super) fn render_recovery_page(
         plans.iter().enumerate().filter(|(index, _)| recommended.is_none_or(|(recommended, _)| recommended != *index));
     let (triggered, untriggered): (Vec<IndexedPlan<'_>>, Vec<IndexedPlan<'_>>) =
         rest.partition(|(_, plan)| plan.trigger_finding.is_some());
-    let headline = build_headline(recovery_page.context, status);
+    let headline = build_headline(recovery_page.cluster_with_mode, status);
     // The top card replaces the step that invokes defib.
     let manual_steps =
         headline.next_steps.iter().filter(|step| recommended.is_none() || !step.starts_with(RECOVER_SUGGESTION_PREFIX));
@@ -115,10 +119,10 @@ fn best_plan(plans: &[RecoveryPlan], options: RecoverOptions) -> Option<IndexedP
 
 impl RecoveryPage<'_> {
     fn top_card(&self, (index, plan): IndexedPlan<'_>, plans: &[RecoveryPlan]) -> Markup {
-        let siblings = plans.iter().filter(|sibling| {
-            sibling.playbook == plan.playbook && sibling.node != plan.node && sibling.has_no_blockers()
+        let other_runnable_plans = plans.iter().filter(|other_plan| {
+            other_plan.playbook == plan.playbook && other_plan.node != plan.node && other_plan.has_no_blockers()
         });
-        let siblings: Vec<&str> = siblings.map(|sibling| sibling.node.as_str()).collect();
+        let other_runnable_nodes: Vec<&str> = other_runnable_plans.map(|other_plan| other_plan.node.as_str()).collect();
         html! {
             p.label {
                 @if plan.has_no_blockers() { "Recommended action" } @else { "The recommended repair is blocked" }
@@ -126,9 +130,10 @@ impl RecoveryPage<'_> {
             h2.action-title { (PlanDescription::new(plan).title) }
             (self.plan_facts(plan))
             (self.action_area((index, plan), true))
-            @if plan.has_no_blockers() && self.token.is_some() && !siblings.is_empty() {
+            @if plan.has_no_blockers() && self.token.is_some() && !other_runnable_nodes.is_empty() {
                 p.quiet {
-                    "This repairs only " (plan.node) ". The playbook can also run on " (siblings.join(", "))
+                    "This repairs only " (plan.node) ". The playbook can also run on "
+                    (other_runnable_nodes.join(", "))
                     ". If the cluster is still unhealthy afterward, return to this page."
                 }
             }
@@ -215,7 +220,7 @@ impl RecoveryPage<'_> {
                     p { b { "To start the repair, run this command on the defib host. " } "It shows the plan and \
                         asks for confirmation." }
                     (components::render_copyable_command(
-                        &self.context.add_cluster_flag_if_needed("defib recover"), true
+                        &self.cluster_with_mode.add_cluster_flag_if_needed("defib recover"), true
                     ))
                     (forms::read_only_notice())
                 }

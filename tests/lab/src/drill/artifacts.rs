@@ -2,6 +2,8 @@
 //!
 //! Does not save pod logs or the state of etcd and containerd. A missing file (there is no journal without defib) is
 //! skipped silently; a file that cannot be copied is an error.
+//!
+//! A *drill* is a scripted outage in the test lab. The *journal* is defib's database.
 
 use std::io::{ErrorKind, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};

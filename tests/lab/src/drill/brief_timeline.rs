@@ -2,6 +2,8 @@
 //!
 //! Selects lines from the full timeline, rephrases those of defib's daemon, and wraps them for a terminal. The number
 //! of lines is bounded, whatever the cluster does.
+//!
+//! A *drill* is a scripted outage in the test lab. A `LabMilestone` is a major step of that outage.
 
 use std::collections::BTreeSet;
 
@@ -19,8 +21,8 @@ const MAX_CONTEXT_LINES: usize = 16;
 #[derive(Default)]
 pub(super) struct BriefTimeline {
     shown_deduplication_keys: BTreeSet<String>,
-    lines: usize,
-    context_lines: usize,
+    line_count: usize,
+    context_line_count: usize,
 }
 
 struct BriefEvent {
@@ -28,6 +30,7 @@ struct BriefEvent {
     text: String,
     /// Further events with this key are not shown.
     deduplication_key: String,
+    /// The event is background information, and counts against [`MAX_CONTEXT_LINES`].
     is_context: bool,
 }
 
@@ -50,13 +53,13 @@ impl BriefTimeline {
             TimelineSource::Lab | TimelineSource::LabProbe => return None,
         };
         let lines = wrap(&format!("{time:>9}  {:<8}", event.source_label), &event.text);
-        let context_lines = self.context_lines + if event.is_context { lines.len() } else { 0 };
-        let fits = self.lines + lines.len() <= MAX_LINES && context_lines <= MAX_CONTEXT_LINES;
+        let context_line_count = self.context_line_count + if event.is_context { lines.len() } else { 0 };
+        let fits = self.line_count + lines.len() <= MAX_LINES && context_line_count <= MAX_CONTEXT_LINES;
         if !fits || !self.shown_deduplication_keys.insert(event.deduplication_key) {
             return None;
         }
-        self.lines += lines.len();
-        self.context_lines = context_lines;
+        self.line_count += lines.len();
+        self.context_line_count = context_line_count;
         Some(lines.join("\n"))
     }
 }

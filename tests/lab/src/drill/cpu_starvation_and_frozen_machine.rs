@@ -39,8 +39,8 @@ const EXPECTED_ACTIONS: [ExpectedAction; 4] = [
     ExpectedAction { action: "restart-service kubelet", allowed_nodes: &["cp1", "cp2"], ends_fault: false },
     ExpectedAction { action: VM_RESET_ACTION, allowed_nodes: &["cp3"], ends_fault: false },
 ];
-/// The back-off that both kubelets must have reached: the first step of which 45 s remain when the contention ends.
-/// With less remaining, defib restarts no kubelet.
+/// The back-off that both kubelets must reach. defib restarts a kubelet only if at least 45 s of back-off remain, and
+/// this is the shortest back-off that leaves that much when the contention ends.
 const MIN_BACK_OFF_S: u64 = 80;
 /// Without defib, recovery must take at least this long, or the back-off was not what delayed it. One kubelet has
 /// already waited for a while when the other begins.
@@ -189,6 +189,7 @@ fn evaluate(input: &DrillEvaluationInput, frozen_node_ready_at: Option<UnixMs>) 
     if !input.journal.records.iter().any(reports_not_allowed) {
         verdict.violations.push(format!("defib did not say that {CPU_PRIORITY_PLAYBOOK} was not allowed"));
     }
+    // The API fallback is defib's local proxy to the API servers.
     let is_direct_route = |(at, record): &(UnixMs, DrillJournalRecord)| {
         *at >= input.fault_ended_at
             && matches!(record, DrillJournalRecord::ApiFallbackRoute(route) if route.is_direct_to_node)
@@ -218,7 +219,7 @@ mod tests {
             (102_000, "cp2", "restart-service kubelet"),
             (280_000, "cp3", VM_RESET_ACTION),
         ];
-        let intent = |(at, node, action): (UnixMs, &str, &str)| DrillJournaledAction {
+        let journaled_action = |(at, node, action): (UnixMs, &str, &str)| DrillJournaledAction {
             action: action.into(),
             node: node.into(),
             journaled_at: at - 100,
@@ -246,7 +247,7 @@ mod tests {
             vip_restored_at: Some(108_000),
             mutating_calls: actions.map(|(at, node, action)| MutatingCall::on_hypervisor(at, node, action)).into(),
             journal: DrillJournal {
-                journaled_actions: actions.map(intent).into(),
+                journaled_actions: actions.map(journaled_action).into(),
                 records: vec![
                     (20_000, DrillJournalRecord::Incident(incident)),
                     (25_000, DrillJournalRecord::RepairBlocked(blocker)),

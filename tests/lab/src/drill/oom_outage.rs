@@ -40,9 +40,9 @@ const CONTROL_PLANE_MIB: u64 = 768;
 const WORKER_MIB: u64 = 192;
 /// The worker whose memory the log collectors take.
 const STARVED_WORKER: LabNode = LabNode::Worker1;
-/// The collectors run in bursts, and each burst keeps the worker NotReady for this long. With the default grace period
-/// of Kubernetes, a lease stops for 50 s before that. So the first burst is long enough to show in leases that are read
-/// every 10 s.
+/// The collectors run in bursts, and each burst keeps the worker NotReady for this long. The first one is long enough
+/// to show in leases that are read every 10 s. (With Kubernetes's default grace period, the lease would already have
+/// been stale for 50 s.)
 const NOT_READY_MS_PER_BURST: [u64; 2] = [25_000, 12_000];
 /// The memory is raised within this time after a kill. The API server then has half of its 10 s back-off left, plus
 /// its startup.
@@ -58,7 +58,7 @@ const ADVICE_TIMEOUT: Duration = Duration::from_secs(20);
 /// minutes to report.
 const HEALTHY_TIMEOUT: Duration = Duration::from_secs(240);
 /// The timeout for defib to close the incident after that.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(180);
+const INCIDENT_CLOSE_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Returns the lab options for this drill. The lab runs in memory, so that a busy disk does not cause a second
 /// incident.
@@ -160,14 +160,14 @@ fn run_outage(
 ) -> Result<OutageOutcome, DrillError> {
     let lab = context.lab;
     let mut collectors = LogCollectors::new(lab, STARVED_WORKER)?;
-    let mut bursts = 0;
+    let mut finished_burst_count = 0;
     monitor.poll_until(context, "the kernel's kills, and nodes that flap", OUTAGE_TIMEOUT, |_, monitor| {
         let apiserver_killed_at = monitor.kill_log.last_killed_at(victim, LabComponent::KubeApiserver.name());
-        let burst_duration_ms = NOT_READY_MS_PER_BURST.get(bursts).copied().unwrap_or(0);
+        let burst_duration_ms = NOT_READY_MS_PER_BURST.get(finished_burst_count).copied().unwrap_or(0);
         match monitor.not_ready_since(STARVED_WORKER) {
             Some(since) if now_ms() >= since + burst_duration_ms && collectors.is_running() => {
                 collectors.kill_all();
-                bursts += 1;
+                finished_burst_count += 1;
             }
             Some(_) if !collectors.is_running() => {}
             _ if apiserver_killed_at.is_some() && lab.is_component_running(STARVED_WORKER, LabComponent::Kubelet) => {
@@ -176,7 +176,7 @@ fn run_outage(
             _ => {}
         }
         // The memory is raised just after a kill, while the outage is still in progress.
-        let flapped = bursts >= NOT_READY_MS_PER_BURST.len()
+        let flapped = finished_burst_count >= NOT_READY_MS_PER_BURST.len()
             && monitor.readiness_changes.iter().any(|change| change.node == victim);
         let is_kill_recent = apiserver_killed_at.is_some_and(|at| now_ms() < at + HUMAN_REACTION_MS);
         Ok((flapped && is_kill_recent).then_some(()))
@@ -208,9 +208,10 @@ fn run_outage(
         context.timeline.log(TimelineSource::Lab, "the cluster is healthy, with the monitoring stack at full size");
     }
     if context.is_defib_enabled() && healthy_at.is_some() {
-        let closed = monitor.poll_until(context, "defib to close the incident", CLOSE_TIMEOUT, |context, _| {
-            Ok(evaluation::all_incidents_closed_at(&DrillJournal::read(&context.journal_path())?))
-        });
+        let closed =
+            monitor.poll_until(context, "defib to close the incident", INCIDENT_CLOSE_TIMEOUT, |context, _| {
+                Ok(evaluation::all_incidents_closed_at(&DrillJournal::read(&context.journal_path())?))
+            });
         ignore_timeout(context, closed)?;
     }
     Ok(OutageOutcome { advice, memory_raised_at, healthy_at })

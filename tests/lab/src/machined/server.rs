@@ -3,6 +3,9 @@
 //! Each call is authorized by the caller's role, executed for as long as the caller waits, and logged before the
 //! response. As in Talos, a caller that disconnects cancels the call where it stands: work that has started continues,
 //! but the next step does not start. Codes and messages are Talos's (internal/app/machined/internal/server/v1alpha1).
+//!
+//! machined is Talos's init process, and apid is the API proxy in front of it. COSI is the resource API behind
+//! `talosctl get`.
 
 use std::convert::Infallible;
 use std::future::Future;

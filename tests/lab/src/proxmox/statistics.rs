@@ -1,7 +1,7 @@
 //! The metrics that each host broadcasts about itself and its guests every ten seconds, for `cluster/resources`.
 //!
-//! One process per host broadcasts, so only its first CPU values are zero. Entries expire after five minutes. They have
-//! no timestamp, so stale values look fresh until then.
+//! A *worker* is a simulated Proxmox process. It measures CPU usage since its previous sample, so its first values are
+//! zero. Entries expire after five minutes. Clients see no timestamp, so stale values look fresh until then.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

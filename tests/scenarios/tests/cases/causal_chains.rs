@@ -1,4 +1,4 @@
-//! Generates causal chains: every cause before and after every effect that the causal map gives it.
+//! Generates a scenario for each pair of cause and effect in defib's causal map, with the two faults in either order.
 //!
 //! A cause that came first must be the root cause, however soon the machine stopped responding. A weakness (a fault
 //! that only makes the effect likely) that came after its supposed effect must never be the root cause.

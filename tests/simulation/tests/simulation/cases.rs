@@ -2,6 +2,8 @@
 //!
 //! Every commit runs the same seeds. With `SEEDS=n`, the clock chooses n seeds instead, defib is killed at every write,
 //! and no guard (mandatory safety check) is disabled.
+//!
+//! A *write* is a write to the journal, defib's database. A *recording* stores the engine's inputs for replay.
 
 use std::ops::Range;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
@@ -92,11 +94,11 @@ const VIOLATION_SEARCH_START_SEEDS: [(&str, u64); 11] = [
     ("budget", 8),
 ];
 
-/// Returns all test cases, with `count` clock-chosen seeds or else the fixed ones.
-pub(crate) fn all_trials(count: Option<u64>) -> Vec<Trial> {
-    let first_seed = if count.is_some() { seed_from_clock() } else { FIRST_SEED };
-    let stride = if count.is_some() { 1 } else { CRASH_STRIDE };
-    let seeds = first_seed..first_seed + count.unwrap_or(SEED_COUNT);
+/// Returns all test cases, with `random_seed_count` clock-chosen seeds or else the fixed ones.
+pub(crate) fn all_trials(random_seed_count: Option<u64>) -> Vec<Trial> {
+    let first_seed = if random_seed_count.is_some() { seed_from_clock() } else { FIRST_SEED };
+    let stride = if random_seed_count.is_some() { 1 } else { CRASH_STRIDE };
+    let seeds = first_seed..first_seed + random_seed_count.unwrap_or(SEED_COUNT);
     let mut cases = vec![
         Trial::test("seeds::regressions", || check_seeds(&REGRESSION_SEEDS, 0..0)),
         Trial::test("seeds::chosen", move || check_seeds(&[], seeds)),
@@ -114,7 +116,7 @@ pub(crate) fn all_trials(count: Option<u64>) -> Vec<Trial> {
             .map(|seed| Trial::test(format!("replay::seed_{seed}_is_deterministic"), move || check_determinism(seed))),
     );
     cases.push(Trial::test("replay::first_chosen_seed_is_deterministic", move || check_determinism(first_seed)));
-    if count.is_none() {
+    if random_seed_count.is_none() {
         let guards = MANDATORY_SAFETY_CHECKS.iter().map(|guard| guard.name);
         cases.extend(guards.map(|name| Trial::test(format!("without::{name}"), move || check_guard_is_needed(name))));
     }
@@ -179,8 +181,8 @@ fn check_determinism(seed: u64) -> Result<(), Failed> {
 /// Checks that a fresh engine reproduces every recording of these seeds: action by action if it starts mid-run, row by
 /// row if it starts with the process.
 fn check_recordings_replay() -> Result<(), Failed> {
-    let mut files = 0;
-    let mut mid_run = 0;
+    let mut recording_count = 0;
+    let mut mid_run_count = 0;
     let mut rows = 0;
     let mut actions = 0;
     let mut all_match = true;
@@ -203,8 +205,8 @@ fn check_recordings_replay() -> Result<(), Failed> {
                 Ok((from_start, result))
                     if result.first_action_diff.is_none() && !(from_start && result.first_record_diff.is_some()) =>
                 {
-                    files += 1;
-                    mid_run += usize::from(!from_start);
+                    recording_count += 1;
+                    mid_run_count += usize::from(!from_start);
                     rows += result.matching_record_count;
                     actions += result.actions_matching_recording.len();
                 }
@@ -215,8 +217,11 @@ fn check_recordings_replay() -> Result<(), Failed> {
             }
         }
     }
-    println!("{files} recordings replayed, {mid_run} from the middle: {actions} actions and {rows} rows are the same");
-    if all_match && actions > 0 && mid_run > 0 { Ok(()) } else { Err("see above".into()) }
+    println!(
+        "{recording_count} recordings replayed, {mid_run_count} from the middle: \
+         {actions} actions and {rows} rows are the same"
+    );
+    if all_match && actions > 0 && mid_run_count > 0 { Ok(()) } else { Err("see above".into()) }
 }
 
 /// Crashes defib just before and just after every `stride`th write of a run. `offset_seed` selects the offset.

@@ -1,4 +1,4 @@
-//! Generates a cluster and its timeline of events from a seed.
+//! Generates a cluster and its timeline of events from a seed. The *journal* is defib's database.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,10 +21,9 @@ use crate::simulated_daemon::{CrashPoint, CrashWriteSelector, JournalBehavior, S
 use crate::single_fault::SingleFault;
 
 /// The uneventful period at the start: a pod counts as settled after five minutes.
-const QUIET_SECS: u64 = 330;
-/// The time after the last fault is healed; longer than the longest back-off with its consequences.
-const SETTLE_SECS: u64 = 1_500;
-
+const FAULT_FREE_START_SECS: u64 = 330;
+/// How long the simulation continues after the last fault is healed: enough to recover from the longest back-off.
+const FINAL_RECOVERY_SECS: u64 = 1_500;
 /// The time for findings to close and a run to be verified once everything is healthy.
 const FINDING_CLOSE_SECS: u64 = 120;
 
@@ -54,7 +53,7 @@ pub(crate) enum ScriptEvent {
     Journal(JournalBehavior),
     /// An operator sends a command.
     Command(OperatorCommandPayload),
-    /// An operator approves the current proposal.
+    /// An operator approves the repair that defib currently proposes.
     Approve,
 }
 
@@ -112,6 +111,7 @@ pub(crate) struct SimulationScript {
     node_count: u64,
     vip_provider: SimulatedVipProvider,
     has_liveness_probes: bool,
+    /// Whether defib repairs automatically (`Act`), after approval (`Ask`) or never (`Observe`).
     mode: OperatingMode,
     /// Uses playbooks without preconditions or delays: the safety checks must hold whatever an operator writes.
     reckless: bool,
@@ -175,7 +175,7 @@ impl SimulationScript {
         let reckless = rng.chance_one_in(2);
         let disallow_every_nth_playbook = rng.chance_one_in(4).then(|| rng.choose(&[2, 3]).copied().unwrap_or(2));
         let mut events = Vec::new();
-        let mut at_s = QUIET_SECS + rng.next_in_range(0, 60);
+        let mut at_s = FAULT_FREE_START_SECS + rng.next_in_range(0, 60);
         if rng.chance_one_in(2) {
             at_s = add_quorum_loss_crash_loop(&mut rng, node_count, at_s, &mut events);
         } else {
@@ -190,7 +190,7 @@ impl SimulationScript {
         let vms_on_first_host = add_extra_events(seed, node_count, at_s, &mut events);
         events.sort_by_key(|(at, _)| *at);
         let last_s = events.last().map_or(at_s, |(at, _)| *at);
-        let duration_secs = last_s + SETTLE_SECS;
+        let duration_secs = last_s + FINAL_RECOVERY_SECS;
         // systemd restarts a killed defib. The cluster starts before defib does.
         events.extend((7..duration_secs).step_by(7).map(|at| (at, ScriptEvent::StartDefib)));
         if mode == OperatingMode::Ask {
@@ -210,7 +210,7 @@ impl SimulationScript {
             talos_only: draw_talos_only(seed),
             second_instance_mode: draw_second_instance(seed),
             single_fault: None,
-            recovery_timeout_secs: SETTLE_SECS,
+            recovery_timeout_secs: FINAL_RECOVERY_SECS,
             duration_secs,
             events,
         }
@@ -222,7 +222,7 @@ impl SimulationScript {
         let vip_provider =
             if rng.chance_one_in(3) { SimulatedVipProvider::Talos } else { SimulatedVipProvider::KubeVip };
         let has_liveness_probes = !rng.chance_one_in(4);
-        let from_s = QUIET_SECS + rng.next_in_range(0, 60);
+        let from_s = FAULT_FREE_START_SECS + rng.next_in_range(0, 60);
         let vms_on_first_host = draw_vms_on_first_host(seed);
         let single_fault = match vms_on_first_host {
             Some(_) => SingleFault::random_on_hypervisor(rng, node_count, from_s),
@@ -296,7 +296,7 @@ fn schedule_fault(events: &mut ScriptTimeline, fault: Fault, inject_at_s: u64, h
 fn add_extra_events(seed: u64, node_count: u64, at_s: u64, events: &mut ScriptTimeline) -> Option<usize> {
     add_journal_write_crashes(seed, at_s, events);
     add_disconnect_during_kubelet_restart(seed, at_s, events);
-    add_silent_faults(seed, node_count, events);
+    add_faults_that_report_healthy(seed, node_count, events);
     add_unrepairable_fault(seed, node_count, events);
     add_swapped_addresses(seed, node_count, events);
     add_hard_to_detect_fault(seed, node_count, events);
@@ -336,7 +336,7 @@ fn add_daemon_and_operator_events(rng: &mut SplitMix64, at_s: u64, events: &mut 
             CrashPoint::AfterStepBeforeOutcome,
         ];
         let crash = rng.choose(&crash).copied();
-        events.extend(crash.map(|crash| (QUIET_SECS, ScriptEvent::CrashDefib(crash))));
+        events.extend(crash.map(|crash| (FAULT_FREE_START_SECS, ScriptEvent::CrashDefib(crash))));
     }
     if rng.chance_one_in(4) {
         let at = rng.next_in_range(0, at_s);
@@ -345,7 +345,7 @@ fn add_daemon_and_operator_events(rng: &mut SplitMix64, at_s: u64, events: &mut 
     if rng.chance_one_in(3) {
         let by_ms = i64::try_from(rng.next_in_range(0, 8 * 3_600_000)).unwrap_or(0);
         events.push((
-            rng.next_in_range(QUIET_SECS, at_s),
+            rng.next_in_range(FAULT_FREE_START_SECS, at_s),
             ScriptEvent::ClockJump(if rng.chance_one_in(2) { by_ms } else { -by_ms }),
         ));
     }
@@ -358,7 +358,7 @@ fn add_daemon_and_operator_events(rng: &mut SplitMix64, at_s: u64, events: &mut 
         events.push((from + rng.next_in_range(1, 300), ScriptEvent::Journal(JournalBehavior::Healthy)));
     }
     if rng.chance_one_in(3) {
-        let from = rng.next_in_range(QUIET_SECS, at_s);
+        let from = rng.next_in_range(FAULT_FREE_START_SECS, at_s);
         let duration = Duration::from_secs(rng.next_in_range(30, 900));
         let pause = OperatorCommandPayload::Pause { cluster: None, reason: "I am at work".to_owned(), duration };
         events.push((from, ScriptEvent::Command(pause)));
@@ -375,7 +375,7 @@ fn add_daemon_and_operator_events(rng: &mut SplitMix64, at_s: u64, events: &mut 
             ..RecoveryRequest::default()
         };
         events.push((
-            rng.next_in_range(QUIET_SECS, at_s + 300),
+            rng.next_in_range(FAULT_FREE_START_SECS, at_s + 300),
             ScriptEvent::Command(OperatorCommandPayload::Recover(request)),
         ));
     }
@@ -396,7 +396,7 @@ fn draw_talos_only(seed: u64) -> bool {
 /// backup. Uses its own RNG.
 fn add_hypervisor_faults(seed: u64, node_count: u64, events: &mut ScriptTimeline) {
     let mut rng = SplitMix64::new(seed ^ 0xe703_7ed1_a0b4_28db);
-    let mut at_s = QUIET_SECS + rng.next_in_range(0, 300);
+    let mut at_s = FAULT_FREE_START_SECS + rng.next_in_range(0, 300);
     for _ in 0..rng.next_in_range(1, 3) {
         let node = format!("cp{}", rng.next_in_range(1, node_count));
         let Some(&(kind, _)) = rng.choose(&HYPERVISOR_FAULTS) else { continue };
@@ -418,12 +418,12 @@ fn add_hypervisor_faults(seed: u64, node_count: u64, events: &mut ScriptTimeline
 
 /// Adds a fault of a component that still reports healthy, lasting long enough for a playbook to react: kube-vip on all
 /// nodes, or one node's kubelet, pods or runtime. One run in six; uses its own RNG.
-fn add_silent_faults(seed: u64, node_count: u64, events: &mut ScriptTimeline) {
+fn add_faults_that_report_healthy(seed: u64, node_count: u64, events: &mut ScriptTimeline) {
     let mut rng = SplitMix64::new(seed ^ 0x8cb9_2ba7_2f3d_8dd7);
     if !rng.chance_one_in(6) {
         return;
     }
-    let at_s = QUIET_SECS + rng.next_in_range(0, 300);
+    let at_s = FAULT_FREE_START_SECS + rng.next_in_range(0, 300);
     let until_s = at_s + rng.next_in_range(100, 1_200);
     let target = rng.next_in_range(1, node_count);
     let kinds = [
@@ -449,7 +449,7 @@ fn add_unrepairable_fault(seed: u64, node_count: u64, events: &mut ScriptTimelin
     }
     let Some(&(kind, _)) = rng.choose(&UNREPAIRABLE_FAULTS) else { return };
     let fault = Fault { kind, node: format!("cp{}", rng.next_in_range(1, node_count)) };
-    let at_s = QUIET_SECS + rng.next_in_range(0, 300);
+    let at_s = FAULT_FREE_START_SECS + rng.next_in_range(0, 300);
     schedule_fault(events, fault, at_s, at_s + rng.next_in_range(100, 1_200));
 }
 
@@ -461,7 +461,7 @@ fn add_hard_to_detect_fault(seed: u64, node_count: u64, events: &mut ScriptTimel
         return;
     }
     let Some(&(kind, _)) = rng.choose(&HARD_TO_DETECT_FAULTS) else { return };
-    let at_s = QUIET_SECS + rng.next_in_range(0, 300);
+    let at_s = FAULT_FREE_START_SECS + rng.next_in_range(0, 300);
     let until_s = at_s + rng.next_in_range(100, 1_200);
     let repairable = rng
         .choose(&[FaultKind::HangApiserver, FaultKind::HangVipAgent, FaultKind::StallKubeletReportingHealthy])
@@ -481,7 +481,7 @@ fn add_swapped_addresses(seed: u64, node_count: u64, events: &mut ScriptTimeline
     if !rng.chance_one_in(12) {
         return;
     }
-    let at_s = QUIET_SECS + rng.next_in_range(0, 200);
+    let at_s = FAULT_FREE_START_SECS + rng.next_in_range(0, 200);
     let until_s = at_s + rng.next_in_range(60, 900);
     let node = format!("cp{}", rng.next_in_range(1, node_count));
     let repairable = rng.choose(&[FaultKind::StopKubelet, FaultKind::HangApiserver, FaultKind::HangEtcd]).copied();
@@ -540,8 +540,8 @@ fn add_quorum_loss_crash_loop(rng: &mut SplitMix64, node_count: u64, at_s: u64, 
     at_s + duration_secs + rng.next_in_range(0, 100)
 }
 
-/// Adds misleading observations: most machines are hidden from defib, probes of one hang while it recovers, or its
-/// responses are dropped; or it is the only one serving and is short of memory.
+/// Adds one of four situations that could mislead defib about a node: the other nodes are unreachable, its probes hang
+/// while it recovers, its API server's traffic is dropped, or it is short of memory while no other node serves.
 fn add_misleading_faults(rng: &mut SplitMix64, node_count: u64, at_s: u64, events: &mut ScriptTimeline) -> u64 {
     let target = rng.next_in_range(1, node_count);
     let mut inject_on = |number: u64, kind: FaultKind, from_s: u64, to_s: u64| {
@@ -570,7 +570,7 @@ fn add_misleading_faults(rng: &mut SplitMix64, node_count: u64, at_s: u64, event
     at_s + duration_secs
 }
 
-/// Takes down all machines but one, and makes that one unstable.
+/// Takes down all machines but one, and makes that one unstable. Of five machines, a second one may survive.
 fn add_last_node_standing(rng: &mut SplitMix64, node_count: u64, at_s: u64, events: &mut ScriptTimeline) -> u64 {
     const OUTAGE_KINDS: [FaultKind; 4] =
         [FaultKind::ApiserverCannotStart, FaultKind::HangApiserver, FaultKind::StopKubelet, FaultKind::EtcdCannotStart];
@@ -583,14 +583,14 @@ fn add_last_node_standing(rng: &mut SplitMix64, node_count: u64, at_s: u64, even
         FaultKind::MachineUpgrade,
     ];
     let duration_secs = rng.next_in_range(60, 500);
-    let first = rng.next_in_range(1, node_count);
+    let spared = rng.next_in_range(1, node_count);
     let survivor = rng.next_in_range(1, node_count);
     let mut inject = |rng: &mut SplitMix64, number: u64, kinds: &[FaultKind]| {
         let kind = rng.choose(kinds).copied().unwrap_or(FaultKind::HangApiserver);
         let fault = Fault { kind, node: format!("cp{number}") };
         schedule_fault(events, fault, at_s + rng.next_in_range(0, 30), at_s + duration_secs + rng.next_in_range(0, 5));
     };
-    for number in (1..=node_count).filter(|number| *number != survivor && (node_count < 5 || *number != first)) {
+    for number in (1..=node_count).filter(|number| *number != survivor && (node_count < 5 || *number != spared)) {
         inject(rng, number, &OUTAGE_KINDS);
     }
     inject(rng, survivor, &UNSTABLE_KINDS);
@@ -608,7 +608,7 @@ fn add_rejected_request_faults(seed: u64, node_count: u64, events: &mut ScriptTi
         return;
     }
     let Some(&(kind, _)) = rng.choose(&REJECTED_REQUEST_FAULTS) else { return };
-    let at_s = QUIET_SECS + rng.next_in_range(0, 600);
+    let at_s = FAULT_FREE_START_SECS + rng.next_in_range(0, 600);
     let until_s = at_s + rng.next_in_range(60, 1_200);
     let target = rng.next_in_range(1, node_count);
     let affected = if rng.chance_one_in(2) { 1..=node_count } else { target..=target };

@@ -18,7 +18,7 @@ const NAMESPACE: &str = "monitoring";
 const CRD_API_GROUP: &str = "monitoring.lab.invalid";
 /// The rules in one object: 300 kB of JSON, and about 10 MiB in an API server.
 const RULES_PER_OBJECT: usize = 6_000;
-/// The most objects that are written, far more than a kill needs. etcd's quota has room for them.
+/// The maximum number of objects, far more than an OOM kill needs. etcd's quota has room for them.
 const MAX_OBJECTS: usize = 150;
 /// The pause between two rounds of the operator while it adds rules.
 const WRITE_INTERVAL: Duration = Duration::from_millis(200);
@@ -127,7 +127,7 @@ impl LogCollectors {
         if self.running.len() < self.peak_running_count { self.spawn_one(lab) } else { Ok(()) }
     }
 
-    /// Whether a burst has begun and was not ended.
+    /// Whether a collector was started since the last [`Self::kill_all`].
     pub(super) fn is_running(&self) -> bool {
         !self.running.is_empty()
     }
