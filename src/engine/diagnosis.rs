@@ -1,7 +1,7 @@
 //! Every condition that defib can diagnose: one [`DiagnosisRule`] per file, registered in [`ALL_RULES`].
 //!
 //! Rules are level-triggered: they are evaluated from the whole current state, never from what changed. They are pure
-//! and stateless: the debouncer measures how long a condition lasts, and the view holds the history.
+//! and stateless: the debouncer measures how long a condition lasts, and `ClusterView` holds the history.
 
 pub(crate) mod apiserver;
 pub mod causal_map;
@@ -153,7 +153,8 @@ pub static ALL_RULES: &[&DiagnosisRule] = &[
     &vip::flapping::RULE,
 ];
 
-/// The finding that only the daemon can open. A one-shot check gets it from the daemon.
+/// Notifications or the API fallback (defib's local proxy to a ready API server) do not work. Only the daemon can open
+/// this finding, so a one-shot check gets it from there.
 pub const ALERTING_OR_FALLBACK_BROKEN_FINDING: &str = defib_self::alerting_or_fallback_broken::RULE.name;
 
 /// While this finding is open, no etcd member serves reads, and defib works out which snapshot a restore would use.

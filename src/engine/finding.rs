@@ -1,6 +1,9 @@
 //! The types that make up a finding: a named condition, its node or cluster, and its evidence.
 //!
 //! `debounce` decides when a finding opens and closes; `incident` and `safety_check` decide what follows from it.
+//!
+//! The *causal map* says which findings can *explain* (be the cause of) which others. A *warning* is a finding with
+//! [`Severity::Risk`].
 
 pub mod threshold;
 

@@ -66,8 +66,8 @@ pub enum RecordingError {
     #[error("{} is not a defib recording ({reason})", file.display())]
     NotARecording { file: PathBuf, reason: String },
     /// A newer version wrote the file.
-    #[error("{} has format version {format_version}, but this binary supports up to version {FORMAT_VERSION}; use the defib \
-             version that wrote it", file.display())]
+    #[error("{} has format version {format_version}, but this binary supports up to version {FORMAT_VERSION}; use the \
+             defib version that wrote it", file.display())]
     NewerFormat { file: PathBuf, format_version: u64 },
     /// A line is damaged.
     #[error("{}:{line}: {reason}", file.display())]
@@ -193,6 +193,7 @@ pub enum RecordingLine {
     End(String),
 }
 
+// Implements `RecordingCodec` for each struct, with the JSON key of each field.
 fields! {
     RecordedEngineInput { now: "now", events: "events" }
     RecordedBatch { now: "now", batch_number: "batch", records: "records", intents: "steps" }

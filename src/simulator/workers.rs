@@ -1,8 +1,8 @@
 //! The workers of a simulated cluster, and what is installed on them.
 //!
 //! Workers always report, unless the control plane machines are too small. Then the workers are too small as well, as
-//! in the scenario `incident-b`: the first worker's kubelet is OOM-killed every few minutes. The node status version
-//! is from the real outage; the sizes and the timing are made up.
+//! in the scenario `incident-b`: the first worker's kubelet is OOM-killed every few minutes. The version of the node
+//! status resource is from the real outage; the sizes and the timing are made up.
 //!
 //! A worker is *lost* while it is NotReady or does not renew its lease.
 
@@ -31,7 +31,7 @@ impl ClusterModel {
         }
     }
 
-    /// Returns incident B's monitoring stack, in the one probe result after it was installed.
+    /// Returns the workloads installed since the previous probe: a monitoring stack, right after memory became short.
     pub(crate) fn new_workloads(&self) -> NewWorkloads {
         let created_within = ProbeKind::NewWorkloads.interval();
         let is_new =

@@ -3,6 +3,7 @@
 //!
 //! In the JSON output, `story` is the scenario, `model` marks a simulation, `holds` counts the checks that blocked a
 //! repair, and `alone_*` is the baseline without defib. `incident-a` is CPU starvation; `incident-b` is OOM kills.
+//! `roots` are the root causes, `away_ms` is the downtime, and `looks` is the symptom group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};

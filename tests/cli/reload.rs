@@ -1,4 +1,6 @@
 //! Reloading the configuration of a running daemon: applied or rejected as a whole.
+//!
+//! In the configuration, `canaries` are the network check addresses, and `arm` lists the allowed playbooks.
 
 use std::process::{Command, Stdio};
 
@@ -21,7 +23,8 @@ fn edit_config(env: &CliTestEnv, from: &str, to: &str) {
 fn outage_after_kubelet_restart() -> CliTestEnv {
     let env = CliTestEnv::with_outage();
     let now = defib_system::clock::Clock::start().now().wall;
-    let intent = StepIntentRow {
+    // The journal's row for a repair step. From its reservation on, it counts against the rate limits.
+    let restart_step = StepIntentRow {
         step_id: "prod/R-1/2".to_owned(),
         run_id: "R-1".to_owned(),
         cluster: "prod".to_owned(),
@@ -35,7 +38,7 @@ fn outage_after_kubelet_restart() -> CliTestEnv {
     };
     let journal = Journal::open(&env.journal_dir(), UnixMs(now.0)).unwrap().journal;
     let (sender, receiver) = std::sync::mpsc::channel();
-    let batch = WriteBatch { step_intents: vec![intent], ..WriteBatch::default() };
+    let batch = WriteBatch { step_intents: vec![restart_step], ..WriteBatch::default() };
     journal.append(batch, move |result| sender.send(result).unwrap());
     receiver.recv().unwrap().unwrap();
     env

@@ -17,8 +17,8 @@ use crate::support::{DaemonProcess, E2eContext, wait_until};
 const CPU_BURNER_COUNT: usize = 3;
 /// `make nightly` sets `STARVED_MINUTES=10`.
 const DEFAULT_STARVATION_MINUTES: u64 = 1;
-/// The 30-second averages are known after this time.
-const SETTLED_AFTER: Duration = Duration::from_secs(30);
+/// defib needs this long to compute its 30-second averages.
+const WARMUP_DURATION: Duration = Duration::from_secs(30);
 
 /// Starves the defib host until dropped, even after a failed test.
 struct CpuStarvation<'a> {
@@ -47,7 +47,8 @@ impl Drop for CpuStarvation<'_> {
     }
 }
 
-/// Returns every finding ever raised, with its evidence. Ignores advice and `observer-overloaded`, which is true here.
+/// Returns every finding ever raised, with its evidence. Ignores advice, and `observer-overloaded` (defib itself is
+/// overloaded), which is true here.
 fn raised_findings(daemon: &DaemonProcess) -> BTreeMap<String, String> {
     let is_relevant = |name: &str| {
         name != "observer-overloaded" && diagnosis::find_rule(name).is_none_or(|rule| rule.severity != Severity::Advice)
@@ -76,7 +77,7 @@ pub(crate) fn raises_no_false_findings(e2e: &E2eContext) {
     let config = e2e.write_config("starved", &edits);
     let mut daemon = e2e.spawn_daemon(&config);
     wait_until("the daemon's probes succeed", Duration::from_secs(60), || healthy_probe_count(e2e) > 0.0);
-    std::thread::sleep(SETTLED_AFTER);
+    std::thread::sleep(WARMUP_DURATION);
     // This finding is true for the lab's host, and opens a little later.
     let overcommitted =
         || raised_findings(&daemon).keys().filter(|finding| finding.contains("host-overcommitted")).count();

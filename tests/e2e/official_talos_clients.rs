@@ -1,7 +1,7 @@
 //! Validates the lab and defib against Talos's own code: its client, its message types and `talosctl`.
 //!
-//! The lab's machined and defib have the same authors, and may share a mistake. Talos's own code behaves here as it
-//! does against a real cluster.
+//! The lab's mock Talos API (machined) and defib have the same authors, and may share a mistake. Talos's own code
+//! behaves here as it does against a real cluster.
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -24,6 +24,7 @@ type ExpectedCall = (&'static str, &'static str, Value, &'static str, &'static s
 
 /// Makes calls with Talos's client, and returns the responses as decoded by Talos's own types.
 pub(crate) fn call_talos(e2e: &E2eContext, talos_context: &str, node: LabNode, calls: &[Value]) -> Vec<Value> {
+    // The paths of the lab's files and binaries.
     let layout = e2e.lab.layout();
     let input = json!({
         "talosconfig": layout.talosconfig_file(),

@@ -20,9 +20,9 @@ use crate::talos_client::{
 /// The stand-in's port on the defib host's loopback address, for which the lab's certificates are valid.
 const PORT: u16 = 50_001;
 /// How long the stand-in's kubelet takes to stop.
-const STOP_DURATION: Duration = Duration::from_secs(4);
+const KUBELET_STOP_DURATION: Duration = Duration::from_secs(4);
 
-/// Exits when its stdin closes, however the test ends.
+/// A fake Talos node, built from Talos's own code. Exits when its stdin closes, however the test ends.
 struct TalosStandIn {
     child: Child,
 }
@@ -38,7 +38,7 @@ impl TalosStandIn {
             "listen": format!("127.0.0.1:{PORT}"),
             "hostname": "cp1",
             "member": "00000000000000ff",
-            "stopping_ms": STOP_DURATION.as_millis(),
+            "stopping_ms": KUBELET_STOP_DURATION.as_millis(),
         });
         writeln!(child.stdin.as_mut().unwrap(), "{spec}").unwrap();
         // The stand-in prints a line once it serves.
@@ -61,6 +61,7 @@ fn write_config(e2e: &E2eContext) -> TestConfig {
     let config_file = layout.run_dir().join("e2e-stand-in.yaml");
     let journal_dir = layout.run_dir().join("e2e-stand-in");
     let _ = std::fs::remove_dir_all(&journal_dir);
+    // The high-water mark, by which defib would notice that the journal was deleted.
     let _ = std::fs::remove_file(journal_dir.with_extension("mark"));
     // Only Talos is there: the other ports are closed.
     let text = format!(

@@ -7,6 +7,9 @@
 //! - Its DNS name has several addresses of one family, or the address of a node.
 //! - Two connections that work at the same time lead to different API servers. If two nodes claim one floating
 //!   address, a connection breaks as soon as the packets go to the other node.
+//!
+//! A `KubeconfigRoute` is how the operator's kubeconfig reaches the cluster: its server and any proxy. Deadlines are
+//! `TimeoutInstant`s, whose clock stops while defib itself is stalled.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,4 +1,4 @@
-//! Tests the observer and its scheduler against servers on loopback.
+//! Tests `ClusterObserver`, which sends the probes, and its scheduler against servers on loopback.
 
 use std::time::Instant;
 
@@ -46,6 +46,7 @@ fn cp1_target() -> ProbeTarget {
 }
 
 /// Formats each probe as `TARGET ROUTE KIND`. The target `own` is cluster-wide, and `canary` is a network check.
+/// The probe `safety-nets` checks defib's own notifications and API fallback proxy.
 fn probe_names(observer: &ClusterObserver) -> Vec<String> {
     let name = |(target, route, kind): (ProbeTarget, ProbeAccessRoute, ProbeKind)| {
         format!("{target} {route:?} {}", kind.name())

@@ -1,4 +1,4 @@
-//! Starts the servers: the socket next to the journal, and the configured listeners.
+//! Starts the servers: the Unix control socket for the CLI, and the configured HTTP listeners.
 //!
 //! Each has its own thread, so a large request delays no probe, and HTTP load delays no command.
 //!
@@ -61,6 +61,7 @@ pub(super) fn start_servers(
         if let Some(listen) = metrics_listener_config {
             threads.push(spawn_server("metrics", web::serve_metrics(listen, Arc::clone(&monitoring)))?);
         }
+        // `request_guard` decides which HTTP requests are accepted.
         let site = DashboardSite::new(Arc::clone(hub), monitoring, (request_guard, login_tokens), journal.to_owned());
         threads.push(spawn_server("listener", web::serve_dashboard(listener, Arc::new(site)))?);
     }

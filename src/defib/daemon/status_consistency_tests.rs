@@ -1,5 +1,8 @@
 //! Checks, for each second of every rehearsal, that `status` with and without a daemon, the dashboard, the
 //! notifications and `report` agree.
+//!
+//! A rehearsal is a simulated outage. The headline is the summary at the top of each output, and a cell is the state of
+//! one layer, such as etcd, on one node.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -33,6 +36,7 @@ use crate::daemon::rehearsal::DELAY_BEFORE_FIRST_EVENT;
 use crate::engine_driver::{EngineDriver, EngineIo};
 
 const SECOND: Duration = Duration::from_secs(1);
+const SEED: u64 = 1;
 
 /// Collects the engine's requests in one iteration.
 #[derive(Default)]
@@ -103,7 +107,7 @@ fn simulate(scenario: &Scenario, mode: OperatingMode, playbooks: &[Playbook]) ->
         StatusHubSettings { mode, clusters: vec![test_cluster()], simulated: true, ..StatusHubSettings::default() };
     let first_fault = MonotonicTime(0) + DELAY_BEFORE_FIRST_EVENT;
     let mut next_second = MonotonicTime(10_000);
-    let mut world = SimulatedWorld::new(&settings, scenario.build_model(1), 1);
+    let mut world = SimulatedWorld::new(&settings, scenario.build_model(SEED), SEED);
     let mut driver =
         EngineDriver::new(&settings, &SavedState::default(), clock_at(next_second), CapturingEngineIo::default());
     let mut scenario_events = scenario.events.iter().peekable();
@@ -125,7 +129,8 @@ fn simulate(scenario: &Scenario, mode: OperatingMode, playbooks: &[Playbook]) ->
         {
             apply_scenario_event(&mut world, scenario_event);
         }
-        let mut events = world.advance_to(now.monotonic, true);
+        let is_daemon_running = true;
+        let mut events = world.advance_to(now.monotonic, is_daemon_running);
         let health = DefibProcessHealth { timer_lag: Duration::ZERO, pause_reason_from_file: None };
         if now.monotonic == next_second {
             events.push(EngineEvent::DefibProcessHealth(health));

@@ -6,6 +6,8 @@
 //! Only a known loss counts: a target in an unknown state, or a defib that is cut off from the network, proves no harm.
 //! Neither does the loss of a machine that someone else took down on purpose afterwards. If something broke by
 //! coincidence, an operator acknowledges it and defib continues.
+//!
+//! A *run* is one execution of a repair playbook, and a *step* is one of its actions.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -33,7 +35,8 @@ pub(crate) struct CircuitBreaker {
 
 #[derive(Debug)]
 struct RegressionWatch {
-    regression: PostRepairRegression,
+    /// What is reported if something gets worse. Its `kind` is a placeholder until then.
+    regression_template: PostRepairRegression,
     /// The nodes whose etcd served before the step.
     etcd_serving_before_step: Vec<NodeName>,
     /// The nodes whose API server was ready before the step.
@@ -44,7 +47,7 @@ struct RegressionWatch {
     /// The voters that the step takes down by design while the run is in progress.
     exempt: ExemptVoters,
     /// `None` while the run is in progress.
-    ended_at: Option<MonotonicTime>,
+    run_ended_at: Option<MonotonicTime>,
     /// The start of a loss that the step does not cause by design.
     unexpected_loss_since: Option<MonotonicTime>,
     /// The start of any loss, including one by design. Used once the run has ended.
@@ -94,7 +97,12 @@ impl CircuitBreaker {
         let node = node.clone();
         let is_ready = |node: &&NodeName| view.is_apiserver_ready(node);
         self.watches.push(RegressionWatch {
-            regression: PostRepairRegression { run_id, playbook, node, kind: RegressionKind::ApiAvailabilityLost },
+            regression_template: PostRepairRegression {
+                run_id,
+                playbook,
+                node,
+                kind: RegressionKind::ApiAvailabilityLost,
+            },
             etcd_serving_before_step: view
                 .nodes()
                 .iter()
@@ -105,7 +113,7 @@ impl CircuitBreaker {
             shut_down_by_others: BTreeSet::new(),
             api_was_up: is_api_up(view) == Some(true),
             exempt,
-            ended_at: None,
+            run_ended_at: None,
             unexpected_loss_since: None,
             any_loss_since: None,
         });
@@ -119,19 +127,21 @@ impl CircuitBreaker {
     ) -> Option<PostRepairRegression> {
         let now = view.now;
         for watch in &mut self.watches {
-            if current_run != Some(watch.regression.run_id.as_str()) {
-                watch.ended_at.get_or_insert(now);
+            if current_run != Some(watch.regression_template.run_id.as_str()) {
+                watch.run_ended_at.get_or_insert(now);
             }
         }
-        self.watches
-            .retain(|watch| watch.ended_at.is_none_or(|ended| now.duration_since(ended) <= REGRESSION_WATCH_PERIOD));
+        self.watches.retain(|watch| {
+            watch.run_ended_at.is_none_or(|ended| now.duration_since(ended) <= REGRESSION_WATCH_PERIOD)
+        });
         if self.regression.is_some() || self.watches.is_empty() {
             return None;
         }
+        // `fleet` is the state that all monitored clusters share.
         let is_defib_connected = view.fleet.has_response_outside_cluster || count_recent_probe_responses(view) > 0;
         for watch in &mut self.watches {
             let is_step_target =
-                |node: &NodeName| *node == watch.regression.node && watch.exempt != ExemptVoters::NoNodes;
+                |node: &NodeName| *node == watch.regression_template.node && watch.exempt != ExemptVoters::NoNodes;
             let taken_down = watch
                 .etcd_serving_before_step
                 .iter()
@@ -144,7 +154,7 @@ impl CircuitBreaker {
             let any_loss = watch.current_loss(view, ExemptVoters::NoNodes);
             watch.unexpected_loss_since = loss_start(watch.unexpected_loss_since, unexpected_loss);
             watch.any_loss_since = loss_start(watch.any_loss_since, any_loss);
-            let (since, loss) = if watch.ended_at.is_some() {
+            let (since, loss) = if watch.run_ended_at.is_some() {
                 (watch.any_loss_since, any_loss)
             } else {
                 (watch.unexpected_loss_since, unexpected_loss)
@@ -152,7 +162,7 @@ impl CircuitBreaker {
             if let (Some(since), Some(loss)) = (since, loss)
                 && now.duration_since(since) >= MIN_LOSS_DURATION
             {
-                let regression = PostRepairRegression { kind: loss, ..watch.regression.clone() };
+                let regression = PostRepairRegression { kind: loss, ..watch.regression_template.clone() };
                 self.watches.clear();
                 self.regression = Some(regression.clone());
                 return Some(regression);
@@ -181,7 +191,7 @@ impl RegressionWatch {
         }
         let is_exempt = |node: &NodeName| match exempt {
             ExemptVoters::NoNodes => false,
-            ExemptVoters::TargetNode => *node == self.regression.node,
+            ExemptVoters::TargetNode => *node == self.regression_template.node,
             ExemptVoters::AllNodes => true,
         };
         let fails =

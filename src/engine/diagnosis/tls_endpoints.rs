@@ -24,7 +24,7 @@ pub(crate) struct TlsEndpoint {
     /// Other probes that use the same port.
     same_port_probes: &'static [ProbeKind],
     /// Identifies the server in the list of presented certificates.
-    certificate_kind: TlsServer,
+    tls_server: TlsServer,
 }
 
 pub(crate) static APISERVER: TlsEndpoint = TlsEndpoint {
@@ -32,7 +32,7 @@ pub(crate) static APISERVER: TlsEndpoint = TlsEndpoint {
     credential: "kubernetes",
     probe_kind: ProbeKind::Apiserver,
     same_port_probes: &[ProbeKind::ApiserverVersion],
-    certificate_kind: TlsServer::Apiserver,
+    tls_server: TlsServer::Apiserver,
 };
 
 pub(crate) static ETCD: TlsEndpoint = TlsEndpoint {
@@ -40,7 +40,7 @@ pub(crate) static ETCD: TlsEndpoint = TlsEndpoint {
     credential: "etcd",
     probe_kind: ProbeKind::EtcdStatus,
     same_port_probes: &[ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdReadSerializable, ProbeKind::EtcdMembers],
-    certificate_kind: TlsServer::Etcd,
+    tls_server: TlsServer::Etcd,
 };
 
 pub(crate) static TALOS: TlsEndpoint = TlsEndpoint {
@@ -48,7 +48,7 @@ pub(crate) static TALOS: TlsEndpoint = TlsEndpoint {
     credential: "talos",
     probe_kind: ProbeKind::NodeServices,
     same_port_probes: &[ProbeKind::NodeContainers, ProbeKind::MachineMetrics, ProbeKind::BootStage],
-    certificate_kind: TlsServer::Talos,
+    tls_server: TlsServer::Talos,
 };
 
 pub(crate) static ALL_TLS_ENDPOINTS: [&TlsEndpoint; 3] = [&APISERVER, &ETCD, &TALOS];
@@ -59,7 +59,7 @@ pub(crate) const TLS_ENDPOINT_PROBE_KINDS: &[ProbeKind] =
 
 /// Certificates that were issued together expire together. If unrelated ones have all expired by defib's clock, the
 /// clock is wrong.
-const SAME_ISSUE_WINDOW: Duration = Duration::from_secs(24 * 3_600);
+const ISSUED_TOGETHER_WINDOW: Duration = Duration::from_secs(24 * 3_600);
 
 impl TlsEndpoint {
     /// Returns the newest result from the server itself, or `None` if it was probed through Talos.
@@ -120,7 +120,7 @@ impl TlsEndpoint {
             // A server that responds has a new certificate by now.
             None => {
                 view.lookup_node_probe(node, self.probe_kind).probe_data().is_none()
-                    && is_certificate_valid(view, node, self.certificate_kind) == Some(false)
+                    && is_certificate_valid(view, node, self.tls_server) == Some(false)
             }
         };
         expired && wrong_local_clock_evidence(view).is_none()
@@ -148,7 +148,7 @@ impl TlsEndpoint {
             return Some(*at);
         }
         let certificates = view.node_probe_data::<Vec<ServerCertificate>>(node).ok()?;
-        let not_after = certificates.iter().find(|cert| cert.server == self.certificate_kind)?.not_after;
+        let not_after = certificates.iter().find(|cert| cert.server == self.tls_server)?.not_after;
         if not_after <= view.wall_clock_now { Some(not_after) } else { None }
     }
 
@@ -224,7 +224,7 @@ pub(crate) fn wrong_local_clock_evidence(view: &ClusterView<'_>) -> Option<Strin
         }
     }
     let were_issued_separately = match (expiries.iter().min(), expiries.iter().max()) {
-        (Some(first), Some(last)) => last.duration_since(*first) > SAME_ISSUE_WINDOW,
+        (Some(first), Some(last)) => last.duration_since(*first) > ISSUED_TOGETHER_WINDOW,
         _ => false,
     };
     let is_clock_wrong = servers.len() > 1 && (not_yet_valid || were_issued_separately);

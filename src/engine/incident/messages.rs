@@ -1,4 +1,7 @@
 //! The journal messages of an incident: the opening message, and subsequent changes.
+//!
+//! An incident groups the findings (detected problems) that share a root cause. A `TrackedIncident` holds the `current`
+//! incident and what was last written about it to the journal.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! The `machine` table: the machines that the journal knows.
+//! The journal's `machine` table: every node that is or was monitored. Comparing it with the configuration reveals
+//! renamed nodes and clusters.
 
 use rusqlite::{Connection, params};
 
@@ -34,7 +35,7 @@ pub(crate) fn save_nodes_and_detect_renames(
     configured: &[EverMonitoredNode],
 ) -> rusqlite::Result<Vec<RenamesRecordBody>> {
     let before = load_machines(connection)?;
-    // The real number is filled in below, once the table is known to have changed.
+    // The number of the latest playbook run is filled in below, once the table is known to have changed.
     let placeholder_run_number = 0;
     let (renames, mut after) = detect_renames(&before, configured, placeholder_run_number);
     let mut rename_records = vec![renames];
@@ -63,6 +64,7 @@ pub(crate) fn save_nodes_and_detect_renames(
             node.firmware_uuids.join(" ")
         ])?;
     }
+    // The `intent` table has a row for each playbook step. A run ID looks like `R-3`.
     let mut run_ids = connection.prepare("SELECT run FROM intent")?;
     let mut highest_playbook_run_number: u64 = 0;
     for run_id in run_ids.query_map([], |row| column_text(row, 0))? {

@@ -45,7 +45,7 @@ pub(crate) fn group_by_playbook<'a>(entries: impl Iterator<Item = BlockedEntry<'
         let checks: Vec<&str> = blockers.iter().map(|blocker| blocker.safety_check_name.as_str()).collect();
         ((playbook, checks), (node, blockers))
     });
-    // For a change of the cluster, the text already says what must change.
+    // `unblock_text` says what would unblock the playbook. If that is a change of state, `text` already says so.
     let describe = |blocker: &&BlockerJson| match blocker.unblock_category {
         UnblockCategory::StateChanges => blocker.text.clone(),
         UnblockCategory::TimePasses | UnblockCategory::OperatorActs => {

@@ -16,13 +16,14 @@ use crate::metrics::{FINDING_METRIC, INCIDENT_METRIC};
 use crate::status_hub::StatusHub;
 
 /// The loop runs at least every second. After this time without a run it is stuck.
-const STUCK_AFTER: Duration = Duration::from_secs(10);
+const MAIN_LOOP_STALL_THRESHOLD: Duration = Duration::from_secs(10);
 /// How long rendered metrics are reused.
 const METRICS_CACHE_TTL: Duration = Duration::from_millis(100);
 
 /// Serves the monitoring endpoints on every listener.
 #[derive(Debug)]
 pub struct MonitoringEndpoints {
+    /// Holds the latest status that the main loop published for each cluster.
     hub: Arc<StatusHub>,
     metrics: PrometheusHandle,
     /// The last rendered metrics, and when they were made.
@@ -46,7 +47,9 @@ impl MonitoringEndpoints {
                 text_response(StatusCode::OK, "text/plain; version=0.0.4", self.render_metrics())
             }
             (&Method::GET, "/healthz") => match self.hub.time_since_main_loop_ran() {
-                lag if lag <= STUCK_AFTER => text_response(StatusCode::OK, "text/plain", "ok\n".to_owned()),
+                lag if lag <= MAIN_LOOP_STALL_THRESHOLD => {
+                    text_response(StatusCode::OK, "text/plain", "ok\n".to_owned())
+                }
                 lag => {
                     let message = format!("the main loop has been stalled for {} s\n", lag.as_secs());
                     text_response(StatusCode::SERVICE_UNAVAILABLE, "text/plain", message)
@@ -96,7 +99,10 @@ fn not_ready_reason(hub: &StatusHub) -> Option<String> {
     if let Some(reason) = &settings.no_journal_reason {
         return Some(format!("defib is only observing. Reason: {reason}"));
     }
-    let ready = |cluster: &str| hub.latest_status(cluster).1.is_some_and(|status| status.is_journal_available);
+    let ready = |cluster: &str| {
+        let (_revision, status) = hub.latest_status(cluster);
+        status.is_some_and(|status| status.is_journal_available)
+    };
     let names = settings.clusters.iter().map(|cluster| cluster.name.as_str());
     let not_ready: Vec<&str> = names.filter(|name| !ready(name)).collect();
     if not_ready.is_empty() {

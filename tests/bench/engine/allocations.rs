@@ -1,5 +1,5 @@
 //! Measures the engine's allocations for the same 500 healthy clusters that `defib-bench-engine` times: the memory that
-//! it holds, and how often an insignificant observation allocates.
+//! it holds, and how often it allocates for an observation (a probe result) that causes no output.
 //!
 //! A separate binary, so that nothing else pays for the counting. Prints one JSON object, which `defib-bench` reads.
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command-line tool prints its results")]
@@ -77,7 +77,7 @@ fn main() -> ExitCode {
 }
 
 fn measure() -> Result<AllocationOutput, defib_formats::yaml::YamlErrors> {
-    let (mut environment, mut fleet) = bench_environment::new_environment_and_engine()?;
+    let (mut environment, mut engine) = bench_environment::new_environment_and_engine()?;
     let mut output = AllocationOutput::default();
     let mut last_outcomes = BTreeMap::new();
     for second in 1..=WARMUP_S + MEASUREMENT_DURATION_S {
@@ -85,9 +85,9 @@ fn measure() -> Result<AllocationOutput, defib_formats::yaml::YamlErrors> {
             let now = bench_environment::clock_reading_at(at);
             let is_unchanged = is_repeat(&mut last_outcomes, &event);
             let region = Region::new(ALLOCATOR);
-            fleet.handle_event(event, now);
-            let is_evaluation_due = fleet.next_poll_at().is_some_and(|wake| wake <= at);
-            let has_output = bench_environment::poll_until_idle(&mut fleet, now);
+            engine.handle_event(event, now);
+            let is_evaluation_due = engine.next_poll_at().is_some_and(|wake| wake <= at);
+            let has_output = bench_environment::poll_until_idle(&mut engine, now);
             let stats = region.change();
             if second > WARMUP_S && !has_output {
                 let counter = match (is_evaluation_due, is_unchanged) {
@@ -101,7 +101,7 @@ fn measure() -> Result<AllocationOutput, defib_formats::yaml::YamlErrors> {
     }
     // The engine's heap is what dropping it frees.
     let end = Region::new(ALLOCATOR);
-    drop(fleet);
+    drop(engine);
     output.heap_bytes = end.change().bytes_deallocated;
     Ok(output)
 }

@@ -48,7 +48,7 @@ impl HostState {
     }
 }
 
-/// A kubeadm lab does not write this file.
+/// Whether another lab (test cluster) runs here. Labs save the host's state to this file, except for kubeadm labs.
 fn has_other_labs() -> bool {
     fs::metadata("/run/defib-lab.before").is_ok_and(|metadata| metadata.len() > 0)
 }

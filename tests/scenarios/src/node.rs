@@ -39,6 +39,7 @@ pub(super) struct SimNode {
     metrics: SimNodeMetrics,
     /// The Talos machine stage.
     stage: String,
+    /// Simulates that another machine responds at this node's address.
     identity_overrides: MachineIdentityOverrides,
     cluster_api: ClusterApiState,
     has_leader: bool,
@@ -186,6 +187,7 @@ impl SimNode {
             }
             ("machine", _) => return self.metrics.apply_machine_clause(&clause.split(' ').collect::<Vec<_>>(), now),
             ("containerd", state) => drop(self.service_states.insert("containerd", parse_talos_service_state(state)?)),
+            // `sends` is the kernel log that the node ships to defib.
             ("kubelet" | "kernel" | "sends", _) if self.logs.apply_clause(component, clause, now) => {}
             ("kubelet", state) => {
                 if (state == "Running") != self.service_states.get("kubelet").is_some_and(|known| known == "Running") {
@@ -374,7 +376,8 @@ impl SimNode {
             ProbeKind::EtcdNodeLeases => ProbeData::EtcdNodeLeases(world.node_leases.probe_data_at(sent_at)),
             ProbeKind::LeaderLeasesFromEtcd => ProbeData::LeaderLeasesFromEtcd(leader_leases(world, sent_at)),
             ProbeKind::EtcdMetrics => {
-                ProbeData::EtcdMetrics(Box::new(self.metrics.scrape_etcd(self.number == 1, sent_at)))
+                let is_leader = self.number == 1;
+                ProbeData::EtcdMetrics(Box::new(self.metrics.scrape_etcd(is_leader, sent_at)))
             }
             ProbeKind::MachineMetrics => {
                 ProbeData::MachineMetrics(Box::new(self.metrics.sample_machine_metrics(sent_at)))

@@ -1,6 +1,9 @@
 //! Calls that modify etcd's store or leader: compaction, defragmentation, disarming an alarm, and moving the leader.
 //! Each is idempotent, except that a second leader move fails because the member that gets the call no longer leads.
 //! `action_execution` decides when they are called.
+//!
+//! Deadlines are `TimeoutInstant`s, whose clock stops while defib itself is stalled. `ProbeError` is the error of any
+//! request to a node, not only of a probe.
 
 use std::time::Duration;
 

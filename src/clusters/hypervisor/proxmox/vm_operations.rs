@@ -1,7 +1,7 @@
 //! Starts, resumes or resets a node's VM, or raises its CPU weight.
 //!
-//! The request names one VM on one host. A VM that has moved since, or whose state no longer fits the step, is not
-//! changed. Verification checks separately whether the node comes back.
+//! The request names one VM on one host. A VM that has moved since, or whose state no longer fits the operation, is not
+//! changed. The playbook verifies separately whether the node comes back.
 
 use std::time::{Duration, Instant};
 
@@ -47,6 +47,7 @@ pub(super) async fn perform_vm_operation(client: &ProxmoxClient, request: VmOper
 struct VmCommandTarget<'a> {
     client: &'a ProxmoxClient,
     vm: VmRef<'a>,
+    /// After this deadline, a command is no longer sent.
     send_before: Instant,
     timeout: Duration,
 }

@@ -38,6 +38,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
             return condition_absent_if_vm_state_known(vm);
         }
         let details = describe_stop(vm);
+        // If the initiator is known, no warning is blamed for the stop.
         RuleVerdict::raised(format!("VM {} on {} is {}{details}", vm.id, vm.host, vm.state))
             .mark_evidence_names_cause_if(
                 vm.stopped_by.as_ref().is_some_and(|initiator| *initiator != VmStopInitiator::GuestOrCrash),

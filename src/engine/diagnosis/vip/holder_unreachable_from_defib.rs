@@ -34,7 +34,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 /// A slower read may have waited for the election of another leader.
-const MAX_READ_WITHOUT_ELECTION: Duration = Duration::from_millis(500);
+const MAX_READ_LATENCY_WITHOUT_ELECTION: Duration = Duration::from_millis(500);
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let Some((holder, peer)) = unreachable_holder_and_connected_peer(view) else { return RuleVerdict::ConditionAbsent };
@@ -45,6 +45,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
 
 /// Returns the last VIP holder and since when it has been unresponsive, if nothing responds at the VIP either.
 pub(crate) fn unresponsive_vip_holder<'a>(view: &ClusterView<'a>) -> Option<(&'a NodeName, MonotonicTime)> {
+    // `sample_windows` is the recent probe history. The TLS certificate at the VIP identifies its holder.
     let holder = view.observations.sample_windows.last_vip_holder_by_certificate()?;
     let since = view.observations.etcd_member_liveness.get(holder).unreachable_since?;
     let is_unreachable = |lookup: ProbeLookup<'_>| lookup.failure().is_some_and(|failure| !failure.proves_machine_up());
@@ -71,7 +72,7 @@ pub(super) fn unreachable_holder_and_connected_peer<'a>(
         };
         let read_served_under_holder = is_holder_leader
             && read.sent_at >= since
-            && read.finished_at.duration_since(read.sent_at) < MAX_READ_WITHOUT_ELECTION;
+            && read.finished_at.duration_since(read.sent_at) < MAX_READ_LATENCY_WITHOUT_ELECTION;
         view.etcd_serves_linearizable_reads(peer)
             && (read_served_under_holder
                 || view.etcd_metrics_window(peer).is_ok()

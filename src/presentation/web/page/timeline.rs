@@ -1,5 +1,7 @@
 //! The event list, newest first, in the journal's wording. An intermittent finding is listed once, because the health
 //! history chart shows each occurrence. `defib history` has everything.
+//!
+//! The journal is defib's event database. A finding is a detected problem.
 
 use std::borrow::Cow;
 
@@ -57,6 +59,7 @@ fn build_entries(rows: &[RecordRow]) -> Vec<EventListEntry<'_>> {
     let mut entries: Vec<EventListEntry<'_>> = Vec::new();
     let mut history = JournalHistory::default();
     for row in rows.iter().rev() {
+        // What the record changes, given the records before it.
         let significance = history.apply_record_and_prune_history(row.into(), &row.cluster, &row.body);
         match &row.body {
             RecordBody::Finding(FindingBody { finding, node_or_cluster, evidence: text, .. }) => {

@@ -70,8 +70,8 @@ fn run() -> Result<TestSummary, RunnerError> {
         Some("lab") => SuiteTier::Lab,
         _ => return Err(RunnerError::Usage),
     };
-    let messages = PathBuf::from(arguments.next().ok_or(RunnerError::Usage)?);
-    let selections = select(&messages, tier, &arguments.next().unwrap_or_default())?;
+    let cargo_messages_file = PathBuf::from(arguments.next().ok_or(RunnerError::Usage)?);
+    let selections = select_tests(&cargo_messages_file, tier, &arguments.next().unwrap_or_default())?;
     let scheduled_as = |scheduling| selections.iter().filter(move |(suite, _)| suite.scheduling == scheduling);
 
     let started = Instant::now();
@@ -88,9 +88,9 @@ fn run() -> Result<TestSummary, RunnerError> {
     Ok(TestSummary { results, wall_duration: started.elapsed() })
 }
 
-fn select(messages: &Path, tier: SuiteTier, filter: &str) -> Result<Vec<SuiteSelection>, RunnerError> {
+fn select_tests(cargo_messages_file: &Path, tier: SuiteTier, filter: &str) -> Result<Vec<SuiteSelection>, RunnerError> {
     let mut selections = Vec::new();
-    for suite in suite::read_suites(messages)?.into_iter().filter(|suite| suite.tier == tier) {
+    for suite in suite::read_suites(cargo_messages_file)?.into_iter().filter(|suite| suite.tier == tier) {
         let mut names = suite.list_tests()?;
         names.retain(|name| format!("{} {name}", suite.name).contains(filter));
         if !names.is_empty() {

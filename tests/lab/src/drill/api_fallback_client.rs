@@ -4,6 +4,8 @@
 //! Runs on the defib host and shares nothing with defib. It continuously sends requests over new connections, keeps
 //! other connections open with one request per second, and watches leases over one more. Failures are recorded with
 //! their time and evaluated elsewhere.
+//!
+//! The `DrillTimeline` is the event log of a drill: a scripted outage in the test lab.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -32,7 +34,7 @@ const OBJECT_PATH: &str = "/api/v1/namespaces/kube-system";
 /// The watched leases, which controllers renew every two seconds.
 const WATCH_PATH: &str = "/apis/coordination.k8s.io/v1/leases?watch=true";
 /// The most failures that are kept.
-const MAX_FAILURES: usize = 10_000;
+const MAX_RECORDED_FAILURES: usize = 10_000;
 
 /// The client's statistics so far.
 #[derive(Clone, Debug, Default)]
@@ -64,13 +66,13 @@ impl FallbackClient {
         namespace_file: PathBuf,
     ) -> Result<Self, LabProbeError> {
         let stats = Arc::new(Mutex::new(FallbackClientStats::default()));
-        let shared = Arc::clone(&stats);
+        let task_stats = Arc::clone(&stats);
         let thread = NamespaceThread::spawn("client", namespace_file, move |tasks| {
-            tasks.spawn(send_requests(address, client.clone(), Arc::clone(&shared), Arc::clone(&timeline)));
+            tasks.spawn(send_requests(address, client.clone(), Arc::clone(&task_stats), Arc::clone(&timeline)));
             for _ in 0..PERSISTENT_CONNECTIONS {
-                tasks.spawn(keep_connection(address, client.clone(), Arc::clone(&shared), Arc::clone(&timeline)));
+                tasks.spawn(keep_connection(address, client.clone(), Arc::clone(&task_stats), Arc::clone(&timeline)));
             }
-            tasks.spawn(watch_leases(address, client, shared, timeline));
+            tasks.spawn(watch_leases(address, client, task_stats, timeline));
         })?;
         Ok(Self { stats, _thread: thread })
     }
@@ -99,7 +101,7 @@ async fn send_requests(
         let mut stats = lock(&stats);
         stats.request_count += 1;
         if let Some(failure) = failure {
-            if stats.failure_times.len() < MAX_FAILURES {
+            if stats.failure_times.len() < MAX_RECORDED_FAILURES {
                 stats.failure_times.push(now_ms());
             }
             timeline.log(TimelineSource::LabProbe, format!("through the lifeline: {failure}"));

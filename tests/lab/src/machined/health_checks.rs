@@ -1,4 +1,5 @@
-//! machined's service health checks, with the same requests, intervals and timeouts as in Talos.
+//! The service health checks of the lab's mock of machined (Talos's init process), with the same requests, intervals
+//! and timeouts as in Talos.
 //!
 //! Most timeouts are half a second, so a starved machine's services are reported unhealthy long before they really are.
 

@@ -107,7 +107,7 @@ impl NodeServices {
         });
     }
 
-    /// Starts a service, unless it is already supervised.
+    /// Starts a service, unless it is already started.
     pub(super) fn start(&self, id: &str) -> Result<(), ServiceRequestError> {
         let service = self.find(id)?;
         if service.status().is_supervised {

@@ -1,4 +1,5 @@
-//! Hypervisor faults. Each is a change to the inventory, and can be read back from it.
+//! Hypervisor faults. Each is a change to the inventory (the mock Proxmox cluster's hosts and guests), and can be read
+//! back from it. The nodes normally run on host `Pve1`. A neighbour is a guest that is not a Kubernetes node.
 
 use std::fmt;
 

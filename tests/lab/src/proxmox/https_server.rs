@@ -28,7 +28,7 @@ use crate::layout::LabHypervisorHost;
 const API_PREFIX: &str = "/api2/json";
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum responses per connection.
-const MAX_RESPONSES: usize = 100;
+const MAX_RESPONSES_PER_CONNECTION: usize = 100;
 /// Maximum connections per host.
 const MAX_CONNECTIONS: usize = 500;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,7 +43,7 @@ pub(super) async fn serve_host(cluster: Arc<ProxmoxCluster>, host: LabHypervisor
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
-        // Standalone mode has no link to take down, so close connections to an unreachable host.
+        // Without a lab there is no network link to take down, so close connections to an unreachable host.
         if !cluster.inventory_file.read().is_ok_and(|inventory| inventory.is_reachable(host)) {
             continue;
         }
@@ -61,7 +61,7 @@ async fn serve_connection(cluster: &Arc<ProxmoxCluster>, host: LabHypervisorHost
     let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await else { return };
     let response_count = AtomicUsize::new(0);
     let service = service_fn(|request| {
-        let close_connection = response_count.fetch_add(1, Ordering::Relaxed) + 1 >= MAX_RESPONSES;
+        let close_connection = response_count.fetch_add(1, Ordering::Relaxed) + 1 >= MAX_RESPONSES_PER_CONNECTION;
         let cluster = Arc::clone(cluster);
         async move { Ok::<_, Infallible>(respond(cluster, host, request, close_connection).await) }
     });
@@ -79,11 +79,11 @@ async fn respond(
     request: Request<Incoming>,
     close_connection: bool,
 ) -> Response<Full<Bytes>> {
-    let release = cluster.release;
+    let proxmox_version = cluster.release;
     // Spawn, so that the request completes even if the client disconnects.
     let task = tokio::spawn(async move { parse_and_handle(cluster, host, request).await });
     let result = task.await.unwrap_or_else(|error| Err(ProxmoxHttpError::internal(error)));
-    to_http_response(result, release, close_connection)
+    to_http_response(result, proxmox_version, close_connection)
 }
 
 async fn parse_and_handle(

@@ -1,4 +1,5 @@
-//! Simulated guests for standalone mode. Each has a constant CPU demand and gets CPU time according to its share.
+//! Simulated guests, for when the mock Proxmox server runs without a lab. Each has a constant CPU demand and gets CPU
+//! time according to its share.
 //!
 //! A noisy neighbour therefore starves the other guests, and a larger share fixes that. Does not simulate disks or
 //! memory exhaustion.
@@ -26,6 +27,7 @@ pub(super) struct UsageSample {
 }
 
 impl UsageSimulation {
+    const DEFAULT_CPU_SHARE: u64 = 100;
     const HOST_LOGICAL_CPUS: u64 = 4;
     const HOST_MEMORY_BYTES: u64 = 16 << 30;
     /// The hosts' uptime when the simulation starts, in seconds.
@@ -51,8 +53,10 @@ impl UsageSimulation {
                 .filter(|(_, guest)| guest.host == host && guest.is_powered_on())
                 .map(|(id, guest)| (*id, guest))
                 .collect();
-            let demands: Vec<(f64, f64)> =
-                running.iter().map(|(_, guest)| (guest.cpu_weight(100) as f64, cpu_demand(guest))).collect();
+            let demands: Vec<(f64, f64)> = running
+                .iter()
+                .map(|(_, guest)| (guest.cpu_weight(Self::DEFAULT_CPU_SHARE) as f64, cpu_demand(guest)))
+                .collect();
             let mut host_usage = HostUsage {
                 logical_cpu_count: Self::HOST_LOGICAL_CPUS,
                 cpu_speed_fraction: 1.0,
@@ -68,6 +72,7 @@ impl UsageSimulation {
                 let stall_percent = if *demand > 0.0 { (1.0 - allocated / demand) * 100.0 } else { 0.0 };
                 let memory =
                     guest.memory_bytes() / 10 * if guest.workload == GuestWorkload::HoldMemory { 9 } else { 4 };
+                // `[some, full]` for CPU, I/O and memory.
                 let pressure_stall_percent = [[(stall_percent * 100.0).round() / 100.0, 0.0], [0.0; 2], [0.0; 2]];
                 sample.guests.insert(
                     *id,

@@ -1,4 +1,6 @@
 //! The diagnosis of a case as typed data: what is expected, what defib reports, and how the two compare.
+//!
+//! A *case* is a simulated outage. It is played with several sets of credentials; with fewer, defib sees less.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,10 +57,10 @@ pub(crate) enum DiagnosisGrade {
 }
 
 impl CaseDiagnosis {
-    /// Grades `actual` against this expected diagnosis. `full` is the result with all credentials.
-    pub(crate) fn grade(&self, actual: &CaseResult, full: &CaseResult) -> DiagnosisGrade {
+    /// Grades `actual` against this expected diagnosis.
+    pub(crate) fn grade(&self, actual: &CaseResult, with_all_credentials: &CaseResult) -> DiagnosisGrade {
         let reported = &actual.diagnosis;
-        let state_ok = match self.health {
+        let is_health_acceptable = match self.health {
             // A healthy cluster is healthy with every credential.
             HealthLevel::Healthy => {
                 reported.health == HealthLevel::Healthy
@@ -66,7 +68,8 @@ impl CaseDiagnosis {
             }
             // Only a credential that is not configured would show it.
             HealthLevel::Outage | HealthLevel::Degraded
-                if reported.health < self.health && actual.lacks_credentials_for_worst_findings(full) =>
+                if reported.health < self.health
+                    && actual.lacks_credentials_for_worst_findings(with_all_credentials) =>
             {
                 true
             }
@@ -78,16 +81,17 @@ impl CaseDiagnosis {
             }
             expected => [HealthLevel::Unknown, expected].contains(&reported.health),
         };
-        let root_ok = reported
-            .root_cause()
-            .is_none_or(|root| self.root_cause().as_ref() == Some(&root) || actual.is_symptom(&root, full));
+        let is_root_cause_acceptable = reported.root_cause().is_none_or(|root| {
+            self.root_cause().as_ref() == Some(&root)
+                || actual.is_acceptable_substitute_for_root_cause(&root, with_all_credentials)
+        });
         let mut remaining = self.actions.clone();
         let is_expected = |action: &String| {
             remaining.iter().position(|candidate| candidate == action).map(|at| remaining.remove(at)).is_some()
         };
         if reported == self {
             DiagnosisGrade::Correct
-        } else if state_ok && root_ok && reported.actions.iter().all(is_expected) {
+        } else if is_health_acceptable && is_root_cause_acceptable && reported.actions.iter().all(is_expected) {
             DiagnosisGrade::Incomplete
         } else {
             DiagnosisGrade::Wrong
@@ -102,20 +106,24 @@ impl CaseDiagnosis {
 impl CaseResult {
     /// Whether the finding is also open with all credentials, and is either explained there by something unknown here,
     /// or is only a risk and reported as such.
-    fn is_symptom(&self, key: &FindingName, full: &CaseResult) -> bool {
+    fn is_acceptable_substitute_for_root_cause(&self, key: &FindingName, with_all_credentials: &CaseResult) -> bool {
         let explained = |causes: &Vec<FindingName>| causes.iter().any(|cause| self.is_unknown(cause));
-        full.open.get(key).is_some_and(|causes| self.diagnosis.health < HealthLevel::Degraded || explained(causes))
+        with_all_credentials
+            .open
+            .get(key)
+            .is_some_and(|causes| self.diagnosis.health < HealthLevel::Degraded || explained(causes))
     }
 
-    /// Whether each of the worst findings in `full` needs a credential that this result lacks.
-    fn lacks_credentials_for_worst_findings(&self, full: &CaseResult) -> bool {
+    /// Whether each of the worst findings in `with_all_credentials` needs a credential that this result lacks.
+    fn lacks_credentials_for_worst_findings(&self, with_all_credentials: &CaseResult) -> bool {
         let level = |key: &FindingName| HealthLevel::from_rule_name(&key.0);
-        let worst = full.open.keys().filter_map(level).max().filter(|worst| *worst >= HealthLevel::Degraded);
+        let worst =
+            with_all_credentials.open.keys().filter_map(level).max().filter(|worst| *worst >= HealthLevel::Degraded);
         let is_unseen = |key: &FindingName| {
             self.findings_lacking_credential.contains(key)
                 || self.rules_with_unconfigured_probe.contains(key.0.as_str())
         };
-        worst.is_some() && full.open.keys().filter(|key| level(key) == worst).all(is_unseen)
+        worst.is_some() && with_all_credentials.open.keys().filter(|key| level(key) == worst).all(is_unseen)
     }
 
     fn is_unknown(&self, key: &FindingName) -> bool {

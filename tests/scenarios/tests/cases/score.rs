@@ -14,11 +14,12 @@ const TABLE_HEADER: &str = "| kind | cases | correct | wrong | unknown | new to 
 #[derive(Default)]
 pub(crate) struct DiagnosisScore {
     /// The columns of [`TABLE_HEADER`] after the kind.
-    kinds: BTreeMap<String, [usize; 6]>,
+    counts_by_case_kind: BTreeMap<String, [usize; 6]>,
     generator_runs_and_correct_counts: Vec<(&'static str, usize, usize)>,
 }
 
 impl DiagnosisScore {
+    /// `correct_on_first_run` is set only for a case that was new to defib when it was added.
     pub(crate) fn record_case(&mut self, kind: &str, grade: DiagnosisGrade, correct_on_first_run: Option<bool>) {
         let grades = [DiagnosisGrade::Correct, DiagnosisGrade::Wrong, DiagnosisGrade::Incomplete]
             .map(|candidate| candidate == grade);
@@ -26,7 +27,7 @@ impl DiagnosisScore {
             .into_iter()
             .chain(grades)
             .chain([correct_on_first_run.is_some(), correct_on_first_run == Some(true)]);
-        let row = self.kinds.entry(kind.to_owned()).or_default();
+        let row = self.counts_by_case_kind.entry(kind.to_owned()).or_default();
         row.iter_mut().zip(counts).for_each(|(sum, counts)| *sum += usize::from(counts));
     }
 
@@ -43,8 +44,8 @@ impl DiagnosisScore {
         let cases = self.case_table();
         let generators = self.generator_table();
         let refresh = |line| {
-            let start = |row: &str| row.split(" | ").next().map(str::to_owned);
-            generators.lines().find(|row| start(row) == start(line)).unwrap_or(line)
+            let first_cell = |row: &str| row.split(" | ").next().map(str::to_owned);
+            generators.lines().find(|row| first_cell(row) == first_cell(line)).unwrap_or(line)
         };
         let expected = Vec::from_iter(before.chain(cases.lines()).chain(after.map(refresh))).join("\n") + "\n";
         if expected == text && generators.lines().all(|row| text.contains(row)) {
@@ -58,8 +59,11 @@ impl DiagnosisScore {
 
     fn case_table(&self) -> String {
         let mut totals = [0; 6];
-        self.kinds.values().for_each(|row| totals.iter_mut().zip(row).for_each(|(sum, count)| *sum += count));
-        let rows = self.kinds.iter().map(|(kind, row)| (kind.as_str(), row)).chain([("**all**", &totals)]);
+        self.counts_by_case_kind
+            .values()
+            .for_each(|row| totals.iter_mut().zip(row).for_each(|(sum, count)| *sum += count));
+        let rows =
+            self.counts_by_case_kind.iter().map(|(kind, row)| (kind.as_str(), row)).chain([("**all**", &totals)]);
         let rows = rows.map(|(kind, row)| format!("| {kind} | {} |\n", row.map(|count| count.to_string()).join(" | ")));
         format!("{TABLE_HEADER}\n|---|---|---|---|---|---|---|\n{}", String::from_iter(rows))
     }

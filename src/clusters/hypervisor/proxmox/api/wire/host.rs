@@ -1,4 +1,7 @@
 //! The status of one host, as the host measures it.
+//!
+//! The `Raw…` types have Proxmox's own field names. A `Lenient…` number holds `None` if its value is missing or
+//! unusable; `nonzero()` treats 0 as missing too.
 
 use std::time::Duration;
 
