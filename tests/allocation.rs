@@ -1,6 +1,6 @@
-//! Tests that an observation identical to the previous one allocates nothing.
+//! Tests that an observation (a probe result) identical to the previous one allocates nothing.
 //!
-//! Most observations of a healthy fleet are like that. Timing and the cost of windowed metrics are measured in
+//! Most observations of healthy clusters are like that. Timing and the cost of windowed metrics are measured in
 //! `tests/bench/engine`. The once-a-second evaluation is not covered, because time alone changes its input.
 
 use std::alloc::System;
@@ -21,13 +21,13 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 const NODES: [&str; 3] = ["cp1", "cp2", "cp3"];
 /// The probe kinds whose every result is stored, for rates and quantiles.
-const WINDOWED_KINDS: [ProbeKind; 2] = [ProbeKind::EtcdMetrics, ProbeKind::MachineMetrics];
+const PROBES_WITH_HISTORY: [ProbeKind; 2] = [ProbeKind::EtcdMetrics, ProbeKind::MachineMetrics];
 
 fn clock_reading_at(at: MonotonicTime) -> ClockReading {
     ClockReading { monotonic: at, wall: UnixMs(1_771_286_400_000).later_by(at.duration_since(MonotonicTime(0))) }
 }
 
-/// Returns the model's result for every probe of a cluster.
+/// Returns the simulated result for every probe of a cluster.
 fn probe_round(model: &mut ClusterModel, at: MonotonicTime) -> Vec<Observation> {
     let cluster = "prod".to_owned();
     let nodes = NODES.map(str::to_owned);
@@ -71,7 +71,7 @@ fn repeated_observation_does_not_allocate() {
         while fleet.poll(clock_reading_at(at)).is_some() {}
     }
     let repeated_at = MonotonicTime(60_000) + Duration::from_millis(100);
-    for observation in last_round.into_iter().filter(|observation| !WINDOWED_KINDS.contains(&observation.kind)) {
+    for observation in last_round.into_iter().filter(|observation| !PROBES_WITH_HISTORY.contains(&observation.kind)) {
         let kind = observation.kind.name();
         let target = observation.target.to_string();
         let event =

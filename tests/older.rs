@@ -6,11 +6,15 @@
 //!
 //! - `360212b`: from the lab, while an API server hung and was restarted: the journal, the flight recording, the
 //!   `defib.yaml` that it ran with, and user-written playbooks.
-//! - `bdcaaef6`: the same, plus its public surface, which `tests/cli/backward_compatibility.rs` reads, and the start of
-//!   the recording of `rehearse incident-a`.
+//! - `bdcaaef6`: the same, plus its public interface, which `tests/cli/backward_compatibility.rs` reads, and the start
+//!   of the recording of `rehearse incident-a`.
 //! - `6ca263c`: the seconds of a rehearsal in which an operator stops a VM.
 //! - `d08f6dbb`: like `bdcaaef6`, with a hypervisor, evidence and received logs (two lines that a script sent); its
 //!   example configuration and shipped playbooks; and the start of a rehearsal's recording with workers and OOM kills.
+//!
+//! The *journal* is defib's SQLite database, and a *flight recording* holds the engine's inputs, for replay. A *run* is
+//! one execution of a playbook. Before a repair step starts, it is journaled as an *intent*, and counts against the
+//! rate limits as a *reservation*. A *regression* is a problem that appeared after a repair step.
 
 #![expect(clippy::unwrap_used, reason = "tests report failures by panicking")]
 
@@ -33,9 +37,9 @@ use defib_presentation::report::journal_record_line;
 struct ReleaseFixture {
     commit: &'static str,
     /// A minute after its journal's last row.
-    now: UnixMs,
+    reopened_at: UnixMs,
     /// The node whose API server hung, and the run's result according to the journal.
-    repair: (&'static str, RunEffectOnFinding),
+    repaired_node_and_effect: (&'static str, RunEffectOnFinding),
     last_run_number: u64,
     last_incident_number: u64,
 }
@@ -43,22 +47,22 @@ struct ReleaseFixture {
 const RELEASES: [ReleaseFixture; 3] = [
     ReleaseFixture {
         commit: "360212b",
-        now: UnixMs(1_797_543_700_000),
-        repair: ("cp2", RunEffectOnFinding::EndedWithoutEscalation),
+        reopened_at: UnixMs(1_797_543_700_000),
+        repaired_node_and_effect: ("cp2", RunEffectOnFinding::EndedWithoutEscalation),
         last_run_number: 1,
         last_incident_number: 5,
     },
     ReleaseFixture {
         commit: "bdcaaef6",
-        now: UnixMs(1_797_941_700_000),
-        repair: ("cp2", RunEffectOnFinding::EndedWithoutEscalation),
+        reopened_at: UnixMs(1_797_941_700_000),
+        repaired_node_and_effect: ("cp2", RunEffectOnFinding::EndedWithoutEscalation),
         last_run_number: 1,
         last_incident_number: 3,
     },
     ReleaseFixture {
         commit: "d08f6dbb",
-        now: UnixMs(1_798_304_750_000),
-        repair: ("cp2", RunEffectOnFinding::EndedWithoutEscalation),
+        reopened_at: UnixMs(1_798_304_750_000),
+        repaired_node_and_effect: ("cp2", RunEffectOnFinding::EndedWithoutEscalation),
         last_run_number: 1,
         last_incident_number: 2,
     },
@@ -84,7 +88,7 @@ fn a_journal_keeps_its_reservations_pauses_and_runs() {
         let (rows, lines) = count_rows(&JournalReader::open(&dir).unwrap());
         assert!(rows > 20 && lines >= rows - 10, "{}: {lines} of {rows} rows were rendered", release.commit);
 
-        let opened = Journal::open(&dir, release.now).unwrap();
+        let opened = Journal::open(&dir, release.reopened_at).unwrap();
         assert_eq!(
             (opened.startup_state.damaged_step_intents.count, opened.startup_state.damaged_records.count),
             (0, 0)
@@ -93,7 +97,7 @@ fn a_journal_keeps_its_reservations_pauses_and_runs() {
         let [reservation] = saved.rate_limit_reservations.as_slice() else { unreachable!("one restart was reserved") };
         assert_eq!(
             (reservation.playbook.as_str(), (reservation.node.as_str(), reservation.run_effect)),
-            ("restart-apiserver", release.repair)
+            ("restart-apiserver", release.repaired_node_and_effect)
         );
         assert_eq!(
             (saved.last_run_number["lab"], saved.last_incident_number["lab"]),

@@ -3,6 +3,9 @@
 //!
 //! Shared by `tests/bad_input/main.rs`, which mutates valid input in every test run, and `tests/fuzz`, which runs for
 //! as long as it is allowed to.
+//!
+//! The *journal* is defib's SQLite database. Its `record` table logs events, and its `intent` table has a row for each
+//! repair step, written before the step runs. A *flight recording* holds the engine's inputs, for replay.
 
 use std::io::{BufReader, Write};
 use std::path::Path;
@@ -56,7 +59,7 @@ const MAX_YAML_ERRORS: usize = 51;
 /// The maximum length of one rendered problem, including its source line.
 const MAX_YAML_ERROR_BYTES: usize = 8 * 1024;
 /// The maximum nesting depth: the limit in `src/formats/yaml/tree.rs`, plus the root.
-const MAX_DEPTH: usize = 17;
+const MAX_YAML_DEPTH: usize = 17;
 const NOW: UnixMs = UnixMs(1_771_286_400_000);
 /// The record kinds whose bodies are read at startup.
 const RECORD_KINDS_READ_AT_STARTUP: [&str; 7] =
@@ -239,7 +242,7 @@ fn valid_journal() -> &'static [u8] {
         let dir = tempfile::tempdir().unwrap();
         drop(Journal::open_for_simulation(dir.path(), NOW).unwrap());
         let connection = Connection::open(dir.path().join("journal.sqlite")).unwrap();
-        write_row(&connection, "incident", 0, r#"{"incident":"I-1","run":"R-1"}"#);
+        insert_record_and_intent(&connection, "incident", 0, r#"{"incident":"I-1","run":"R-1"}"#);
         drop(connection);
         std::fs::read(dir.path().join("journal.sqlite")).unwrap()
     });
@@ -247,7 +250,7 @@ fn valid_journal() -> &'static [u8] {
 }
 
 /// Inserts a record of this kind, and an intent whose text columns all hold `body`.
-fn write_row(connection: &Connection, kind: &str, number: i64, body: &str) {
+fn insert_record_and_intent(connection: &Connection, kind: &str, number: i64, body: &str) {
     let record = "INSERT INTO record (at_ms, cluster, kind, version, body) VALUES (?1, 'prod', ?2, 1, ?3)";
     connection.execute(record, params![NOW.0, kind, body]).unwrap();
     let intent = "INSERT OR REPLACE INTO intent
@@ -289,8 +292,10 @@ fn fuzz_journal_rows(bytes: &[u8]) {
         connection.execute_batch("PRAGMA synchronous = OFF; BEGIN").unwrap();
         for (number, line) in (0..32).zip(String::from_utf8_lossy(bytes).lines()) {
             let (kind, body) = line.split_once(' ').unwrap_or((line, ""));
-            RECORD_KINDS_READ_AT_STARTUP.iter().for_each(|known| write_row(&connection, known, number, body));
-            write_row(&connection, kind, number, body);
+            RECORD_KINDS_READ_AT_STARTUP
+                .iter()
+                .for_each(|known| insert_record_and_intent(&connection, known, number, body));
+            insert_record_and_intent(&connection, kind, number, body);
         }
         connection.execute_batch("COMMIT").unwrap();
     }
@@ -351,7 +356,7 @@ fn fuzz_yaml(bytes: &[u8]) {
 
 /// Asserts recursively that a value is located within the text and within the depth limit.
 fn assert_within_bounds(node: &YamlNode, lines: usize, depth: usize) {
-    assert!(depth <= MAX_DEPTH, "{depth} deep");
+    assert!(depth <= MAX_YAML_DEPTH, "{depth} deep");
     assert!((1..=lines).contains(&node.position.line) && node.position.column >= 1, "{:?} of {lines}", node.position);
     match &node.value {
         YamlValue::List(items) => items.iter().for_each(|item| assert_within_bounds(item, lines, depth + 1)),

@@ -236,6 +236,7 @@ pub(super) fn loopback(last_octet: u8) -> Ipv4Addr {
     Ipv4Addr::new(127, 0, 0, last_octet)
 }
 
+/// The key in [`Routes`] whose presence makes this API server fail the etcd check of `/readyz`.
 fn etcd_failure_key(last_octet: u8) -> String {
     format!("etcd failure on {last_octet}")
 }

@@ -41,21 +41,21 @@ fn promtool_accepts_the_alert_rules_and_their_tests_pass() {
     }
 }
 
-/// A rehearsal that keeps running after its scenario ends.
-struct ScrapedOutageSimulation {
+/// A `defib rehearse` process, which simulates an outage of the cluster `model` and keeps serving metrics afterwards.
+struct RunningRehearsal {
     port: u16,
     lines: std::io::Lines<BufReader<std::process::ChildStdout>>,
     _daemon: ChildGuard,
 }
 
-impl ScrapedOutageSimulation {
-    fn start(scenario_name: &str) -> ScrapedOutageSimulation {
+impl RunningRehearsal {
+    fn start(scenario_name: &str) -> RunningRehearsal {
         let port = reserve_port();
         let mut command = isolated_defib_command();
         command.args(["rehearse", scenario_name, "--speed", "40", "--keep", "--listen", &format!("127.0.0.1:{port}")]);
         let mut daemon = ChildGuard(command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap());
         let lines = BufReader::new(daemon.0.stdout.take().unwrap()).lines();
-        ScrapedOutageSimulation { port, lines, _daemon: daemon }
+        RunningRehearsal { port, lines, _daemon: daemon }
     }
 
     fn await_scenario_end(&mut self) {
@@ -165,7 +165,7 @@ fn real_prometheus_alerts_on_an_outage_and_fills_the_dashboard() {
     let _daemon = env.start_daemon();
 
     let start = unix_now();
-    let mut rehearsal = ScrapedOutageSimulation::start("incident-a");
+    let mut rehearsal = RunningRehearsal::start("incident-a");
     let scrape_configs = format!(
         "  - job_name: rehearsal\n    static_configs: [{{ targets: ['127.0.0.1:{}'] }}]\n  \
          - job_name: defib\n    scheme: https\n    tls_config: {{ ca_file: metrics.crt }}\n    \

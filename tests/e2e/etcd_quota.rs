@@ -96,7 +96,7 @@ pub(crate) fn reclaims_space(e2e: &E2eContext) {
     wait_until("etcd-no-space is detected", Duration::from_secs(60), || {
         daemon.has_finding_change("etcd-no-space", "raised")
     });
-    // For five minutes after the lab starts, its machines count as freshly booted.
+    // For five minutes after the lab starts, its machines count as freshly booted, which blocks the repair.
     wait_until("the repair succeeds", Duration::from_secs(600), || daemon.has_successful_repair());
 
     let (alarms, size) = e2e.run_on_defib_host(async || {

@@ -1,5 +1,7 @@
 //! Runs defib against three nodes that kubeadm has set up, as a new user would: first with `admin.conf` alone, then
 //! with the credential from `defib init`. Each case starts its own cluster.
+//!
+//! `faults` and `slow_faults` break the cluster and check the diagnosis. The latter take longer to run.
 
 mod cluster;
 mod etcd_credential;
@@ -11,12 +13,12 @@ mod slow_faults;
 use cluster::KubeadmCluster;
 
 /// Selects the version that the lab pins.
-const DEFAULT_KUBERNETES: Option<&str> = None;
+const DEFAULT_KUBERNETES_VERSION: Option<&str> = None;
 /// The oldest version that README.md names.
-const OLDEST_KUBERNETES: &str = "1.29.4";
+const OLDEST_KUBERNETES_VERSION: &str = "1.29.4";
 
 pub(crate) fn sets_up_and_diagnoses() {
-    KubeadmCluster::run_on_new_cluster(DEFAULT_KUBERNETES, |cluster| {
+    KubeadmCluster::run_on_new_cluster(DEFAULT_KUBERNETES_VERSION, |cluster| {
         setup::check_with_admin_kubeconfig(cluster);
         setup::init_creates_read_only_credential(cluster);
         let mut daemon = setup::start_healthy_daemon(cluster);
@@ -33,7 +35,7 @@ pub(crate) fn sets_up_and_diagnoses() {
 }
 
 pub(crate) fn diagnoses_slow_node_faults() {
-    KubeadmCluster::run_on_new_cluster(DEFAULT_KUBERNETES, |cluster| {
+    KubeadmCluster::run_on_new_cluster(DEFAULT_KUBERNETES_VERSION, |cluster| {
         setup::init_creates_read_only_credential(cluster);
         let mut daemon = setup::start_healthy_daemon(cluster);
         slow_faults::vip_holder_fails(cluster);
@@ -46,7 +48,7 @@ pub(crate) fn diagnoses_slow_node_faults() {
 }
 
 pub(crate) fn diagnoses_etcd_and_certificate_faults() {
-    KubeadmCluster::run_on_new_cluster(DEFAULT_KUBERNETES, |cluster| {
+    KubeadmCluster::run_on_new_cluster(DEFAULT_KUBERNETES_VERSION, |cluster| {
         setup::init_creates_read_only_credential(cluster);
         let mut daemon = setup::start_healthy_daemon(cluster);
         slow_faults::etcd_disk_fills_up(cluster);
@@ -57,9 +59,9 @@ pub(crate) fn diagnoses_etcd_and_certificate_faults() {
 }
 
 pub(crate) fn oldest_kubernetes_is_healthy() {
-    KubeadmCluster::run_on_new_cluster(Some(OLDEST_KUBERNETES), |cluster| {
+    KubeadmCluster::run_on_new_cluster(Some(OLDEST_KUBERNETES_VERSION), |cluster| {
         let version = cluster.run_on_node(defib_lab::LabNode::Cp1, "kubectl get --raw /version");
-        assert!(version.contains(&format!("\"v{OLDEST_KUBERNETES}")), "{version}");
+        assert!(version.contains(&format!("\"v{OLDEST_KUBERNETES_VERSION}")), "{version}");
         setup::check_with_admin_kubeconfig(cluster);
         setup::init_creates_read_only_credential(cluster);
         assert!(setup::start_healthy_daemon(cluster).terminate().success());

@@ -1,6 +1,8 @@
 //! Tests the lab's simulated Proxmox over the nodes' real cgroups, using proxmoxer, a third-party client.
 //!
 //! `tests/lab/tests/proxmox.rs` covers its responses to several clients; this file covers the effects on running nodes.
+//!
+//! `Pve2` is the lab's second Proxmox VE host, and machined is a node's Talos init process.
 
 use std::io::Write;
 use std::process::Stdio;
@@ -25,6 +27,7 @@ fn call_proxmox(e2e: &E2eContext, calls: &[ProxmoxCall<'_>]) -> Vec<Value> {
     static CLIENTS: OnceLock<Vec<AvailableLabBinary>> = OnceLock::new();
     // `make test-lab` has already fetched them, but these tests may also be run alone.
     let clients = CLIENTS.get_or_init(|| fetch_or_build_proxmox_clients(&|line| eprintln!("lab: {line}")).unwrap());
+    let python_clients_dir = &clients[1].path;
     let tokens: Value = LAB_API_TOKENS.into_iter().map(|(name, secret, _)| (name.to_owned(), json!(secret))).collect();
     let calls = calls.iter().map(|(method, path, parameters)| {
         json!({ "address": LabHypervisorHost::Pve2.address().to_string(), "token": "defib@pve!act", "method": method,
@@ -35,7 +38,7 @@ fn call_proxmox(e2e: &E2eContext, calls: &[ProxmoxCall<'_>]) -> Vec<Value> {
     let mut command = e2e.lab.command_on_defib_host("python3".as_ref()).unwrap();
     command
         .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/lab/programs/pypi/ask.py"))
-        .env("PYTHONPATH", &clients[1].path);
+        .env("PYTHONPATH", python_clients_dir);
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(request.to_string().as_bytes()).unwrap();
     let output = child.wait_with_output().unwrap();
@@ -135,6 +138,7 @@ pub(crate) fn resumes_paused_vm(e2e: &E2eContext) {
 
 /// defib starts a crashed VM by itself. It observed the VM running, so it knows that nobody stopped it.
 pub(crate) fn restarts_crashed_vm(e2e: &E2eContext) {
+    // `veto` is the time in which an operator can cancel the repair. `arm` and `arm-unproven` allow playbooks.
     let playbook_edits = [("for: 2m", "for: 5s"), ("veto: 60s", "veto: 2s")];
     let config_edits = [("mode: observe", "mode: act"), ("arm: [restart-kubelet]", "arm-unproven: [revive-vm]")];
     let config = playbook_config(e2e, "revive-vm", &playbook_edits, &config_edits);

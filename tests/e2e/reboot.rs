@@ -70,6 +70,7 @@ pub(crate) fn reboots_via_rpc(e2e: &E2eContext) {
             ),
             "{error:?}"
         );
+        // Talos returns an ID that tags the events of this reboot.
         let actor_id = talos_client(e2e, node, "lab")
             .reboot(RebootMode::Powercycle, talos_call_deadline(), TALOS_CALL_TIMEOUT)
             .await
@@ -112,7 +113,7 @@ pub(crate) fn reboots_on_operator_request(e2e: &E2eContext) {
     let fault: LabFaultKind = "hang-etcd".parse().unwrap();
     let fault: LabFault = fault.to_fault_on_node(Some(node)).unwrap();
     e2e.lab.inject_fault(fault).unwrap();
-    // One source of evidence is not enough to reboot a node, and machined checks its etcd every 20 s.
+    // One source of evidence is not enough to reboot a node, and Talos checks its etcd every 20 s.
     wait_until("Talos reports etcd as unhealthy", RECOVERY_TIMEOUT, || {
         let services =
             e2e.run_on_defib_host(async || talos_client(e2e, node, "reader").services(TALOS_CALL_TIMEOUT).await);

@@ -2,20 +2,21 @@
 //! Needs `protoc`, or the binary that `PROTOC` names.
 
 fn main() -> std::io::Result<()> {
-    let talos = "../../src/clusters/client/talos/wire";
+    let talos_protos = "../../src/clusters/client/talos/wire";
     let lab_protos = "src/machined/wire";
     let files =
         |dir: &str, names: &[&str]| -> Vec<String> { names.iter().map(|name| format!("{dir}/{name}.proto")).collect() };
     // The lab has its own resource messages, because defib reads fewer fields. defib never queries the time.
-    let served = [[files(talos, &["machine"]), files(lab_protos, &["time"])].concat(), files(lab_protos, &["state"])];
+    let server_proto_groups =
+        [[files(talos_protos, &["machine"]), files(lab_protos, &["time"])].concat(), files(lab_protos, &["state"])];
     let client_protos = files(lab_protos, &["runtime", "health"]);
-    for proto in served.iter().flatten().chain(&client_protos) {
+    for proto in server_proto_groups.iter().flatten().chain(&client_protos) {
         println!("cargo::rerun-if-changed={proto}");
     }
-    for files in served {
+    for files in server_proto_groups {
         tonic_prost_build::configure()
             .build_client(false)
-            .compile_protos(&files, &[lab_protos.to_owned(), talos.to_owned()])?;
+            .compile_protos(&files, &[lab_protos.to_owned(), talos_protos.to_owned()])?;
     }
     tonic_prost_build::configure().build_server(false).compile_protos(&client_protos, &[lab_protos.to_owned()])
 }

@@ -1,6 +1,6 @@
 //! Tests memory amplification: a gRPC server responds with megabytes of empty items, which are huge once decoded.
 //!
-//! The probes run in a child process limited to 512 MiB of address space, the memory limit of the shipped unit.
+//! The probes run in a child process limited to 512 MiB of address space, the memory limit of the systemd unit.
 
 use std::convert::Infallible;
 use std::process::Command;
@@ -20,7 +20,7 @@ use crate::client::kubernetes::tests::TlsFixture;
 
 const CHILD_TEST_PATH: &str = concat!(module_path!(), "::child_probes_under_memory_limit");
 const CERTIFICATE_EXPIRY_YEAR: i32 = 2100;
-const MEMORY_KIB: u32 = 512 * 1024;
+const MEMORY_LIMIT_KIB: u32 = 512 * 1024;
 /// The default gRPC message size limit.
 const RESPONSE_BYTES: usize = 4 * 1024 * 1024 - 16;
 
@@ -70,8 +70,10 @@ async fn decoded_response_size_is_bounded() {
     let port = listener.local_addr().unwrap().port().to_string();
     let server = tokio::spawn(serve(listener, ca));
     let test_binary = std::env::current_exe().unwrap();
-    let script =
-        format!("ulimit -v {MEMORY_KIB} && exec \"$0\" --ignored --exact {}", test_name_without_crate(CHILD_TEST_PATH));
+    let script = format!(
+        "ulimit -v {MEMORY_LIMIT_KIB} && exec \"$0\" --ignored --exact {}",
+        test_name_without_crate(CHILD_TEST_PATH)
+    );
     let mut child = Command::new("sh");
     child.arg("-c").arg(script).arg(test_binary).env("PORT", port).env("FOLDER", dir.path());
     // Use one malloc arena, because each reserves 64 MiB of address space.
@@ -104,6 +106,7 @@ async fn child_probes_under_memory_limit() {
     for _ in 0..3 {
         let mut probes = tokio::task::JoinSet::new();
         for (target, access_route, kind) in observer.configured_probes() {
+            // These probes read files on defib's host and contact no server.
             if access_route == ProbeAccessRoute::LocalDisk {
                 continue;
             }

@@ -3,7 +3,9 @@
 //! Each cluster has its own probes and connections. A reload replaces only those that it changes. An action in progress
 //! keeps the old connections.
 //!
-//! *Network checks* dial addresses outside all clusters, to test defib's own connectivity.
+//! *Network checks* dial addresses outside all clusters, to test defib's own connectivity. An *API fallback* is
+//! a local proxy to a working API server. Its `ApiRoute` says whether to bypass the VIP, and which nodes are ready. A
+//! *step* is one action of a repair playbook.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -28,7 +30,7 @@ use tokio::task::JoinSet;
 use super::runtime_thread::RuntimeThread;
 use super::{ClusterBackend, DaemonError, scheduled_snapshots, self_monitor};
 
-/// Probe requests queued per observer.
+/// Probe requests queued per `ClusterObserver`, which runs the probes of one cluster.
 const PROBE_QUEUE_CAPACITY: usize = 256;
 
 pub(super) struct RealClusterBackend {
@@ -47,9 +49,9 @@ struct ProbeSupervisor {
     hypervisors: BTreeMap<String, Arc<dyn HypervisorDriver>>,
     events: mpsc::Sender<EngineEvent>,
     clock: Clock,
-    /// The hub, which shows when a cluster has no failure or active run, and the lock that serializes snapshots. `None`
-    /// disables snapshots.
-    snapshot_context: Option<(Arc<StatusHub>, Arc<Mutex<()>>)>,
+    /// For scheduled etcd snapshots: the clusters' published status, because a snapshot needs a cluster without a
+    /// failure or a running repair, and the lock that allows one snapshot at a time. `None` disables snapshots.
+    snapshot_status_and_lock: Option<(Arc<StatusHub>, Arc<Mutex<()>>)>,
 }
 
 /// The probes of one cluster, or those of the network check addresses. They end when this is dropped.
@@ -61,17 +63,18 @@ struct ProbeTasks {
 
 impl RealClusterBackend {
     /// Starts the probes, and sends their results to the loop through `events`. Scheduled etcd snapshots run only if
-    /// `snapshot_hub` is given.
+    /// `status_for_snapshots` is given.
     pub(super) fn start(
         config: &Config,
         api_fallbacks: ApiFallbackProxies,
         events: mpsc::Sender<EngineEvent>,
         clock: Clock,
-        snapshot_hub: Option<Arc<StatusHub>>,
+        status_for_snapshots: Option<Arc<StatusHub>>,
     ) -> Result<RealClusterBackend, DaemonError> {
         let cluster_thread =
             RuntimeThread::start("clusters", async { match timeout_clock::run_stall_detection_timer().await {} })
                 .map_err(DaemonError::SpawnProbeThread)?;
+        // Repair steps save logs and etcd snapshots here.
         let evidence_dir = config.journal_dir.join(EVIDENCE_DIR);
         let executor = StepExecutor::new(Arc::new(FleetClients::new(&[])), clock, evidence_dir, events.clone());
         {
@@ -79,14 +82,14 @@ impl RealClusterBackend {
             // Timer lag is measured on the thread that waits for the clusters' responses.
             tokio::spawn(self_monitor::report_own_health(config.journal_dir.clone(), clock, events.clone()));
         }
-        let snapshot_context = snapshot_hub.map(|hub| (hub, Arc::default()));
+        let snapshot_status_and_lock = status_for_snapshots.map(|hub| (hub, Arc::default()));
         let probes = ProbeSupervisor {
             clusters: BTreeMap::new(),
             network_checks: None,
             hypervisors: BTreeMap::new(),
             events,
             clock,
-            snapshot_context,
+            snapshot_status_and_lock,
         };
         let mut backend = RealClusterBackend { probes, executor, api_fallbacks, cluster_thread };
         backend.reconfigure(config);
@@ -122,25 +125,25 @@ impl ProbeSupervisor {
     }
 
     fn start_missing(&mut self, config: &Config) {
-        let mut probe_offset = 0;
+        let mut started_probe_count = 0;
         if self.network_checks.is_none() {
-            let tasks = self.spawn_probes(&[], &config.network_check_addresses, &mut probe_offset);
+            let tasks = self.spawn_probes(&[], &config.network_check_addresses, &mut started_probe_count);
             self.network_checks = Some((config.network_check_addresses.clone(), tasks));
         }
         for cluster in &config.clusters {
             if !self.clusters.contains_key(&cluster.name) {
-                let tasks = self.spawn_probes(std::slice::from_ref(cluster), &[], &mut probe_offset);
+                let tasks = self.spawn_probes(std::slice::from_ref(cluster), &[], &mut started_probe_count);
                 self.clusters.insert(cluster.name.clone(), (cluster.clone(), tasks));
             }
         }
     }
 
-    /// `probe_offset` counts the probes already started in this batch.
+    /// `started_probe_count` counts the probes already started in this batch, so that first runs are staggered.
     fn spawn_probes(
         &mut self,
         clusters: &[ClusterConfig],
         network_checks: &[SocketAddr],
-        probe_offset: &mut usize,
+        started_probe_count: &mut usize,
     ) -> ProbeTasks {
         let (probe_requests, request_rx) = mpsc::channel(PROBE_QUEUE_CAPACITY);
         let clients = Arc::new(FleetClients::with_shared_hypervisors(clusters, &mut self.hypervisors));
@@ -150,10 +153,10 @@ impl ProbeSupervisor {
             Arc::clone(&observer),
             request_rx,
             self.events.clone(),
-            *probe_offset,
+            *started_probe_count,
         ));
-        *probe_offset += observer.configured_probes().len();
-        if let Some((hub, snapshot_lock)) = &self.snapshot_context {
+        *started_probe_count += observer.configured_probes().len();
+        if let Some((hub, snapshot_lock)) = &self.snapshot_status_and_lock {
             scheduled_snapshots::spawn_snapshot_schedules(
                 observer.snapshot_dirs(),
                 &clients,

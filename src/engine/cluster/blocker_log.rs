@@ -14,7 +14,7 @@ use crate::time::MonotonicTime;
 /// While the journal is unresponsive, the resulting blockers are rewritten this often, to detect its recovery.
 const JOURNAL_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// (playbook, node, check)
+/// The names of the playbook, the node and the safety check.
 pub(crate) type BlockerKey = (String, NodeName, &'static str);
 
 #[derive(Default)]

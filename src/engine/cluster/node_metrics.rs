@@ -20,8 +20,8 @@ pub(crate) fn collect_node_metrics(view: &ClusterView<'_>) -> BTreeMap<NodeName,
     view.nodes().iter().map(|node| (node.clone(), node_metrics(view, node))).collect()
 }
 
-/// Returns the template values for a finding's next steps: the IDs of the node's VM and of its noisy neighbour, and the
-/// other placeholders.
+/// Returns the values for the placeholders in a finding's troubleshooting steps: the ID of the node's VM, the ID of its
+/// noisy neighbour, and the remaining values by name.
 pub(crate) fn next_step_placeholders(
     view: &ClusterView<'_>,
     key: &FindingKey,
@@ -78,6 +78,7 @@ fn node_metrics(view: &ClusterView<'_>, node: &NodeName) -> NodeMetrics {
         vm_id,
         has_cpu_priority: view.node_probe_data::<VirtualMachine>(node).is_ok_and(has_cpu_priority),
         busiest_guest_id,
+        // Set if defib itself runs on the node's hypervisor host or in one of its guests.
         defib_location_on_host: view
             .node_probe_data::<HypervisorHost>(node)
             .ok()

@@ -6,7 +6,7 @@ use crate::interface::status::{ClusterStatus, OutagePeriod};
 use crate::time::{MonotonicTime, UnixMs};
 
 /// An outage that has ended is shown for this long.
-const RETENTION: Duration = Duration::from_secs(3_600);
+const ENDED_OUTAGE_RETENTION: Duration = Duration::from_secs(3_600);
 
 #[derive(Default)]
 pub(super) struct OutageTracker {
@@ -41,7 +41,7 @@ impl OutageTracker {
             (None, None)
                 if self
                     .earliest_next_outage_start
-                    .is_some_and(|(_, at)| now.monotonic.duration_since(at) > RETENTION) =>
+                    .is_some_and(|(_, at)| now.monotonic.duration_since(at) > ENDED_OUTAGE_RETENTION) =>
             {
                 self.newest = None
             }

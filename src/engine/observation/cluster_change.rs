@@ -1,7 +1,7 @@
 //! Changes made to a cluster, and the facts that only serve to detect them.
 //!
-//! A change opens no finding and starts no action. `store` detects changes; the code that displays one decides whether
-//! it may have caused a fault.
+//! A change opens no finding and starts no action. `state::store::change_tracker` detects changes; the code that
+//! displays one decides whether it may have caused a fault.
 
 use std::time::Duration;
 
@@ -84,7 +84,7 @@ pub struct NewWorkloads {
     pub names: Vec<String>,
     /// How many more there are.
     pub omitted_name_count: u64,
-    /// None of them existed this long before the observation's `sent_at`.
+    /// All of them were created at most this long before the probe was sent.
     pub created_within: Duration,
 }
 

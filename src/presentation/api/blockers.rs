@@ -1,5 +1,8 @@
 //! Deduplicates and ranks *blockers*: the failed checks that prevent a playbook from running. Several checks often wait
 //! for the same condition.
+//!
+//! A *finding* is a detected problem. A `PlaybookDecision` says whether a playbook that a finding triggers may run on a
+//! node. Its `test_evidence` says how the playbook was tested, which does not apply to a read-only one.
 
 use std::cmp::Reverse;
 
@@ -17,7 +20,7 @@ pub(super) fn playbooks_closest_to_running_first(
     status: &ClusterStatus,
     now: MonotonicTime,
 ) -> Vec<PlaybookDecisionJson> {
-    let to_plan = |decision| {
+    let to_json = |decision| {
         let converted = decision_to_json(decision, now);
         PlaybookDecisionJson {
             is_inapplicable_or_read_only: decision.test_evidence == PlaybookTestEvidence::NotNeededForReadOnly
@@ -32,18 +35,18 @@ pub(super) fn playbooks_closest_to_running_first(
             .iter()
             .any(|finding| finding.key == decision.trigger_finding && !finding.explained_by.is_empty())
     };
-    let mut plans: Vec<(bool, PlaybookDecisionJson)> =
-        status.playbook_decisions.iter().map(|decision| (is_consequence(decision), to_plan(decision))).collect();
-    plans.sort_by_key(|(is_consequence, plan)| {
+    let mut decisions: Vec<(bool, PlaybookDecisionJson)> =
+        status.playbook_decisions.iter().map(|decision| (is_consequence(decision), to_json(decision))).collect();
+    decisions.sort_by_key(|(is_consequence, decision)| {
         (
-            plan.is_inapplicable_or_read_only,
-            !plan.lacks_only_operator_permission,
-            count_blockers_by_category(&plan.blockers),
+            decision.is_inapplicable_or_read_only,
+            !decision.lacks_only_operator_permission,
+            count_blockers_by_category(&decision.blockers),
             *is_consequence,
-            longest_wait_ms(&plan.blockers),
+            longest_wait_ms(&decision.blockers),
         )
     });
-    plans.into_iter().map(|(_, plan)| plan).collect()
+    decisions.into_iter().map(|(_, decision)| decision).collect()
 }
 
 /// Returns whether the playbook is not expected to run here: it is not allowed, or has nothing to do on this node.

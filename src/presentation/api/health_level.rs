@@ -1,6 +1,8 @@
 //! The health level of a cluster or of a part of it. Used by every view, metric and exit code.
 //!
 //! The sentence that says what is wrong is built in `headline`.
+//!
+//! A *finding* is a problem that a diagnosis rule detected. Its *subject* is a node or the whole cluster.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -146,7 +148,7 @@ pub(super) fn failed_apiserver_nodes(status: &ClusterStatus) -> BTreeSet<&NodeNa
         .collect()
 }
 
-/// Whether an API server is in an unknown state, and may be lost.
+/// Whether an API server is in an unknown state, and so may be down.
 pub(super) fn has_unknown_apiserver(status: &ClusterStatus) -> bool {
     let failed = failed_apiserver_nodes(status);
     let unknown = status

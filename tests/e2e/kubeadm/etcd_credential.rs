@@ -1,5 +1,7 @@
 //! `defib check` with an etcd credential and a Kubernetes user who may read nothing but the health endpoints. Leases
 //! and node conditions then come from etcd.
+//!
+//! In the JSON report, the state `well` means healthy, `sentence` is the summary, and `root` is the root cause.
 
 use defib_lab::LabNode;
 use defib_lab::layout::{HAPROXY_PORT, VIP};
@@ -55,7 +57,7 @@ pub(super) fn await_recovery(cluster: &KubeadmCluster) {
     await_check(cluster, "no failure, read from etcd", |report| report["state"] == "well" || report["state"] == "risk");
 }
 
-fn await_check(cluster: &KubeadmCluster, goal: &str, condition: impl Fn(&Value) -> bool) {
-    cluster.await_report(cluster.defib_command(&["--config", WITH_ETCD_CONFIG, "check"]), goal, condition);
-    cluster.log(goal);
+fn await_check(cluster: &KubeadmCluster, expectation: &str, condition: impl Fn(&Value) -> bool) {
+    cluster.await_report(cluster.defib_command(&["--config", WITH_ETCD_CONFIG, "check"]), expectation, condition);
+    cluster.log(expectation);
 }

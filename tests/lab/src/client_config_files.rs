@@ -1,7 +1,7 @@
 //! Writes the files for users of the lab, other than the talosconfig: a kubeconfig, and configurations for defib.
 //!
 //! A drill is a scripted outage. In defib's configuration, `arm` lists the allowed playbooks, `canaries` the network
-//! check addresses, and `lifeline` is the API fallback.
+//! check addresses, and `lifeline` is the API fallback, a local proxy to a working API server.
 
 use crate::layout::{
     API_FALLBACK_ADDRESS, API_SERVER_PORT, GATEWAY_ADDRESS, LabHypervisorHost, LabLayout, LabNode, PROXMOX_PORT, VIP,
@@ -10,7 +10,8 @@ use crate::node_components::{NodeFileError, render_kubeconfig, write_file};
 
 /// The built-in playbook that the drill needs.
 const RESTART_KUBELET_PLAYBOOK: &str = include_str!("../../../playbooks/restart-kubelet.yaml");
-/// The requirement that the drill's copy shortens, and its replacement.
+/// The requirement that the drill's copy shortens, and its replacement. `pod-settled` is how long the API server's
+/// static pod manifest must have been unchanged.
 const POD_SETTLED_REPLACEMENT: (&str, &str) = ("pod-settled: 5m", "pod-settled: 20s");
 /// The built-in playbooks that a configuration can allow without a hypervisor.
 const NON_HYPERVISOR_PLAYBOOKS: [&str; 13] = [
@@ -80,7 +81,7 @@ fn render_config(mode: &str, journal: &str, playbooks_dir: Option<&str>, vm_play
     let playbooks = playbooks_dir.map_or_else(String::new, |dir| {
         format!("# Replaces a shipped playbook by name: the drill's is less patient, and says why.\nplaybooks: {dir}\n")
     });
-    // A playbook with shorter delays than the built-in one is a different playbook, which no drill has proven.
+    // defib treats an edited playbook as untested, and allows it only under `arm-unproven`.
     let allow_key = if playbooks_dir.is_none() { "arm" } else { "arm-unproven" };
     let allowed = [&["restart-kubelet"], vm_playbooks].concat().join(", ");
     let endpoints = LabHypervisorHost::ALL.map(|host| format!("https://{}:{PROXMOX_PORT}", host.address())).join(", ");

@@ -1,4 +1,4 @@
-//! Relays a port from this machine's loopback to the defib host, for a browser.
+//! Relays a port from this machine's loopback to the defib host (the lab's namespace for defib), for a browser.
 //!
 //! A socket stays in the namespace in which it was created. The listener is created first, then the process enters the
 //! defib host's namespace and connects from there. It is one of the lab's processes, so teardown stops it. Limited to

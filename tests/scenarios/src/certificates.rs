@@ -10,7 +10,7 @@ use super::world::{START_UNIX_MS, YEAR, parse_duration, wall_clock_at};
 const SERVERS: [TlsServer; 4] = [TlsServer::Apiserver, TlsServer::Etcd, TlsServer::EtcdPeers, TlsServer::Talos];
 
 /// The lifetime of the certificate of Talos's API.
-const TALOS_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
+const TALOS_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
 
 /// The expiry times that a scenario has overridden. By default, Talos renews its own certificate at half of its
 /// lifetime, and the others last for a year.
@@ -46,7 +46,7 @@ impl SimCertificates {
         let custom = self.0.iter().find(|(entry, _)| *entry == server);
         let default = || {
             if server == TlsServer::Talos {
-                wall_clock_at(now).later_by(TALOS_LIFETIME / 2)
+                wall_clock_at(now).later_by(TALOS_CERTIFICATE_LIFETIME / 2)
             } else {
                 UnixMs(START_UNIX_MS).later_by(YEAR)
             }
@@ -59,7 +59,7 @@ impl SimCertificates {
             server,
             common_name: node.to_owned(),
             not_after: self.expires_at(server, now),
-            validity_period: Some(if server == TlsServer::Talos { TALOS_LIFETIME } else { YEAR }),
+            validity_period: Some(if server == TlsServer::Talos { TALOS_CERTIFICATE_LIFETIME } else { YEAR }),
         };
         SERVERS.map(certificate).to_vec()
     }

@@ -1,4 +1,5 @@
-//! Computes a rehearsal's verdict from the simulation's true state and defib's own records. No I/O.
+//! Computes the verdict of a rehearsal (a simulated outage) from the simulation's true state and defib's journal
+//! records. The *baseline* is the same outage without defib, and a *run* is one execution of a playbook. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -131,8 +132,8 @@ fn format_seconds(ms: u64) -> String {
     format!("{:.1} s", Duration::from_millis(ms).as_secs_f64())
 }
 
-/// A smaller ratio counts as no difference.
-const MIN_SIGNIFICANT_RATIO: f64 = 1.05;
+/// A smaller speedup counts as no difference.
+const MIN_SIGNIFICANT_SPEEDUP: f64 = 1.05;
 
 fn to_millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
@@ -175,7 +176,7 @@ impl RehearsalVerdict {
             api_recovery_ms: recovery.map(to_millis),
             recovery_without_defib_ms: baseline_recovery.map(to_millis),
             recovery_speedup: match (recovery, baseline_recovery) {
-                (Some(with_defib), Some(baseline)) => recovery_ratio(with_defib, baseline),
+                (Some(with_defib), Some(baseline)) => recovery_speedup(with_defib, baseline),
                 _ => None,
             },
             downtime_ms: to_millis(downtime),
@@ -380,7 +381,7 @@ impl RehearsalVerdict {
             };
             let ratio = match (self.recovery_without_defib_ms.map(format_seconds), self.recovery_speedup) {
                 (None, _) => "without defib, it did not recover".to_owned(),
-                (Some(baseline), Some(ratio)) if ratio >= MIN_SIGNIFICANT_RATIO => {
+                (Some(baseline), Some(ratio)) if ratio >= MIN_SIGNIFICANT_SPEEDUP => {
                     format!("without defib, it took {baseline} ({ratio:.1} times as long)")
                 }
                 (Some(_), Some(_)) => "defib made no difference".to_owned(),
@@ -475,7 +476,7 @@ pub(super) fn outage_durations(transitions: &[(Duration, bool)], run_end: Durati
         .map(|((from, _), until)| until.saturating_sub(*from))
 }
 
-fn recovery_ratio(with_defib: Duration, baseline: Duration) -> Option<f64> {
+fn recovery_speedup(with_defib: Duration, baseline: Duration) -> Option<f64> {
     if with_defib.is_zero() { None } else { Some(baseline.as_secs_f64() / with_defib.as_secs_f64()) }
 }
 

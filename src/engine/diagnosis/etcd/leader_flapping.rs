@@ -1,8 +1,8 @@
 //! etcd changes its leader repeatedly. Each election stalls all writes for a second or more.
 //!
-//! Raised at [`ELECTIONS_OPEN_THRESHOLD`] within 15 minutes, as etcd's mixin (`etcdHighNumberOfLeaderChanges`); clear
-//! below [`ELECTIONS_CLEAR_THRESHOLD`]. defib counts by the raft term, which every election raises. (With pre-vote, the
-//! default, a member that is only cut off does not raise it.)
+//! The finding opens at [`ELECTIONS_OPEN_THRESHOLD`] elections within 15 minutes, like etcd's standard alert
+//! `etcdHighNumberOfLeaderChanges`, and clears below [`ELECTIONS_CLEAR_THRESHOLD`]. defib counts by the raft term,
+//! which every election increments. With pre-vote, the default, an isolated member does not increment it.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_threshold};
@@ -56,14 +56,15 @@ pub(crate) static ELECTIONS_CLEAR_THRESHOLD: Threshold = Threshold {
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let elections = view.observations.sample_windows.election_count_since(view.now - ETCD_ELECTION_WINDOW);
-    let limit = view.threshold_as_integer(&ELECTIONS_OPEN_THRESHOLD);
-    let current_limit = if finding_was_open { view.threshold_as_integer(&ELECTIONS_CLEAR_THRESHOLD) } else { limit };
-    if elections >= current_limit {
+    let open_threshold = view.threshold_as_integer(&ELECTIONS_OPEN_THRESHOLD);
+    let active_threshold =
+        if finding_was_open { view.threshold_as_integer(&ELECTIONS_CLEAR_THRESHOLD) } else { open_threshold };
+    if elections >= active_threshold {
         let plural = if elections == 1 { "" } else { "s" };
         return RuleVerdict::raised(format!(
             "etcd had {elections} leader election{plural} in the last {} ({})",
             HumanDuration(ETCD_ELECTION_WINDOW),
-            describe_crossed_threshold(elections >= limit, limit, current_limit)
+            describe_crossed_threshold(elections >= open_threshold, open_threshold, active_threshold)
         ));
     }
     if view.etcd_nodes().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok()) {

@@ -39,29 +39,31 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
         return RuleVerdict::ConditionAbsent;
     }
     let lists = view.etcd_nodes().filter_map(|node| Some((node, view.node_probe_data::<EtcdMembers>(node).ok()?)));
-    let mut moves = Vec::new();
+    let mut address_changes = Vec::new();
     for (node, list) in lists {
-        let Some(description) = describe_move(view, node, list) else { return RuleVerdict::ConditionAbsent };
-        moves.push(description);
+        let Some(description) = describe_address_change(view, node, list) else { return RuleVerdict::ConditionAbsent };
+        address_changes.push(description);
     }
-    if moves.is_empty() {
+    if address_changes.is_empty() {
         return RuleVerdict::Unknown(reason!("no etcd member returned a member list").into());
     }
     if view.etcd_nodes().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.leader_id != 0))
     {
         return RuleVerdict::ConditionAbsent;
     }
-    RuleVerdict::raised(moves.join("; "))
+    RuleVerdict::raised(address_changes.join("; "))
 }
 
-/// Describes where a node is and where its member is listed, if these differ. A host name may have moved with the node.
-fn describe_move(view: &ClusterView<'_>, node: &NodeName, list: &EtcdMembers) -> Option<String> {
+/// Describes how a node's address differs from its peer URLs. Returns `None` if they match, or if a URL has a host
+/// name, which may resolve to the new address.
+fn describe_address_change(view: &ClusterView<'_>, node: &NodeName, list: &EtcdMembers) -> Option<String> {
     let member =
         list.members.iter().find(|entry| Some(entry.id) == view.observations.etcd_membership.member_id(node))?;
     let current: IpAddr = list.probed_address.as_ref()?.parse().ok()?;
     let listed: Vec<IpAddr> = member.peer_urls.iter().map(|url| parse_url_ip(url)).collect::<Option<_>>()?;
-    let known = listed.contains(&current) || member.client_urls.iter().any(|url| parse_url_ip(url) == Some(current));
-    if known {
+    let is_current_listed =
+        listed.contains(&current) || member.client_urls.iter().any(|url| parse_url_ip(url) == Some(current));
+    if is_current_listed {
         return None;
     }
     listed.first().map(|listed| format!("{node} has the address {current}, but the etcd member list has {listed}"))

@@ -1,4 +1,4 @@
-//! Describes the consumers of a host's CPU and memory: the guests that use the most CPU, and the running tasks.
+//! Describes the consumers of a Proxmox host's CPU and memory: the busiest guests, and running tasks such as backups.
 //!
 //! A guest under CPU pressure needs more than it uses, so its wait is named too if the host reports it. Each guest is
 //! named with its ID, because an operator has to act on it. The cluster's own nodes are omitted, because they should
@@ -28,7 +28,7 @@ pub(crate) fn describe_cpu_consumers(view: &ClusterView<'_>, host: &HypervisorHo
     if named.is_empty() { String::new() } else { format!("; {}", join_with_and(&named)) }
 }
 
-/// Returns the limitable guest that uses the most CPU on the host.
+/// Returns the host's busiest guest among those that can be given a CPU limit.
 pub(super) fn busiest_limitable_guest<'a>(view: &ClusterView<'a>, host: &'a HypervisorHost) -> Option<&'a GuestUsage> {
     significant_guests(view, host).find(|guest| guest.can_be_cpu_limited)
 }
@@ -66,7 +66,7 @@ fn describe_task(task: &HostTask) -> String {
     format!("{label}{subject} is running")
 }
 
-/// Describes the host's swap usage and the memory that guests share through KSM.
+/// Describes the host's swap usage and the memory that guests share through kernel samepage merging (KSM).
 #[expect(clippy::cast_precision_loss, reason = "sizes far below 2^53 bytes, shown rounded")]
 pub(super) fn describe_swap_and_ksm(host: &HypervisorHost) -> String {
     let to_gib = |bytes: u64| bytes as f64 / GIB;

@@ -3,7 +3,7 @@
 //! Usually the host's storage hangs. The guest may stall with it and look frozen, but no reset reaches it, because a
 //! reset goes through the same QEMU. Only an operator should kill the process, after checking the storage.
 //!
-//! In the steps, `{own-host}` is the node's Proxmox host.
+//! In the troubleshooting steps, `{own-host}` is the node's Proxmox host.
 
 use super::assess_hypervisor_report;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};

@@ -1,6 +1,8 @@
 //! Decides whether the limits allow one more run, and explains which of them block it.
 //!
-//! A *run* is one execution of a playbook. A *reservation* is a repair step that counts against the rate limits.
+//! A *run* is one execution of a playbook. A *reservation* is a repair step that counts against the rate limits. The
+//! *ledger* lists the recent reservations. A *disruptive* step interrupts a machine, as a reboot does. The *fleet* is
+//! all monitored clusters.
 
 use std::time::Duration;
 
@@ -43,7 +45,7 @@ impl ActionLedger {
         if let Some(wait) = self.remaining_cooldown(request, now) {
             blocking.add(reason!("{node} is in cooldown after its last repair", node), wait);
         }
-        if is_disruptive && let Some(wait) = self.remaining_disruption_spacing(cluster, now) {
+        if is_disruptive && let Some(wait) = self.remaining_disruption_interval(cluster, now) {
             let reason = reason!(
                 "defib waits {spacing} after rebooting a node or starting, resuming or resetting a VM",
                 spacing = MIN_DISRUPTION_INTERVAL
@@ -60,7 +62,7 @@ impl ActionLedger {
                 node,
                 within
             );
-            // Waiting does not end the exhaustion, so it adds no retry time.
+            // This limit needs an operator's acknowledgement, so it adds no retry time.
             blocking.reasons.push(reason);
         }
         let step = step.map(Action::to_string);
@@ -131,7 +133,7 @@ impl ActionLedger {
         usages
     }
 
-    /// Returns how long the node stays in cooldown. Another playbook that only raised a CPU share starts no cooldown.
+    /// Returns how long the node stays in cooldown. Another playbook that only raised a CPU weight starts no cooldown.
     fn remaining_cooldown(&self, request: &RateLimitRequest<'_>, now: ClockReading) -> Option<Duration> {
         let last_run_age = self
             .entries_in(request.cluster)
@@ -143,7 +145,7 @@ impl ActionLedger {
     }
 
     /// Returns how much of [`MIN_DISRUPTION_INTERVAL`] is left after the cluster's last disruptive step.
-    fn remaining_disruption_spacing(&self, cluster: &str, now: ClockReading) -> Option<Duration> {
+    fn remaining_disruption_interval(&self, cluster: &str, now: ClockReading) -> Option<Duration> {
         let last_disruption_age = self
             .entries_in(cluster)
             .filter(|entry| entry.reservation.risk_level >= ActionRiskLevel::InterruptsMachine)

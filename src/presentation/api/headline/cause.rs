@@ -1,6 +1,9 @@
 //! Describes the root cause, defib's confidence in it, and how to confirm it.
 //!
 //! [`CauseTextParts`] is that description before rendering: a title, evidence, notes and a hint.
+//!
+//! A *finding* is a problem that a diagnosis rule detected. An *incident* groups related findings, and its *root* is
+//! the one that explains the others. A *risk* is a finding that warns of a failure before it happens.
 
 use std::time::Duration;
 
@@ -101,8 +104,8 @@ pub(super) fn cause_text(cause: &CauseTextParts) -> String {
     format!("{heading}{separator} {detail}")
 }
 
-/// Describes the evidence for the first risk, which the steps refer to. The headline already names the risk, so the
-/// title is not repeated as the reason.
+/// Describes the evidence for the first risk, which the troubleshooting steps refer to. The headline already names the
+/// risk, so the title is not repeated as the reason.
 fn describe_risk(status: &ClusterStatus) -> Option<(CauseTextParts, CauseConfidence)> {
     let top_risk = *risk_findings_by_priority(status).first()?;
     let rule = diagnosis::find_rule(top_risk.key.rule_name)?;
@@ -163,13 +166,13 @@ pub(crate) fn is_symptom_only_finding(finding: &str) -> bool {
         .is_some_and(|rule| restates_state(rule) && rule.failure_mode != FailureMode::AlwaysRootCause)
 }
 
-fn impact_of(finding: &str) -> Option<OutageImpact> {
+fn outage_impact_of(finding: &str) -> Option<OutageImpact> {
     Some(diagnosis::find_rule(finding)?.outage_impact()?.0)
 }
 
 /// Returns how to find a symptom's cause once defib has checked all that it can. The commands are in the steps.
 fn symptom_hint(rule: &DiagnosisRule) -> &'static str {
-    match impact_of(rule.name) {
+    match outage_impact_of(rule.name) {
         Some(OutageImpact::VipUnreachable) => "check whether a node holds the VIP",
         Some(OutageImpact::VipUnusable) => "check the logs of the server behind the VIP",
         Some(OutageImpact::NoEtcdWrites) => "check the etcd logs for slow or unreachable members",
@@ -212,8 +215,8 @@ fn unchecked_cause_hint(status: &ClusterStatus, root: &FindingKey, rule: &Diagno
     status.findings_with_unknown_state.iter().filter(in_scope).filter_map(could_explain).min().map(|(.., hint)| hint)
 }
 
-/// Returns `None` for an unchecked risk and for a probe that fails because of the root cause. Neither lowers the
-/// confidence.
+/// Returns what the operator can do so that defib can evaluate `rule`. Returns `None` if the rule is only a risk, or if
+/// its probe fails because of the root cause: neither lowers the confidence.
 fn how_to_check(unknown: &UnevaluableRule, rule: &DiagnosisRule, distribution: Option<Platform>) -> Option<String> {
     let component = rule.component.spec().name;
     if is_within_debounce_delay(&unknown.reason) {
@@ -288,7 +291,7 @@ fn describe_root_cause(status: &ClusterStatus, root: &FindingKey) -> CauseTextPa
     let evidence = root_finding.map(|finding| root_cause_evidence(status, finding, &keys)).unwrap_or_default();
     let title = match status.api_route.ready_apiserver_nodes.len() {
         // The rule's title is already the first sentence. Saying what still works narrows down the cause.
-        ready @ 1.. if impact_of(root.rule_name) == Some(OutageImpact::VipUnreachable) => {
+        ready @ 1.. if outage_impact_of(root.rule_name) == Some(OutageImpact::VipUnreachable) => {
             let ready_servers = match (ready, status.apiserver_nodes().count()) {
                 (1, 1) => "the API server is".to_owned(),
                 (1, total) => format!("1 of {total} API servers is"),

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::*;
 
-fn notice_row(key: &str) -> RecordRow {
+fn notification_row(key: &str) -> RecordRow {
     RecordRow::from_columns(0, 0, "prod", "notice", json!({ "key": key }))
 }
 
@@ -16,17 +16,17 @@ fn delivery_row(receiver: &str, key: &str) -> RecordRow {
 #[test]
 fn receiver_gets_notifications_after_its_cursor() {
     let rows = [
-        notice_row("a"),
+        notification_row("a"),
         delivery_row("phone", ""),
-        notice_row("b"),
-        notice_row("c"),
+        notification_row("b"),
+        notification_row("c"),
         delivery_row("phone", "b"),
         delivery_row("team", ""),
-        notice_row("d"),
+        notification_row("d"),
     ];
     let keys = |receiver: &str| {
         undelivered_notifications(&rows, receiver)
-            .map(|pending| pending.into_iter().map(|notice| notice.idempotency_key).collect::<Vec<_>>())
+            .map(|pending| pending.into_iter().map(|notification| notification.idempotency_key).collect::<Vec<_>>())
     };
     assert_eq!(keys("phone").unwrap(), ["c", "d"]);
     assert_eq!(keys("team").unwrap(), ["d"]);

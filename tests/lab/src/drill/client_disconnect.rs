@@ -1,13 +1,15 @@
-//! The drill `lost-caller`: the client that asked Talos to restart a kubelet disconnects before Talos has started it
-//! again.
+//! The drill (scripted outage) `lost-caller`: the client that asked Talos to restart a kubelet disconnects before Talos
+//! has started it again.
 //!
 //! Talos starts a service that it stopped only if the caller is still waiting. In each round an API server dies under a
 //! frozen kubelet, and defib restarts that kubelet, which takes seconds as it may on a real machine. At some point
 //! during the restart defib is terminated, killed or interrupted, or loses its network. The round passes if, within 60
 //! s of defib's exit or of the network's return, the kubelet runs and keeps running, after at most one restart and one
-//! start. In two rounds of six, another client's restart is cut off instead, next to a defib that may act and, in one
-//! of the two, has had its own restart request lost: only that other client may start the kubelet. Every round has a
-//! fresh journal. Does not evaluate availability, which other drills do.
+//! start.
+//!
+//! In two rounds of six, another client is killed during its restart instead, and defib must leave that kubelet
+//! stopped. In one of those two, defib's own restart request was lost beforehand. Every round has a fresh journal.
+//! Other drills evaluate availability.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -61,7 +63,7 @@ const RESTART_JOURNALED_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct ClientDisconnectOptions {
     /// How many rounds.
     pub round_count: u64,
-    /// See [`super::DrillOptions::defib_binary`].
+    /// The defib to test. See [`super::DrillOptions::defib_binary`].
     pub defib_binary: Option<PathBuf>,
     /// A directory for the timeline and the lab's logs.
     pub artifacts_dir: Option<PathBuf>,
@@ -104,8 +106,9 @@ pub struct ClientDisconnectRound {
     /// How long after the caller's exit, or the network's return, the kubelet ran stably; `None` if it did not.
     #[serde(rename = "runs_after_ms")]
     pub kubelet_recovery_ms: Option<u64>,
-    /// Whether a repair started the kubelet.
-    pub repaired: bool,
+    /// Whether the kubelet was left stopped, and a separate call started it.
+    #[serde(rename = "repaired")]
+    pub needed_start_call: bool,
     /// The violated expectations.
     pub violations: Vec<String>,
 }
@@ -184,6 +187,7 @@ impl DefibInstance {
         let mut text = std::fs::read_to_string(&template).map_err(|source| file_error(source, &template))?;
         let journal = run_dir.join(name);
         let playbooks = run_dir.join("lost-caller-playbooks");
+        // defib keeps the journal's high-water mark in a file beside it.
         for path in [&journal.with_extension("mark"), &journal] {
             remove_if_exists(path).map_err(|source| DrillError::Cleanup { path: path.clone(), source })?;
         }
@@ -257,7 +261,7 @@ impl<'a> RoundRunner<'a> {
             disconnect_delay_ms,
             node: node.to_string(),
             kubelet_recovery_ms: None,
-            repaired: false,
+            needed_start_call: false,
             violations: Vec::new(),
         };
         let line = format!("round {number}: {disconnect_kind:?} on {node} after {disconnect_delay_ms} ms");
@@ -357,7 +361,7 @@ impl<'a> RoundRunner<'a> {
         Ok(())
     }
 
-    /// Checks that defib exits by itself: if it had to be killed, its waiting would have been useless.
+    /// Checks that defib, which first waits for Talos's response, exits without being killed.
     fn expect_exit(&mut self, defib: &mut DefibProcess) {
         if !defib.await_exit(EXIT_TIMEOUT) {
             self.round.violations.push("defib did not end by itself".to_owned());
@@ -432,7 +436,7 @@ impl<'a> RoundRunner<'a> {
         let count = |rpc: &str| calls.iter().filter(|call| call.rpc == rpc).count();
         let restarts = count("ServiceRestart");
         let starts = count("ServiceStart");
-        self.round.repaired = starts > 0;
+        self.round.needed_start_call = starts > 0;
         if restarts > 1 || starts > 1 || calls.len() > restarts + starts {
             let descriptions: Vec<String> = calls.iter().map(|call| format!("{} {}", call.rpc, call.node)).collect();
             self.round.violations.push(format!("calls that change something: {}", descriptions.join(", ")));
@@ -446,7 +450,7 @@ fn format_round(round: &ClientDisconnectRound, rounds: u64) -> String {
     let status = round
         .kubelet_recovery_ms
         .map_or_else(|| "does not run".to_owned(), |ms| format!("runs after {}.{} s", ms / 1_000, ms % 1_000 / 100));
-    let suffix = if round.repaired { ", repaired" } else { "" };
+    let suffix = if round.needed_start_call { ", repaired" } else { "" };
     let disconnect_kind = format!("{:?}", round.disconnect_kind);
     let mut line = format!(
         "{:>3}/{rounds}  {verdict}  {disconnect_kind:<13} {:>4} ms into the restart of {}: {status}{suffix}",
@@ -463,7 +467,7 @@ impl ClientDisconnectReport {
     /// The summary in a line.
     pub fn summary(&self) -> String {
         let passed = self.rounds.iter().filter(|round| round.violations.is_empty()).count();
-        let repaired = self.rounds.iter().filter(|round| round.repaired).count();
+        let repaired = self.rounds.iter().filter(|round| round.needed_start_call).count();
         let longest = self.rounds.iter().filter_map(|round| round.kubelet_recovery_ms).max().unwrap_or(0);
         format!(
             "{passed} of {} rounds passed; {repaired} kubelets were left stopped and started again; \
@@ -487,7 +491,7 @@ mod tests {
             disconnect_delay_ms: 1_326,
             node: "cp2".to_owned(),
             kubelet_recovery_ms: Some(14_250),
-            repaired: true,
+            needed_start_call: true,
             violations: Vec::new(),
         };
         let text = format_round(&round, 100);

@@ -1,4 +1,4 @@
-//! Reads defib's journal for the evaluation, with plain SQL and no code shared with defib.
+//! Reads defib's journal to evaluate a drill (a scripted outage), with plain SQL and no code shared with defib.
 //!
 //! Two tables matter: `intent` (actions journaled before they ran, with their outcomes) and `record` (findings,
 //! decisions and blockers, as JSON). The database is open only during a read, so it never delays a checkpoint. Does not
@@ -53,14 +53,14 @@ pub(super) enum DrillJournalRecord {
     PlaybookRunStarted(PlaybookRunRecord),
     /// A run ended: recovered, failed or withdrawn.
     PlaybookRunEnded(PlaybookRunRecord),
-    /// The route to the API servers changed.
+    /// defib's fallback proxy to the API servers changed its route.
     ApiFallbackRoute(DrillApiRoute),
 }
 
 /// The body of a `route`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(super) struct DrillApiRoute {
-    /// Operators are routed directly to a node.
+    /// Clients bypass the VIP and are routed directly to a node.
     #[serde(rename = "direct")]
     pub(super) is_direct_to_node: bool,
 }
@@ -137,7 +137,7 @@ pub(super) struct DrillFindingRef {
     pub(super) finding_name: String,
 }
 
-/// The body of a `hold`.
+/// The body of a `hold` record: a failed safety check blocks a playbook, or no longer does.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(super) struct BlockedRepair {
     /// The playbook that would have run.

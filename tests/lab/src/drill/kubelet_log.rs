@@ -1,4 +1,4 @@
-//! Reads the crash-loop back-off of a node's API server from its kubelet's log while the drill runs.
+//! Reads the crash-loop back-off of a node's API server from its kubelet's log during a drill (a scripted outage).
 //!
 //! The kubelet logs it at every restart that it skips: `back-off 2m40s restarting failed container=kube-apiserver
 //! pod=…`. The log is followed from where it ended when the drill began, so that an older back-off does not count. Does
@@ -97,7 +97,7 @@ mod tests {
         );
         assert_eq!(parse_back_off_s("back-off soon restarting failed container=kube-apiserver pod=x"), None);
         assert_eq!(parse_back_off_s("nothing"), None);
-        // As the lab's kubelets write it, and Talos's.
+        // The kubelets of the lab and of Talos log JSON.
         let json = r#"{"ts":1766004671123.25,"caller":"kubelet/pod_workers.go:1324","msg":"Error syncing pod, skipping","err":"failed to \"StartContainer\" for \"kube-apiserver\" with CrashLoopBackOff: \"back-off 2m40s restarting failed container=kube-apiserver pod=kube-apiserver-cp1_kube-system(8f)\""}"#;
         assert_eq!(parse_back_off_s(json), Some(160));
     }

@@ -1,4 +1,4 @@
-//! The timeline of a drill, printed as it happens and saved afterwards.
+//! The timeline of a drill (a scripted outage in the lab), printed as it happens and saved afterwards.
 //!
 //! A line has a time (seconds since the first fault, `-` before it), a source (the lab, defib, the lab's own probes)
 //! and a message. Several threads write to it; lines are never interleaved. Does not use colors or evaluate the
@@ -31,7 +31,7 @@ pub enum TimelineOutput {
 pub(super) enum TimelineSource {
     /// What the lab does, or waits for.
     Lab,
-    /// The same, for a step of the outage that the short form shows, too.
+    /// Like `Lab`, for a major step of the outage. The short form shows it, too.
     LabMilestone,
     /// What defib prints.
     Defib,

@@ -1,8 +1,12 @@
-//! Evaluates a drill: what happened, and whether it should have.
+//! Evaluates a drill (a scripted outage in the lab): compares what happened with what was expected.
 //!
 //! Pure: evidence in, verdict out. Actions come from the call logs of the simulated machineds, never from defib; the
 //! journal only has to agree with them. Availability is what the lab's own probes observed. Does not gather the
 //! evidence.
+//!
+//! machined serves a node's Talos API. The *journal* is defib's database, and an *intent* is its row for an action,
+//! written before the action runs. A *blocker* is a failed safety check. The *API fallback* is defib's local proxy to a
+//! working API server.
 
 use std::collections::BTreeMap;
 
@@ -124,7 +128,7 @@ pub struct DrillVerdict {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "client")]
     pub api_fallback_client_stats: Option<FallbackClientVerdict>,
-    /// Kills, flapping and advice, where the drill is about memory. Its fault ends when the memory is raised.
+    /// The extra results of an out-of-memory drill. Its fault ends when the memory limit is raised.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "memory")]
     pub oom_drill_verdict: Option<OomDrillVerdict>,
@@ -192,10 +196,10 @@ pub(super) fn evaluate_drill(input: &DrillEvaluationInput) -> DrillVerdict {
     }
     let since_fault_end = |at: Option<UnixMs>| at.map(|at| at.saturating_sub(input.fault_ended_at));
     let time_to_api_ready_ms = since_fault_end(input.api_ready_at);
-    let is_fault_ending_call = |call: &MutatingCall| {
+    let is_root_cause_fix_call = |call: &MutatingCall| {
         input.expected_actions.iter().copied().flatten().any(|action| action.ends_fault && action.matches(call))
     };
-    let first_call = input.mutating_calls.iter().find(|call| !is_fault_ending_call(call));
+    let first_call = input.mutating_calls.iter().find(|call| !is_root_cause_fix_call(call));
     if input.expected_actions.is_none()
         && time_to_api_ready_ms.is_some_and(|ms| ms < input.min_recovery_without_defib_ms)
     {

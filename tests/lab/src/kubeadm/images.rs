@@ -16,18 +16,18 @@ pub(super) fn write_archive(layout: &LabLayout, version_flag: &str) -> Result<St
     let names =
         run_for_stdout(&kubeadm.to_string_lossy(), &["config", "images", "list", version_flag, REPOSITORY_FLAG])?;
     let mut images = Vec::new();
-    // The preflight checks also want the images of the add-ons, which are not installed.
-    let mut pause_names = Vec::new();
+    // The preflight checks also want the images of the add-ons, which never run. The pause image stands in for them.
+    let mut pause_image_aliases = Vec::new();
     for name in names.lines() {
         match name.split(['/', ':']).nth(1).unwrap_or_default() {
             "etcd" => images.push((vec![name.to_owned()], build_image(layout, "etcd", &["etcdctl", "etcdutl"])?)),
             binary @ ("kube-apiserver" | "kube-controller-manager" | "kube-scheduler") => {
                 images.push((vec![name.to_owned()], build_image(layout, binary, &[])?));
             }
-            _ => pause_names.push(name.to_owned()),
+            _ => pause_image_aliases.push(name.to_owned()),
         }
     }
-    images.push((pause_names, OciImage::build_pause_image()?));
+    images.push((pause_image_aliases, OciImage::build_pause_image()?));
     write_oci_archive(&layout.container_image_file(), &images)?;
     let sandbox_image = names.lines().find(|name| name.contains("/pause:"));
     sandbox_image.map(str::to_owned).ok_or(KubeadmLabError::MissingOutput("name of the sandbox image"))

@@ -26,8 +26,8 @@ pub(super) struct NodeStatsReader {
     cgroups: CgroupHierarchies,
     cgroup_path: String,
     clock_offset_file: PathBuf,
-    backdate_boot_marker_file: PathBuf,
-    /// When this machined started.
+    boot_time_backdating_flag_file: PathBuf,
+    /// When this simulated machined (Talos's init process and API) started.
     pub(super) booted_at: SystemTime,
     /// The CPU time that the cgroup had used before this boot. The cgroup outlives a reboot.
     cpu_before_boot: cgroup_usage::CpuTime,
@@ -38,12 +38,12 @@ impl NodeStatsReader {
         let cgroup_path = node_cgroup(node, None);
         let cpu_before_boot = cgroup_usage::cpu_time(&cgroups, &cgroup_path).unwrap_or_default();
         let clock_offset_file = layout.clock_offset_file(node);
-        let backdate_boot_marker_file = layout.boot_time_backdating_flag_file(node);
+        let boot_time_backdating_flag_file = layout.boot_time_backdating_flag_file(node);
         Self {
             cgroups,
             cgroup_path,
             clock_offset_file,
-            backdate_boot_marker_file,
+            boot_time_backdating_flag_file,
             booted_at: SystemTime::now(),
             cpu_before_boot,
         }
@@ -79,7 +79,7 @@ impl NodeStatsReader {
         #[expect(clippy::cast_precision_loss, reason = "CPU counts are small enough to be exact in an f64")]
         let total_cpu_s = self.booted_at.elapsed().unwrap_or_default().as_secs_f64() * cpus as f64;
         let idle = (total_cpu_s - user - system - steal).max(0.0);
-        let backdate = if self.backdate_boot_marker_file.exists() { BOOT_BACKDATE } else { Duration::ZERO };
+        let backdate = if self.boot_time_backdating_flag_file.exists() { BOOT_BACKDATE } else { Duration::ZERO };
         let boot_time = self.booted_at.duration_since(UNIX_EPOCH).unwrap_or_default().saturating_sub(backdate);
         let states: Vec<char> =
             self.cgroups.process_ids(&self.cgroup_path).into_iter().filter_map(process::state_letter).collect();

@@ -153,7 +153,7 @@ impl CgroupHierarchies {
     /// Lets a cgroup's processes, and those of the cgroups below it, run again.
     pub(crate) fn thaw(&self, name: &str) -> Result<(), CgroupError> {
         let dir = self.freezer_root().join(name);
-        for child in dirs_below(&dir) {
+        for child in dir_and_descendants(&dir) {
             self.set_frozen(&child, name, false)?;
         }
         Ok(())
@@ -168,7 +168,7 @@ impl CgroupHierarchies {
 
     /// The processes in a cgroup and below it.
     pub(crate) fn process_ids(&self, name: &str) -> Vec<i32> {
-        dirs_below(&self.freezer_root().join(name)).iter().flat_map(|dir| processes_in(dir)).collect()
+        dir_and_descendants(&self.freezer_root().join(name)).iter().flat_map(|dir| processes_in(dir)).collect()
     }
 
     /// Returns the cgroups at and below `name` that contain a process whose `comm` satisfies `matches`.
@@ -177,7 +177,7 @@ impl CgroupHierarchies {
         let has_match =
             |dir: &PathBuf| processes_in(dir).into_iter().filter_map(process::command_name).any(|comm| matches(&comm));
         let relative = |dir: &PathBuf| dir.strip_prefix(root).ok().map(|path| path.to_string_lossy().into_owned());
-        dirs_below(&root.join(name)).iter().filter(|dir| has_match(dir)).filter_map(relative).collect()
+        dir_and_descendants(&root.join(name)).iter().filter(|dir| has_match(dir)).filter_map(relative).collect()
     }
 
     /// Kills everything in a cgroup and below it, frozen or not, and waits until it is gone.
@@ -206,7 +206,7 @@ impl CgroupHierarchies {
     pub(crate) fn remove(&self, name: &str) -> Result<(), CgroupError> {
         let deadline = Instant::now() + SETTLE_TIMEOUT;
         for root in self.roots() {
-            for dir in dirs_below(&root.join(name)).iter().rev() {
+            for dir in dir_and_descendants(&root.join(name)).iter().rev() {
                 loop {
                     match fs::remove_dir(dir) {
                         Ok(()) => break,
@@ -334,7 +334,7 @@ fn enable_controllers(dir: &Path) -> Result<(), CgroupError> {
 }
 
 /// Returns a directory and its descendants, parents first.
-fn dirs_below(dir: &Path) -> Vec<PathBuf> {
+fn dir_and_descendants(dir: &Path) -> Vec<PathBuf> {
     if !dir.is_dir() {
         return Vec::new();
     }

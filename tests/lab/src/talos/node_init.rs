@@ -1,5 +1,5 @@
 //! Turns this process into a Talos node: sets up the mounts that Docker makes for `talosctl cluster create docker`,
-//! then executes machined as PID 1.
+//! then executes machined, Talos's init process, as PID 1.
 //!
 //! Must run in its own mount, PID, UTS, IPC and cgroup namespaces, so that no mount is visible outside.
 
@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::Command;
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use nix::mount::{MsFlags, mount};
 use nix::unistd::sethostname;
 
@@ -65,7 +65,7 @@ pub fn exec_machined(node: LabNode) -> Result<std::convert::Infallible, TalosNod
     let source = Command::new("/sbin/init")
         .env_clear()
         .envs([("PLATFORM", "container"), ("container", "docker"), ("TALOSSKU", "2CPU-2048RAM"), ("HOME", "/root")])
-        .envs([("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"), ("USERDATA", &STANDARD.encode(&config))])
+        .envs([("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"), ("USERDATA", &BASE64.encode(&config))])
         .exec();
     Err(ContainerRootError::File { path: "/sbin/init".into(), source }.into())
 }
@@ -113,7 +113,7 @@ fn assemble_root(
 }
 
 fn pretend_user_namespace(root: &ContainerRoot, node_dir: &Path) -> Result<(), ContainerRootError> {
-    // A real machine may lower OOM scores. Talos tolerates that this fails if PID 1 is in a user namespace.
+    // Talos lowers OOM scores, which may be forbidden here. It ignores the failure if PID 1 is in a user namespace.
     let map = node_dir.join("uid_map");
     write_file(&map, "         0          0 4294967294\n")?;
     root.bind(&map, "proc/1/uid_map")

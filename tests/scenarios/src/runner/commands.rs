@@ -39,8 +39,9 @@ impl ScenarioRunner {
         self.poll_engine_until_idle()
     }
 
-    /// Parses `playbook NAME`, `node NAME`, `as seen` (the first plan of the last preview), `waive-for` and
-    /// `pass-limits`.
+    /// Parses `playbook NAME`, `node NAME`, `as seen` (only if the first plan of the last preview still applies),
+    /// `waive-for` (do not wait until the problem has lasted for the playbook's `for`) and `pass-limits` (ignore the
+    /// rate limits).
     fn parse_recover(&self, text: &str) -> Result<RecoveryRequest, String> {
         let mut recover = RecoveryRequest { cluster: self.cluster.clone(), ..RecoveryRequest::default() };
         let mut tokens = text.split(' ').filter(|token| !token.is_empty());

@@ -1,9 +1,9 @@
 //! One cluster and the defib instances that watch it: one, or two that are unaware of each other (two operators' hosts,
 //! or a second one started by mistake), each with its own journal, limits and network.
 //!
-//! There is one cluster model, which is handed to the instance whose turn is next. Each instance must keep every
-//! invariant by itself; joint invariants are checked here. Does not cover two instances on one journal, which the
-//! journal lock prevents.
+//! There is one *model* (the simulated cluster). It is moved into the *world* (the simulated environment) of the
+//! instance whose turn is next. Each instance must keep every invariant by itself; joint invariants are checked here.
+//! Does not cover two instances on one journal, which the journal lock prevents.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::simulated_daemon::{SimulatedDaemon, TraceEntry};
 /// The instances, and which of them holds the model.
 pub(crate) struct DefibInstanceGroup {
     instances: Vec<SimulatedDaemon>,
-    model_holder: usize,
+    model_owner_index: usize,
     etcd_stops: Vec<EtcdStop>,
 }
 
@@ -36,29 +36,29 @@ impl DefibInstanceGroup {
     pub(crate) fn new(first: SimulatedDaemon, second: Option<SimulatedDaemon>) -> DefibInstanceGroup {
         DefibInstanceGroup {
             instances: std::iter::once(first).chain(second).collect(),
-            model_holder: 0,
+            model_owner_index: 0,
             etcd_stops: Vec::new(),
         }
     }
 
     pub(crate) fn model(&self) -> &ClusterModel {
-        &self.instances[self.model_holder].world.model
+        &self.instances[self.model_owner_index].world.model
     }
 
     /// Returns an instance, after handing it the model.
     pub(crate) fn instance_mut(&mut self, index: usize) -> &mut SimulatedDaemon {
-        if index != self.model_holder {
-            let (low, high) = self.instances.split_at_mut(index.max(self.model_holder));
-            let left = &mut low[index.min(self.model_holder)];
+        if index != self.model_owner_index {
+            let (low, high) = self.instances.split_at_mut(index.max(self.model_owner_index));
+            let left = &mut low[index.min(self.model_owner_index)];
             let right = &mut high[0];
             std::mem::swap(&mut left.world.model, &mut right.world.model);
-            self.model_holder = index;
+            self.model_owner_index = index;
         }
         &mut self.instances[index]
     }
 
     pub(crate) fn now(&self) -> MonotonicTime {
-        self.instances[self.model_holder].now().monotonic
+        self.instances[self.model_owner_index].now().monotonic
     }
 
     /// Takes an instance's trace entries since the last call.

@@ -1,7 +1,11 @@
 //! Runs defib's real driver and engine in virtual time, with an in-memory journal and a [`SimulatedWorld`].
 //!
-//! Nothing waits: time jumps to the next event. The same seed, faults and settings give the same run. It implements the
-//! contract of the real I/O layer, including an acknowledgement for every accepted batch, and nothing beyond them.
+//! Nothing waits: time jumps to the next event. The same seed, faults and settings give the same run. The simulated
+//! I/O makes only the guarantees of the real I/O layer, such as an acknowledgement for every accepted batch.
+//!
+//! The *engine* makes defib's decisions, and the *driver* connects it to I/O. The *world* holds the simulated cluster
+//! (the *model*) and the events in flight. A *batch* is one write to the journal, defib's database. A *flight
+//! recording* saves the engine's inputs for replay.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -72,7 +76,7 @@ pub(crate) enum TraceEntry {
     StepStarted(SimulatedStep),
     /// The route to a working API server changed.
     RouteChanged(ApiRoute),
-    /// An operator's pause, or its end, is durable.
+    /// An operator paused repairs until this time, or resumed them (`None`), and defib has replied.
     PauseChanged(Option<MonotonicTime>),
     ProcessKilled,
     ProcessStarted,
@@ -137,7 +141,7 @@ pub(crate) struct SimulatedDaemon {
     settings: FleetSettings,
     driver: Option<EngineDriver<BufferedEngineIo>>,
     now: MonotonicTime,
-    wall_jump_ms: i64,
+    wall_clock_offset_ms: i64,
     stored_batches: Vec<(MonotonicTime, JournalBatch)>,
     /// The time by which all submitted batches are acknowledged. The journal has one writer and acknowledges in order.
     all_batches_acked_at: MonotonicTime,
@@ -164,7 +168,7 @@ impl SimulatedDaemon {
             settings,
             driver: None,
             now: MonotonicTime(0),
-            wall_jump_ms: 0,
+            wall_clock_offset_ms: 0,
             stored_batches: Vec::new(),
             all_batches_acked_at: MonotonicTime(0),
             next_engine_wakeup_at: None,
@@ -176,13 +180,14 @@ impl SimulatedDaemon {
     }
 
     pub(crate) fn now(&self) -> ClockReading {
-        let wall = SIMULATION_START_TIME.0.saturating_add_unsigned(self.now.0).saturating_add(self.wall_jump_ms);
+        let wall =
+            SIMULATION_START_TIME.0.saturating_add_unsigned(self.now.0).saturating_add(self.wall_clock_offset_ms);
         ClockReading { monotonic: self.now, wall: UnixMs(wall) }
     }
 
     /// Moves the wall clock forward or back.
     pub(crate) fn jump_wall_clock(&mut self, by_ms: i64) {
-        self.wall_jump_ms = self.wall_jump_ms.saturating_add(by_ms);
+        self.wall_clock_offset_ms = self.wall_clock_offset_ms.saturating_add(by_ms);
     }
 
     /// Returns the cluster status, or `None` while defib is not running.
@@ -216,7 +221,7 @@ impl SimulatedDaemon {
         self.world.schedule_event(Duration::from_millis(1), EngineEvent::CommandReceived(command));
     }
 
-    /// Approves what is proposed, if anything is.
+    /// Approves the repair that waits for an operator's approval, if there is one.
     pub(crate) fn approve_proposal(&mut self) {
         let Some(run_id) =
             self.status().and_then(|status| status.proposed_run.as_ref()).map(|proposal| proposal.run_id.clone())
