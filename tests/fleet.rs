@@ -248,6 +248,7 @@ fn disruptive_limit_is_shared_by_all_clusters() {
 
 #[test]
 fn disruptive_run_counts_after_its_cluster_is_removed() {
+    // A reservation is a repair step that counts against the rate limits. This one is over and needs no follow-up.
     let earlier_reboot = StepReservation {
         cluster: "north".to_owned(),
         node: "cp1".to_owned(),

@@ -25,14 +25,16 @@ impl CommandSandbox {
         for dir in ["programs", "files", "root"] {
             std::fs::create_dir(sandbox.0.path().join(dir)).unwrap();
         }
-        let built = [
+        let installers = [
             defib_lab::ensure_talosctl_installed,
             defib_lab::provide_kubernetes_and_etcd_clis,
             defib_lab::provide_lab_binaries,
         ];
-        let built =
-            built.into_iter().flat_map(|provide| provide(&|_| {}).unwrap()).map(|binary| (binary.name, binary.path));
-        for (name, path) in built.chain([("defib".to_owned(), env!("CARGO_BIN_EXE_defib").into())]) {
+        let binaries = installers
+            .into_iter()
+            .flat_map(|install| install(&|_| {}).unwrap())
+            .map(|binary| (binary.name, binary.path));
+        for (name, path) in binaries.chain([("defib".to_owned(), env!("CARGO_BIN_EXE_defib").into())]) {
             symlink(path, sandbox.0.path().join("programs").join(name)).unwrap();
         }
         for name in ["kubernetes.yaml", "defib.service"] {
@@ -58,15 +60,15 @@ impl CommandSandbox {
             "kubeadm" => args.push("--v=9"),
             _ => {}
         }
-        let accept_marker =
+        let success_marker =
             LONG_RUNNING_PROGRAM_MARKERS.iter().find(|(program, _)| *program == args[0]).map(|(_, marker)| *marker);
-        let (code, output) = self.run_in_namespaces("copy", &args, accept_marker);
+        let (code, output) = self.run_in_namespaces("copy", &args, success_marker);
         // Some binaries print their help for an unknown command, and exit with 0.
         (if code == 0 && args[0] != "defib" && output.contains("Usage:") { 2 } else { code }, output)
     }
 
     /// `files_mode` is `keep` to preserve the command's changes to the sandbox files, or `copy` to discard them.
-    fn run_in_namespaces(&self, files_mode: &str, args: &[&str], accept_marker: Option<&str>) -> (i32, String) {
+    fn run_in_namespaces(&self, files_mode: &str, args: &[&str], success_marker: Option<&str>) -> (i32, String) {
         let mut command = Command::new("unshare");
         command.args([
             "--net",
@@ -84,7 +86,7 @@ impl CommandSandbox {
         let mut output = String::new();
         for line in BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok) {
             output = output + &line + "\n";
-            if accept_marker.is_some_and(|marker| line.contains(marker)) {
+            if success_marker.is_some_and(|marker| line.contains(marker)) {
                 child.kill().unwrap();
                 child.wait().unwrap();
                 return (0, output);

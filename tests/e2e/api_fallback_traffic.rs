@@ -1,5 +1,8 @@
 //! Sends traffic like that of `kubectl` and controllers, through the API fallback and directly. Both give the same
 //! responses and every event, and no connection breaks.
+//!
+//! The *API fallback* is defib's proxy to the ready API servers; its metrics call it `lifeline`. A *watch marker* is a
+//! numbered object whose creation every watch must report.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,7 +16,7 @@ use crate::support::{E2eContext, wait_until};
 
 /// The time for the daemon to learn which API servers are ready.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// The number of passes per route.
+/// How often the clients list all objects on each route: through the fallback, and directly.
 const PASSES_PER_ROUTE: usize = 2;
 
 pub(crate) fn works_through_api_fallback(e2e: &E2eContext) {
@@ -27,8 +30,9 @@ pub(crate) fn works_through_api_fallback(e2e: &E2eContext) {
             client_groups.push(ListWatchClientPool::connect(&fixtures, address).await.unwrap());
         }
         let (_, metrics) = http_get("http://127.0.0.1:9870/metrics").await.unwrap();
-        let open = metrics.lines().find(|line| line.starts_with("defib_lifeline_connections{")).unwrap();
-        assert!(open.ends_with(&format!(" {POOL_CONNECTION_COUNT}")), "{open}");
+        let open_connections_line =
+            metrics.lines().find(|line| line.starts_with("defib_lifeline_connections{")).unwrap();
+        assert!(open_connections_line.ends_with(&format!(" {POOL_CONNECTION_COUNT}")), "{open_connections_line}");
 
         for pass in 0..PASSES_PER_ROUTE {
             for (route, clients) in client_groups.iter_mut().enumerate() {

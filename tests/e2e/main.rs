@@ -2,6 +2,8 @@
 //! before its first test, healed after each destructive one, and taken down after the last. No test depends on another.
 //!
 //! `make test-lab` runs these tests. They need root: without it they are skipped, or fail if `CI` is set.
+//!
+//! A *drill* is a scripted outage in a lab. The *API fallback* is defib's proxy to the API servers that are ready.
 
 #![expect(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test says what went wrong by panicking")]
 #![expect(
@@ -71,8 +73,8 @@ const READ_ONLY: &[TestCase] = &[
 const MOSTLY_IDLE: &[TestCase] = &[("drill::apiserver_crash_loop_back_off", drill::apiserver_crash_loop_back_off)];
 
 /// The lab is healed before each. The order only saves time: the longest come first, and the manual reboot comes late,
-/// because a guard blocks reboots within five minutes of another machine's boot, and all machines boot when the lab
-/// starts.
+/// because a safety check blocks reboots within five minutes of another machine's boot, and all machines boot when the
+/// lab starts.
 const DESTRUCTIVE: &[TestCase] = &[
     ("drill::client_disconnect", drill::client_disconnect),
     ("workers::detects_half_of_workers_lost", workers::detects_half_of_workers_lost),

@@ -8,7 +8,7 @@ use std::time::Duration;
 /// For each kind of error, at most two lines are logged in this time.
 const SUMMARY_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The errors of one API fallback that were logged, and how often each has occurred since.
+/// The errors that one cluster's fallback proxy has logged, and how often each has occurred since.
 #[derive(Clone, Debug)]
 pub(super) struct LogThrottle {
     cluster: Arc<str>,

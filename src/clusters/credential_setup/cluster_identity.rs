@@ -38,6 +38,7 @@ pub async fn is_other_cluster(client: &KubectlClient, addresses: &[SocketAddr]) 
         Err(error) => return Err(error),
     };
     for &address in addresses {
+        // This clock stops while defib itself is stalled, so that a stall causes no timeout.
         let deadline = TimeoutInstant::now() + REQUEST_TIMEOUT;
         let Ok(response) = client.request_node(address, Method::GET, SYSTEM_NAMESPACE_PATH, None, deadline).await
         else {

@@ -80,6 +80,7 @@ async fn send_test_messages(config: &Config) -> CliExit {
                 exit = CliExit::StateUnknown;
             }
         }
+        // Operators acknowledge a notification by posting to this topic.
         if receiver.ack_topic_url_file.is_some() {
             match acknowledge::check_ack_topic_readable(receiver).await {
                 Ok(()) => print_wrapped_text(&format!("✓ {name}: defib can read the topic in `seen-url-file`")),

@@ -56,6 +56,7 @@ pub(super) fn main(args: &ReportArgs, config: &Config, playbooks: &[Playbook]) -
         .filter(|playbook| playbook.test_evidence == PlaybookTestEvidence::NotNeededForReadOnly)
         .map(|playbook| playbook.name.clone());
     let read_only_playbooks: BTreeSet<String> = read_only_playbooks.collect();
+    // A running daemon is the journal's only writer.
     let daemon_running = !incident.is_simulated && writer_pid(&config.journal_dir).is_some();
     let postmortem = build_postmortem(PostmortemInput {
         context,

@@ -1,7 +1,7 @@
-//! Adapts a rule's steps to a cluster: its distribution, its datastore, its hypervisor and defib's credentials.
+//! Adapts a diagnosis rule's troubleshooting steps to a cluster's distribution, datastore, hypervisor and credentials.
 //!
 //! A rule has steps for Talos and for kubeadm, and assumes stacked etcd and Proxmox VE. A kubeadm step that depends on
-//! the distribution has a `StepTopic`, and each other distribution has one file with its own steps by topic.
+//! the distribution has a `StepTopic` (its purpose), and each other distribution has one file with its steps by topic.
 //! `tests.rs` fails if a rule shows a command, path or unit that the cluster does not have.
 
 mod generic;

@@ -2,11 +2,12 @@
 //!
 //! Each event that goes into the engine becomes a line in memory. The oldest lines are evicted by age and by size. When
 //! an incident opens, the [`RecordingWriter`] receives the buffered lines, and every following line until the cluster
-//! has been quiet for a while. The reservations, pauses and routes from before the first line are kept as well, so a
-//! recording always has the engine's initial state.
+//! has been quiet for a while. The engine's state from before the first line is kept as well, so that a recording
+//! can be replayed.
 //!
 //! A *reservation* is a repair step that counts against the rate limits.
 //! An *intent* is the journal entry that defib writes before it starts a repair step.
+//! A playbook is *exhausted* once defib gives up on it; an operator's *ack* lets it run again.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};

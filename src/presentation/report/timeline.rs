@@ -36,7 +36,7 @@ pub struct TimelineEntry {
     /// Who acted: `cluster`, `defib` or `user`.
     pub actor: &'static str,
     pub text: String,
-    /// The journal rows that support the entry. Empty if the records are not stored yet.
+    /// Sequence numbers of the journal rows that support the entry. Empty if the records are not stored yet.
     pub(crate) cited_row_seqs: Vec<i64>,
 }
 
@@ -52,17 +52,17 @@ pub struct TimelineBuilder {
     reported: BTreeSet<String>,
     /// The longest back-off reported so far.
     longest_backoff: Duration,
-    /// The layer of the last cause. Only a cause in the same or a deeper layer explains more.
+    /// The layer (such as host, machine or etcd) of the last cause. A later cause in a higher layer is not reported.
     cause_layer: Option<StackLayer>,
     /// The layer of the last cause that was printed.
     emitted_cause_layer: Option<Option<StackLayer>>,
-    /// Number of entries about the API route.
+    /// Number of entries about defib starting or ceasing to bypass the VIP.
     route_entry_count: u8,
     /// Playbooks that change nothing. The timeline mentions each once.
     read_only_playbooks: BTreeSet<String>,
-    /// Whether every blocker gets an entry.
+    /// Whether every blocker (a failed safety check that stops a playbook) gets an entry.
     show_blockers: bool,
-    /// What is open after the rows so far.
+    /// The findings and blockers that are open after the rows so far.
     history: JournalHistory,
     /// Number of events that got no entry.
     pub omitted_event_count: usize,
@@ -212,12 +212,12 @@ impl TimelineBuilder {
                 self.on_finding(at, &finding.finding, &finding.node_or_cluster, finding.flapping)
             }
             RecordBody::Incident(incident) if !incident.has_state(IncidentState::Closed) => {
-                // A root that is only the symptom, or explains nothing, gets the sentence of an ordinary finding.
-                if let (Some(root), Some(scope)) = (&incident.root_finding, &incident.root_scope)
+                // A root cause that is only a symptom, or explains no other finding, is shown as a plain finding.
+                if let (Some(root), Some(node_or_cluster)) = (&incident.root_finding, &incident.root_scope)
                     && incident.open_findings.iter().any(|named| named.finding != *root)
                     && !crate::api::is_symptom_only_finding(root)
                 {
-                    self.on_root_cause(at, root, scope);
+                    self.on_root_cause(at, root, node_or_cluster);
                 }
             }
             RecordBody::ProcessStart(_) => {}
@@ -237,11 +237,11 @@ impl TimelineBuilder {
                         && self.reported.insert(blocker.check.clone());
                 self.push_or_omit(is_first, at, text);
             }
-            RecordBody::RunScheduled(announced) => self.push_defib_entry(
+            RecordBody::RunScheduled(scheduled) => self.push_defib_entry(
                 at,
-                format!("scheduled {} on {}: {}", announced.playbook, announced.node, announced.text),
+                format!("scheduled {} on {}: {}", scheduled.playbook, scheduled.node, scheduled.text),
             ),
-            RecordBody::RunStarting(decision) => self.on_run_start(at, decision),
+            RecordBody::RunStarting(run) => self.on_run_start(at, run),
             RecordBody::RunEnd(run) => self.on_run_end(at, run),
             RecordBody::PostStepRegression(regression) => {
                 self.push_defib_entry(at, format!("stopped acting because the cluster got worse: {}", regression.text))
@@ -267,8 +267,8 @@ impl TimelineBuilder {
         }
     }
 
-    fn on_finding(&mut self, at: UnixMs, finding: &str, scope: &str, intermittent: bool) {
-        let node = if scope == "cluster" { None } else { Some(scope.to_owned()) };
+    fn on_finding(&mut self, at: UnixMs, finding: &str, node_or_cluster: &str, intermittent: bool) {
+        let node = if node_or_cluster == "cluster" { None } else { Some(node_or_cluster.to_owned()) };
         let matching_entry = self.pending.iter_mut().find_map(|entry| match &mut entry.event {
             TimelineEvent::Finding(name, nodes)
             | TimelineEvent::IntermittentFinding(name, nodes)
@@ -297,14 +297,14 @@ impl TimelineBuilder {
     }
 
     /// The newest root cause replaces pending earlier causes, and the entry about its own finding.
-    fn on_root_cause(&mut self, at: UnixMs, finding: &str, scope: &str) {
+    fn on_root_cause(&mut self, at: UnixMs, finding: &str, node_or_cluster: &str) {
         let layer = diagnosis::find_rule(finding).map(|rule| rule.layer());
         let deeper = self.cause_layer.is_none() || layer <= self.cause_layer;
         if !deeper || !self.reported.insert(format!("cause {finding}")) {
             return;
         }
         self.cause_layer = layer;
-        let mut nodes = if scope == "cluster" { Vec::new() } else { vec![scope.to_owned()] };
+        let mut nodes = if node_or_cluster == "cluster" { Vec::new() } else { vec![node_or_cluster.to_owned()] };
         let mut cited_row_seqs: Vec<i64> = Vec::new();
         self.pending.retain(|entry| match &entry.event {
             TimelineEvent::RootCause { .. } => false,
@@ -373,7 +373,7 @@ impl TimelineBuilder {
             _ => None,
         };
         let key = format!("would {playbook}");
-        let is_planned = |entry: &PendingEntry| {
+        let is_matching_would_run = |entry: &PendingEntry| {
             let TimelineEvent::WouldRun { playbook: entry_playbook, node: entry_node, .. } = &entry.event else {
                 return false;
             };
@@ -387,7 +387,8 @@ impl TimelineBuilder {
             Some(_) => true,
             None => {
                 let before = self.pending.len();
-                self.pending.retain(|entry| !is_planned(entry) || at.duration_since(entry.at) >= SETTLE_DELAY);
+                self.pending
+                    .retain(|entry| !is_matching_would_run(entry) || at.duration_since(entry.at) >= SETTLE_DELAY);
                 if self.pending.len() < before {
                     self.reported.remove(&key);
                 }

@@ -50,7 +50,7 @@ impl FormSubmissionLog {
     }
 }
 
-/// Options of a recovery. They change the plan, because other checks pass.
+/// Options of a recovery. Each waives a safety check, and so changes the plan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct RecoverOptions {
     /// Do not wait until the finding has lasted for the playbook's `for` duration. The form field is `waive_for`.

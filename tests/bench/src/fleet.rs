@@ -26,7 +26,7 @@ use crate::{http, procfs};
 
 /// The daemon's listen address.
 const LISTEN_ADDRESS: ([u8; 4], u16) = ([127, 0, 0, 1], 9872);
-/// How long all clusters may take to be known after the start.
+/// How long all clusters may take to reach the expected status after the start.
 const STARTUP_DEADLINE: Duration = Duration::from_secs(180);
 /// The timeout of a request to the daemon.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -35,7 +35,7 @@ const MAX_FINDING_RECORDS: usize = 10_000;
 /// The number of timed requests per endpoint.
 const TIMED_REQUESTS: usize = 10;
 
-/// Watches this many clusters, and measures for `duration` once all are known.
+/// Watches this many clusters, and measures for `duration` once all are reported healthy.
 pub(crate) fn measure_fleet_cost(
     clusters: u16,
     duration: Duration,

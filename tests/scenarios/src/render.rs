@@ -26,7 +26,7 @@ pub(crate) struct VerboseFindingsAndChecks(BTreeSet<&'static str>);
 const CLUSTER_CHANGES_SELECTOR: &str = "changed";
 
 /// The prefix of a line in the opening comment that lists more names.
-const IN_FULL_PREFIX: &str = "# In full: ";
+const VERBOSE_NAMES_PREFIX: &str = "# In full: ";
 
 impl VerboseFindingsAndChecks {
     /// Every finding, check and change.
@@ -50,7 +50,7 @@ impl VerboseFindingsAndChecks {
             |name: &&str| topic.strip_prefix(*name).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'));
         let mut names: BTreeSet<_> = known_names.iter().copied().filter(is_prefix).collect();
         for (index, line) in opening_comment.lines().enumerate() {
-            let listed = line.strip_prefix(IN_FULL_PREFIX).map(|listed| listed.trim_end_matches('.').split(", "));
+            let listed = line.strip_prefix(VERBOSE_NAMES_PREFIX).map(|listed| listed.trim_end_matches('.').split(", "));
             for entry in listed.into_iter().flatten() {
                 let known = known_names.iter().find(|name| **name == entry);
                 let error = || format!("line {}: {entry} is neither a finding nor a check", index + 1);
@@ -222,7 +222,7 @@ pub(crate) fn step_start_line(step: &StepExecutionPermit, at: MonotonicTime) -> 
     format_line(at, "start", &format!("{} {} on {}{read_only_suffix}", step.id(), step.action(), step.node()))
 }
 
-/// Renders the plan for restoring etcd, if there is one.
+/// Renders the plan for restoring etcd, if there is one, with a line for each node's copy of the etcd data.
 fn restore_plan_lines(status: &ClusterStatus, at: MonotonicTime) -> Vec<String> {
     let Some(plan) = &status.etcd_restore_plan else { return Vec::new() };
     let mut lines = Vec::new();

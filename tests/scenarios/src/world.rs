@@ -31,7 +31,7 @@ pub(crate) const YEAR: Duration = Duration::from_secs(365 * 24 * 3_600);
 pub(super) const RESPONSE_LATENCY: Duration = Duration::from_millis(2);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-const QUORUM_READS: [ProbeKind; 3] =
+const PROBES_NEEDING_QUORUM: [ProbeKind; 3] =
     [ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdNodeLeases, ProbeKind::LeaderLeasesFromEtcd];
 
 /// Everything that a probe could see.
@@ -181,7 +181,7 @@ impl ScenarioWorld {
     }
 
     /// Returns what the nodes have sent to defib's log receiver, which listens from the start of the scenario.
-    fn shipped_logs(&self, sent_at: MonotonicTime) -> ReceivedLogsSummary {
+    fn received_logs_summary(&self, sent_at: MonotonicTime) -> ReceivedLogsSummary {
         let last_line_age = |(name, node): (&NodeName, &SimNode)| {
             let last = node.last_log_line_at.unwrap_or(sent_at);
             (last > MonotonicTime(0)).then(|| (name.clone(), sent_at.duration_since(last)))
@@ -286,21 +286,24 @@ impl ScenarioWorld {
         self.nodes.iter().filter(|(name, _)| self.topology.runs_etcd(name)).map(|(_, node)| node)
     }
 
-    /// Returns the leader's member id. Members do not follow a machine that is gone.
-    pub(super) fn etcd_leader_id(&self, followed: u64) -> u64 {
+    /// Returns the leader's member id. That is `scripted_leader_id`, or the first live member if that one is down.
+    pub(super) fn etcd_leader_id(&self, scripted_leader_id: u64) -> u64 {
         let live_members = || {
             self.etcd_nodes()
                 .filter(|node| !node.is_unreachable || node.is_unreachable_only_from_defib)
                 .map(|node| node.number)
         };
-        live_members().find(|number| *number == followed).or(live_members().next()).unwrap_or(followed)
+        live_members()
+            .find(|number| *number == scripted_leader_id)
+            .or(live_members().next())
+            .unwrap_or(scripted_leader_id)
     }
 
     fn node_response(&self, node: &NodeName, kind: ProbeKind) -> SimResponse {
         let configured = self.nodes.get(node).and_then(|node| node.unhealthy_responses.get(&kind)).cloned();
         match configured {
             Some(response) => response,
-            None if self.is_quorum_lost && QUORUM_READS.contains(&kind) => {
+            None if self.is_quorum_lost && PROBES_NEEDING_QUORUM.contains(&kind) => {
                 SimResponse::Fails(ProbeFailure::Timeout(TimeoutStage::Response))
             }
             None => SimResponse::Healthy,
@@ -322,7 +325,7 @@ impl ScenarioWorld {
             }),
             (_, ProbeKind::ControlPlaneObjects) => self.api_objects.probe_data(self, sent_at),
             (ProbeTarget::WholeCluster(_), _) => match kind {
-                ProbeKind::Logs => ProbeData::Logs(self.shipped_logs(sent_at)),
+                ProbeKind::Logs => ProbeData::Logs(self.received_logs_summary(sent_at)),
                 ProbeKind::Workers => {
                     ProbeData::Workers(self.workers.probe_data(self.nodes.keys(), self.node_leases, sent_at))
                 }

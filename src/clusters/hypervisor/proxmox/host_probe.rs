@@ -57,6 +57,7 @@ pub(super) struct DetailedHostStatus {
     permissions: Option<ReadAndWriteTokenPermissions>,
     /// For each of the busiest guests, the percentage of time that it waited for a CPU.
     cpu_pressure: BTreeMap<u64, f64>,
+    /// Set if defib itself runs on this host or in one of its guests.
     defib_location: Option<DefibLocation>,
 }
 
@@ -75,8 +76,9 @@ impl ProxmoxVmHandle {
             .driver
             .current_inventory(bypass_cache, deadline)
             .await
-            .map_err(|error| self.attribute_endpoint_error(error))?;
-        let vm_id = self.resolve_vm_id(&inventory, false, deadline).await?;
+            .map_err(|error| self.classify_endpoint_error(error))?;
+        let bypass_vm_id_cache = false;
+        let vm_id = self.resolve_vm_id(&inventory, bypass_vm_id_cache, deadline).await?;
         let name = inventory.find_vm(vm_id).map(|guest| guest.host.clone()).unwrap_or_default();
         let online = inventory.find_host(&name).is_none_or(|host| host.is_online);
         let detail = if online {
@@ -111,7 +113,7 @@ impl ProxmoxVmHandle {
     }
 
     /// If no endpoint answers, that counts as a failure of the node's host only if this host is one of the endpoints.
-    fn attribute_endpoint_error(&self, error: ProbeError) -> ProbeError {
+    fn classify_endpoint_error(&self, error: ProbeError) -> ProbeError {
         let cache = self.lock_cache();
         let host = cache.last_detailed_status.as_ref().map(|(_, vm)| &vm.host).or(cache.last_running_host.as_ref());
         let is_endpoint = host.is_some_and(|host| self.driver.client.has_endpoint_on_host(host));

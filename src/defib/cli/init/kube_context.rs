@@ -17,7 +17,7 @@ pub(super) struct SelectedKubeContext {
     pub(super) name: String,
     /// The context or its cluster has the name of the talosconfig's cluster.
     name_matches: bool,
-    /// `Ok(None)` if the context has no valid server.
+    /// The API server's host and port (`TalosEndpoint` is reused for its parser). `Ok(None)` if missing or invalid.
     pub(super) server: Result<Option<TalosEndpoint>, ProxiedServerError>,
 }
 

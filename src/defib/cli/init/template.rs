@@ -39,6 +39,7 @@ pub(super) struct ConfigDraft {
 #[derive(Debug)]
 pub(super) struct KubeApiAccess {
     pub(super) user: KubeconfigUser,
+    /// The API server's host and port (`TalosEndpoint` is reused for its parser).
     pub(super) server: Option<TalosEndpoint>,
 }
 

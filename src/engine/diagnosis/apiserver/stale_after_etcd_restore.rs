@@ -38,7 +38,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
-    let windows = &view.observations.sample_windows;
+    let probe_history = &view.observations.sample_windows;
     let membership = &view.observations.etcd_membership;
     let rolled_back: Vec<_> = view
         .etcd_nodes()
@@ -57,7 +57,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
         .get(node)
         .is_some_and(|failure| failure.port_closed_at >= Some(before_rollback.reported_at));
     if port_closed_since_report
-        || windows.static_pod_starts_since(node, APISERVER_POD_NAME, before_rollback.reported_at).next().is_some()
+        || probe_history.static_pod_starts_since(node, APISERVER_POD_NAME, before_rollback.reported_at).next().is_some()
     {
         return RuleVerdict::ConditionAbsent;
     }

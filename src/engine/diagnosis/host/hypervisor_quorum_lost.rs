@@ -1,4 +1,4 @@
-//! The hypervisor cluster has lost quorum. After hosts have fenced themselves, that keeps every guest off
+//! The hypervisor cluster has lost quorum. Guests of a host that fenced itself cannot start until quorum is back
 //! (corosync/corosync 705).
 
 use super::assess_hypervisor_report;

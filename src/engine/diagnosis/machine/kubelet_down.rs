@@ -41,6 +41,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
         Some(kubelet) if kubelet.is_running() => RuleVerdict::ConditionAbsent,
         Some(kubelet @ NodeService { state_name, last_event_message, .. }) => {
             let detail = if last_event_message.is_empty() { String::new() } else { format!(" ({last_event_message})") };
+            // Unless the kubelet failed, its state is explanation enough, so no unrelated warning is blamed for it.
             RuleVerdict::raised(format!("Talos reports the kubelet as {state_name}{detail}"))
                 .mark_evidence_names_cause_if(!kubelet.has_failed())
         }

@@ -1,4 +1,6 @@
 //! Determines which node holds the VIP and which server responds there.
+//!
+//! `sample_windows` is the recent history of the probe results.
 
 use std::time::Duration;
 

@@ -115,9 +115,10 @@ impl<'a> DrillContext<'a> {
         timeline: Arc<DrillTimeline>,
     ) -> Result<Self, DrillError> {
         let layout = lab.layout().clone();
-        // Limits are stored in the journal: one drill must not use up the next one's, or be mistaken for it.
+        // Start with an empty journal, so that the records and rate limit usage of an earlier drill do not count.
         let journal_dir = layout.drill_journal_dir();
-        for path in [journal_dir.with_extension("mark"), journal_dir, defib_log_path(&layout)] {
+        let high_water_mark_file = journal_dir.with_extension("mark");
+        for path in [high_water_mark_file, journal_dir, defib_log_path(&layout)] {
             remove_if_exists(&path).map_err(|source| DrillError::Cleanup { path, source })?;
         }
         client_config_files::write_kubeconfig_and_defib_configs(&layout).map_err(LabError::from)?;
@@ -151,7 +152,7 @@ impl<'a> DrillContext<'a> {
         Ok(inventory.guests.iter().map(|(id, vm)| (*id, guest(vm))).collect())
     }
 
-    /// Starts a client on the defib host that connects through defib's API fallback.
+    /// Starts a client on the defib host that connects through defib's API fallback, a proxy to the ready API servers.
     pub(super) fn start_fallback_client(&self) -> Result<FallbackClient, DrillError> {
         let defib_host_namespace = self.layout.namespace_file(LabNamespace::DefibHost);
         Ok(FallbackClient::start(

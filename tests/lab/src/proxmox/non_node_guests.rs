@@ -52,7 +52,7 @@ pub(super) struct NeighbourGuest {
     pub(super) kind: GuestKind,
     pub(super) cores: u64,
     pub(super) memory_mib: u64,
-    /// Its workload during a neighbour fault.
+    /// Its workload while a test makes the neighbours compete with the nodes for CPU or memory.
     pub(super) workload_during_fault: GuestWorkload,
 }
 

@@ -34,12 +34,13 @@ fn loader_path(header: &[u8]) -> Option<PathBuf> {
     if !header.starts_with(b"\x7fELF") {
         return None;
     }
-    let table = read_le(32, 4)?;
+    let header_table_offset = read_le(32, 4)?;
     let entry_size = read_le(54, 2)?;
-    let entries = read_le(56, 2)?;
-    let entry =
-        (0..entries).map(|index| table + index * entry_size).find(|offset| read_le(*offset, 4) == Some(PT_INTERP))?;
-    let path = header.get(read_le(entry + 8, 4)?..)?.split(|byte| *byte == 0).next()?;
+    let entry_count = read_le(56, 2)?;
+    let interp_entry_offset = (0..entry_count)
+        .map(|index| header_table_offset + index * entry_size)
+        .find(|offset| read_le(*offset, 4) == Some(PT_INTERP))?;
+    let path = header.get(read_le(interp_entry_offset + 8, 4)?..)?.split(|byte| *byte == 0).next()?;
     Some(PathBuf::from(std::str::from_utf8(path).ok()?))
 }
 

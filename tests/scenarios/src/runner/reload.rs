@@ -13,7 +13,7 @@ impl ScenarioRunner {
     pub(super) fn reload(&mut self, clauses: &str) -> Result<(), String> {
         let cluster_id = self.cluster.clone();
         let now = self.clock_reading();
-        let mut readdressed_clusters = BTreeSet::new();
+        let mut clusters_with_new_addresses = BTreeSet::new();
         let mut is_cluster_removed = false;
         for clause in clauses.split("; ") {
             match clause.split(' ').collect::<Vec<_>>().as_slice() {
@@ -25,14 +25,14 @@ impl ScenarioRunner {
                     cluster.disallowed_playbook_reasons.clear();
                     cluster.allowed_playbooks = names.iter().map(ToString::to_string).collect();
                 }
-                ["other", "addresses"] => drop(readdressed_clusters.insert(cluster_id.clone())),
+                ["other", "addresses"] => drop(clusters_with_new_addresses.insert(cluster_id.clone())),
                 ["without", "the", "cluster"] => is_cluster_removed = true,
                 _ => return Err(format!("a reload knows no `{clause}`")),
             }
         }
         let mut settings = self.settings.clone();
         settings.clusters.retain(|_, _| !is_cluster_removed);
-        self.fleet_engine.reconfigure(&settings, (&SavedState::default(), now), &readdressed_clusters, now);
+        self.fleet_engine.reconfigure(&settings, (&SavedState::default(), now), &clusters_with_new_addresses, now);
         self.poll_engine_until_idle()
     }
 }

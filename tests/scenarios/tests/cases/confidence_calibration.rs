@@ -1,4 +1,6 @@
 //! Checks that *certain*, *likely* and *unsure* are calibrated, by how often the root cause is correct at each level.
+//!
+//! A case is a scripted outage. It runs once for each set of credentials that defib could have.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +8,10 @@ use defib_presentation::api::CauseConfidence;
 
 use super::{DiagnosisCase, ResultsByCredentialSet};
 
-/// With fewer plays, as when one case is played alone, a ratio is meaningless.
+/// With fewer runs, as when only one case is selected, a ratio is meaningless.
 const MIN_CASE_RUNS: usize = 50;
 
-/// Returns the confidence levels whose root cause is correct less often than for *unsure*, over all plays of all cases.
+/// Returns the confidence levels whose root cause is correct less often than for *unsure*, over all runs of all cases.
 pub(super) fn miscalibrated_confidence_levels(
     cases: &[DiagnosisCase],
     results_per_case: &[ResultsByCredentialSet],
@@ -24,12 +26,12 @@ pub(super) fn miscalibrated_confidence_levels(
             );
         }
     }
-    let (unsure_correct, unsure) = counts.get(&CauseConfidence::Unsure).copied().unwrap_or_default();
-    let broken = |(confidence, (correct, total)): (CauseConfidence, (usize, usize))| {
+    let (unsure_correct, unsure_total) = counts.get(&CauseConfidence::Unsure).copied().unwrap_or_default();
+    let describe_if_miscalibrated = |(confidence, (correct, total)): (CauseConfidence, (usize, usize))| {
         let text = format!("{}: the right root in {correct} of {total} plays", confidence.name());
         println!("{text}");
-        let worse = total.min(unsure) >= MIN_CASE_RUNS && correct * unsure < unsure_correct * total;
+        let worse = total.min(unsure_total) >= MIN_CASE_RUNS && correct * unsure_total < unsure_correct * total;
         worse.then(|| format!("{text}, less often than after unsure"))
     };
-    counts.into_iter().filter_map(broken).collect()
+    counts.into_iter().filter_map(describe_if_miscalibrated).collect()
 }

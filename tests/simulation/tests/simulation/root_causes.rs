@@ -21,6 +21,8 @@ use crate::simulated_daemon::SimulatedDaemon;
 const INJECT_AT_SECS: u64 = 90;
 /// The slowest finding needs three minutes, and must then be reported for longer than its symptom was.
 const OBSERVE_SECS: u64 = 420;
+const NODE_COUNT: u64 = 3;
+const SEED: u64 = 1;
 
 /// Returns the findings that name this fault. Empty if it has no impact and is invisible from outside.
 fn expected_findings(kind: FaultKind) -> &'static [&'static str] {
@@ -109,15 +111,16 @@ fn longest_reported_root_cause(
 ) -> Result<Option<(&'static str, String)>, String> {
     let playbooks =
         playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, None).map_err(|problems| problems.to_string())?;
-    let mut settings = world::simulated_fleet_settings(3, OperatingMode::Observe, playbooks);
-    let mut model = ClusterModel::healthy(3, vip_provider, 1);
+    let mut settings = world::simulated_fleet_settings(NODE_COUNT, OperatingMode::Observe, playbooks);
+    let mut model = ClusterModel::healthy(NODE_COUNT, vip_provider, SEED);
     if fault.kind.is_hypervisor_fault() {
         world::enable_hypervisor_probes(&mut settings);
         model = model.with_hypervisor(1);
     }
-    let mut daemon = SimulatedDaemon::new(settings, model, 1);
+    let mut daemon = SimulatedDaemon::new(settings, model, SEED);
     daemon.start_process();
     while daemon.run_next_event(MonotonicTime(INJECT_AT_SECS * 1_000)) {}
+    // A latent fault shows only once a second fault occurs.
     let exposing_fault = fault.kind.fault_that_exposes_it().map(|kind| Fault { kind, ..fault.clone() });
     std::iter::once(fault).chain(&exposing_fault).for_each(|fault| daemon.world.model.inject_fault(fault));
     let mut seconds_as_root: BTreeMap<_, u64> = BTreeMap::new();

@@ -27,7 +27,7 @@ pub(crate) struct SimulationStats {
     pub(crate) action_counts: BTreeMap<String, u64>,
     /// Runs by playbook, including read-only ones.
     pub(crate) run_counts_by_playbook: BTreeMap<String, u64>,
-    /// By the name of the single fault.
+    /// Results of the simulations that inject only one fault, by the name of that fault.
     pub(crate) recovery_stats_by_fault: BTreeMap<&'static str, RecoveryStats>,
     pub(crate) defib_kill_count: u64,
     /// The full trace, if it is collected for comparison.
@@ -81,7 +81,7 @@ impl SimulationStats {
         }
     }
 
-    /// Counts one trace entry of an instance.
+    /// Counts one trace entry of the simulated daemon with the index `instance`.
     pub(crate) fn count_trace_entry(&mut self, instance: usize, at: MonotonicTime, entry: &TraceEntry) {
         match entry {
             TraceEntry::StepStarted(step) if step.action.risk_level() > ActionRiskLevel::ReadOnly => {
@@ -91,6 +91,7 @@ impl SimulationStats {
                 *self.action_counts.entry(kind).or_default() += 1;
             }
             TraceEntry::BatchSubmitted(batch) => {
+                // An intent is the journal entry that defib writes before it starts a step.
                 for intent in &batch.step_intents {
                     // Completing an interrupted run is recorded as the playbook `repair of RUN`. Drop the run ID.
                     let kind = intent.playbook.split(' ').next().unwrap_or_default().to_owned();

@@ -134,10 +134,13 @@ fn report_starts_with_summary_and_collapses_the_rest() {
         ..report_filled_with("A detail.")
     };
     let page = render_incident_page(&prod_cluster(), OperatingMode::Observe, &[], PAGE_TIMESTAMPS, &report, &[]);
-    let open = strip_tags(page.split("<details").next().unwrap());
-    let first = "Root causeA disk: it is full.SummaryOutage of 6 minutes.ImpactPods go on.\
+    let uncollapsed_text = strip_tags(page.split("<details").next().unwrap());
+    let expected_start = "Root causeA disk: it is full.SummaryOutage of 6 minutes.ImpactPods go on.\
                  Resolutiondefib ran x.Action itemsA detail.Timeline";
-    assert!(open.contains(first) && open.matches("An event.").count() == 6, "{open}");
+    assert!(
+        uncollapsed_text.contains(expected_start) && uncollapsed_text.matches("An event.").count() == 6,
+        "{uncollapsed_text}"
+    );
     assert!(page.matches("An event.").count() == 40 && !page.contains(" open=\""), "{page}");
 }
 
@@ -232,10 +235,11 @@ fn top_card_is_a_repair_and_states_reversibility() {
     };
     let top_card_text = |plans: &[RecoveryPlan]| {
         let preview = RecoveryPreview { cluster: "prod".to_owned(), plans: plans.to_vec() };
+        let daemon_settings = StatusHubSettings::default();
         let preview_and_options = (Ok(&preview), RecoverOptions::default());
         let page = render_recovery_page(
             &prod_cluster(),
-            &StatusHubSettings::default(),
+            &daemon_settings,
             &[],
             PAGE_TIMESTAMPS,
             Some(&outage_status()),
