@@ -3,6 +3,8 @@
 //! Rows that restrict later actions are all read, regardless of age, because pruning limits their number. These are
 //! step intents (written before a playbook step runs), operator commands, regressions after a repair (stored as `harm`)
 //! and renames (stored as `heirs`). Of the other rows, only the newest are read.
+//!
+//! A *run* is one execution of a playbook. A *route* says whether API traffic uses the VIP or goes directly to a node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,22 +24,22 @@ const RUN_IDS_QUERY: &str =
 /// Every incident that a record names.
 const INCIDENT_IDS_QUERY: &str =
     "SELECT cluster, CAST(body ->> '$.incident' AS TEXT) FROM record WHERE kind = 'incident' AND json_valid(body)";
-/// The outcome's text of an intent that a crash left open.
+/// The outcome detail of a step that a crash interrupted.
 pub(super) const INTERRUPTED_OUTCOME_DETAIL: &str = "the program ended before the outcome was known";
 
 /// The state of earlier processes, as loaded from the journal.
 #[derive(Debug)]
 pub struct JournalStartupState {
-    /// Every intent in the journal, in the order of their reservation.
+    /// Every intent in the journal, oldest first.
     pub intents: Vec<StepIntentRow>,
     /// The intents that an earlier process left open and that have not been reported yet. They were marked *unknown*
-    /// just now, or by an earlier open that wrote no `start` row.
+    /// just now, or by a process that opened the journal but wrote no `start` row.
     pub interrupted_step_intents: Vec<StepIntentRow>,
     /// The runs that the previous process began without recording their end, with their cluster: at most 10,000.
     pub unfinished_runs: Vec<(String, String)>,
     /// The highest run number that each cluster ever used, so that no step ID is reused.
     pub last_run_numbers: BTreeMap<String, u64>,
-    /// The newest runs with a written end, with their cluster: at most 10,000.
+    /// The newest runs whose end was recorded, with their cluster: at most 10,000.
     pub finished_runs: BTreeSet<(String, String)>,
     /// The highest incident number in each cluster's records.
     pub last_incident_numbers: BTreeMap<String, u64>,
@@ -89,7 +91,7 @@ impl JournalStartupState {
     }
 }
 
-/// Returns the steps that were closed just now, and those that an earlier open closed without a later `start` row.
+/// Returns `just_closed`, plus the steps that an earlier process marked as interrupted but never reported.
 fn add_unreported_interrupted_intents(
     just_closed: Vec<StepIntentRow>,
     intents: &[StepIntentRow],
@@ -121,14 +123,14 @@ fn highest_id_numbers(connection: &Connection, query: &str) -> rusqlite::Result<
     Ok(highest)
 }
 
-/// The newest runs with a written end.
+/// The newest runs whose end was recorded.
 fn load_finished_runs(connection: &Connection) -> rusqlite::Result<BTreeSet<(String, String)>> {
     let query = "SELECT cluster, CAST(body ->> '$.run' AS TEXT) FROM record WHERE kind = 'run' AND json_valid(body) \
                  ORDER BY seq DESC LIMIT ?1";
     Ok(query_runs(connection, query)?.into_iter().collect())
 }
 
-/// The runs that were decided since the newest start and have no written end.
+/// The runs that began after the last daemon start and whose end was not recorded.
 fn load_unfinished_runs(
     connection: &Connection,
     finished: &BTreeSet<(String, String)>,

@@ -24,7 +24,7 @@ fn placebo_playbook(steady_s: u32) -> String {
 }
 
 /// `--waive-for` skips the `for` duration of the playbook's trigger.
-const RECOVER_PLACEBO: &str = "recover --playbook placebo --waive-for";
+const RECOVER_PLACEBO_ARGS: &str = "recover --playbook placebo --waive-for";
 
 struct SimulatedOutageDaemon {
     _daemon: ChildGuard,
@@ -76,6 +76,7 @@ impl SimulatedOutageDaemon {
         (code, serde_json::from_str(&stdout).unwrap_or_default())
     }
 
+    /// In the JSON output, `would` marks a plan that can run now.
     fn wait_for_runnable_plans(&self, line: &str, min_count: usize) {
         wait_until("there are plans", || {
             let plans = self.run_json(&format!("{line} --dry-run")).1["plans"].take();
@@ -153,8 +154,8 @@ fn one_confirmation_covers_three_nodes_and_exit_code_reflects_the_cluster() {
 #[test]
 fn yes_flag_runs_one_action_and_skips_nodes_not_in_the_plan() {
     let rehearsal = SimulatedOutageDaemon::start("vip-lost", "4", Some(&placebo_playbook(1)));
-    rehearsal.wait_for_runnable_plans(RECOVER_PLACEBO, 3);
-    let (code, result) = rehearsal.run_json(&format!("{RECOVER_PLACEBO} --yes"));
+    rehearsal.wait_for_runnable_plans(RECOVER_PLACEBO_ARGS, 3);
+    let (code, result) = rehearsal.run_json(&format!("{RECOVER_PLACEBO_ARGS} --yes"));
     assert_eq!(
         (code, &result["result"], &result["run"]),
         (1, &"not-recovered".into(), &result["runs"][0]),
@@ -162,7 +163,7 @@ fn yes_flag_runs_one_action_and_skips_nodes_not_in_the_plan() {
     );
     assert_eq!(rehearsal.requested_runs(), ["placebo on cp1"]);
     // cp1 cools down while the plan is printed, and could run again before the command ends.
-    let finished = rehearsal.spawn(&format!("{RECOVER_PLACEBO} --yes --until-well")).wait_with_output().unwrap();
+    let finished = rehearsal.spawn(&format!("{RECOVER_PLACEBO_ARGS} --yes --until-well")).wait_with_output().unwrap();
     let code = finished.status.code();
     let output = collapse_whitespace(&exit_code_stdout_stderr(finished).1);
     assert!(
@@ -175,8 +176,8 @@ fn yes_flag_runs_one_action_and_skips_nodes_not_in_the_plan() {
 #[test]
 fn pause_revokes_the_confirmation() {
     let rehearsal = SimulatedOutageDaemon::start("vip-lost", "4", Some(&placebo_playbook(40)));
-    rehearsal.wait_for_runnable_plans(RECOVER_PLACEBO, 3);
-    let recovering = rehearsal.spawn(&format!("{RECOVER_PLACEBO} --yes --until-well"));
+    rehearsal.wait_for_runnable_plans(RECOVER_PLACEBO_ARGS, 3);
+    let recovering = rehearsal.spawn(&format!("{RECOVER_PLACEBO_ARGS} --yes --until-well"));
     wait_until("the first action is done", || {
         exit_code_stdout_stderr(rehearsal.spawn("history --limit 1000").wait_with_output().unwrap())
             .1
@@ -196,17 +197,18 @@ fn new_root_cause_revokes_the_confirmation() {
     // cp3 freezes, and five seconds later etcd hangs on cp2.
     let playbook = "name: placebo\nwhen: { finding: machine-unreachable, for: 60s }\nsteps:\n  - collect-evidence\n";
     let rehearsal = SimulatedOutageDaemon::start("back-off", "0.4", Some(playbook));
-    rehearsal.wait_for_runnable_plans(RECOVER_PLACEBO, 1);
+    rehearsal.wait_for_runnable_plans(RECOVER_PLACEBO_ARGS, 1);
     let await_hang = || {
         wait_until("etcd hangs", || rehearsal.cluster_status()["incidents"].to_string().contains("etcd-member-hung"))
     };
-    let (code, output) = rehearsal.run_and_confirm(RECOVER_PLACEBO, await_hang);
+    let (code, output) = rehearsal.run_and_confirm(RECOVER_PLACEBO_ARGS, await_hang);
     assert!(code == 3 && output.contains("a new root cause was detected (etcd on cp2 is unresponsive)"), "{output}");
     assert_eq!(rehearsal.requested_runs(), [""; 0]);
 }
 
-/// Relays one request to the daemon. Once a run has started, injects a regression into the daemon's status.
-fn relay(mut client: UnixStream, daemon: &Path, regressed: &mut bool) {
+/// Relays one request to the daemon. Once a run has started, injects a regression (`harm`: the cluster got
+/// worse after a repair) into the daemon's status.
+fn relay_with_regression(mut client: UnixStream, daemon: &Path, regressed: &mut bool) {
     let mut daemon = UnixStream::connect(daemon).unwrap();
     let mut from = client.try_clone().unwrap();
     let mut to = daemon.try_clone().unwrap();
@@ -228,7 +230,7 @@ fn relay(mut client: UnixStream, daemon: &Path, regressed: &mut bool) {
 #[test]
 fn regression_revokes_the_confirmation() {
     let rehearsal = SimulatedOutageDaemon::start("vip-lost", "4", Some(&placebo_playbook(1)));
-    rehearsal.wait_for_runnable_plans(RECOVER_PLACEBO, 3);
+    rehearsal.wait_for_runnable_plans(RECOVER_PLACEBO_ARGS, 3);
     let journal_dir = rehearsal.dir.path().join("kept");
     let relayed = rehearsal.dir.path().join("kept/relayed");
     std::fs::create_dir(&relayed).unwrap();
@@ -236,9 +238,11 @@ fn regression_revokes_the_confirmation() {
     let listener = UnixListener::bind(relayed.join("defib.sock")).unwrap();
     std::thread::spawn(move || {
         let mut regressed = false;
-        listener.incoming().for_each(|client| relay(client.unwrap(), &journal_dir.join("defib.sock"), &mut regressed));
+        listener
+            .incoming()
+            .for_each(|client| relay_with_regression(client.unwrap(), &journal_dir.join("defib.sock"), &mut regressed));
     });
-    let recovering = rehearsal.spawn(&format!("--config relayed/defib.yaml {RECOVER_PLACEBO} --yes --until-well"));
+    let recovering = rehearsal.spawn(&format!("--config relayed/defib.yaml {RECOVER_PLACEBO_ARGS} --yes --until-well"));
     let (code, output, stderr) = exit_code_stdout_stderr(recovering.wait_with_output().unwrap());
     let output = collapse_whitespace(&output);
     assert!(code == 1 && output.contains("got worse after an action (2 of 3 voters serve)"), "{output}{stderr}");

@@ -1,5 +1,8 @@
 //! Tests `defib replay`, which feeds an incident's recording through the engine again. In its JSON output, `then` is
 //! the recorded decision, `now` the replayed one, and `held` lists the checks that blocked a repair.
+//!
+//! `differs` is the first decision that differs, `row_differs` the first journal row, and `lifts` says what clears a
+//! blocker. `--arm` allows a playbook. The *veto window* is the delay in which an operator can stop an announced run.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -9,15 +12,23 @@ use serde_json::Value;
 use super::{exit_code_stdout_stderr, isolated_defib_command};
 use crate::collapse_whitespace;
 
-fn run(arguments: &[&str]) -> (i32, String, String) {
+fn run_defib(arguments: &[&str]) -> (i32, String, String) {
     exit_code_stdout_stderr(isolated_defib_command().args(arguments).stdin(Stdio::null()).output().unwrap())
 }
 
 /// Returns the recordings of a rehearsal, ordered by incident.
-fn recordings(dir: &Path, scenario: &str) -> Vec<PathBuf> {
+fn record_rehearsal(dir: &Path, scenario: &str) -> Vec<PathBuf> {
     let journal = dir.join("journal");
-    let (code, stdout, stderr) =
-        run(&["rehearse", scenario, "--speed", "max", "--journal", &journal.display().to_string(), "--output", "json"]);
+    let (code, stdout, stderr) = run_defib(&[
+        "rehearse",
+        scenario,
+        "--speed",
+        "max",
+        "--journal",
+        &journal.display().to_string(),
+        "--output",
+        "json",
+    ]);
     assert_eq!(code, 0, "{stdout}{stderr}");
     let entries = std::fs::read_dir(journal.join("recordings")).unwrap();
     let mut files: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
@@ -27,14 +38,14 @@ fn recordings(dir: &Path, scenario: &str) -> Vec<PathBuf> {
 
 fn replay(file: &Path, arguments: &[&str]) -> (i32, Value) {
     let file = file.display().to_string();
-    let (code, stdout, stderr) = run(&[&["replay", &file, "--output", "json"], arguments].concat());
+    let (code, stdout, stderr) = run_defib(&[&["replay", &file, "--output", "json"], arguments].concat());
     (code, serde_json::from_str(&stdout).unwrap_or_else(|error| panic!("{error}: {stdout}{stderr}")))
 }
 
 #[test]
 fn replay_reproduces_the_recording_and_reports_differences() {
     let dir = tempfile::tempdir().unwrap();
-    let files = recordings(dir.path(), "back-off");
+    let files = record_rehearsal(dir.path(), "back-off");
     let file = &files[0];
     let mode = std::os::unix::fs::PermissionsExt::mode(&std::fs::metadata(file).unwrap().permissions());
     assert_eq!(mode & 0o777, 0o600);
@@ -44,7 +55,7 @@ fn replay_reproduces_the_recording_and_reports_differences() {
     assert_eq!(report["same"][0]["act"]["action"], "restart-service kubelet", "{report:#}");
     assert!(report["rows_same"].as_u64().unwrap() > 50, "{report:#}");
     assert_eq!(report["model"], true);
-    let (_, text, _) = run(&["replay", &file.display().to_string()]);
+    let (_, text, _) = run_defib(&["replay", &file.display().to_string()]);
     assert!(text.starts_with("SIMULATION: "), "{text}");
 
     let (code, report) = replay(file, &["--set", "restart-kubelet.for=10m"]);
@@ -67,14 +78,14 @@ fn replay_reproduces_the_recording_and_reports_differences() {
         let changed: String = order.iter().map(|index| lines[*index]).chain(lines[4..].iter().copied()).collect();
         let file = dir.path().join("changed.recording");
         std::fs::write(&file, changed).unwrap();
-        let (code, _, stderr) = run(&["replay", &file.display().to_string()]);
+        let (code, _, stderr) = run_defib(&["replay", &file.display().to_string()]);
         assert!(code == 2 && stderr.contains("missing, duplicated or out of order"), "{order:?}: {stderr}");
     }
 
     // Another playbook of the same name, from a directory.
     let custom_dir = dir.path().join("mine");
     std::fs::create_dir(&custom_dir).unwrap();
-    let (_, text, _) = run(&["playbook", "show", "restart-kubelet"]);
+    let (_, text, _) = run_defib(&["playbook", "show", "restart-kubelet"]);
     std::fs::write(custom_dir.join("mine.yaml"), text.replace("for: 20s", "for: 1s")).unwrap();
     let (_, report) = replay(file, &["--playbooks", &custom_dir.display().to_string()]);
     assert_eq!(report["changes"][0], "playbook restart-kubelet was modified");
@@ -83,7 +94,7 @@ fn replay_reproduces_the_recording_and_reports_differences() {
 #[test]
 fn earlier_action_is_reported_with_its_recorded_blocker() {
     let dir = tempfile::tempdir().unwrap();
-    let file = recordings(dir.path(), "hang-apiserver").remove(0);
+    let file = record_rehearsal(dir.path(), "hang-apiserver").remove(0);
     // The journal says nothing about a playbook while its finding is new, but the replay still reports what blocked
     // it. The preflight completes at the next recorded run of its slowest probe, because a recording holds no other
     // results.
@@ -97,11 +108,11 @@ fn earlier_action_is_reported_with_its_recorded_blocker() {
         .as_array()
         .filter(|blocker| blocker.len() == 1)
         .and_then(|blocker| blocker[0].as_object());
-    let [text, unblock] = ["text", "lifts"].map(|key| blocker.unwrap()[key].as_str().unwrap());
+    let [text, unblock_condition] = ["text", "lifts"].map(|key| blocker.unwrap()[key].as_str().unwrap());
     assert!(text.starts_with("apiserver-hung has lasted ") && text.ends_with("s of the required 30s"), "{text}");
     assert_eq!(blocker.unwrap()["check"], "when");
-    let blocker = format!("recorded blocked when: {text}; {unblock} replayed ");
-    let (_, text, _) = run(&[&["replay", &file.display().to_string()], &short_wait_args[..]].concat());
+    let blocker = format!("recorded blocked when: {text}; {unblock_condition} replayed ");
+    let (_, text, _) = run_defib(&[&["replay", &file.display().to_string()], &short_wait_args[..]].concat());
     assert!(collapse_whitespace(&text).contains(&blocker), "{text}");
 
     // A run in its veto window already counts as a run.
@@ -116,7 +127,7 @@ fn earlier_action_is_reported_with_its_recorded_blocker() {
     // Another playbook takes the place of the recorded one.
     let custom_dir = dir.path().join("mine");
     std::fs::create_dir(&custom_dir).unwrap();
-    let (_, text, _) = run(&["playbook", "show", "restart-apiserver"]);
+    let (_, text, _) = run_defib(&["playbook", "show", "restart-apiserver"]);
     let new = text.replace("name: restart-apiserver", "name: mine").replace("for: 30s", "for: 1s");
     std::fs::write(custom_dir.join("mine.yaml"), new).unwrap();
     let with_other_trigger = text.replace("finding: apiserver-hung", "finding: apiserver-not-ready");
@@ -130,7 +141,7 @@ fn earlier_action_is_reported_with_its_recorded_blocker() {
 #[test]
 fn disruption_limits_can_be_overridden() {
     let dir = tempfile::tempdir().unwrap();
-    let file = recordings(dir.path(), "vm-frozen").remove(0);
+    let file = record_rehearsal(dir.path(), "vm-frozen").remove(0);
     let cases = [
         ("per-node", "disruptive repairs, 0 of 1 runs used on cp1 in the last 12h"),
         ("per-fleet", "0 of 1 runs used across all clusters in the last 12h"),
@@ -151,7 +162,7 @@ fn disruption_limits_can_be_overridden() {
     }
     let file = file.display().to_string();
     let (code, stdout, stderr) =
-        run(&["replay", &file, "--set", "disruptive.per-host=1 per 1h", "--set", "disruptive.per-node=1"]);
+        run_defib(&["replay", &file, "--set", "disruptive.per-host=1 per 1h", "--set", "disruptive.per-node=1"]);
     assert_eq!((code, stdout.as_str()), (2, ""), "{stderr}");
     assert!(stderr.contains("unknown setting `per-host`; expected one of per-node, per-fleet"), "{stderr}");
     assert!(stderr.contains("invalid value \"1\" for `per-node`; expected a rate limit"), "{stderr}");
@@ -160,29 +171,37 @@ fn disruption_limits_can_be_overridden() {
 #[test]
 fn overrides_that_fail_the_lint_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
-    let file = recordings(dir.path(), "back-off").remove(0).display().to_string();
+    let file = record_rehearsal(dir.path(), "back-off").remove(0).display().to_string();
     let refused = [
         ("restart-kubelet.per-cluster=1 per 6h", "`per-node` (2) must not exceed `per-cluster` (1)"),
         ("restart-kubelet.cooldown=1m", "`cooldown` (1m) must be at least 3m20s"),
         ("apiserver-down.closes-after=10m", "restart-kubelet: `within` (3m) must be at least 10m40s"),
     ];
     for (setting, expected) in refused {
-        let (code, stdout, stderr) = run(&["replay", &file, "--set", setting]);
+        let (code, stdout, stderr) = run_defib(&["replay", &file, "--set", setting]);
         assert_eq!((code, stdout.as_str()), (2, ""), "{setting}: {stderr}");
         assert!(stderr.contains("defib: --set restart-kubelet: ") && stderr.contains(expected), "{setting}: {stderr}");
     }
     let both = ["--set", "restart-kubelet.per-cluster=1 per 6h", "--set", "restart-kubelet.per-node=1 per 6h"];
-    let (code, _, stderr) = run(&[&["replay", &file], &both[..]].concat());
+    let (code, _, stderr) = run_defib(&[&["replay", &file], &both[..]].concat());
     assert!(code < 2, "the two overrides are valid together: {stderr}");
 }
 
 #[test]
 fn invalid_recordings_and_overrides_are_reported() {
     let dir = tempfile::tempdir().unwrap();
-    let file = recordings(dir.path(), "back-off").remove(0);
+    let file = record_rehearsal(dir.path(), "back-off").remove(0);
     let name = file.display().to_string();
-    let (code, _, stderr) =
-        run(&["replay", &name, "--set", "restart-kubelet.far=1m", "--set", "nobody.for=1m", "--arm", "reboot-runtim"]);
+    let (code, _, stderr) = run_defib(&[
+        "replay",
+        &name,
+        "--set",
+        "restart-kubelet.far=1m",
+        "--set",
+        "nobody.for=1m",
+        "--arm",
+        "reboot-runtim",
+    ]);
     assert_eq!(code, 2);
     for expected in [
         "unknown setting `far`; expected one of for, per-node",
@@ -195,9 +214,9 @@ fn invalid_recordings_and_overrides_are_reported() {
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     std::fs::write(&file, &bytes).unwrap();
-    let (code, stdout, stderr) = run(&["replay", &name]);
+    let (code, stdout, stderr) = run_defib(&["replay", &name]);
     assert_eq!((code, stdout.as_str()), (2, ""));
     assert!(stderr.contains(".recording:") && stderr.contains("checksum mismatch"), "{stderr}");
-    let (code, _, stderr) = run(&["replay", "Cargo.toml"]);
+    let (code, _, stderr) = run_defib(&["replay", "Cargo.toml"]);
     assert!(code == 2 && stderr.contains("is not a defib recording"), "{stderr}");
 }

@@ -2,6 +2,8 @@
 //!
 //! Each command runs in its own namespaces, against a closed loopback port. The only error allowed is *no connection*.
 //! Requires root. `tests/e2e` runs the read-only commands on a real cluster.
+//!
+//! Programs that cannot run here, such as Proxmox's `qm`, are checked against a *synopsis*: their documented syntax.
 
 #![expect(clippy::unwrap_used, reason = "tests report failures by panicking")]
 
@@ -63,17 +65,18 @@ fn every_printed_command_is_accepted_by_its_binary() {
     if !defib_harness::has_root_or_skip() {
         return;
     }
-    let mut calls = BTreeMap::new();
+    let mut origin_by_command = BTreeMap::new();
     for (line, origin) in printed_commands::command_lines_with_origin() {
-        calls.extend(shell_parsing::parse_program_invocations(&line).into_iter().map(|args| (args, origin.clone())));
+        origin_by_command
+            .extend(shell_parsing::parse_program_invocations(&line).into_iter().map(|args| (args, origin.clone())));
     }
-    let programs: BTreeSet<&str> = calls.keys().map(|args| args[0].as_str()).collect();
+    let programs: BTreeSet<&str> = origin_by_command.keys().map(|args| args[0].as_str()).collect();
     let unused: Vec<_> =
         printed_commands::RECOGNIZED_PROGRAMS.iter().filter(|program| !programs.contains(**program)).collect();
     assert!(unused.is_empty(), "no command was found for {unused:?}");
 
     let sandbox = CommandSandbox::new();
-    let pending = Mutex::new(calls.iter());
+    let pending = Mutex::new(origin_by_command.iter());
     let failures = Mutex::new(Vec::new());
     let worker = || {
         for (args, origin) in std::iter::from_fn(|| pending.lock().unwrap().next()) {
@@ -84,7 +87,7 @@ fn every_printed_command_is_accepted_by_its_binary() {
     };
     std::thread::scope(|scope| (0..CONCURRENCY).for_each(|_| drop(scope.spawn(worker))));
     let failures = failures.into_inner().unwrap();
-    assert!(failures.is_empty(), "{} of {} commands\n{}", failures.len(), calls.len(), failures.join("\n"));
+    assert!(failures.is_empty(), "{} of {} commands\n{}", failures.len(), origin_by_command.len(), failures.join("\n"));
 }
 
 #[test]

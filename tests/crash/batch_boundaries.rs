@@ -16,8 +16,8 @@ use super::{
 };
 
 /// A frame of the write-ahead log: its own header and one page. The log begins with a header of its own.
-const FRAME_BYTES: usize = 24 + 4_096;
-const LOG_HEADER_BYTES: usize = 32;
+const WAL_FRAME_BYTES: usize = 24 + 4_096;
+const WAL_HEADER_BYTES: usize = 32;
 
 /// More batches than a run of 400 s writes; a run that writes more fails the test.
 const MAX_BATCHES: u64 = 64;
@@ -26,12 +26,12 @@ const MAX_BATCHES: u64 = 64;
 fn kill_at_every_batch_repeats_nothing_and_keeps_limits() {
     let mut boundaries = 0;
     for batch in 1..=MAX_BATCHES {
-        let mut survived = 0;
+        let mut runs_without_crash = 0;
         for moment in ["before", "after"] {
             let dir = tempfile::tempdir().unwrap();
             let crash_point = format!("{moment}:{batch}");
             if run_daemon_process(dir.path(), &crash_point, 0, FIRST_PROCESS_DURATION_S).is_none() {
-                survived += 1;
+                runs_without_crash += 1;
                 continue;
             }
             boundaries += 1;
@@ -51,7 +51,7 @@ fn kill_at_every_batch_repeats_nothing_and_keeps_limits() {
             assert_invariants(dir.path(), &crash_point);
             assert!(step_outcomes(dir.path()).iter().all(Option::is_some), "{crash_point}: every step has an outcome");
         }
-        if survived == 2 {
+        if runs_without_crash == 2 {
             assert!(boundaries >= 10, "only {boundaries} boundaries in a run with a fault and a repair");
             return;
         }
@@ -119,14 +119,14 @@ fn truncated_wal_opens_with_its_complete_transactions() {
     }
     // Copies the files while the writer is still open, as a power cut would leave them.
     let log = std::fs::read(dir.join("journal.sqlite-wal")).unwrap();
-    let frames = (log.len() - LOG_HEADER_BYTES) / FRAME_BYTES;
+    let frames = (log.len() - WAL_HEADER_BYTES) / WAL_FRAME_BYTES;
     assert!(frames >= 20, "{frames} frames");
-    let mut previous = 0;
+    let mut previous_count = 0;
     for frame in 0..=frames {
         // Cuts at the frame boundary, and in the middle of the next frame.
-        for extra in [0, FRAME_BYTES / 2] {
+        for extra in [0, WAL_FRAME_BYTES / 2] {
             let cut = tempfile::tempdir().unwrap();
-            let end = (LOG_HEADER_BYTES + frame * FRAME_BYTES + extra).min(log.len());
+            let end = (WAL_HEADER_BYTES + frame * WAL_FRAME_BYTES + extra).min(log.len());
             let copy = cut.path().join("journal");
             std::fs::create_dir(&copy).unwrap();
             std::fs::copy(dir.join("journal.sqlite"), copy.join("journal.sqlite")).unwrap();
@@ -134,14 +134,14 @@ fn truncated_wal_opens_with_its_complete_transactions() {
             let opened = Journal::open(&copy, UnixMs(START_UNIX_MS)).unwrap_or_else(|error| {
                 panic!("cut after frame {frame} and {extra} bytes: {error}");
             });
-            // A reservation is never in the log alone, and a longer log never shows fewer records.
+            // The reservation is already in the main database file. A longer WAL never shows fewer records.
             let steps: Vec<_> = opened.startup_state.intents.iter().map(|intent| intent.outcome).collect();
             assert_eq!(steps, [Some(StepIntentOutcome::Unknown)], "frame {frame}");
             drop(opened);
             let count = JournalReader::open(&copy).unwrap().recent_records(100, None, &["ending"]).unwrap().rows.len();
-            assert!(count >= previous, "frame {frame}: {count} after {previous}");
-            previous = count;
+            assert!(count >= previous_count, "frame {frame}: {count} after {previous_count}");
+            previous_count = count;
         }
     }
-    assert_eq!(previous, 20, "the complete WAL has every record");
+    assert_eq!(previous_count, 20, "the complete WAL has every record");
 }

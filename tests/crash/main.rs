@@ -278,6 +278,7 @@ fn run_driver(config: &ChildConfig) {
     }
 }
 
+/// The entry point of the child process. Does nothing in the parent.
 #[test]
 fn as_child() {
     if let Some(config) = child_config() {

@@ -1,4 +1,6 @@
 //! The defib host is cut off while defib may act: defib reports its own isolation, and changes nothing.
+//!
+//! The finding `observer-isolated` means that defib itself has no network connectivity.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +8,7 @@ use defib_lab::LabFault;
 
 use crate::support::{E2eContext, wait_until};
 
-/// Longer than the playbook's `for` (20 s), so that defib would have acted if it mistook timeouts for failures.
+/// Longer than the playbook's trigger delay (20 s), so that defib would have acted if it mistook timeouts for failures.
 const NO_ACTION_CHECK_DURATION: Duration = Duration::from_secs(30);
 
 pub(crate) fn reports_own_isolation(e2e: &E2eContext) {

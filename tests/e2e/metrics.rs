@@ -31,8 +31,8 @@ async fn probe(
     for cluster in &mut config.clusters {
         cluster.etcd_metrics = metrics.or(cluster.etcd_metrics);
     }
-    let network_checks: [SocketAddr; 0] = [];
-    let observer = ClusterObserver::new(&config.clusters, &network_checks, Clock::start());
+    let connectivity_check_addresses: [SocketAddr; 0] = [];
+    let observer = ClusterObserver::new(&config.clusters, &connectivity_check_addresses, Clock::start());
     let target = match kind {
         ProbeKind::Credentials => ProbeTarget::WholeCluster(config.clusters[0].name.clone()),
         _ => ProbeTarget::Node(config.clusters[0].name.clone(), node.to_string()),

@@ -39,10 +39,10 @@ pub(crate) fn run_on_talos(e2e: &E2eContext) {
 pub(crate) fn run_without_talos(e2e: &E2eContext) {
     let read_only_fragments =
         ["crictl logs", "crictl ps", "etcdctl member list", "etcdctl endpoint", "kubectl ", "nc "];
-    let absent = ["^etcd$", "scheduler", "kube-vip"];
+    let missing_containers = ["^etcd$", "scheduler", "kube-vip"];
     let should_run = |line: &str| {
         read_only_fragments.iter().any(|fragment| line.starts_with(fragment))
-            && !absent.iter().any(|name| line.contains(name))
+            && !missing_containers.iter().any(|name| line.contains(name))
     };
     run_commands(e2e, |rule| rule.kubeadm_steps_override, should_run);
 }
@@ -76,12 +76,12 @@ fn run_commands(
     });
     let container =
         containers.iter().find(|container| container.name == "kube-apiserver" && container.is_running).unwrap();
-    let id = format!("-k {}:{}:{}", container.pod, container.name, &container.id[..12]);
+    let container_flag = format!("-k {}:{}:{}", container.pod, container.name, &container.id[..12]);
     let fill_placeholders = |step: &&str| {
         vars.render(step)
             .replace("ADDRESS", &node_addresses[0])
             .replace("OTHER", &node_addresses[1])
-            .replace("-k ID", &id)
+            .replace("-k ID", &container_flag)
     };
     let steps: Vec<String> = diagnosis::ALL_RULES.iter().flat_map(|rule| steps(rule)).map(fill_placeholders).collect();
     let lines: BTreeSet<&str> = steps

@@ -8,6 +8,7 @@ use defib_system::private_files;
 
 use crate::node_driver::NodeDriver;
 
+/// Writes the node's diagnostics to a file in `directory`. `step` is the playbook step that passed its safety checks.
 pub(super) async fn run(node: &dyn NodeDriver, step: &StepExecutionPermit, directory: &Path) -> StepOutcome {
     let evidence = node.collect_evidence().await;
     let text = format!("evidence for step {} on {} in {}\n{evidence}", step.id(), step.node(), step.cluster());

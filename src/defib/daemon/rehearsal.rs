@@ -8,7 +8,8 @@
 //!
 //! Does not simulate API fallbacks, cached connections or timer lag.
 //!
-//! *Network checks* probe addresses outside the cluster to test defib's own connectivity.
+//! The *model* is the simulated cluster, and the *world* runs defib's probes and repair steps against it. The *status
+//! hub* shares the daemon's state with the dashboard and the CLI. An operator creates the *pause file* to stop repairs.
 
 mod progress;
 
@@ -54,12 +55,12 @@ use crate::engine_driver::EngineDriver;
 /// Virtual time from the start of the simulation to the first scenario event.
 pub const DELAY_BEFORE_FIRST_EVENT: Duration = Duration::from_secs(330);
 /// When the daemon starts. Every simulated component is running by then.
-const DAEMON_START: MonotonicTime = MonotonicTime(10_000);
+const DAEMON_STARTS_AT: MonotonicTime = MonotonicTime(10_000);
 const SIMULATED_VIP: &str = "192.0.2.100:6443";
-/// In virtual time.
+/// How long a journal write takes, in virtual time.
 const JOURNAL_LATENCY: Duration = Duration::from_millis(2);
 /// How often to check the pause file, in virtual time.
-const PAUSE_FILE_INTERVAL: Duration = Duration::from_secs(1);
+const PAUSE_FILE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
 pub struct RehearsalConfig {
@@ -147,7 +148,7 @@ pub async fn run_rehearsal(
 ) -> Result<(), DaemonError> {
     let mut signals = listen_for_signals()?;
     let (clock, clock_handle) = Clock::simulated(SIMULATION_START_TIME);
-    clock_handle.set_time(DAEMON_START);
+    clock_handle.set_time(DAEMON_STARTS_AT);
     let journal = Journal::open_for_simulation(&rehearsal.journal_dir, clock.now().wall)?.journal;
     let RehearsalConfig { scenario, engine_settings: settings, random_seed: seed, .. } = &rehearsal;
     let dashboard_listener = match rehearsal.dashboard_address {
@@ -190,7 +191,7 @@ pub async fn run_rehearsal(
         journal_acks,
         acks_received: 0,
         print_rx,
-        next_pause_file_check_at: DAEMON_START,
+        next_pause_file_check_at: DAEMON_STARTS_AT,
     };
     let signal = simulation.run(&mut signals, &mut on_event).await;
     if let Some(signal) = signal
@@ -258,11 +259,12 @@ impl SimulationLoop<'_> {
         on_event: &mut impl FnMut(UnixMs, RehearsalEvent<'_>),
     ) -> Option<&'static str> {
         let clock = self.clock;
-        let mut wake_at = Some(DAEMON_START);
+        let mut wake_at = Some(DAEMON_STARTS_AT);
         loop {
             let next_at =
                 [self.world.next_event_at(), wake_at, self.progress.next_event_at()].into_iter().flatten().min();
-            let next_at = next_at.unwrap_or(clock.monotonic_now() + PAUSE_FILE_INTERVAL).max(clock.monotonic_now());
+            let next_at =
+                next_at.unwrap_or(clock.monotonic_now() + PAUSE_FILE_POLL_INTERVAL).max(clock.monotonic_now());
             let mut command_event = None;
             tokio::select! {
                 biased;
@@ -290,7 +292,7 @@ impl SimulationLoop<'_> {
             }
             self.wait_for_journal().await;
             self.dispatch_output(now.wall, on_event);
-            if let Some(result) = self.check_end(now.monotonic) {
+            if let Some(result) = self.result_if_finished(now.monotonic) {
                 on_event(now.wall, RehearsalEvent::Finished(&result));
                 if !self.config.keep_running {
                     return None;
@@ -301,10 +303,11 @@ impl SimulationLoop<'_> {
 
     /// Returns the engine's input for the iteration at `now`.
     fn collect_events(&mut self, command_event: Option<EngineEvent>, now: MonotonicTime) -> Vec<EngineEvent> {
-        let mut events = self.world.advance_to(now, true);
+        let is_daemon_running = true;
+        let mut events = self.world.advance_to(now, is_daemon_running);
         events.extend(command_event);
         if now >= self.next_pause_file_check_at {
-            self.next_pause_file_check_at = now + PAUSE_FILE_INTERVAL;
+            self.next_pause_file_check_at = now + PAUSE_FILE_POLL_INTERVAL;
             let pause_reason_from_file = self_monitor::read_pause_file(&self.config.journal_dir);
             events.push(EngineEvent::DefibProcessHealth(DefibProcessHealth {
                 timer_lag: Duration::ZERO,
@@ -347,7 +350,7 @@ impl SimulationLoop<'_> {
     }
 
     /// Returns the result if the scenario ends now.
-    fn check_end(&mut self, now: MonotonicTime) -> Option<RehearsalResult> {
+    fn result_if_finished(&mut self, now: MonotonicTime) -> Option<RehearsalResult> {
         let RehearsalConfig { scenario, engine_settings: settings, .. } = self.config;
         let status = self.driver.cluster_status(&SIMULATED_CLUSTER_NAME.to_owned());
         let run_active = status.is_some_and(|status| status.active_run.is_some());
@@ -450,7 +453,7 @@ impl ClusterBackend for SimulatedBackend {
         self.probe_requests.push((target, kind));
     }
 
-    fn start_step(&mut self, step: StepExecutionPermit, _: Option<&str>) {
+    fn start_step(&mut self, step: StepExecutionPermit, _host_name: Option<&str>) {
         self.steps.push(step);
     }
 

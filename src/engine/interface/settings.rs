@@ -52,8 +52,10 @@ pub enum VipProvider {
 
 #[derive(Clone, Debug, Default)]
 pub struct ClusterSettings {
-    /// The configured or assumed platform. `ClusterView::platform` also considers the API server's version.
+    /// The configured or assumed Kubernetes distribution. `ClusterView::platform` also considers the API server's
+    /// version.
     pub platform: Platform,
+    /// The datastore, and which nodes run etcd or an API server.
     pub topology: ControlPlaneTopology,
     /// The control plane nodes.
     pub nodes: Vec<NodeName>,

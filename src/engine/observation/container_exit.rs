@@ -6,9 +6,9 @@ use std::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContainerExit {
     pub cause: ExitCause,
-    /// The line that names the cause, bounded by the probe; empty if no line does.
+    /// The line that names the cause, possibly truncated; empty if no line does.
     pub log_line: String,
-    /// How long before the observation's `sent_at` the last line was written, by the machine's clock.
+    /// The age of the last log line when the probe was sent, by the machine's clock.
     pub age: Duration,
 }
 

@@ -5,6 +5,8 @@
 //! escalation level) goes only to a node that is certainly the same.
 //!
 //! A playbook is *exhausted* on a node after too many ineffective runs, until an operator acknowledges that.
+//! A *reservation* is a repair step that counts against the rate limits. A *global pause* applies to all clusters, but
+//! is stored per cluster, because each can be resumed separately.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -144,7 +146,7 @@ fn inherit_acks_and_escalations(
     renames: &RenamesRecordBody,
 ) {
     let ClusterRenameMapping { old_cluster, new_cluster, .. } = successor;
-    let is_unique = successor.is_confirmed_rename
+    let is_one_to_one_rename = successor.is_confirmed_rename
         && renames
             .successors
             .iter()
@@ -153,7 +155,7 @@ fn inherit_acks_and_escalations(
             == 1;
     let certain_successor_of = |old_name: &String| match successor.node_successors.get(old_name).map(Vec::as_slice) {
         Some([new_name])
-            if is_unique
+            if is_one_to_one_rename
                 && successor.node_successors.values().flatten().filter(|name| *name == new_name).count() == 1 =>
         {
             Some(new_name)

@@ -1,4 +1,7 @@
 //! Tests readers that run concurrently with the writer, and after it crashed.
+//!
+//! `test_record(number, at_ms)` belongs to the cluster `lab` if the number is even. Its kind is `finding` if the number
+//! is a multiple of three, and otherwise `decision`. `recent_records` takes a limit, a cluster and the kinds to match.
 
 use super::*;
 

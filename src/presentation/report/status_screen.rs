@@ -4,6 +4,9 @@
 //! The same code renders a one-shot check (`check`) and the daemon's state (`status`, `explain`, `recover`). Anything
 //! that is identical on several nodes is shown once. A color always comes with a symbol: ✗ and ▼ are unhealthy, ✓ is
 //! healthy, ? is unknown. `invocation` is the command line that starts defib, such as `defib --config lab.yaml`.
+//!
+//! A *layer* is a level of the control plane stack, such as host, machine or etcd. In a finding's key, `finding` is the
+//! name of the diagnosis rule and `scope` is a node name or `cluster`.
 
 mod cause_tree;
 mod check_footer;
@@ -167,20 +170,20 @@ impl ClusterStateJson {
         let Some(worst) = last_with_severity("outage").or_else(|| last_with_severity("degraded")) else {
             return Vec::new();
         };
-        let mut effects: BTreeMap<usize, Option<usize>> = BTreeMap::from([(worst, None)]);
+        let mut effect_by_cause: BTreeMap<usize, Option<usize>> = BTreeMap::from([(worst, None)]);
         let mut queue = VecDeque::from([worst]);
         while let Some(index) = queue.pop_front() {
             if self.is_root(&self.open_findings[index]) {
-                let effect = |index: &usize| effects.get(index).copied().flatten();
+                let effect = |index: &usize| effect_by_cause.get(index).copied().flatten();
                 return std::iter::successors(effect(&index), effect)
                     .map(|index| &self.open_findings[index].key)
                     .collect();
             }
             for cause in &self.open_findings[index].explained_by {
                 if let Some(cause) = self.open_findings.iter().position(|finding| finding.key == *cause)
-                    && !effects.contains_key(&cause)
+                    && !effect_by_cause.contains_key(&cause)
                 {
-                    effects.insert(cause, Some(index));
+                    effect_by_cause.insert(cause, Some(index));
                     queue.push_back(cause);
                 }
             }
@@ -295,7 +298,7 @@ impl ClusterStateJson {
                 (count, _) => format!("{count} checks could not run ({scopes}): {reason}"),
             }
         };
-        let groups = group_by_key(unknowns.map(|unknown| (common_reason(unknown), unknown)));
+        let groups = group_by_key(unknowns.map(|unknown| (probe_independent_reason(unknown), unknown)));
         groups.into_iter().map(text).chain(self.missing_access_hint()).collect()
     }
 
@@ -305,7 +308,7 @@ impl ClusterStateJson {
         list
     }
 
-    /// Playbooks that would run, and what blocks the others: the nearest first.
+    /// Playbooks that would run, and what blocks the others. Those closest to running come first.
     pub(crate) fn playbook_decision_lines(&self) -> Vec<String> {
         if let Some(recorded) = self.state_from_journal() {
             return recorded.playbook_decision_lines.clone();
@@ -502,7 +505,7 @@ impl ClusterStateJson {
 }
 
 /// The reason why a condition is unknown, without the probe: a target that does not answer fails every probe alike.
-fn common_reason(unknown: &UnevaluatedFindingJson) -> &str {
+fn probe_independent_reason(unknown: &UnevaluatedFindingJson) -> &str {
     match unknown.reason.underlying_reason() {
         UnknownReasonJson::ProbeNotConfigured { text: Some(text), .. } => text,
         // A fault on defib's side is the same for every probe.

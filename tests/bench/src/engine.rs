@@ -1,4 +1,7 @@
-//! The engine alone, as `defib-bench-engine` and `defib-bench-allocations` beside this program measure it.
+//! Benchmarks the diagnosis engine without I/O, by running `defib-bench-engine` and `defib-bench-allocations`.
+//!
+//! An *observation* is one probe result. An *evaluation* applies the diagnosis rules to one cluster. An *idle poll*
+//! finds that no cluster is due for evaluation.
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -61,9 +64,9 @@ struct AllocationCounts {
 impl AllocationCounts {
     fn to_measurement(&self, name: &str, goal: Option<MeasurementGoal>) -> Measurement {
         let percent = 100.0 * self.allocating_observations as f64 / self.observations.max(1) as f64;
-        let each = self.allocations as f64 / self.allocating_observations.max(1) as f64;
+        let mean_allocations = self.allocations as f64 / self.allocating_observations.max(1) as f64;
         Measurement::from_samples(name, "%", vec![percent], goal).with_note(format!(
-            "{} of {}; each of those {each:.0} times",
+            "{} of {}; each of those {mean_allocations:.0} times",
             self.allocating_observations, self.observations
         ))
     }
@@ -84,14 +87,14 @@ pub(crate) fn measure_engine(progress: fn(&str)) -> Result<Vec<Measurement>, Ben
     } = run_and_parse(TIMING_BINARY)?;
     progress("counts what that takes from the allocator");
     let AllocationReport { heap_bytes, observations_without_output } = run_and_parse(ALLOCATION_BINARY)?;
-    let means = "means of a virtual second";
+    let sampling_note = "means of a virtual second";
     Ok(vec![
         Measurement::from_samples("engine: an observation folded in", "ns", ingest_ns, None)
-            .with_note(format!("{observations} observations; {means}")),
+            .with_note(format!("{observations} observations; {sampling_note}")),
         Measurement::from_samples("engine: a cluster judged again", "ns", evaluate_ns, None)
-            .with_note(format!("{evaluations} times; {means}")),
+            .with_note(format!("{evaluations} times; {sampling_note}")),
         Measurement::from_samples("engine: a poll with no cluster due", "ns", idle_poll_ns, None)
-            .with_note(format!("{idle_poll_count} polls; {means}")),
+            .with_note(format!("{idle_poll_count} polls; {sampling_note}")),
         Measurement::from_samples(
             format!("engine: {clusters} clusters"),
             "% of a core",

@@ -1,4 +1,7 @@
 //! A kubeadm lab as its operator sees it: a shell on each node, and defib in a home directory on the defib host.
+//!
+//! In defib's JSON reports, a finding's `scope` is a node name or `cluster`, `class` is its severity and `next` lists
+//! the suggested steps.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
@@ -19,7 +22,7 @@ const LOG_TIMEOUT: Duration = Duration::from_secs(30);
 /// Each `check` opens new connections to every server, so faster polling would overload a busy cluster.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A command with one of these changes a node, so it is run only as a repair.
-const REPAIR_FRAGMENTS: [&str; 4] = ["systemctl restart", "systemctl start", "crictl stop", "certs renew"];
+const REPAIR_COMMAND_FRAGMENTS: [&str; 4] = ["systemctl restart", "systemctl start", "crictl stop", "certs renew"];
 
 /// The error of `crictl logs` without a container. It is acceptable only if the suggested steps explain it.
 const NO_CONTAINER_ERROR: &str = "ID cannot be empty";
@@ -52,10 +55,10 @@ impl KubeadmCluster {
                         ! -fstype tmpfs -print";
         assert_eq!(self.run_on_node(LabNode::Cp1, writable), "");
         // CAP_SYS_MODULE, CAP_SYS_BOOT and CAP_SYS_TIME.
-        let forbidden = 1 << 16 | 1 << 22 | 1 << 25;
+        let forbidden_capabilities = 1 << 16 | 1 << 22 | 1 << 25;
         for process in ["1", "self"] {
             let line = self.run_on_node(LabNode::Cp1, &format!("grep CapBnd /proc/{process}/status | cut -f 2"));
-            assert_eq!(u64::from_str_radix(line.trim(), 16).unwrap() & forbidden, 0, "{line}");
+            assert_eq!(u64::from_str_radix(line.trim(), 16).unwrap() & forbidden_capabilities, 0, "{line}");
         }
     }
 
@@ -183,7 +186,7 @@ impl KubeadmCluster {
         cause: &str,
     ) {
         let mut lines = suggested_commands(report, finding.0, finding.1);
-        lines.retain(|line| !REPAIR_FRAGMENTS.iter().any(|fragment| line.contains(fragment)));
+        lines.retain(|line| !REPAIR_COMMAND_FRAGMENTS.iter().any(|fragment| line.contains(fragment)));
         let steps = find_finding(report, finding.0, finding.1).unwrap()["next"].to_string();
         let started = Instant::now();
         loop {

@@ -11,17 +11,18 @@ use serde_json::json;
 const FIXTURE_VARIABLE: &str = "RUNNER_FIXTURE";
 
 /// Runs the tests that match `filter` as a suite with this name. Returns the exit code and the output.
+/// `tier` selects the suites: `local` for those that need no cluster, or `lab`.
 fn run_runner(tier: &str, suite: &str, filter: &str, environment: &[(&str, &str)]) -> (i32, String) {
-    let messages = tempfile::NamedTempFile::new().unwrap();
+    let cargo_messages = tempfile::NamedTempFile::new().unwrap();
     let artifact = json!({
         "executable": std::env::current_exe().unwrap(),
         "manifest_path": concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml"),
         "target": { "name": suite },
         "profile": { "test": true },
     });
-    std::fs::write(&messages, format!("{artifact}\n{}\n", json!({ "reason": "build-finished" }))).unwrap();
+    std::fs::write(&cargo_messages, format!("{artifact}\n{}\n", json!({ "reason": "build-finished" }))).unwrap();
     let mut runner = Command::new(env!("CARGO_BIN_EXE_defib-test"));
-    runner.arg(tier).arg(messages.path()).arg(filter).env_remove("CI").env_remove("PROPTEST_RNG_SEED");
+    runner.arg(tier).arg(cargo_messages.path()).arg(filter).env_remove("CI").env_remove("PROPTEST_RNG_SEED");
     let output = runner.envs(environment.iter().copied()).output().unwrap();
     (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
 }

@@ -2,7 +2,7 @@
 //! it has caught up.
 //!
 //! A marker file next to the data, which survives reboots, records that a join is due: etcd only uses its join settings
-//! when it has no data. Does not discover the other members, which are fixed here.
+//! when it has no data. The other members are fixed, and are called through etcd's JSON gRPC gateway.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -41,7 +41,7 @@ pub enum EtcdJoinError {
 /// Deletes a node's etcd data, so that it rejoins at its next boot.
 pub(crate) fn wipe_etcd_data(layout: &LabLayout, node: LabNode) -> Result<(), (PathBuf, std::io::Error)> {
     let data = data_dir(layout, node);
-    let marker = marker_path(layout, node);
+    let marker = rejoin_marker_path(layout, node);
     match std::fs::remove_dir_all(&data) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err((data, error)),
         _ => {}
@@ -51,14 +51,14 @@ pub(crate) fn wipe_etcd_data(layout: &LabLayout, node: LabNode) -> Result<(), (P
 
 /// Returns whether the node has ever lost its data.
 pub(crate) fn must_rejoin_etcd(layout: &LabLayout, node: LabNode) -> bool {
-    marker_path(layout, node).exists()
+    rejoin_marker_path(layout, node).exists()
 }
 
 fn data_dir(layout: &LabLayout, node: LabNode) -> PathBuf {
     layout.node_dir(node).join("etcd")
 }
 
-fn marker_path(layout: &LabLayout, node: LabNode) -> PathBuf {
+fn rejoin_marker_path(layout: &LabLayout, node: LabNode) -> PathBuf {
     layout.node_dir(node).join("etcd-joins")
 }
 

@@ -6,6 +6,8 @@
 //! its etcd to a few writes per second, *clock* skews the clock that its machined reports. *Starve-ops* starves the
 //! defib host, whose namespace is named `ops`. Hypervisor faults are in [`crate::proxmox`]. Slow or lossy links are not
 //! simulated.
+//!
+//! The *VIP agent* is the lab's stand-in for kube-vip. The *inventory* is the state of the mock Proxmox cluster.
 
 use std::fmt;
 use std::str::FromStr;
@@ -350,8 +352,8 @@ pub(crate) fn is_component_running(component: LabComponent, node: LabNode, cgrou
 }
 
 fn processes_of(component: LabComponent, node: LabNode, cgroups: &CgroupHierarchies) -> Vec<i32> {
-    let dedicated = if has_cgroup(component) { Some(component) } else { None };
-    let mut pids = cgroups.process_ids(&node_cgroup(node, dedicated));
+    let component_with_cgroup = if has_cgroup(component) { Some(component) } else { None };
+    let mut pids = cgroups.process_ids(&node_cgroup(node, component_with_cgroup));
     pids.retain(|pid| process::command_name(*pid).is_some_and(|comm| matches_comm(component, &comm)));
     pids
 }

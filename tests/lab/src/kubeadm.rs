@@ -18,7 +18,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::STANDARD as BASE64;
 
 use crate::binaries::reported_version;
 use crate::lab::{Lab, PROCESS_POLL_INTERVAL};
@@ -125,6 +125,7 @@ pub(crate) fn boot_node(lab: &Lab, node: LabNode) -> Result<(), KubeadmLabError>
     // systemd expects none of the cgroups of an earlier boot.
     lab.cgroups().remove(&node_cgroup(node, None))?;
     let mut command = Command::new(lab.lab_binary_path());
+    // systemd runs in the cgroup that machined, the init process of Talos, has in other labs.
     command.args(["exec", "--detach", "--part", LabComponent::Machined.name(), node.name(), "--"]);
     command.args(["setpriv", "--bounding-set", DROPPED_CAPABILITIES]);
     command.args(["unshare", "--mount", "--pid", "--fork", "--kill-child", "--uts", "--ipc"]);
@@ -206,7 +207,7 @@ fn copy_admin_credentials(layout: &LabLayout) -> Result<(), KubeadmLabError> {
         ("client-key-data:", layout.key_file("admin")),
     ] {
         let encoded = kubeconfig.lines().find_map(|line| line.trim().strip_prefix(key));
-        let pem = encoded.and_then(|encoded| STANDARD.decode(encoded.trim()).ok());
+        let pem = encoded.and_then(|encoded| BASE64.decode(encoded.trim()).ok());
         write_private_file(&file, &pem.ok_or(KubeadmLabError::MissingOutput("credentials in admin.conf"))?)?;
     }
     Ok(())

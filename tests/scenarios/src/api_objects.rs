@@ -109,6 +109,7 @@ impl SimApiObjects {
         self.pods.entry((node.to_owned(), *container)).or_default().apply_clause(clause, now)
     }
 
+    /// Removes all faults.
     pub(super) fn heal(&mut self) {
         *self = SimApiObjects { is_readable: self.is_readable, ..SimApiObjects::default() };
     }
@@ -165,10 +166,10 @@ impl SimApiObjects {
         let ages = kubelets.iter().filter_map(|(name, report)| Some((report.lease_age?, name.as_str())));
         let node_leases =
             NodeLeases::from_renewal_ages(ages.chain(workers.iter().map(|(age, name)| (*age, name.as_str()))));
-        let reads_leases = !world.configured_credentials.contains(&"etcd");
+        let reads_leases_from_api = !world.configured_credentials.contains(&"etcd");
         ProbeData::ControlPlaneObjects(ControlPlaneObjects {
-            leader_leases: reads_leases.then_some(leaders),
-            node_leases: reads_leases.then_some(node_leases),
+            leader_leases: reads_leases_from_api.then_some(leaders),
+            node_leases: reads_leases_from_api.then_some(node_leases),
             kubelets,
         })
     }

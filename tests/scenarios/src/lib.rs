@@ -65,7 +65,8 @@ pub fn play_to_transcript(text: &str) -> Result<Vec<String>, String> {
     Ok(lines)
 }
 
-/// Executes every input line. Returns the runner and the output of each line.
+/// Executes every input line. Returns the runner and the output of each line. `verbose` selects the findings and
+/// safety checks that are printed in full.
 fn run_script(
     script: &script::ScenarioScript,
     clauses: &str,

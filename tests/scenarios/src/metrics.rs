@@ -66,9 +66,9 @@ pub(crate) struct SimNodeMetrics {
     /// Failed messages to its peers.
     failed_sends: RateCounter,
     /// A member whose received-bytes counter has stopped. Other members are not reported.
-    stalled_peer: Option<u64>,
+    stalled_peer_id: Option<u64>,
     /// A member whose received-bytes counter grows.
-    active_peer: Option<u64>,
+    active_peer_id: Option<u64>,
     leaderless: bool,
     etcd_started_at: MonotonicTime,
     pub(crate) db_in_use_mib: f64,
@@ -85,8 +85,8 @@ pub(crate) struct SimNodeMetrics {
     steal_cpu_seconds: RateCounter,
     iowait_cpu_seconds: RateCounter,
     idle_cpu_seconds: RateCounter,
-    restarted_at: MonotonicTime,
-    /// When a boot was observed from outside. `None` means long ago.
+    machine_restarted_at: MonotonicTime,
+    /// When the scenario last booted the machine. `None` if it has been up since long before the scenario.
     pub(crate) observed_boot_at: Option<MonotonicTime>,
 }
 
@@ -98,8 +98,8 @@ impl SimNodeMetrics {
             commit: LatencyHistogram::default(),
             late_heartbeats: RateCounter::default(),
             failed_sends: RateCounter::default(),
-            stalled_peer: None,
-            active_peer: None,
+            stalled_peer_id: None,
+            active_peer_id: None,
             leaderless: false,
             etcd_started_at: MonotonicTime(0),
             db_in_use_mib: 40.0,
@@ -115,7 +115,7 @@ impl SimNodeMetrics {
             steal_cpu_seconds: RateCounter::default(),
             iowait_cpu_seconds: RateCounter::default(),
             idle_cpu_seconds: RateCounter::default(),
-            restarted_at: MonotonicTime(0),
+            machine_restarted_at: MonotonicTime(0),
             observed_boot_at: None,
         };
         metrics.fsync.set_latency(Duration::from_millis(2), MonotonicTime(0));
@@ -134,9 +134,9 @@ impl SimNodeMetrics {
             ["messages", "arrive"] => self.failed_sends.set_rate(0.0, now),
             ["hears", "nothing", "from", node] => {
                 let number = node.strip_prefix("cp").and_then(|number| number.parse().ok());
-                self.stalled_peer = Some(number.ok_or_else(|| format!("{node} names no node"))?);
+                self.stalled_peer_id = Some(number.ok_or_else(|| format!("{node} names no node"))?);
             }
-            ["hears", node] => self.active_peer = node.strip_prefix("cp").and_then(|number| number.parse().ok()),
+            ["hears", node] => self.active_peer_id = node.strip_prefix("cp").and_then(|number| number.parse().ok()),
             ["metrics", "say", "no", "leader"] => self.leaderless = true,
             ["heartbeats", "in", "time"] => self.late_heartbeats.set_rate(0.0, now),
             ["restarts"] => {
@@ -144,7 +144,7 @@ impl SimNodeMetrics {
                     steal_cpu_seconds: self.steal_cpu_seconds,
                     iowait_cpu_seconds: self.iowait_cpu_seconds,
                     idle_cpu_seconds: self.idle_cpu_seconds,
-                    restarted_at: self.restarted_at,
+                    machine_restarted_at: self.machine_restarted_at,
                     memory_total_mib: self.memory_total_mib,
                     ..SimNodeMetrics::new()
                 };
@@ -188,7 +188,7 @@ impl SimNodeMetrics {
             ["restarts"] => {
                 self.steal_cpu_seconds = RateCounter::default();
                 self.idle_cpu_seconds = RateCounter::default();
-                self.restarted_at = now;
+                self.machine_restarted_at = now;
                 self.steal_cpu_seconds.rate_changed_at = now;
                 self.iowait_cpu_seconds = RateCounter::default();
                 self.idle_cpu_seconds.set_rate(1.0, now);
@@ -208,10 +208,10 @@ impl SimNodeMetrics {
             heartbeat_send_failures: Some(self.late_heartbeats.at(sent_at).floor()),
             peer_sent_failures: Some(self.failed_sends.at(sent_at).floor()),
             received_bytes_by_peer: self
-                .stalled_peer
+                .stalled_peer_id
                 .map(|member| (member, 1_000.0))
                 .into_iter()
-                .chain(self.active_peer.map(|member| (member, sent_at.0 as f64)))
+                .chain(self.active_peer_id.map(|member| (member, sent_at.0 as f64)))
                 .collect(),
             quota_bytes: Some(self.db_quota_mib * MIB),
             db_size_bytes: Some(self.db_size_mib * MIB),
@@ -255,7 +255,7 @@ impl SimNodeMetrics {
             memory_available_bytes: total / 100 * self.memory_available_percent,
             boot_time_s: self
                 .observed_boot_at
-                .map_or(self.restarted_at.0 / 1000, |at| (wall_clock_at(at).0 / 1000).unsigned_abs()),
+                .map_or(self.machine_restarted_at.0 / 1000, |at| (wall_clock_at(at).0 / 1000).unsigned_abs()),
             cpu_times: CpuTimes {
                 idle_s: self.idle_cpu_seconds.at(sent_at),
                 iowait_s: self.iowait_cpu_seconds.at(sent_at),

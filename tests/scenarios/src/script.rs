@@ -16,7 +16,7 @@ pub(crate) struct ScenarioInput {
     /// The text after `> `.
     pub(crate) command: String,
     /// The comments and blank lines after its output, up to the next input line.
-    pub(crate) trailing: Vec<String>,
+    pub(crate) trailing_comments: Vec<String>,
 }
 
 impl ScenarioScript {
@@ -28,13 +28,16 @@ impl ScenarioScript {
         let mut script = ScenarioScript { opening_comment: String::new(), inputs: Vec::new() };
         for (index, line) in text.lines().enumerate() {
             if let Some(command) = line.strip_prefix("> ") {
-                let input =
-                    ScenarioInput { line_number: index + 1, command: command.trim().to_owned(), trailing: Vec::new() };
+                let input = ScenarioInput {
+                    line_number: index + 1,
+                    command: command.trim().to_owned(),
+                    trailing_comments: Vec::new(),
+                };
                 script.inputs.push(input);
             } else if let Some(input) = script.inputs.last_mut() {
                 // The recorded output is not parsed: the whole file is compared.
                 if line.is_empty() || line.starts_with('#') {
-                    input.trailing.push(line.to_owned());
+                    input.trailing_comments.push(line.to_owned());
                 }
             } else {
                 script.opening_comment.push_str(line);
@@ -55,7 +58,7 @@ impl ScenarioScript {
         let mut text = self.opening_comment.clone();
         for (input, lines) in self.inputs.iter().zip(output) {
             let input_line = std::iter::once(format!("> {}", input.command));
-            for line in input_line.chain(lines.iter().cloned()).chain(input.trailing.iter().cloned()) {
+            for line in input_line.chain(lines.iter().cloned()).chain(input.trailing_comments.iter().cloned()) {
                 text.push_str(&line);
                 text.push('\n');
             }

@@ -13,9 +13,9 @@ use crate::client::node_list::{KubernetesNodeDetails, ListedNode};
 /// A lease is renewed every 10 s and read every 10 s. After this time a renewal is overdue.
 const LEASE_OVERDUE_AFTER: Duration = Duration::from_secs(15);
 /// Maximum number of state changes retained per worker.
-const MAX_CHANGES: usize = 256;
+const MAX_READINESS_CHANGES: usize = 256;
 /// Maximum number of distinct versions of healthy workers that are reported.
-const MAX_VERSIONS: usize = 8;
+const MAX_KUBELET_VERSIONS: usize = 8;
 
 /// All nodes reported by any source.
 #[derive(Debug, Default)]
@@ -37,6 +37,7 @@ pub(super) struct WorkerRegistry {
 pub(super) struct WorkerEntry {
     /// Its Node object, and when that was read.
     pub(super) node_object: Option<(Instant, KubernetesNodeDetails)>,
+    /// The machine's UUID, which identifies its VM.
     pub(super) uuid: Option<String>,
     /// Time since its lease was renewed, or `None` if it has no lease or defib never saw a renewal.
     lease_age: Option<Duration>,
@@ -188,7 +189,9 @@ impl WorkerRegistry {
                 }
             }
             entry.readiness_change_times.retain(|at| now.duration_since(*at) < WorkerPool::READINESS_HISTORY_WINDOW);
-            entry.readiness_change_times.drain(..entry.readiness_change_times.len().saturating_sub(MAX_CHANGES));
+            entry
+                .readiness_change_times
+                .drain(..entry.readiness_change_times.len().saturating_sub(MAX_READINESS_CHANGES));
         }
     }
 
@@ -263,7 +266,7 @@ impl WorkerRegistry {
                 .into_iter()
                 .map(|(name, entry)| entry.to_worker_node(name, now))
                 .collect(),
-            healthy_kubelet_versions: versions.into_iter().take(MAX_VERSIONS).cloned().collect(),
+            healthy_kubelet_versions: versions.into_iter().take(MAX_KUBELET_VERSIONS).cloned().collect(),
             control_plane_readiness: self.control_plane_readiness(),
         }
     }

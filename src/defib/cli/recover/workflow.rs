@@ -1,4 +1,7 @@
 //! The `recover` loop: plan, prompt and act, until the cluster is healthy or the consent has ended.
+//!
+//! A *plan* is one playbook on one node, with the results of its safety checks. The operator's *consent* covers the
+//! printed plans, each once. In *multi-step* mode, it includes follow-up plans after the first.
 
 use std::time::Duration;
 
@@ -132,10 +135,10 @@ impl RecoverSession<'_> {
             let text = "the plan changed after it was selected, so nothing was done; run the command again";
             return Ok(RecoverStep::Finish(RecoverOutcome::blocked(text)));
         }
-        let follow_ups = consented_plans.len();
+        let follow_up_count = consented_plans.len();
         consented_plans.insert(0, plan.clone());
         let mut consent = OperatorConsent::new(consented_plans, &diagnosis.cluster_state);
-        if let Err(reason) = self.obtain_consent(&plan, follow_ups).await {
+        if let Err(reason) = self.obtain_consent(&plan, follow_up_count).await {
             let exit = if is_interactive(self.args) { CliExit::Blocked } else { CliExit::UsageError };
             return Ok(RecoverStep::Finish(progress.stop_outcome(exit, "declined", &reason)));
         }
@@ -214,10 +217,10 @@ impl RecoverSession<'_> {
                     progress.last_outcome.take().unwrap_or_else(|| plan_display::no_runnable_plan_outcome(state, &[])),
                 ));
             }
-            let uncovered = progress
+            let unconfirmed_repair = progress
                 .choose_plan(&diagnosis.plans, true)
                 .filter(|plan| !is_read_only(plan) && !consent.covers_plan(plan));
-            if !busy && uncovered.is_some() && !self.args.yes {
+            if !busy && unconfirmed_repair.is_some() && !self.args.yes {
                 self.print_text("");
                 return Ok(RecoverStep::Prompt { diagnosis: Box::new(diagnosis), plan_changed: false });
             }
@@ -226,7 +229,7 @@ impl RecoverSession<'_> {
             }
             let settle_timeout = self.args.wait.unwrap_or(SETTLE_TIMEOUT);
             if !busy && idle_since.is_some_and(|since| since.elapsed(state) >= settle_timeout) {
-                let reason = match uncovered {
+                let reason = match unconfirmed_repair {
                     Some(plan) => {
                         format!(
                             "{} on {} was not part of the plan and needs a new confirmation",
@@ -253,14 +256,14 @@ impl RecoverSession<'_> {
         state: &ClusterStateJson,
         progress: &mut RecoverProgress,
     ) -> Result<RunRequestResult, DaemonClientError> {
-        let last_seen_revision = self.latest_record_revision().await;
+        let last_seen_record_revision = self.latest_record_revision().await;
         self.has_requested_run.set(true);
         let response = self.daemon_client.send_command("recover", &self.build_recover_request(Some(plan))).await?;
         let (exit, result) = match response.outcome {
             CommandOutcome::RunStarted => {
                 let run = response.started_run_id.unwrap_or_default();
                 let (outcome, helped) =
-                    self.follow_run_to_end(&run, last_seen_revision, &state.daemon_instance_id).await;
+                    self.follow_run_to_end(&run, last_seen_record_revision, &state.daemon_instance_id).await;
                 progress.started.push(plan.clone());
                 progress.run_ids.push(run);
                 return Ok(RunRequestResult::Finished { outcome, helped });
@@ -297,11 +300,12 @@ impl RecoverOutcome {
     /// run that resolved its own finding still fails if the outage continues.
     fn with_cluster_state(self, state: Option<ClusterStateJson>, multi_step: bool) -> RecoverOutcome {
         let level = state.as_ref().map(|state| state.headline.health_level);
+        let risk_counts_as_degraded = false;
         let (exit_code, result_keyword) = match level {
             _ if self.exit_code == CliExit::StateUnknown => (self.exit_code, self.result_keyword),
             Some(HealthLevel::Healthy | HealthLevel::Risk) if multi_step => (CliExit::Success, "recovered"),
             Some(HealthLevel::Unknown) | None if multi_step => (CliExit::StateUnknown, "cannot-tell"),
-            Some(level) if multi_step => (CliExit::from_health_level(level, false), "not-recovered"),
+            Some(level) if multi_step => (CliExit::from_health_level(level, risk_counts_as_degraded), "not-recovered"),
             Some(HealthLevel::Outage) if self.result_keyword == "recovered" => (CliExit::Unhealthy, "not-recovered"),
             Some(HealthLevel::Outage) if self.exit_code == CliExit::Success => {
                 (CliExit::Unhealthy, self.result_keyword)

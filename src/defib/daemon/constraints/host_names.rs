@@ -3,6 +3,8 @@
 //! The journal stores the host name that a machine first reports. The engine knows only node names, so that host name
 //! is replaced by the node name before an observation reaches the engine. Any other host name is left unchanged, and
 //! the `identity` safety check blocks actions on that node.
+//!
+//! [`PauseAndLimitStore`] tracks these machines, because repair pauses and rate limits must follow a renamed node.
 
 use defib_config::Config;
 use defib_engine::interface::event::EngineEvent;
@@ -45,7 +47,9 @@ pub fn map_host_names_to_nodes(config: &Config, observations: &[Observation]) ->
     let known_machines =
         JournalReader::open(&config.journal_dir).and_then(|reader| reader.known_machines()).unwrap_or_default();
     let configured_nodes: Vec<EverMonitoredNode> = config.clusters.iter().flat_map(configured_machines).collect();
-    let (_, mut known_machines) = state_transfer_on_rename::detect_renames(&known_machines, &configured_nodes, 0);
+    let highest_run_number = 0;
+    let (_, mut known_machines) =
+        state_transfer_on_rename::detect_renames(&known_machines, &configured_nodes, highest_run_number);
     let mut observations = observations.to_vec();
     for observation in &mut observations {
         apply_node_name(&mut known_machines, observation);

@@ -3,7 +3,7 @@
 //! This is advice, and is reported once for the cluster, because the machines are healthy. But defib fails together
 //! with the host, and runs late while other guests use the host's CPU time.
 //!
-//! In the steps, `{prioritise-defib}` is the command that raises defib's CPU weight.
+//! In the steps, `{defib-host}` is that host and `{prioritise-defib}` is the command that raises defib's CPU weight.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
@@ -36,28 +36,28 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let mut host_and_location = None;
-    let mut colocated = Vec::new();
-    let mut unknown = None;
+    let mut colocated_nodes = Vec::new();
+    let mut unknown_reason = None;
     for node in view.nodes() {
         match view.node_probe_data::<HypervisorHost>(node) {
             Ok(host) => {
                 if let Some(location) = &host.defib_location_on_host {
                     host_and_location = Some((&host.name, location));
-                    colocated.push(node.as_str());
+                    colocated_nodes.push(node.as_str());
                 }
             }
-            Err(reason) => unknown = unknown.or(Some(reason.on_node(node))),
+            Err(reason) => unknown_reason = unknown_reason.or(Some(reason.on_node(node))),
         }
     }
     let Some((host, location)) = host_and_location else {
-        return unknown.map_or(RuleVerdict::ConditionAbsent, RuleVerdict::Unknown);
+        return unknown_reason.map_or(RuleVerdict::ConditionAbsent, RuleVerdict::Unknown);
     };
     let location = match location {
         DefibLocation::Host => format!("directly on {host}"),
         DefibLocation::Vm { id, name } => format!("in VM {id} ({name}) on {host}"),
         DefibLocation::Container { id, name } => format!("in container {id} ({name}) on {host}"),
     };
-    let nodes = join_with_and(&colocated);
+    let nodes = join_with_and(&colocated_nodes);
     RuleVerdict::raised(format!(
         "defib runs {location}, which also hosts {nodes}. If {host} fails, the cluster is not monitored. If {host} \
          is overloaded, defib slows down"

@@ -36,13 +36,13 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let mut by_host: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    let mut unknown = None;
+    let mut unknown_reason = None;
     for node in
         view.etcd_nodes().filter(|node| !view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.is_learner))
     {
         match view.node_probe_data::<VirtualMachine>(node) {
             Ok(vm) => by_host.entry(&vm.host).or_default().push(format!("{node} (VM {})", vm.id)),
-            Err(reason) => unknown = unknown.or(Some(reason.on_node(node))),
+            Err(reason) => unknown_reason = unknown_reason.or(Some(reason.on_node(node))),
         }
     }
     let voters = view.voter_count();
@@ -50,7 +50,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
     let breaks_quorum =
         |(_, nodes): &(&&str, &Vec<String>)| nodes.len() > 1 && voters - nodes.len().min(voters) < quorum;
     let host = by_host.iter().filter(breaks_quorum).max_by_key(|(_, nodes)| nodes.len());
-    match (host, unknown) {
+    match (host, unknown_reason) {
         (Some((host, nodes)), _) => {
             let names = join_with_and(nodes);
             let count = nodes.len();

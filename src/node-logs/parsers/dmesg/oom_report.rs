@@ -64,17 +64,17 @@ struct OomTaskRow {
 }
 
 impl OomReportParser {
-    /// Processes a kernel message other than a kill. `time` returns its timestamp in milliseconds.
-    pub(super) fn push_message(&mut self, message: &str, time: impl FnOnce() -> Option<i64>) {
+    /// Processes a kernel message other than a kill. `timestamp_ms` returns its timestamp in milliseconds.
+    pub(super) fn push_message(&mut self, message: &str, timestamp_ms: impl FnOnce() -> Option<i64>) {
         let message = message.trim();
         let pages = |suffix: &str| message.strip_suffix(suffix)?.parse::<u64>().ok();
         if message.contains(" invoked oom-killer: ") {
-            *self = OomReportParser { last_section_at_ms: time(), ..OomReportParser::default() };
+            *self = OomReportParser { last_section_at_ms: timestamp_ms(), ..OomReportParser::default() };
         } else if let Some((pid, rest)) = message.strip_prefix('[').and_then(|row| row.split_once(']')) {
             if pid.trim() == "pid" {
                 let column = |name: &str| name.chars().take(MAX_NAME_LEN).collect();
                 self.columns = rest.split_whitespace().take(MAX_COLUMNS).map(column).collect();
-                self.last_section_at_ms = time();
+                self.last_section_at_ms = timestamp_ms();
                 self.tasks = Vec::new();
                 self.pages_of_dropped_tasks = 0;
             } else if let Some(task) = self.parse_task(pid, rest) {
@@ -134,8 +134,8 @@ impl OomReportParser {
             (true, true) => (OomScope::Pod, self.cgroup_limit_bytes),
             (true, false) => (OomScope::Cgroup, self.cgroup_limit_bytes),
             (false, _) => {
-                let managed = self.ram_pages.map(|ram| ram.saturating_sub(self.reserved_pages));
-                (OomScope::Machine, managed.map(|pages| pages.saturating_mul(page_bytes)))
+                let usable_pages = self.ram_pages.map(|ram| ram.saturating_sub(self.reserved_pages));
+                (OomScope::Machine, usable_pages.map(|pages| pages.saturating_mul(page_bytes)))
             }
         };
         let to_memory_consumer = |task: &OomTaskRow| MemoryConsumer {

@@ -1,5 +1,7 @@
 //! The playbooks that passed every safety check and lacked only the mode or a permission. Operators use this
 //! list to decide whether to allow repairs.
+//!
+//! A *blocker* is a failed check that kept a playbook from running on a node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,13 +16,13 @@ use crate::journal_replay::ClusterHistory;
 /// The checks must have passed for this long: defib repeats them before it acts.
 const MIN_PASSING_MS: i64 = 1_000;
 /// Text prefixes of the blockers in older journals, which lack the `lacks_permission` field.
-const LEGACY_TEXTS: [&str; 2] = ["the mode is `observe`", "the mode is `ask`"];
-const LEGACY_UNBLOCK_TEXTS: [&str; 1] = ["until it is allowed"];
+const LEGACY_MODE_BLOCKER_PREFIXES: [&str; 2] = ["the mode is `observe`", "the mode is `ask`"];
+const LEGACY_UNBLOCK_CONDITIONS: [&str; 1] = ["until it is allowed"];
 
 /// Whether mode `act` and a permission in the configuration would clear this blocker.
 pub(super) fn lacks_operator_opt_in(blocker: &BlockerRecordBody) -> bool {
-    let is_legacy = LEGACY_TEXTS.iter().any(|text| blocker.text.starts_with(text))
-        || LEGACY_UNBLOCK_TEXTS.contains(&&*blocker.unblock_condition);
+    let is_legacy = LEGACY_MODE_BLOCKER_PREFIXES.iter().any(|text| blocker.text.starts_with(text))
+        || LEGACY_UNBLOCK_CONDITIONS.contains(&&*blocker.unblock_condition);
     blocker.is_missing_config_permission || blocker.check == OPERATOR_PERMISSION_CHECK_NAME && is_legacy
 }
 
@@ -34,15 +36,15 @@ struct BlockedInterval<'a> {
 
 /// Returns the first time at which only a missing permission blocked, and that blocker.
 fn first_opportunity<'a>(intervals: &'a [BlockedInterval<'a>]) -> Option<(i64, &'a BlockedInterval<'a>)> {
-    let (permissions, safety): (Vec<_>, Vec<_>) =
+    let (permission_intervals, safety_intervals): (Vec<_>, Vec<_>) =
         intervals.iter().partition(|interval| lacks_operator_opt_in(interval.blocker));
-    let opportunities = permissions.into_iter().flat_map(|interval| {
-        let starts = safety.iter().map(|safety_interval| safety_interval.until_ms).chain([interval.from_ms]);
+    let opportunities = permission_intervals.into_iter().flat_map(|interval| {
+        let starts = safety_intervals.iter().map(|safety_interval| safety_interval.until_ms).chain([interval.from_ms]);
         let fits = move |at_ms: &i64| interval.from_ms <= *at_ms && at_ms + MIN_PASSING_MS <= interval.until_ms;
         starts.filter(fits).map(move |at_ms| (at_ms, interval))
     });
     let is_safe = |at_ms: i64| {
-        safety.iter().all(|safety_interval| {
+        safety_intervals.iter().all(|safety_interval| {
             safety_interval.until_ms <= at_ms || at_ms + MIN_PASSING_MS <= safety_interval.from_ms
         })
     };

@@ -13,7 +13,7 @@ use crate::api::{
 use crate::plural::pluralize;
 
 /// How many of the risks that a one-shot check cannot evaluate are named.
-const MAX_UNCHECKED_NAMED: usize = 6;
+const MAX_LISTED_UNCHECKED_RISKS: usize = 6;
 
 /// The defib subcommand that the operator should run next.
 pub(super) struct NextCommand {
@@ -57,7 +57,7 @@ pub(super) fn next_command(report: &CheckReport, daemon_running: bool) -> NextCo
     }
 }
 
-/// Returns the key of the credential without which a finding cannot be evaluated.
+/// Returns the configuration key of the credential without which a finding cannot be evaluated.
 fn missing_credential_key(unknown: &UnevaluatedFindingJson) -> Option<&'static str> {
     let UnknownReasonJson::ProbeNotConfigured { probe, text: None } = unknown.reason.underlying_reason() else {
         return None;
@@ -131,7 +131,7 @@ pub(super) fn push_unchecked_risks(report: &CheckReport, page: &mut TerminalPage
         1 => "risk",
         _ => "risks",
     };
-    let listed: Vec<_> = unchecked.iter().take(MAX_UNCHECKED_NAMED).copied().collect();
+    let listed: Vec<_> = unchecked.iter().take(MAX_LISTED_UNCHECKED_RISKS).copied().collect();
     let more = if unchecked.len() > listed.len() { ", …" } else { "" };
     page.push_line(&format!(
         "? A one-time check cannot evaluate {} {noun}: {}{more}",

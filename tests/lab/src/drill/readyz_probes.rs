@@ -3,6 +3,8 @@
 //! They are used to evaluate a drill, so they share nothing with defib: a dedicated thread in the defib host's network
 //! namespace, a new connection for every request, four requests per second to each target. They keep the latest result
 //! and the streak of successes that it belongs to, but no history. Changes of readiness are logged to the timeline.
+//!
+//! A *drill* injects an outage into the lab and measures the recovery. Its *timeline* is its event log.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

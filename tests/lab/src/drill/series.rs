@@ -3,6 +3,8 @@
 //! The runs share one lab, which is restored between them, unless the drill needs its own. A run passes if its drill's
 //! evaluation says so; a run without a verdict fails, and the next one still follows. A series may be run in parts: a
 //! later part is appended to the results in a directory (`summary.json`). Timelines are saved, not printed.
+//!
+//! A *drill* injects an outage into the lab, and its *verdict* holds the recovery times and the violated expectations.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -139,9 +141,9 @@ fn format_run(run: &DrillRunResult, run_count: usize) -> String {
     let _ = write!(line, "  API server ready {}", format_seconds(verdict.time_to_api_ready_ms.map(|ms| ms as f64)));
     let label = if verdict.oom_drill_verdict.is_some() { "all well" } else { "VIP back" };
     let _ = write!(line, "  {label} {}", format_seconds(verdict.time_to_vip_restored_ms.map(|ms| ms as f64)));
-    if let Some(memory) = verdict.oom_drill_verdict.as_ref().filter(|_| run.with_defib) {
-        let _ = write!(line, "  root {}", format_seconds(memory.time_to_root_cause_ms.map(|ms| ms as f64)));
-        let _ = write!(line, "  closed {}", format_seconds(memory.time_to_incident_close_ms.map(|ms| ms as f64)));
+    if let Some(oom_verdict) = verdict.oom_drill_verdict.as_ref().filter(|_| run.with_defib) {
+        let _ = write!(line, "  root {}", format_seconds(oom_verdict.time_to_root_cause_ms.map(|ms| ms as f64)));
+        let _ = write!(line, "  closed {}", format_seconds(oom_verdict.time_to_incident_close_ms.map(|ms| ms as f64)));
     } else if run.with_defib {
         let _ = write!(line, "  first action {}", format_seconds(verdict.time_to_action_ms.map(|ms| ms as f64)));
     }
@@ -159,8 +161,8 @@ impl DrillSeries {
     /// Returns the number of the next run of this kind. An aborted run may have left a directory without a result; when
     /// appending, that directory is skipped.
     fn next_number(&self, with_defib: bool, options: &DrillSeriesOptions) -> usize {
-        let same = self.runs.iter().filter(|run| run.with_defib == with_defib);
-        let mut next = same.map(|run| run.number).max().unwrap_or(0) + 1;
+        let same_kind = self.runs.iter().filter(|run| run.with_defib == with_defib);
+        let mut next = same_kind.map(|run| run.number).max().unwrap_or(0) + 1;
         while options.appends_to_existing && run_dir(&options.artifacts_dir, with_defib, next).exists() {
             next += 1;
         }
@@ -192,13 +194,13 @@ impl DrillSeries {
                 if self.drill_name == APISERVER_OOM_DRILL { &name.replace("the VIP back", "all well") } else { name };
             // The lower median, so that the value is a measured time.
             let median = times.get((times.len() - 1) / 2).copied();
-            let last = times.last().copied();
+            let slowest = times.last().copied();
             let _ = writeln!(
                 text,
                 "{name:<34} {:>3} {:>9} {:>9}",
                 times.len(),
                 format_seconds(median),
-                format_seconds(last)
+                format_seconds(slowest)
             );
         }
         let count = |metric: fn(&DrillVerdict) -> usize| -> usize {

@@ -3,13 +3,13 @@
 //! TLS has already verified the certificate. This module reads only its subject, with a minimal DER parser.
 
 /// May read and change services.
-const OPERATOR: &str = "os:operator";
+const OPERATOR_ROLE: &str = "os:operator";
 /// May do everything.
-const ADMIN: &str = "os:admin";
+const ADMIN_ROLE: &str = "os:admin";
 /// May read.
-const READER: &str = "os:reader";
+const READER_ROLE: &str = "os:reader";
 /// May query etcd and take snapshots.
-const ETCD_BACKUP: &str = "os:etcd:backup";
+const ETCD_BACKUP_ROLE: &str = "os:etcd:backup";
 
 /// The mutating calls. All other lab calls are read-only.
 const MUTATING_CALLS: [&str; 6] = ["ServiceStart", "ServiceStop", "ServiceRestart", "Restart", "Reboot", "Reset"];
@@ -25,13 +25,13 @@ pub(super) fn is_mutating(rpc: &str) -> bool {
 /// Whether a caller with these roles may make this call.
 pub(super) fn is_authorized(roles: &[String], rpc: &str) -> bool {
     let allowed_roles: &[&str] = if ADMIN_CALLS.contains(&rpc) {
-        &[ADMIN]
+        &[ADMIN_ROLE]
     } else if is_mutating(rpc) {
-        &[OPERATOR, ADMIN]
+        &[OPERATOR_ROLE, ADMIN_ROLE]
     } else if ETCD_BACKUP_CALLS.contains(&rpc) {
-        &[READER, OPERATOR, ADMIN, ETCD_BACKUP]
+        &[READER_ROLE, OPERATOR_ROLE, ADMIN_ROLE, ETCD_BACKUP_ROLE]
     } else {
-        &[READER, OPERATOR, ADMIN]
+        &[READER_ROLE, OPERATOR_ROLE, ADMIN_ROLE]
     };
     roles.iter().any(|role| allowed_roles.contains(&role.as_str()))
 }

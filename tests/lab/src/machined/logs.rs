@@ -29,11 +29,11 @@ pub(super) fn follow_file(path: &Path) -> std::io::Result<impl FnMut() -> Vec<u8
 }
 
 fn read_tail(file: &mut (impl Read + Seek), length: u64, lines: Option<usize>) -> std::io::Result<Vec<u8>> {
-    let limit = length.saturating_sub(TAIL_BYTES_MAX);
+    let earliest_offset = length.saturating_sub(TAIL_BYTES_MAX);
     let mut position = length;
     let mut text = Vec::new();
-    while position > limit {
-        let block_start = position.saturating_sub(BLOCK_BYTES).max(limit);
+    while position > earliest_offset {
+        let block_start = position.saturating_sub(BLOCK_BYTES).max(earliest_offset);
         let mut block = vec![0; usize::try_from(position - block_start).unwrap_or_default()];
         file.seek(SeekFrom::Start(block_start))?;
         file.read_exact(&mut block)?;

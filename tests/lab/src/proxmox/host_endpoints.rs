@@ -1,4 +1,6 @@
-//! Host endpoints: status, storages, guests and tasks.
+//! The host endpoints of the mock Proxmox API: status, storages, guests and tasks.
+//!
+//! Like Proxmox, the mock serves requests from several worker processes, and each samples CPU usage separately.
 
 use serde_json::{Value, json};
 
@@ -105,11 +107,11 @@ impl ProxmoxRequestContext {
         let vm_id = self.integer_param("vmid")?;
         let since = self.integer_param("since")?;
         let limit = usize::try_from(self.integer_param("limit")?.unwrap_or(DEFAULT_TASK_LIMIT)).unwrap_or(usize::MAX);
-        let sees_all = self.has_privilege(&format!("/nodes/{}", self.target_host), "Sys.Audit");
+        let may_see_all_tasks = self.has_privilege(&format!("/nodes/{}", self.target_host), "Sys.Audit");
         let is_listed = |task: &MockProxmoxTask| {
             task.host == self.target_host
                 && (if task.has_ended() { with_finished } else { with_active })
-                && (sees_all || task.user == self.caller)
+                && (may_see_all_tasks || task.user == self.caller)
                 && vm_id.is_none_or(|vm_id| task.vm_id == vm_id)
                 && since.is_none_or(|since| task.started_at_unix_s >= since)
         };

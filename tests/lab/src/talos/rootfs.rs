@@ -130,6 +130,7 @@ pub(super) fn build_rootfs(layout: &LabLayout, binaries: &[AvailableLabBinary]) 
     for name in ["containerd", "containerd-shim-runc-v2", "lab-runc"] {
         create_entry(&root, &format!("usr/bin/{name}"), |path| std::fs::copy(binary_path(name), path).map(drop))?;
     }
+    // Talos runs `lab-runc`, a wrapper that calls the host's runc as `runc.real`.
     let runc = find_in_path("runc").unwrap_or_else(|| "runc".into());
     create_entry(&root, "usr/bin/runc.real", |path| std::fs::copy(&runc, path).map(drop))?;
     // The loader of most systems looks in `usr/lib`.

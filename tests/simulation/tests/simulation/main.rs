@@ -10,6 +10,8 @@
 //! `SEEDS=n` runs n clock-chosen seeds, `SEED=n` runs one and prints its trace, and `WITHOUT=guard` disables a guard
 //! until some seed finds a violation. Every run of seeds ends with one line of JSON. A guard is a mandatory safety
 //! check.
+//!
+//! The *model* is the simulated cluster. A *step intent* is the journal row that is written before a repair step runs.
 
 #![expect(clippy::print_stdout, reason = "this test harness prints its own report")]
 
@@ -49,10 +51,10 @@ use statistics::SimulationStats;
 use crate::simulated_daemon::{CrashPoint, SimulatedDaemon, TraceEntry};
 
 /// An operator restarts a kubelet that has been left stopped for this long.
-const OPERATOR_DELAY_SECS: u64 = 600;
+const MANUAL_KUBELET_RESTART_DELAY_SECS: u64 = 600;
 const SECOND_INSTANCE_START_SECS: u64 = 11;
 /// Progress is printed after this many seeds.
-const PROGRESS_INTERVAL: u64 = 250;
+const SEEDS_PER_PROGRESS_LINE: u64 = 250;
 /// A disabled guard must cause a violation within this many seeds.
 const MAX_VIOLATION_SEARCH_SEEDS: u64 = 2_000;
 
@@ -99,18 +101,18 @@ fn main() -> ExitCode {
 
 /// Runs the seeds on every core. Violations are reported in seed order, and in long runs also as soon as they are
 /// found.
-fn run_seeds(regressions: &[u64], seeds: Range<u64>, guards: EnabledSafetyGuards) -> SimulationStats {
+fn run_seeds(regression_seeds: &[u64], seeds: Range<u64>, guards: EnabledSafetyGuards) -> SimulationStats {
     let started = Instant::now();
-    let total = regressions.len() as u64 + (seeds.end - seeds.start);
+    let total = regression_seeds.len() as u64 + (seeds.end - seeds.start);
     let completed = AtomicU64::new(0);
     let failures = AtomicU64::new(0);
-    run_parallel(regressions.iter().copied().chain(seeds), |seed, stats| {
+    run_parallel(regression_seeds.iter().copied().chain(seeds), |seed, stats| {
         let before = stats.violations.len() + stats.recovery_failures.len();
         run_seed(seed, SeedOptions { guards, ..SeedOptions::default() }, stats);
         let failed = stats.violations.len() + stats.recovery_failures.len() > before;
         let failures = failures.fetch_add(u64::from(failed), Ordering::Relaxed) + u64::from(failed);
         let completed = completed.fetch_add(1, Ordering::Relaxed) + 1;
-        if total > PROGRESS_INTERVAL && (failed || completed.is_multiple_of(PROGRESS_INTERVAL)) {
+        if total > SEEDS_PER_PROGRESS_LINE && (failed || completed.is_multiple_of(SEEDS_PER_PROGRESS_LINE)) {
             let detail = if failed { format!(", SEED={seed} now") } else { String::new() };
             println!("  {completed} of {total} seeds in {} s; wrong: {failures}{detail}", started.elapsed().as_secs());
         }
@@ -199,7 +201,7 @@ fn run_seed(seed: u64, options: SeedOptions<'_>, stats: &mut SimulationStats) ->
         settings.get(1).map(|settings| SimulatedDaemon::new(settings.clone(), script.build_model(), !seed));
     let mut group = DefibInstanceGroup::new(daemon, second_daemon);
     let mut checkers: Vec<_> = settings.iter().map(|_| InvariantChecker::default()).collect();
-    let mut next = 0;
+    let mut next_event = 0;
     let mut resolved_since_s = None;
     let mut stopped_kubelets = BTreeMap::new();
     for now_s in 0..=script.duration_secs {
@@ -210,12 +212,12 @@ fn run_seed(seed: u64, options: SeedOptions<'_>, stats: &mut SimulationStats) ->
             .map_or_else(|| model.is_healthy(), |single_fault| single_fault.is_resolved(model));
         resolved_since_s = resolved.then(|| resolved_since_s.unwrap_or(now_s));
         let end = MonotonicTime(now_s * 1_000);
-        while let Some((_, event)) = script.events.get(next).filter(|(at, _)| *at <= end) {
+        while let Some((_, event)) = script.events.get(next_event).filter(|(at, _)| *at <= end) {
             if verbose {
                 println!("{:>7.1}s * {event}", group.now().0 as f64 / 1_000.0);
             }
             event.apply(group.instance_mut(0), &mut stats.fault_counts);
-            next += 1;
+            next_event += 1;
         }
         simulate_operator(&mut group.instance_mut(0).world.model, &mut stopped_kubelets, now_s);
         if settings.len() > 1 && now_s == SECOND_INSTANCE_START_SECS {
@@ -287,7 +289,7 @@ fn simulate_operator(model: &mut ClusterModel, stopped_since_s: &mut BTreeMap<St
     stopped_since_s.retain(|name, _| model.nodes.get(name).is_some_and(|node| node.faults.kubelet_restart_interrupted));
     let now = model.now();
     for (name, node) in model.nodes.iter_mut().filter(|(_, node)| node.faults.kubelet_restart_interrupted) {
-        if now_s - *stopped_since_s.entry(name.clone()).or_insert(now_s) > OPERATOR_DELAY_SECS {
+        if now_s - *stopped_since_s.entry(name.clone()).or_insert(now_s) > MANUAL_KUBELET_RESTART_DELAY_SECS {
             node.restart_kubelet(now);
         }
     }

@@ -31,8 +31,8 @@ pub(super) struct OomKillLog {
 impl OomKillLog {
     /// Starts following from the current time.
     pub(super) fn follow_from_now() -> std::io::Result<Self> {
-        let at_end = true;
-        let open = |node| Ok((node, NodeKernelLog::open(node, SystemTime::now(), at_end)?));
+        let skip_existing_records = true;
+        let open = |node| Ok((node, NodeKernelLog::open(node, SystemTime::now(), skip_existing_records)?));
         Ok(Self { logs: LabNode::all().map(open).collect::<std::io::Result<_>>()?, kills: Vec::new() })
     }
 
