@@ -29,19 +29,19 @@ impl BootRelativeTime {
 /// The machine's boot id and uptime, including sleep. They show how much time passed between two processes, even if the
 /// wall clock was changed. `None` if the kernel does not report them.
 pub fn boot_id_and_uptime() -> Option<BootRelativeTime> {
-    static ID: OnceLock<Option<String>> = OnceLock::new();
+    static BOOT_ID: OnceLock<Option<String>> = OnceLock::new();
     let read_id = || Some(std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?.trim().to_owned());
-    let boot_id = ID.get_or_init(read_id).clone()?;
+    let boot_id = BOOT_ID.get_or_init(read_id).clone()?;
     let uptime = std::fs::read_to_string("/proc/uptime").ok()?;
     let seconds: f64 = uptime.split(' ').next()?.parse().ok()?;
     Some(BootRelativeTime { boot_id, uptime: Duration::try_from_secs_f64(seconds).ok()? })
 }
 
-/// A monotonic origin that observations and the driver share.
+/// The clock that the probes and the engine share, so that their monotonic times are comparable.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     origin: Instant,
-    /// `None`: real time.
+    /// The simulated clock and the wall-clock time at which it starts. `None` for real time.
     simulated: Option<(SimulatedClockHandle, UnixMs)>,
 }
 

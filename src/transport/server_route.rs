@@ -2,6 +2,8 @@
 //!
 //! The kubeconfig's server is dialed and verified as kubectl does it. Connections to a node use the same proxy and
 //! send the same server name, as if a load balancer had passed them on.
+//!
+//! `TimeoutInstant` is an instant on a clock that stops while defib is stalled.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -24,7 +26,7 @@ use crate::proxy::{BoxedStream, ProxyClient};
 use crate::tls::{TlsCredentialError, anonymous_client_config, custom_verifier};
 
 /// The name of the `kubernetes` Service, which distributions put into every API server's certificate.
-const SERVICE_NAME: &str = "kubernetes";
+const KUBERNETES_SERVICE_NAME: &str = "kubernetes";
 
 /// A kubeconfig's `server`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,7 +95,7 @@ pub struct KubeconfigRoute {
     pub is_endpoint_only: bool,
     /// The server is a reverse proxy, such as Rancher. An API server has no path prefix.
     pub is_reverse_proxy: bool,
-    /// The service that the kubeconfig itself names.
+    /// The hosting service, such as EKS or Sidero's Omni, if the kubeconfig reveals one.
     pub hosted_service: Option<HostedService>,
     /// Discovery found that a provider runs the control plane.
     pub is_managed_cluster: bool,
@@ -158,7 +160,7 @@ impl KubeconfigRoute {
         self.is_reverse_proxy || self.is_managed_cluster || self.hosted_service.is_some()
     }
 
-    /// Converts a failure of the kubeconfig's server, if that leaves the cluster's state unknown.
+    /// Turns a failure of a proxy or a provider's endpoint into "state unknown": the cluster may still be healthy.
     pub fn reclassify_proxy_failure(&self, error: ProbeError) -> ProbeError {
         match error {
             ProbeError::ServerFailed(failure) if self.can_fail_while_cluster_is_healthy() => {
@@ -184,7 +186,7 @@ impl KubeconfigRoute {
     /// server or for `kubernetes` is accepted too.
     pub fn node_tls_config(&self, config: &ClientConfig, address: IpAddr) -> Arc<ClientConfig> {
         let verifier = Arc::clone(&self.verifier);
-        let other_names = [Some(self.tls_name.clone()), ServerName::try_from(SERVICE_NAME).ok()];
+        let other_names = [Some(self.tls_name.clone()), ServerName::try_from(KUBERNETES_SERVICE_NAME).ok()];
         let node_verifier = custom_verifier::verifier_from_fn(move |leaf, intermediates, _, now| {
             let verify = |name: &ServerName<'_>| verifier.verify_server_cert(leaf, intermediates, name, &[], now);
             match verify(&ServerName::from(address)) {
@@ -233,7 +235,7 @@ mod tests {
             ("api.example.org", false),
         ] {
             let verifier = custom_verifier::verifier_from_fn(|_, _, _, _| Ok(()));
-            let name = ServerName::try_from(SERVICE_NAME).unwrap();
+            let name = ServerName::try_from(KUBERNETES_SERVICE_NAME).unwrap();
             let route = KubeconfigRoute::new(ServerUrl::parse(url).unwrap(), name, verifier, None).unwrap();
             let error =
                 route.reclassify_proxy_failure(defib_engine::observation::ProbeFailure::ConnectionRefused.into());

@@ -1,4 +1,4 @@
-//! Valid input of every kind, used as seeds.
+//! Valid input of every kind, which the fuzz tests mutate.
 
 use std::path::Path;
 
@@ -38,7 +38,7 @@ const JOURNAL_ROWS: &str = "finding {\"finding\":\"apiserver-down\",\"scope\":\"
     decision {\"run\":\"R-1\",\"playbook\":\"restart-kubelet\",\"node\":\"cp1\",\"passed\":[{\"check\":\"fresh\",\"text\":\"yes\"}]}\n\
     command {\"command\":\"ack\",\"playbook\":\"restart-kubelet\",\"node\":\"cp1\"}\n";
 
-/// Returns the seed inputs for the named target.
+/// Returns the seed inputs for the named fuzz target.
 pub(crate) fn seed_inputs(name: &str) -> Vec<Vec<u8>> {
     match name {
         "playbook" => BUILTIN_PLAYBOOKS.iter().map(|(_, text)| text.as_bytes().to_vec()).collect(),
@@ -83,7 +83,7 @@ fn shortest_scenarios() -> Vec<Vec<u8>> {
     texts
 }
 
-/// Ten seconds of a simulated cluster.
+/// A flight recording (the engine's inputs, saved for replay) of ten seconds of a simulated cluster.
 fn sample_recording() -> Vec<u8> {
     let dir = tempfile::tempdir().unwrap();
     let playbooks =

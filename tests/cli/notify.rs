@@ -150,9 +150,9 @@ fn outage_notice_matches_status_and_notify_test_reports_each_response() {
     wait_until("both receivers are notified", || {
         !mock_receiver.requests_to("/hook").is_empty() && !mock_receiver.requests_to("/topic").is_empty()
     });
-    let hook = &mock_receiver.requests_to("/hook")[0];
+    let webhook_request = &mock_receiver.requests_to("/hook")[0];
     let ntfy_request = &mock_receiver.requests_to("/topic")[0];
-    let notification: Value = serde_json::from_str(&hook.body).unwrap();
+    let notification: Value = serde_json::from_str(&webhook_request.body).unwrap();
     assert_eq!(
         (&notification["event"], &notification["state"]),
         (&"outage".into(), &"outage".into()),
@@ -246,8 +246,8 @@ fn simultaneous_outages_are_one_message_except_for_alertmanager() {
     let file = env.path_in_temp_dir("defib.yaml");
     let text = std::fs::read_to_string(&file).unwrap();
     let (clusters, receivers) = text.split_once("notify:").unwrap();
-    let edge = clusters.split_once("- name: prod").unwrap().1.replace("127.0.0.1", "127.0.0.2");
-    std::fs::write(file, format!("{clusters}  - name: edge{edge}notify:{receivers}")).unwrap();
+    let second_cluster_yaml = clusters.split_once("- name: prod").unwrap().1.replace("127.0.0.1", "127.0.0.2");
+    std::fs::write(file, format!("{clusters}  - name: edge{second_cluster_yaml}notify:{receivers}")).unwrap();
     let _daemon = env.start_daemon();
     wait_until("the notification arrives", || !mock_receiver.requests_to("/topic").is_empty());
     let ntfy_request = &mock_receiver.requests_to("/topic")[0];
@@ -298,10 +298,10 @@ fn an_address_can_be_a_credential_that_systemd_hands_over() {
 }
 
 /// The number of kills in a normal test run. `make kills` uses more.
-const DEFAULT_KILLS: u64 = 8;
+const DEFAULT_KILL_COUNT: u64 = 8;
 
 fn kill_count() -> u64 {
-    std::env::var("KILLS").map_or(DEFAULT_KILLS, |text| text.parse().unwrap())
+    std::env::var("KILLS").map_or(DEFAULT_KILL_COUNT, |text| text.parse().unwrap())
 }
 
 /// Starts a daemon without waiting for it, to be killed.

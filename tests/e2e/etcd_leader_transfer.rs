@@ -1,4 +1,6 @@
 //! Real etcd members transfer leadership once, and only from the current leader.
+//!
+//! `TimeoutInstant` is an instant on a clock that stops while defib is stalled.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -2,8 +2,7 @@
 //! CORRUPT alarm is left alone.
 //!
 //! etcd periodically compares its members' databases and raises the alarm itself; here the test raises it immediately.
-//! The database is really modified and compared. Talos's machined wiping the machine and rejoining is simulated by the
-//! lab.
+//! The database is really modified and compared. The lab simulates how Talos wipes the machine and rejoins it.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -141,7 +140,7 @@ pub(crate) fn replaces_corrupt_member(e2e: &E2eContext) {
     );
 
     corrupt_database(e2e);
-    // The first journal has used up its one run per six hours.
+    // The playbook may run once in six hours, so use a new configuration with an empty journal.
     let second_config = config("replace");
     let (code, result, details) = recover(&second_config, " --yes --confirm cp3");
     assert_eq!((code, result.as_str()), (Some(0), "recovered"), "{details}");

@@ -1,5 +1,5 @@
-//! Real connections on the loopback interface: every way in which a connection can end, and in which its API server can
-//! fail.
+//! Tests the API fallback, defib's TCP proxy in front of the API servers, with real loopback connections. An `ApiRoute`
+//! tells the proxy which API servers are ready.
 //!
 //! A node is an address of 127.0.0.0/8. All nodes share a port, as API servers do.
 
@@ -80,8 +80,8 @@ impl FallbackFixture {
             owner_contact: None,
             runbook: None,
         };
-        let saved = BTreeMap::from([("prod".to_owned(), route)]);
-        let fallbacks = ApiFallbackProxies::start(std::slice::from_ref(&cluster), &saved).unwrap();
+        let saved_routes = BTreeMap::from([("prod".to_owned(), route)]);
+        let fallbacks = ApiFallbackProxies::start(std::slice::from_ref(&cluster), &saved_routes).unwrap();
         FallbackFixture { nodes: listeners.into_iter().map(Some).collect(), fallbacks, address, cluster }
     }
 
@@ -102,7 +102,7 @@ impl FallbackFixture {
     }
 
     /// Connects a client and sends its first byte, without which the connection is not forwarded.
-    async fn connect_and_greet(&self) -> TcpStream {
+    async fn connect_and_send_first_byte(&self) -> TcpStream {
         let mut client = self.connect().await;
         client.write_all(b"!").await.unwrap();
         client
@@ -110,7 +110,7 @@ impl FallbackFixture {
 
     /// Returns both ends of a connection that this node accepted.
     async fn connect_to_node(&self, node: usize) -> (TcpStream, TcpStream) {
-        let (client, mut server) = tokio::join!(self.connect_and_greet(), self.accept_on(node));
+        let (client, mut server) = tokio::join!(self.connect_and_send_first_byte(), self.accept_on(node));
         assert_eq!(timeout(TIMEOUT, server.read_u8()).await.expect("the byte should arrive").unwrap(), b'!');
         (client, server)
     }
@@ -346,12 +346,12 @@ async fn a_reload_cuts_connections_only_if_the_listener_or_the_nodes_change() {
     assert_forwarded(&mut client, &mut server).await;
     assert_forwarded(&mut server, &mut client).await;
 
-    let mut old = fixture.fallbacks.clusters["prod"].listener.as_ref().unwrap().task_alive_rx.clone();
+    let mut old_listener_alive_rx = fixture.fallbacks.clusters["prod"].listener.as_ref().unwrap().task_alive_rx.clone();
     fixture.reload(|cluster| cluster.api_fallback.as_mut().unwrap().max_connections = 9);
     let end = read_remaining(&mut client).await;
     assert!(end == Ok(Vec::new()) || end == Err(ErrorKind::ConnectionReset), "{end:?}");
     // The old listener may close a moment after its connections.
-    super::wait_for_senders_dropped(&mut old).await;
+    super::wait_for_senders_dropped(&mut old_listener_alive_rx).await;
     let (mut client, mut server) = fixture.connect_to_node(2).await;
     assert_forwarded(&mut client, &mut server).await;
 }

@@ -108,8 +108,8 @@ pub(super) fn main(args: &CheckArgs, mut config: Config, playbooks: Vec<Playbook
     if let Err(exit) = reject_simulation_journal(&config) {
         return exit;
     }
-    let multi_cluster = match retain_selected_cluster(args.cluster.as_deref(), &mut config) {
-        Ok(multi_cluster) => multi_cluster,
+    let has_multiple_clusters = match retain_selected_cluster(args.cluster.as_deref(), &mut config) {
+        Ok(has_multiple_clusters) => has_multiple_clusters,
         Err(exit) => return exit,
     };
     let runtime = match build_tokio_runtime() {
@@ -119,7 +119,7 @@ pub(super) fn main(args: &CheckArgs, mut config: Config, playbooks: Vec<Playbook
     if !daemon_running {
         bind_warnings(&config).for_each(|text| print_error(&format!("warning: {text}")));
     }
-    let reports = runtime.block_on(check_until_condition(args, &config, multi_cluster, playbooks));
+    let reports = runtime.block_on(check_until_condition(args, &config, has_multiple_clusters, playbooks));
     print_reports(args, &reports, &defib_command_prefix(&config), daemon_running)
 }
 
@@ -127,9 +127,10 @@ pub(super) fn main(args: &CheckArgs, mut config: Config, playbooks: Vec<Playbook
 pub(super) fn main_with_kubeconfig(args: &CheckArgs) -> CliExit {
     let result = DiscoveredConfig::discover(&args.kubeconfig_args, args.cluster.as_deref()).and_then(|discovered| {
         let runtime = build_tokio_runtime()?;
-        let multi_cluster = false;
+        let has_multiple_clusters = false;
         let daemon_running = false;
-        let mut reports = runtime.block_on(check_until_condition(args, &discovered.config, multi_cluster, Vec::new()));
+        let mut reports =
+            runtime.block_on(check_until_condition(args, &discovered.config, has_multiple_clusters, Vec::new()));
         runtime.shutdown_background();
         reports.iter_mut().for_each(|report| discovered.adapt_suggestions_to_kubeconfig(report));
         Ok(print_reports(args, &reports, &discovered.command_prefix, daemon_running))
@@ -158,10 +159,10 @@ fn print_reports(args: &CheckArgs, reports: &[CheckReport], command_prefix: &str
 async fn check_until_condition(
     args: &CheckArgs,
     config: &Config,
-    multi_cluster: bool,
+    has_multiple_clusters: bool,
     playbooks: Vec<Playbook>,
 ) -> Vec<CheckReport> {
-    let mut checker = ClusterChecker::new(config, multi_cluster, playbooks);
+    let mut checker = ClusterChecker::new(config, has_multiple_clusters, playbooks);
     let started = Instant::now();
     let limit = args.timeout.unwrap_or(DEFAULT_WAIT_TIMEOUT);
     let mut last_printed = None;
@@ -195,8 +196,8 @@ async fn check_until_condition(
     }
 }
 
-/// Returns each cluster's failures in defib's own safety nets (notifications and the API fallback), which only a
-/// running daemon can report.
+/// Returns each cluster's failures in defib's own subsystems: notifications, and the API fallback, a proxy that keeps
+/// the API servers reachable without the VIP. Only a running daemon can report them.
 async fn fetch_failed_subsystems(config: &Config) -> BTreeMap<ClusterId, String> {
     if defib_journal::writer_pid(&config.journal_dir).is_none() {
         return BTreeMap::new();
@@ -235,12 +236,12 @@ fn bind_warnings(config: &Config) -> impl Iterator<Item = String> {
 
 /// Keeps only the named cluster, if one is named. Returns whether the file has several clusters.
 pub(super) fn retain_selected_cluster(name: Option<&str>, config: &mut Config) -> Result<bool, CliExit> {
-    let multi_cluster = config.clusters.len() > 1;
+    let has_multiple_clusters = config.clusters.len() > 1;
     if let Some(name) = name {
         require_configured_cluster(name, config)?;
         config.clusters.retain(|cluster| cluster.name == *name);
     }
-    Ok(multi_cluster)
+    Ok(has_multiple_clusters)
 }
 
 /// Limits concurrency, so that probes do not delay each other.
@@ -249,28 +250,29 @@ const MAX_CONCURRENT_PROBES: usize = 256;
 /// Runs every probe once, up to [`MAX_CONCURRENT_PROBES`] at a time, and diagnoses the results.
 pub(super) async fn probe_and_diagnose_once(
     config: &Config,
-    multi_cluster: bool,
+    has_multiple_clusters: bool,
     playbooks: Vec<Playbook>,
 ) -> Vec<CheckReport> {
-    ClusterChecker::new(config, multi_cluster, playbooks).check_once().await
+    ClusterChecker::new(config, has_multiple_clusters, playbooks).check_once().await
 }
 
 /// State reused across passes. The clients keep their connections and track calls that still hang on a machine, so that
 /// those calls are not duplicated.
 struct ClusterChecker<'a> {
     config: &'a Config,
-    multi_cluster: bool,
+    has_multiple_clusters: bool,
     clock: Clock,
     settings: FleetSettings,
     clients: Arc<FleetClients>,
     observer: Arc<ClusterObserver>,
     /// Warnings are printed on the first pass only.
     has_printed_warnings: bool,
+    /// Detects when this process is stalled, so that the stall does not count toward probe timeouts.
     _stall_timer: JoinSet<std::convert::Infallible>,
 }
 
 impl ClusterChecker<'_> {
-    fn new(config: &Config, multi_cluster: bool, playbooks: Vec<Playbook>) -> ClusterChecker<'_> {
+    fn new(config: &Config, has_multiple_clusters: bool, playbooks: Vec<Playbook>) -> ClusterChecker<'_> {
         let clock = Clock::start();
         let settings = FleetSettings {
             is_one_shot_check: true,
@@ -286,7 +288,7 @@ impl ClusterChecker<'_> {
         stall_timer.spawn(timeout_clock::run_stall_detection_timer());
         ClusterChecker {
             config,
-            multi_cluster,
+            has_multiple_clusters,
             clock,
             settings,
             clients,
@@ -298,7 +300,7 @@ impl ClusterChecker<'_> {
 
     async fn check_once(&mut self) -> Vec<CheckReport> {
         let first_pass = !std::mem::replace(&mut self.has_printed_warnings, true);
-        let ClusterChecker { config, multi_cluster, clock, settings, clients, observer, .. } = &*self;
+        let ClusterChecker { config, has_multiple_clusters, clock, settings, clients, observer, .. } = &*self;
         let mut probes = JoinSet::new();
         let mut observations = Vec::<Observation>::new();
         for (target, _, kind) in observer.configured_probes() {
@@ -332,10 +334,10 @@ impl ClusterChecker<'_> {
             }
         }
 
-        let resolved = crate::daemon::map_host_names_to_nodes(config, &observations);
+        let observations_with_node_names = crate::daemon::map_host_names_to_nodes(config, &observations);
         let mut driver = EngineDriver::new(settings, &SavedState::default(), clock.now(), NoopEngineIo);
         let now = clock.now();
-        driver.run_iteration(resolved.into_iter().map(EngineEvent::ProbeCompleted), now);
+        driver.run_iteration(observations_with_node_names.into_iter().map(EngineEvent::ProbeCompleted), now);
         let build_report = |cluster: &defib_config::ClusterConfig| {
             let cluster_observations: Vec<_> = observations
                 .iter()
@@ -349,7 +351,7 @@ impl ClusterChecker<'_> {
             let allowed_playbooks = settings.clusters.get(&cluster.name)?.allowed_playbooks.iter().cloned().collect();
             let cluster_info = MonitoredClusterInfo {
                 allowed_playbooks,
-                ..engine_settings_from_config::to_monitored_cluster_info(cluster, *multi_cluster)
+                ..engine_settings_from_config::to_monitored_cluster_info(cluster, *has_multiple_clusters)
             };
             Some(api::build_check_report(
                 cluster_info.with_operating_mode(config.mode),

@@ -1,4 +1,4 @@
-//! `defib run`: the daemon. Its records go to stdout, its log to stderr.
+//! `defib run`: the daemon. Its journal records go to stdout, its log to stderr.
 
 use std::os::unix::process::CommandExt;
 
@@ -38,7 +38,7 @@ pub(super) fn main(config: Config, playbooks: Vec<Playbook>) -> CliExit {
         [cluster] => Some(cluster.name.clone()),
         _ => None,
     };
-    let print = move |record: &UnsavedRecord| {
+    let print_record = move |record: &UnsavedRecord| {
         if let Some(line) = journal_record_line::render_record_line(&record.body) {
             // A reload may add other clusters.
             let show_cluster =
@@ -47,7 +47,7 @@ pub(super) fn main(config: Config, playbooks: Vec<Playbook>) -> CliExit {
             print_line(&format!("{} {cluster}{line}", wall_clock::format_utc_time_of_day(record.at_ms)));
         }
     };
-    let result = runtime.block_on(daemon::run(config, playbooks, print));
+    let result = runtime.block_on(daemon::run(config, playbooks, print_record));
     // Do not wait for probes that still run, or for a disk that hangs.
     runtime.shutdown_timeout(std::time::Duration::from_millis(100));
     match result {

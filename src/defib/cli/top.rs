@@ -3,6 +3,8 @@
 //!
 //! [`daemon_data`] stores the daemon's responses, [`screen`] renders them to lines, and [`terminal`] writes the
 //! changes.
+//!
+//! A revision is the sequence number of an event record since the daemon started.
 
 mod daemon_data;
 mod key_bindings;

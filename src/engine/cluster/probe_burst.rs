@@ -79,7 +79,7 @@ enum BurstScope {
 
 #[derive(Debug)]
 struct ProbeBurst {
-    /// The probe whose success ends the burst. `None` if a rule raised it from successful probes.
+    /// The probe whose success ends the burst. `None` if a diagnosis rule started the burst, not a failed probe.
     trigger: Option<ProbeKind>,
     started_at: MonotonicTime,
     /// An index into [`ROUND_OFFSETS`].
@@ -227,9 +227,9 @@ impl BurstScheduler {
                 let is_old = latest.is_none_or(|latest| now.duration_since(latest.sent_at) > REPROBE_AGE);
                 // Talos knows whether a process is gone only a moment after its port refuses.
                 let is_services_probe = kind == ProbeKind::NodeServices;
-                let succeeded_since =
+                let succeeded_during_burst =
                     latest.is_some_and(|latest| is_success(&latest.outcome) && latest.sent_at >= burst.started_at);
-                if is_old || (related == *target && (is_services_probe || !succeeded_since)) {
+                if is_old || (related == *target && (is_services_probe || !succeeded_during_burst)) {
                     requests.insert((related, kind));
                 }
             }

@@ -1,6 +1,7 @@
 //! Requirement: the node's Talos API responds, so that defib can request the step.
 //!
-//! The `NodeServices` probe lists the node's services through that API.
+//! The `NodeServices` probe lists the node's services through that API. A failed check returns a `Blocker`: why the
+//! repair step may not run, and what would unblock it.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext};
 use crate::observation::{ProbeKind, ProbeTarget};
@@ -20,11 +21,11 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let kind = ProbeKind::NodeServices;
-    let lookup = ctx.view.lookup_node_probe(ctx.target_node, kind);
-    if lookup.probe_data().is_some() {
+    let latest_result = ctx.view.lookup_node_probe(ctx.target_node, kind);
+    if latest_result.probe_data().is_some() {
         return Ok(reason!("the Talos API on {node} is reachable", node = ctx.target_node));
     }
-    let cause = lookup.missing_data_reason(kind);
+    let cause = latest_result.missing_data_reason(kind);
     CHECK.fail_with_blocker(
         reason!("defib cannot query the Talos API on {node} ({why})", node = ctx.target_node, why = cause),
         ctx.unblock_condition_for_probe(kind),

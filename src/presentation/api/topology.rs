@@ -40,7 +40,7 @@ impl ClusterTopologyJson {
         Datastore::from_keyword(&self.datastore).unwrap_or_default() == Datastore::Etcd
     }
 
-    /// Whether a layer exists on a node, or anywhere for the scope `cluster`.
+    /// Whether a layer of the stack, such as etcd, exists in `scope`: a node name, or `cluster` for any node.
     pub fn has_layer(&self, layer: StackLayer, scope: &str) -> bool {
         match layer {
             StackLayer::Etcd if !self.has_etcd() => false,

@@ -2,6 +2,9 @@
 //!
 //! A journal without `state` records does not show when an intermittent finding was present. It counts as present
 //! while another outage lasts, and otherwise as absent. Nor does such a journal show what defib could not check.
+//!
+//! An incident groups the findings that share a root cause. A regression means that the cluster got worse after a
+//! repair. The legacy health level is a JSON field that is kept for older clients.
 
 use std::collections::BTreeMap;
 
@@ -50,11 +53,13 @@ impl ClusterHistory {
         at_ms: i64,
     ) -> ClusterStatus {
         let open = self.open_findings();
-        let steady_outage = open.iter().any(|(key, raised)| {
+        let has_non_flapping_outage = open.iter().any(|(key, raised)| {
             !raised.is_flapping && HealthLevel::from_rule_name(key.rule_name) == Some(HealthLevel::Outage)
         });
-        let intermittent =
-            open.iter().filter(|(_, raised)| raised.is_flapping && !steady_outage).map(|(key, _)| key.clone());
+        let intermittent = open
+            .iter()
+            .filter(|(_, raised)| raised.is_flapping && !has_non_flapping_outage)
+            .map(|(key, _)| key.clone());
         ClusterStatus {
             findings: open.iter().filter_map(|(key, raised)| to_engine_finding(key, raised, Vec::new())).collect(),
             currently_clear_flapping_findings: intermittent.collect(),

@@ -1,4 +1,4 @@
-//! The environment of the engine benchmarks: many healthy clusters that share one model.
+//! The environment of the engine benchmarks: many healthy clusters that share one simulated cluster.
 //!
 //! Probes follow the daemon's own schedule, so no two clusters are probed in lockstep.
 
@@ -56,17 +56,17 @@ pub(crate) fn poll_until_idle(fleet: &mut FleetEngine, now: ClockReading) -> boo
     has_output
 }
 
-/// Builds settings for this many clusters with every source, in mode `act`, with no playbook allowed.
+/// Builds settings for this many clusters with the default probes. Repairs are enabled, but no playbook is allowed.
 fn settings(clusters: usize, playbooks: Vec<Playbook>) -> FleetSettings {
     let cluster = ClusterSettings {
         nodes: NODES.map(str::to_owned).to_vec(),
         enabled_probes: ProbeKind::kinds_enabled_by_default().collect::<BTreeSet<_>>(),
         ..ClusterSettings::default()
     };
-    let named = |number: usize| (format!("cluster-{number:03}"), cluster.clone());
+    let numbered_cluster = |number: usize| (format!("cluster-{number:03}"), cluster.clone());
     FleetSettings {
         mode: OperatingMode::Act,
-        clusters: (0..clusters).map(named).collect(),
+        clusters: (0..clusters).map(numbered_cluster).collect(),
         playbooks,
         ..FleetSettings::default()
     }

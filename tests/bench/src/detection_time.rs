@@ -23,10 +23,11 @@ const CLEAR_DEADLINE: Duration = Duration::from_secs(90);
 const SETTLE_TIME: Duration = Duration::from_millis(1_200);
 /// The interval between reads of the journal.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The pause between kinds of fault, and between kills of an API server, which returns within six seconds. A target
-/// gets at most three bursts in ten seconds, and earlier faults must not use up those of the next.
+/// The pause between kinds of fault, and between kills of an API server, which returns within six seconds. After a
+/// failure, defib sends a burst of extra probes, but at most three bursts per target in ten seconds. The pause resets
+/// that limit.
 const PROBE_BURST_COOLDOWN: Duration = Duration::from_secs(11);
-/// The route is measured in one of this many API server kill rounds, each about 14 s.
+/// The time until defib bypasses a lost VIP is measured once per this many API server kill rounds of about 14 s.
 const ROUNDS_PER_VIP_BYPASS_MEASUREMENT: usize = 3;
 /// The node that holds the VIP. No round kills its API server.
 const VIP_HOLDER: LabNode = LabNode::Cp3;
@@ -115,7 +116,7 @@ struct Detection {
     fault: InjectedFault,
     detection_ms: f64,
     finding_name: Option<String>,
-    /// For a lost VIP, the time until the route bypassed it.
+    /// For a lost VIP, the time until defib routed requests directly to a node.
     vip_bypass_ms: Option<f64>,
 }
 
@@ -133,7 +134,7 @@ struct DetectionSeries {
 /// The kinds of fault, each of which can be measured alone.
 pub(crate) const FAULT_KINDS: [&str; 4] = ["etcd-death", "apiserver-death", "silence", "cut-off"];
 
-/// Measures all of [`FAULT_KINDS`], or one, on a bare lab with `rounds` samples each. Reports progress to `progress`.
+/// Measures all of [`FAULT_KINDS`], or one, with `rounds` samples each. Reports progress to `progress`.
 pub(crate) fn measure_detection_time(
     rounds: usize,
     only_kind: Option<&str>,

@@ -51,19 +51,19 @@ fn a_message_passes_the_proxy_and_trusts_ssl_cert_file() {
     let env = env_with_receivers(&mock_receiver, &[("webhook", ""), ("ntfy", "/topic")]);
     std::fs::write(env.path_in_temp_dir("webhook"), "https://receiver.invalid/hook").unwrap();
     std::fs::write(env.path_in_temp_dir("ca.pem"), certificate).unwrap();
-    let mut test = env.defib_command(&["notify", "test"]);
+    let mut notify_test = env.defib_command(&["notify", "test"]);
     for name in ["HTTPS_PROXY", "HTTP_PROXY", "ALL_PROXY"] {
-        test.env(name, format!("http://kim:s3cret@127.0.0.1:{port}"));
+        notify_test.env(name, format!("http://kim:s3cret@127.0.0.1:{port}"));
     }
-    test.env_remove("NO_PROXY").env_remove("no_proxy").env_remove("SSL_CERT_DIR");
-    let (code, output) = exit_code_and_output(test.env("SSL_CERT_FILE", env.path_in_temp_dir("ca.pem")));
+    notify_test.env_remove("NO_PROXY").env_remove("no_proxy").env_remove("SSL_CERT_DIR");
+    let (code, output) = exit_code_and_output(notify_test.env("SSL_CERT_FILE", env.path_in_temp_dir("ca.pem")));
     assert_eq!((code, mock_receiver.requests_to("/topic").len()), (0, 1), "{output}");
     let [connect, message]: [ReceivedRequest; 2] = Vec::from_iter(requests.try_iter()).try_into().unwrap();
     assert_eq!((connect.path.as_str(), message.path.as_str()), ("receiver.invalid:443", "/hook"));
     assert_eq!(connect.headers["proxy-authorization"], "Basic a2ltOnMzY3JldA==");
     assert!(!message.headers.contains_key("proxy-authorization"));
 
-    let (code, output) = exit_code_and_output(test.env("SSL_CERT_FILE", env.path_in_temp_dir("missing.pem")));
+    let (code, output) = exit_code_and_output(notify_test.env("SSL_CERT_FILE", env.path_in_temp_dir("missing.pem")));
     assert!(code == 4 && output.contains("SSL_CERT_FILE"), "{output}");
     let mut check = env.defib_command(&["config", "check"]);
     let (_, output) =

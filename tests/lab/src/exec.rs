@@ -1,4 +1,4 @@
-//! Executes a binary at a location in the lab: joins its namespace and cgroup, then replaces this process.
+//! Executes a binary on one of the lab's machines: joins its namespace and cgroup, then replaces this process.
 //!
 //! A separate binary does this, because doing it between fork and exec would take unsafe code. Everything started this
 //! way is in one of the lab's cgroups, where a teardown finds it.
@@ -35,7 +35,7 @@ pub enum ExecError {
 /// Where to execute a binary.
 #[derive(Clone, Copy, Debug)]
 pub struct ExecTarget {
-    /// The location whose namespace and cgroup are joined.
+    /// The machine whose namespace and cgroup are joined.
     pub namespace: LabNamespace,
     /// The node component that the process counts as; `None` for an unrelated process.
     pub component: Option<LabComponent>,
@@ -66,16 +66,16 @@ pub fn exec_at_target(target: ExecTarget, program: &str, arguments: &[String]) -
 
 pub(crate) fn join_namespace_and_cgroup(target: ExecTarget) -> Result<(), ExecError> {
     let cgroups = CgroupHierarchies::detect()?;
-    let name = match (target.namespace, target.component) {
+    let cgroup_path = match (target.namespace, target.component) {
         (LabNamespace::Node(node), Some(component)) => node_cgroup(node, Some(component)),
         // Processes may only be in leaf cgroups, so unrelated processes get one too.
         (LabNamespace::Node(node), None) => format!("{}/visitors", node_cgroup(node, None)),
         (location, _) => format!("{}/{}/visitors", lab_name(), location.name()),
     };
-    cgroups.create(&name)?;
+    cgroups.create(&cgroup_path)?;
     cgroup_limits::prioritize_cpu(&cgroups, lab_name())?;
     namespace::enter_network_namespace(&LabLayout::default().namespace_file(target.namespace))?;
-    cgroups.move_current_process(&name)?;
+    cgroups.move_current_process(&cgroup_path)?;
     if target.detaches_from_terminal {
         nix::unistd::setsid().map_err(ExecError::Detach)?;
     }

@@ -5,6 +5,8 @@
 //! moves the VIP ([`vip_agent`]) are simulated. A [`drill`] injects an outage and evaluates the recovery. A lab's
 //! processes run the `defib-lab` binary, which [`find_lab_binary`] locates. Requires root.
 //!
+//! The `provide_*` functions download or build a tool unless it is cached. axe-core checks web pages for accessibility.
+//!
 //! The lab tests defib, so it deliberately shares no code with it.
 
 mod binaries;

@@ -1,5 +1,7 @@
 //! Checks defib's own connectivity with a TCP connection to a network check address outside every cluster
 //! (`canaries` in the configuration).
+//!
+//! `TimeoutInstant` is an instant on a clock that stops while defib is stalled.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -19,8 +19,8 @@ use crate::daemon::rehearsal;
 const MIN_NOTICEABLE_OUTAGE: Duration = Duration::from_secs(45);
 const RANDOM_SEED: u64 = 1;
 const MIN_FLAPPING_OUTAGES: usize = 3;
-/// The simulator counts an API server as working while it has these faults.
-const REJECTING_FAULTS: [FaultKind; 3] =
+/// Faults that make an API server reject requests. The simulator does not count them as an outage.
+const REQUEST_REJECTING_FAULTS: [FaultKind; 3] =
     [FaultKind::ApiserverCertExpired, FaultKind::ApiserverOverloaded, FaultKind::RefuseKubeletWrites];
 /// The node of a single fault, unless the list names another.
 const DEFAULT_FAULT_NODE: &str = "cp1";
@@ -40,11 +40,14 @@ enum UserImpact {
 
 impl UserImpact {
     fn from_scenario(scenario: &Scenario) -> UserImpact {
-        let (transitions, duration) = rehearsal::simulate_without_defib(scenario, RANDOM_SEED);
-        let outages: Vec<Duration> = outage_durations(&transitions, duration).collect();
+        let (availability_changes, duration) = rehearsal::simulate_without_defib(scenario, RANDOM_SEED);
+        let outages: Vec<Duration> = outage_durations(&availability_changes, duration).collect();
         let total: Duration = outages.iter().sum();
-        let rejects_requests =
-            scenario.events.iter().flat_map(|event| &event.faults).any(|fault| REJECTING_FAULTS.contains(&fault.kind));
+        let rejects_requests = scenario
+            .events
+            .iter()
+            .flat_map(|event| &event.faults)
+            .any(|fault| REQUEST_REJECTING_FAULTS.contains(&fault.kind));
         match outages.iter().max() {
             None if rejects_requests => UserImpact::RequestsRejected,
             None => UserImpact::Unnoticed,

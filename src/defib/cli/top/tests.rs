@@ -77,7 +77,8 @@ fn outage(name: &str) -> ClusterStateJson {
     state
 }
 
-fn route_event(text: &str) -> EventRecordJson {
+/// Returns the event that defib records when it bypasses the VIP.
+fn vip_bypass_event(text: &str) -> EventRecordJson {
     let body = defib_journal::RecordBody::from_columns("route", &json!({"direct": true, "ready": [], "text": text}));
     EventRecordJson { revision: 1, at_ms: 40_000, cluster: "prod".to_owned(), body_version: 1, body }
 }
@@ -92,7 +93,7 @@ impl TopHarness {
     fn new(states: Vec<ClusterStateJson>) -> TopHarness {
         let screen = TopScreen::new("defib -c x".to_owned(), None);
         let mut harness = TopHarness { screen, daemon_data: TopDaemonData::default(), now: Instant::now() };
-        harness.daemon_data.apply_response(states, &[route_event("direct to cp2")], harness.now);
+        harness.daemon_data.apply_response(states, &[vip_bypass_event("direct to cp2")], harness.now);
         harness
     }
 
@@ -233,7 +234,7 @@ fn every_view_fits_every_size_and_escapes_control_characters() {
 fn samples_and_events_are_bounded() {
     let mut harness = TopHarness::new(vec![healthy("gone")]);
     for _ in 0..=MAX_SAMPLES_PER_SERIES {
-        harness.daemon_data.apply_response(vec![healthy("prod")], &vec![route_event("x"); 3], harness.now);
+        harness.daemon_data.apply_response(vec![healthy("prod")], &vec![vip_bypass_event("x"); 3], harness.now);
     }
     let series = harness.daemon_data.node_metric_series(&healthy("prod"), "cp1").unwrap();
     assert_eq!((series[0].len(), harness.daemon_data.events.len()), (MAX_SAMPLES_PER_SERIES, MAX_EVENTS));

@@ -1,7 +1,9 @@
 //! An API server whose certificate is not valid yet, because it was issued while the node's clock was ahead.
 //!
-//! The clock may be correct again by now (k0sproject/k0s 3732). It looks the same if defib's own clock is behind, so
-//! another certificate must be valid by that clock.
+//! The clock may be correct again by now (k0sproject/k0s 3732). The symptom is the same if defib's own clock is behind,
+//! so the rule also requires a successful TLS connection to some other server in the cluster.
+//!
+//! In the steps, `{address}` is the node's address. `kubeadm_steps_override` replaces the Talos steps on kubeadm.
 
 use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS_STEP, RESTART_STATIC_PODS_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, tls_endpoints};
@@ -44,7 +46,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
     };
     let has_valid_certificate = |server: &&tls_endpoints::TlsEndpoint| {
         view.nodes().iter().any(|peer| {
-            server.latest_direct_probe_result(view, peer).is_some_and(|lookup| lookup.has_target_process_responded())
+            server
+                .latest_direct_probe_result(view, peer)
+                .is_some_and(|probe_result| probe_result.has_target_process_responded())
         })
     };
     if tls_endpoints::ALL_TLS_ENDPOINTS.iter().any(has_valid_certificate) {

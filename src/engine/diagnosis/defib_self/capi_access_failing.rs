@@ -1,4 +1,4 @@
-//! defib cannot read Cluster API, or finds no Machine for a node. That blocks no repair, so the operator must be told.
+//! defib cannot read Cluster API, or finds no Machine for a node. Repairs still run, so this warns the operator.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
@@ -37,6 +37,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
     for node in view.nodes() {
         let lookup = view.lookup_node_probe(node, PROBE_KIND);
         match (lookup, lookup.probe_data()) {
+            // The probe ran recently and failed.
             (ProbeLookup::Fresh(_), None) => {
                 return RuleVerdict::raised(lookup.missing_data_reason(PROBE_KIND).to_string());
             }

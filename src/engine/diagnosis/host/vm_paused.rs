@@ -35,6 +35,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
+        // An I/O error says why the VM is paused, so the message (the evidence) already names the cause.
         if vm.state.is_resumable() || vm.state == VmState::IoError {
             return RuleVerdict::raised(format!("VM {} on {} is {}", vm.id, vm.host, vm.state))
                 .mark_evidence_names_cause_if(vm.state == VmState::IoError);

@@ -8,11 +8,12 @@ use crate::error::BenchError;
 use crate::measurement::{Measurement, MeasurementGoal};
 use crate::procfs;
 
-const LARGE: ClusterNodeCounts = ClusterNodeCounts { control_plane_count: 5, worker_count: 200 };
+const LARGE_CLUSTER: ClusterNodeCounts = ClusterNodeCounts { control_plane_count: 5, worker_count: 200 };
 /// The large cluster may cost at most this multiple of the small one.
 const MAX_COST_RATIO: f64 = 2.0;
 /// The label and unit of each compared cost: CPU, resident memory and request rate.
-const COSTS: [(&str, &str); 3] = [("processor", "% of a core"), ("resident", "MB"), ("questions", "a minute")];
+const COST_LABELS_AND_UNITS: [(&str, &str); 3] =
+    [("processor", "% of a core"), ("resident", "MB"), ("questions", "a minute")];
 
 /// Measures both clusters in turn, each for `duration`.
 pub(crate) fn measure_cluster_size_cost(
@@ -20,9 +21,12 @@ pub(crate) fn measure_cluster_size_cost(
     progress: fn(&str),
 ) -> Result<Vec<Measurement>, BenchError> {
     let (small, _) = measure_costs(ClusterNodeCounts::DEFAULT, duration, progress)?;
-    let (large, findings) = measure_costs(LARGE, duration, progress)?;
+    let (large, findings) = measure_costs(LARGE_CLUSTER, duration, progress)?;
     let name = |label: &str| {
-        format!("{} control planes and {} workers: {label}", LARGE.control_plane_count, LARGE.worker_count)
+        format!(
+            "{} control planes and {} workers: {label}",
+            LARGE_CLUSTER.control_plane_count, LARGE_CLUSTER.worker_count
+        )
     };
     let compare = |((label, unit), (small, large)): ((&str, &str), (f64, f64))| {
         Measurement::from_samples(
@@ -39,10 +43,10 @@ pub(crate) fn measure_cluster_size_cost(
         vec![findings as f64],
         Some(MeasurementGoal::MedianAtMost(0.0)),
     );
-    Ok(COSTS.into_iter().zip(small.into_iter().zip(large)).map(compare).chain([findings]).collect())
+    Ok(COST_LABELS_AND_UNITS.into_iter().zip(small.into_iter().zip(large)).map(compare).chain([findings]).collect())
 }
 
-/// The [`COSTS`] of one cluster, and the number of false findings.
+/// The costs of one cluster, in the order of [`COST_LABELS_AND_UNITS`], and the number of false findings.
 fn measure_costs(
     node_counts: ClusterNodeCounts,
     duration: Duration,
@@ -63,11 +67,11 @@ fn measure_costs(
     let before = procfs::cpu_time(daemon.pid())?;
     let measuring_since = Instant::now();
     std::thread::sleep(duration);
-    let spent = procfs::cpu_time(daemon.pid())?.saturating_sub(before);
+    let cpu_time_used = procfs::cpu_time(daemon.pid())?.saturating_sub(before);
     let requests = mock.take_request_count();
     let seconds = measuring_since.elapsed().as_secs_f64();
     daemon.check_running()?;
     let resident = procfs::process_memory(daemon.pid())?.resident_kib as f64 * 1024.0 / 1e6;
-    let costs = [spent.as_secs_f64() / seconds * 100.0, resident, requests as f64 / seconds * 60.0];
+    let costs = [cpu_time_used.as_secs_f64() / seconds * 100.0, resident, requests as f64 / seconds * 60.0];
     Ok((costs, count_raised_findings(&dir.0.join("journal"))?.values().sum()))
 }

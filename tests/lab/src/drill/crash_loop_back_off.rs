@@ -21,10 +21,11 @@ pub(super) const NAME: &str = "back-off";
 const FROZEN_NODE: LabNode = LabNode::Cp3;
 const HUNG_ETCD_NODE: LabNode = LabNode::Cp2;
 const CRASH_LOOPING_NODES: [LabNode; 2] = [LabNode::Cp1, LabNode::Cp2];
+/// The restart does not fix the root cause (the hung etcd), so defib may run it only after etcd has resumed.
 const EXPECTED_ACTIONS: [ExpectedAction; 1] =
     [ExpectedAction { action: "restart-service kubelet", allowed_nodes: &["cp1", "cp2"], ends_fault: false }];
-/// The back-off that both kubelets must have reached: the one before the longest (10, 20, 40, 80, 160, 300 s), or the
-/// longest where the lab's kubelets wait for less.
+/// The back-off that both kubelets must have reached: the second longest of 10, 20, 40, 80, 160 and 300 s. If the lab
+/// caps the back-off at a lower value, the cap is the target.
 const TARGET_BACK_OFF_S: u64 = 160;
 /// Without defib, recovery must take at least this long, or the back-off was not what delayed it.
 const MIN_RECOVERY_WITHOUT_DEFIB_MS: u64 = 120_000;
@@ -48,23 +49,23 @@ const VERIFICATION_TIMEOUT: Duration = Duration::from_secs(90);
 /// Injects the faults, observes the recovery, and returns the verdict. The caller must heal the faults.
 pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, DrillError> {
     let timeline = context.timeline.clone();
-    let milestone = |line: &str| timeline.log(TimelineSource::LabMilestone, line);
+    let log_milestone = |line: &str| timeline.log(TimelineSource::LabMilestone, line);
     let started_at = start_defib_on_healthy_cluster(context)?;
-    milestone("✓ the cluster is healthy. Times are relative to the first fault");
+    log_milestone("✓ the cluster is healthy. Times are relative to the first fault");
 
     let mut crash_loops = CRASH_LOOPING_NODES.map(|node| CrashLoop::new(context, node));
     let first_fault_at = now_ms();
     timeline.set_first_fault_time(first_fault_at);
     context.freeze_and_disconnect_node(FROZEN_NODE)?;
-    milestone(&format!("! {FROZEN_NODE} freezes and becomes unreachable"));
+    log_milestone(&format!("! {FROZEN_NODE} freezes and becomes unreachable"));
     context.suspend_etcd(HUNG_ETCD_NODE)?;
-    milestone(&format!("✗ etcd on {HUNG_ETCD_NODE} hangs, so etcd loses quorum"));
+    log_milestone(&format!("✗ etcd on {HUNG_ETCD_NODE} hangs, so etcd loses quorum"));
     context.readyz_probes.wait_for_target_states(
         "the API servers and the VIP to be lost",
         API_LOSS_TIMEOUT,
         none_ready,
     )?;
-    milestone("✗ the Kubernetes API is down. The API servers on cp1 and cp2 crash-loop for about three minutes");
+    log_milestone("✗ the Kubernetes API is down. The API servers on cp1 and cp2 crash-loop for about three minutes");
 
     let cap_s = context.back_off_cap_s();
     let back_off_s = cap_s.map_or(TARGET_BACK_OFF_S, |cap_s| cap_s.min(TARGET_BACK_OFF_S));
@@ -77,7 +78,7 @@ pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, 
     let fault_ended_at = now_ms();
     context.readyz_probes.reset_success_streaks();
     context.resume_etcd(HUNG_ETCD_NODE)?;
-    milestone(&format!(
+    log_milestone(&format!(
         "! etcd on {HUNG_ETCD_NODE} resumes and quorum is restored, but both API servers are still in CrashLoopBackOff"
     ));
     let recovery_timeout =
@@ -85,7 +86,7 @@ pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, 
     let next_restart_at = crash_loops.iter().filter_map(CrashLoop::next_restart_at).min();
     let (api_ready_at, vip_restored_at) = await_recovery(context, fault_ended_at, recovery_timeout);
     if vip_restored_at.is_some() {
-        milestone("✓ the API is back up at the VIP (stable for 10 s)");
+        log_milestone("✓ the API is back up at the VIP (stable for 10 s)");
     }
     await_repair_verification(context)?;
     context.stop_defib();
@@ -187,7 +188,7 @@ pub(super) fn await_recovery(
     fault_ended_at: UnixMs,
     recovery_timeout: Duration,
 ) -> (Option<UnixMs>, Option<UnixMs>) {
-    // A VIP that came back at the last moment still needs its ten seconds.
+    // A VIP that came back at the last moment needs ten more seconds to count as stable.
     let result = context.readyz_probes.wait_for_target_states(
         "the VIP to serve again, and to go on",
         recovery_timeout + Duration::from_secs(11),
@@ -206,10 +207,10 @@ pub(super) fn await_recovery(
             None
         }
     };
-    let ready = |target_states: &ReadyzTargetStates| {
+    let first_ready_at = |target_states: &ReadyzTargetStates| {
         LabNode::CONTROL_PLANES.iter().filter_map(|node| target_states.get(node.name())?.first_success_at).min()
     };
-    (context.readyz_probes.with_target_states(ready), vip_restored_at)
+    (context.readyz_probes.with_target_states(first_ready_at), vip_restored_at)
 }
 
 /// Lets defib run until it has verified its action. A timeout is reported in the timeline and shows in the outcomes.
@@ -218,7 +219,7 @@ pub(super) fn await_repair_verification(context: &mut DrillContext<'_>) -> Resul
         return Ok(());
     }
     let path = context.journal_path();
-    let settled = poll_until("defib to have verified what it did", VERIFICATION_TIMEOUT, || {
+    let verification = poll_until("defib to have verified what it did", VERIFICATION_TIMEOUT, || {
         match context.check_defib_running() {
             Err(exited) => Some(Err(exited)),
             Ok(()) => DrillJournal::read(&path)
@@ -227,7 +228,7 @@ pub(super) fn await_repair_verification(context: &mut DrillContext<'_>) -> Resul
                 .transpose(),
         }
     });
-    match settled {
+    match verification {
         Ok(result) => result,
         Err(timeout) => {
             context.timeline.log(TimelineSource::Lab, format!("goes on: {timeout}"));

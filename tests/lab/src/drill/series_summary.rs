@@ -2,6 +2,8 @@
 //!
 //! The file is written atomically after each run, so an aborted series loses no finished run. A file that cannot be
 //! parsed is never overwritten. `artifacts` saves the other artifacts of a run.
+//!
+//! A drill injects one outage into the lab and evaluates the recovery. A series is a list of its runs.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};

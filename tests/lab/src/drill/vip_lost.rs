@@ -4,6 +4,9 @@
 //! throughout. It may fail for at most one second after defib's finding, and never again; its open connections stay
 //! open. Then the agents resume, the VIP returns, and the route reverts. Evaluated by the client and the journal's
 //! rows. No action on the cluster is allowed.
+//!
+//! The API fallback is defib's TCP proxy in front of the API servers. The route says whether defib bypasses the VIP. A
+//! blocker is a failed safety check that kept a repair from running.
 
 use std::time::Duration;
 
@@ -98,20 +101,20 @@ fn evaluate(
     journal: &DrillJournal,
     actions: Vec<PerformedAction>,
 ) -> DrillVerdict {
-    let finding = vip_lost_raised_at(journal, times.first_fault_at);
-    let route = direct_route_at(journal, times.first_fault_at);
+    let detected_at = vip_lost_raised_at(journal, times.first_fault_at);
+    let rerouted_at = direct_route_at(journal, times.first_fault_at);
     let failures = || after.failure_times.iter().copied().filter(|at| *at >= times.first_fault_at);
     let since = |at: Option<UnixMs>, from: Option<UnixMs>| Some(at?.saturating_sub(from?));
     let client = FallbackClientVerdict {
         request_count: after.request_count - before.request_count,
         failed_request_count: failures().count() as u64,
         time_to_last_failure_ms: since(
-            failures().next_back().filter(|at| finding.is_some_and(|finding_at| *at > finding_at)),
-            finding,
+            failures().next_back().filter(|at| detected_at.is_some_and(|detected_at| *at > detected_at)),
+            detected_at,
         ),
         persistent_connection_count: after.persistent_connection_count,
         broken_connection_count: after.broken_connection_count,
-        time_to_reroute_ms: since(route, finding),
+        time_to_reroute_ms: since(rerouted_at, detected_at),
         time_to_route_revert_ms: since(times.route_reverted_at, Some(times.vip_restored_at)),
     };
     let mut violations = client_violations(&client, before, after);
@@ -130,7 +133,7 @@ fn evaluate(
             times.first_fault_at,
             times.vip_restored_at,
         ),
-        time_to_detection_ms: since(finding, Some(times.first_fault_at)),
+        time_to_detection_ms: since(detected_at, Some(times.first_fault_at)),
         time_to_action_ms: None,
         time_to_api_ready_ms: None,
         time_to_vip_restored_ms: since(Some(times.vip_restored_at), Some(times.fault_ended_at)),

@@ -1,7 +1,8 @@
-//! The call log of a machined: each request, its caller and its result. The lab evaluates drills against it.
+//! The call log of a simulated Talos API (machined): each request, its caller and its result. Tests read it to see what
+//! defib did.
 //!
 //! One JSON object per line, in response order, written before the response is sent. Mutating calls are always logged;
-//! of the others, only the first [`READS_MAX`].
+//! of the others, only the first [`MAX_LOGGED_READS`].
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;
@@ -12,7 +13,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of read-only calls logged: about one day of calls from one defib instance, or 40 MB.
-const READS_MAX: u64 = 200_000;
+const MAX_LOGGED_READS: u64 = 200_000;
 
 /// One logged Talos API call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,14 +55,14 @@ pub(super) struct TalosCallLog {
 #[derive(Debug)]
 struct CallLogState {
     file: File,
-    reads: u64,
+    read_call_count: u64,
 }
 
 impl TalosCallLog {
     /// Opens the log for appending.
     pub(super) fn open(path: &Path) -> std::io::Result<Self> {
         let file = OpenOptions::new().create(true).append(true).open(path)?;
-        Ok(Self { state: Mutex::new(CallLogState { file, reads: 0 }) })
+        Ok(Self { state: Mutex::new(CallLogState { file, read_call_count: 0 }) })
     }
 
     pub(super) fn append(&self, call: &TalosCallRecord) -> std::io::Result<()> {
@@ -69,8 +70,8 @@ impl TalosCallLog {
         line.push(b'\n');
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if !call.is_mutating {
-            state.reads += 1;
-            if state.reads > READS_MAX {
+            state.read_call_count += 1;
+            if state.read_call_count > MAX_LOGGED_READS {
                 return Ok(());
             }
         }

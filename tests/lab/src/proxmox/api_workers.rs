@@ -1,4 +1,5 @@
-//! The API worker processes: three of each kind per host, each with its own state and one request at a time.
+//! The API worker processes of the mock Proxmox. A host has three unprivileged workers and three root workers. Each has
+//! its own state and handles one request at a time.
 //!
 //! Clients observe two effects. A worker reports CPU usage since *its own* last sample, so its first value is 0. And
 //! three requests that wait for dead VMs leave no worker for a fourth.

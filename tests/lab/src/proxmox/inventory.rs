@@ -3,6 +3,8 @@
 //! It is one file, which the server reads on every request, and which faults and tests modify. Fault injection
 //! therefore needs no channel to the server, and active faults can be read from the file. Changes are made under a lock
 //! and are atomic. Metrics come from `resource_usage_source`, and tasks are kept in the server's memory.
+//!
+//! A neighbour is a guest that is not a cluster node. It competes with the nodes for the host's resources.
 
 use std::collections::BTreeMap;
 use std::fs::File;

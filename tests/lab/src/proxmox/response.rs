@@ -58,8 +58,8 @@ impl ProxmoxHttpError {
     }
 
     /// The caller lacks a privilege.
-    pub(super) fn forbidden(path: &str, any_of: &[&str]) -> Self {
-        Self::new(403, format!("Permission check failed ({path}, {})\n", any_of.join("|")))
+    pub(super) fn forbidden(path: &str, sufficient_privileges: &[&str]) -> Self {
+        Self::new(403, format!("Permission check failed ({path}, {})\n", sufficient_privileges.join("|")))
     }
 
     /// A parameter is wrong.

@@ -1,4 +1,7 @@
 //! Parses the clauses of a scenario's first line into settings, as in `cluster prod: cp1 cp2 cp3; vip; act`.
+//!
+//! The operating mode says whether defib only observes, asks before a repair, or acts on its own. An `armed` playbook
+//! is allowed to run.
 
 use std::time::Duration;
 
@@ -57,6 +60,7 @@ impl ClusterSetup {
             ["hypervisor"] => cluster_settings
                 .enabled_probes
                 .extend(ProbeKind::with_config_prerequisite(ProbeConfigPrerequisite::Hypervisor)),
+            // Cluster API also manages the machines.
             ["others", "at", "work"] => cluster_settings
                 .enabled_probes
                 .extend(ProbeKind::with_config_prerequisite(ProbeConfigPrerequisite::ClusterApiManagementCluster)),
@@ -69,6 +73,7 @@ impl ClusterSetup {
                     )
                 });
             }
+            // Addresses outside the cluster, with which defib tests its own network.
             ["canaries", count] => {
                 let count: usize = count.parse().map_err(|_| format!("`{count}` is no number"))?;
                 settings.network_check_addresses = (1..=count).map(|number| format!("192.0.2.25{number}")).collect();
