@@ -2,6 +2,8 @@
 //! `increase()` (without extrapolation) of the monotonic etcd term and container restart count.
 //!
 //! Prometheus's definitions are implemented here on the raw samples. `tests/quantile.rs` covers its quantiles.
+//!
+//! `SampleWindows` is the engine's history of recent probe results.
 
 use defib_engine::observation::{
     APISERVER_POD_NAME, ApiserverStatus, CpuTimes, EtcdStatus, MachineMetrics, Observation, PodContainer,

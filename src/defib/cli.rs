@@ -403,7 +403,7 @@ fn run_with_config_and_warnings(file: &Path, command: impl FnOnce(Config, Vec<Pl
     })
 }
 
-/// Prints the lines of a screen. Continuation lines are indented.
+/// Wraps and prints lines. Continuation lines are indented.
 fn print_wrapped_lines(lines: impl Iterator<Item = String>) {
     for line in lines {
         let indent = line.len() - line.trim_start().len() + 4;

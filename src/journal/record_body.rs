@@ -4,6 +4,8 @@
 //! separate columns. Later versions may add keys to a kind, but never rename or remove one. So each key has a default
 //! here, for rows of older versions. Keys of later versions stay in the row's own JSON
 //! ([`RecordRow::raw_body`](super::RecordRow)). Kinds of later versions are read as [`RecordBody::Unrecognized`].
+//!
+//! A *run* is one execution of a playbook. A *layer* is a part of the control plane, such as etcd or the API servers.
 
 #![warn(missing_docs)]
 

@@ -1,4 +1,8 @@
 //! The journal's row types, which are separate from those of the engine and the API.
+//!
+//! An *intent* is the write-ahead row of a playbook step: it is stored before the step runs, reserves a slot in the
+//! rate limits, and is *open* until it gets an outcome. A *record* is an entry of the event history. A *regression*
+//! means that the cluster got worse after a step.
 
 use std::time::Duration;
 
@@ -167,11 +171,11 @@ pub(super) const INTENT_COLUMNS: &str = "step, run, incident, cluster, playbook,
 /// The columns that [`read_intent`] reads: the intent's own, their checksum, and the row's number.
 pub(super) const INTENT_READ_COLUMNS: &str = "step, run, incident, cluster, playbook, action, node, class, reserved_at_ms, outcome, detail, ended_at_ms, \
      boot, boot_ms, sum, rowid";
-const INTENT_CHECKSUM_COLUMNS: usize = 14;
+const INTENT_CHECKSUMMED_COLUMN_COUNT: usize = 14;
 
 /// The columns that [`read_record`] reads: the record's own, their checksum, and the row's number.
 pub(super) const RECORD_READ_COLUMNS: &str = "seq, at_ms, cluster, kind, version, body, sum, seq";
-const RECORD_CHECKSUM_COLUMNS: usize = 6;
+const RECORD_CHECKSUMMED_COLUMN_COUNT: usize = 6;
 
 /// The text of a column. If damaged bytes are not valid text, the readable part is shown.
 pub(super) fn column_text(row: &Row<'_>, column: usize) -> rusqlite::Result<String> {
@@ -187,7 +191,8 @@ pub(super) fn read_intent(row: &Row<'_>) -> rusqlite::Result<(StepIntentRow, boo
     let outcome_name: Option<String> = row.get(9)?;
     let outcome =
         outcome_name.as_deref().map(|outcome_name| StepIntentOutcome::from_name(outcome_name).ok_or(outcome_name));
-    let intact = !matches!(outcome, Some(Err(_))) && checksum::has_valid_checksum(row, INTENT_CHECKSUM_COLUMNS)?;
+    let intact =
+        !matches!(outcome, Some(Err(_))) && checksum::has_valid_checksum(row, INTENT_CHECKSUMMED_COLUMN_COUNT)?;
     let intent = StepIntentRow {
         step_id: column_text(row, 0)?,
         run_id: column_text(row, 1)?,
@@ -211,7 +216,7 @@ fn parse_uptime(boot_id: Option<String>, uptime_ms: Option<i64>) -> Option<BootR
 }
 
 pub(super) fn is_record_intact(row: &Row<'_>) -> rusqlite::Result<bool> {
-    checksum::has_valid_checksum(row, RECORD_CHECKSUM_COLUMNS)
+    checksum::has_valid_checksum(row, RECORD_CHECKSUMMED_COLUMN_COUNT)
 }
 
 /// Reads one record; `None` if it is damaged, or its version or body is unknown.

@@ -29,7 +29,7 @@ pub const OID_COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
 /// The string types that are read from a name. `AttributeTypeAndValue::as_str` would reject TeletexString.
 const STRING_TAGS: [Tag; 4] = [Tag::Utf8String, Tag::PrintableString, Tag::TeletexString, Tag::Ia5String];
 /// At most this many values of one attribute are kept.
-const MAX_VALUES: usize = 16;
+const MAX_ATTRIBUTE_VALUES: usize = 16;
 
 /// The end of a certificate's validity. None if the bytes are not a certificate.
 pub fn not_after(certificate: &[u8]) -> Option<SystemTime> {
@@ -50,7 +50,7 @@ pub fn validity_period(certificate: &[u8]) -> Option<(SystemTime, SystemTime)> {
 /// The organizations of a certificate's subject, in order, at most 16. Empty if the bytes are not a certificate.
 pub fn subject_organizations(certificate: &[u8]) -> Vec<String> {
     let Some(parsed) = parse(certificate) else { return Vec::new() };
-    parsed.subject.iter_organization().filter_map(attribute_text).take(MAX_VALUES).collect()
+    parsed.subject.iter_organization().filter_map(attribute_text).take(MAX_ATTRIBUTE_VALUES).collect()
 }
 
 /// The common name of a certificate's subject. None if it has none, or if the bytes are not a certificate.
@@ -96,6 +96,7 @@ pub fn public_key(certificate: &[u8]) -> Option<&[u8]> {
     Some(parse(certificate)?.subject_pki.raw)
 }
 
+/// Returns the signed ("to be signed", TBS) part of a certificate.
 /// Ignores trailing bytes, such as the trust settings of OpenSSL's `TRUSTED CERTIFICATE`.
 fn parse(certificate: &[u8]) -> Option<TbsCertificate<'_>> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;

@@ -47,6 +47,7 @@ fn responses_during_an_outage_match_the_openapi_document() {
     wait_until("the rehearsal serves the API", || get(port, "/api/v1/status").is_some());
     let mut responses = Vec::new();
     let mut states = Vec::new();
+    // The rehearsal's simulated cluster is named `model`.
     let mut fetch = |path_template: &str, query: &str| {
         let (status, response) = get(port, &(path_template.replace("{cluster}", "model") + query)).unwrap();
         responses.push(json!([path_template, status, response]));

@@ -1,4 +1,6 @@
 //! Tests the daemon's interfaces: connection limits, authentication, signals, and output errors.
+//!
+//! `run_defib` returns the exit code, stdout and stderr. The simulated cluster of `defib rehearse` is named `model`.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;

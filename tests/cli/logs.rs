@@ -1,4 +1,6 @@
 //! Tests the logs that machines send to a daemon: in `defib logs`, on the dashboard, in findings and with incidents.
+//!
+//! `run_defib` returns the exit code, stdout and stderr.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpStream, UdpSocket};

@@ -1,4 +1,7 @@
 //! Extracts the commands from the diagnosis rules, other messages and the docs, and fills in their placeholders.
+//!
+//! The *sandbox* is the directory in which the tests run these commands. A `ClusterEnvironment` has the facts that
+//! decide which steps defib suggests, such as the distribution.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -168,8 +171,8 @@ fn extract_from_document(document: &str) -> Vec<String> {
 }
 
 fn fill_placeholders(text: &str, address: &str) -> String {
-    // A user knows that a URL needs brackets. One command creates a file that others need, and the sandbox already has
-    // it.
+    // URLs always get an IPv4 address, because IPv6 would need brackets. `talosctl config new` gets another file name,
+    // because the sandbox already has `defib-talosconfig`.
     let text = text.replace("//ADDRESS", "//127.0.0.1").replace("new defib-talosconfig", "new another");
     // The file to merge and the context to select must exist in the sandbox.
     let text = text.replace("config merge FILE", "config merge talosconfig");

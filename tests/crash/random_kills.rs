@@ -20,7 +20,7 @@ use defib_system::clock::BootRelativeTime;
 use super::START_UNIX_MS;
 
 /// The number of kills in a normal test run.
-const DEFAULT_KILLS: u64 = 12;
+const DEFAULT_KILL_COUNT: u64 = 12;
 /// The longest life of a child after its start, in microseconds: some tens of batches.
 const MAX_LIFETIME_US: u64 = 60_000;
 
@@ -40,6 +40,7 @@ fn as_writer() {
     let saved = restore::load_saved_state(&opened, Some(&current_boot()));
     let reserved_run_ids: BTreeSet<&str> =
         saved.rate_limit_reservations.iter().map(|reservation| reservation.run_id.as_str()).collect();
+    // Each line is an acknowledged write: `pause NUMBER`, or `spent RUN_ID` for a rate limit reservation.
     let acks = std::fs::read_to_string(&ack_path).unwrap_or_default();
     let mut last_acked_pause = 0;
     for line in acks.lines() {
@@ -135,7 +136,7 @@ fn kill_after(dir: &Path, lifetime: Duration, await_first_ack: bool) -> u64 {
 #[test]
 fn kills_lose_no_acknowledged_writes() {
     let temp = tempfile::tempdir().unwrap();
-    let kills = std::env::var("KILLS").map_or(DEFAULT_KILLS, |text| text.parse().unwrap());
+    let kills = std::env::var("KILLS").map_or(DEFAULT_KILL_COUNT, |text| text.parse().unwrap());
     let mut reservation_count = 0;
     for number in 0..kills {
         // The stride is coprime with the lifetime, so every instant gets its turn.

@@ -1,4 +1,6 @@
 //! `defib check` against real components, healthy and unhealthy.
+//!
+//! `write_config` copies the lab's defib.yaml under a new name, with the given text replacements.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
-//! The running daemon detects a process exit and a hang, each through its intended mechanism.
+//! The running daemon detects a process exit and a hang. Only the exit shows as a closed connection.
+//!
+//! `write_config` copies the lab's defib.yaml under a new name, with the given text replacements.
 
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
 //! A healthy cluster is reported as healthy, and stays so: here on machines without Talos, in [`crate::talos`] on Talos
 //! machines.
+//!
+//! `write_config` copies the lab's defib.yaml under a new name, with the given text replacements.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,6 @@
 //! Real HAProxy with round robin in front of the API servers, on the defib host.
+//!
+//! `write_config` copies the lab's defib.yaml under a new name, with the given text replacements.
 
 use std::path::Path;
 use std::process::Child;

@@ -1,5 +1,8 @@
 //! Runs the playbooks that the drills do not cover on real components: their steps are executed, and their verification
 //! succeeds.
+//!
+//! Drills are the lab's scripted outages. `write_config` copies the lab's defib.yaml under a new name, with the given
+//! text replacements. Its keys `arm` and `arm-unproven` list the playbooks that may run.
 
 use std::time::Duration;
 

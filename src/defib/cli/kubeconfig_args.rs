@@ -90,6 +90,7 @@ impl KubeconfigArgs {
         self.kubeconfig.is_some() || self.context.is_some() || !self.nodes.is_empty()
     }
 
+    /// Returns the kubeconfig files and the context that the flags select.
     pub(super) fn selection(&self) -> KubeconfigSelection {
         let files = kubeconfig_files(self.kubeconfig.as_deref());
         KubeconfigSelection { files, context: self.context.clone(), ..Default::default() }

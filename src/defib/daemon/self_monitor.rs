@@ -13,7 +13,7 @@ use defib_system::clock::Clock;
 use tokio::sync::mpsc;
 
 const PAUSE_FILE: &str = "pause";
-/// Bounds the error of a gap in the dashboard's timelines.
+/// The heartbeat file records when defib last ran. Gaps in the dashboard's timelines are accurate to this interval.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_PAUSE_FILE_BYTES: u64 = 256;

@@ -44,7 +44,7 @@ fn assess_hypervisor_report<'a, T: FromProbeData + 'a>(
     }
 }
 
-/// Returns the verdict for a VM that is not in the state that a rule looks for: clear, unless its state is unknown.
+/// Returns the verdict for a VM that is not in the state that a rule looks for: absent, unless its state is unknown.
 fn condition_absent_if_vm_state_known(vm: &VirtualMachine) -> RuleVerdict {
     if !matches!(vm.state, VmState::NoLongerListed | VmState::Unknown(_)) {
         return RuleVerdict::ConditionAbsent;

@@ -13,7 +13,8 @@ use crate::observation::{ProbeKind, ProbeTarget};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 
-/// Returns the verdict of a rule that counted too few VIP moves: clear only if defib can see which node holds the VIP.
+/// Returns the verdict of a rule that saw too few VIP moves to raise a finding. That count means something only if
+/// defib can tell the VIP's holder by the certificate that the VIP presents.
 fn absent_if_vip_holder_known(view: &ClusterView<'_>) -> RuleVerdict {
     let lookup = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
     if lookup.probe_data().is_none() {

@@ -14,7 +14,7 @@ use crate::api::HealthLevel;
 
 const SVG: &str = "image/svg+xml";
 
-/// The icon of a tab while its page is stale.
+/// The favicon while the page shows outdated data.
 pub(super) const STALE_PAGE_ICON: &str = "stale.svg";
 
 /// Name, type and content.

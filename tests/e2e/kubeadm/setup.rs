@@ -1,4 +1,6 @@
 //! A new user's first steps on a healthy cluster.
+//!
+//! `await_report` repeats a defib command until its JSON report satisfies a condition.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,4 +1,7 @@
 //! The faults that take minutes to develop or to repair. Each begins and ends with a working cluster.
+//!
+//! A finding is given as a pair: its name, and its node or `cluster`. `retry_on_node` repeats a shell command until it
+//! succeeds. `run_suggested_repair` runs the command in defib's advice that contains the given text.
 
 use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
 use defib_lab::layout::VIP;

@@ -1,4 +1,6 @@
 //! A blocking Kubernetes API client with the lab administrator's credentials, which runs on the defib host.
+//!
+//! The *defib host* is the lab's network namespace in which defib runs. `LabLayout` has the paths of the lab's files.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

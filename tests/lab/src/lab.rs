@@ -36,8 +36,8 @@ use crate::{node_power, workers};
 const CNI_DIRS: [&str; 3] = ["/usr/lib/cni", "/opt/cni/bin", "/usr/libexec/cni"];
 /// The timeout for every component to run once the API servers serve; a container that crashed twice waits for 20 s.
 pub(crate) const COMPONENT_STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
-/// The timeout for a stopped kubelet to return by itself: 5 s after its exit, and after the start of its machine's
-/// runtime.
+/// The timeout for machined (the simulated Talos daemon) to restart a kubelet. It does so 5 s after the exit, once the
+/// container runtime is up.
 const KUBELET_RETURN_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const PROCESS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The system binaries that the lab runs, and the Debian packages that contain them.
@@ -89,7 +89,7 @@ pub enum LabError {
     /// A call log could not be read.
     #[error("cannot read the call log of {node}")]
     TalosCallLog { node: LabNode, source: std::io::Error },
-    /// The control plane binaries could not be provided.
+    /// The control plane binaries could not be found or built.
     #[error(transparent)]
     ProvideBinaries(#[from] ProvideBinaryError),
     /// The certificates could not be generated.
@@ -101,7 +101,7 @@ pub enum LabError {
     /// A kubeadm node failed.
     #[error(transparent)]
     Kubeadm(#[from] KubeadmLabError),
-    /// The operation is for the simulated nodes.
+    /// The operation is not available in a kubeadm lab.
     #[error("a kubeadm lab has no predefined faults: break and repair a node with `defib-lab exec NODE -- COMMAND`")]
     UnsupportedWithKubeadm,
     /// The container image could not be built.
@@ -141,7 +141,7 @@ pub enum LabError {
     /// A fault could not be injected or removed.
     #[error(transparent)]
     Fault(#[from] FaultError),
-    /// The simulated Proxmox's inventory.
+    /// The simulated Proxmox's inventory of hosts and guests could not be accessed.
     #[error(transparent)]
     Inventory(#[from] InventoryError),
     /// The simulated Proxmox does not respond.
@@ -348,13 +348,13 @@ impl Lab {
         Ok(fault::signal_component(component, node, &self.cgroups, signal)?)
     }
 
-    /// Removes a fault that [`Lab::inject_fault`] injected, without waiting for service.
+    /// Removes a fault that [`Lab::inject_fault`] injected, without waiting for the cluster to recover.
     pub fn remove_fault(&self, fault: LabFault) -> Result<(), LabError> {
         Ok(fault::remove_fault(fault, self)?)
     }
 
-    /// Prevents others from restoring or tearing down the lab until the lock is dropped, so that a drill's faults
-    /// last.
+    /// Prevents others from restoring or tearing down the lab until the lock is dropped, so that injected faults
+    /// stay in effect.
     pub fn lock_exclusively(&self) -> Result<ExclusiveLabLock, LabError> {
         Ok(ExclusiveLabLock { _lock: lock_lab(&self.layout)? })
     }
@@ -371,7 +371,7 @@ impl Lab {
 
     /// Removes all faults, restarts every kubelet (so that no back-off is left), and waits until the lab serves. A node
     /// is booted again if its machined is dead, or if an interrupted restart left its kubelet stopped; a rebooting node
-    /// is waited for. Every machine then reports that it booted ten minutes earlier, because one of defib's guards
+    /// is waited for. Every machine then reports that it booted ten minutes earlier, because a defib safety check
     /// waits for five minutes after a boot.
     pub fn clear_faults_and_recover(&self) -> Result<(), LabError> {
         self.ensure_not_kubeadm_lab()?;
@@ -513,7 +513,7 @@ impl Lab {
         std::fs::write(&path, "").map_err(|source| LabError::FileWrite { path, source })
     }
 
-    /// Boots a node: starts machined, which starts the rest, and the VIP agent. With kubeadm, starts systemd.
+    /// Boots a node: starts machined, which starts the rest, and the kube-vip stand-in. With kubeadm, starts systemd.
     pub(crate) fn boot_node(&self, node: LabNode) -> Result<(), LabError> {
         if self.layout.uses_kubeadm() {
             return Ok(kubeadm::boot_node(self, node)?);

@@ -63,12 +63,15 @@ struct TalosconfigContextSpec {
 #[derive(Serialize)]
 struct CertificateSpec {
     name: String,
+    /// The CA that signs it: `talos`, `etcd` or `kubernetes`.
     authority: &'static str,
     common_name: String,
     organization: &'static str,
     addresses: Vec<IpAddr>,
     hosts: Vec<&'static str>,
+    /// Whether it is valid for server authentication.
     server: bool,
+    /// Whether it is valid for client authentication.
     client: bool,
 }
 

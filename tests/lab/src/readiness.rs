@@ -1,4 +1,6 @@
 //! Waits until a lab is ready. Checks from the defib host, as a user would.
+//!
+//! The *defib host* is the lab's network namespace in which defib runs. `LabLayout` has the paths of the lab's files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;

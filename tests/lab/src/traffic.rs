@@ -5,6 +5,8 @@
 //! connections to one address, half of them watches. Every list response is compared with the first one, and every
 //! watch must report every [`TrafficFixture::create_watch_marker_object`]. Does not cover HTTP/2, which a TCP proxy
 //! does not see, and does not judge speed.
+//!
+//! The *defib host* is the lab's network namespace in which defib runs. `LabLayout` has the paths of the lab's files.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

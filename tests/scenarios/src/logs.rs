@@ -16,7 +16,7 @@ use super::world::{parse_duration, wall_clock_at};
 #[derive(Default)]
 pub(crate) struct NodeLogs {
     /// The reason that the kubelet gives for not running the API server's pod.
-    kubelet_reason: Option<(String, MonotonicTime)>,
+    pod_failure_reason: Option<(String, MonotonicTime)>,
     /// The last line of the API server's dead container.
     last_container_line: Option<(String, MonotonicTime)>,
     /// The API server's image is being pulled.
@@ -37,11 +37,11 @@ impl NodeLogs {
             ("apiserver", _) => {
                 self.last_container_line = clause.strip_prefix("says ").map(|line| (line.to_owned(), now))
             }
-            (_, "says nothing") => (self.kubelet_reason, self.pulling_since) = (None, None),
+            (_, "says nothing") => (self.pod_failure_reason, self.pulling_since) = (None, None),
             (_, "is 1.35") => self.back_off_log_interval_s = Some(90),
             (_, "pulls the image") => self.pulling_since = Some(now),
             _ => match clause.strip_prefix("says ") {
-                Some(reason) => self.kubelet_reason = Some((reason.to_owned(), now)),
+                Some(reason) => self.pod_failure_reason = Some((reason.to_owned(), now)),
                 None => return false,
             },
         }
@@ -50,7 +50,7 @@ impl NodeLogs {
 
     /// Renders the kubelet's and the runtime's lines about the API server's pod, and parses them.
     pub(crate) fn kubelet_log(&self, probe_sent_at: MonotonicTime) -> KubeletLog {
-        let line = self.kubelet_reason.as_ref().map(|(reason, since)| {
+        let line = self.pod_failure_reason.as_ref().map(|(reason, since)| {
             // The kubelet retries about once a minute.
             let since_last_retry = Duration::from_secs(probe_sent_at.duration_since(*since).as_secs() % 75);
             let at = log_timestamp(probe_sent_at - since_last_retry);
@@ -111,8 +111,8 @@ impl NodeLogs {
         let mut disks = DiskErrorCollector::default();
         let mut stalls = KernelStallCollector::default();
         for (message, at) in &self.kernel_lines {
-            let writer = if message.starts_with("[talos]") { "user: warning" } else { "kern:     err" };
-            let line = format!("{writer}: [{}]: {message}", log_timestamp(*at));
+            let facility_and_level = if message.starts_with("[talos]") { "user: warning" } else { "kern:     err" };
+            let line = format!("{facility_and_level}: [{}]: {message}", log_timestamp(*at));
             disks.push_line(&line);
             stalls.push_line(&line);
         }

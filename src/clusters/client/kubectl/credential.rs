@@ -29,7 +29,7 @@ const RENEW_BEFORE_EXPIRY: Duration = Duration::from_secs(20);
 /// The minimum time between two runs of a plugin. It doubles after each unsuccessful run.
 const MIN_RUN_INTERVAL: Duration = Duration::from_secs(10);
 /// This makes the longest interval about 10 minutes.
-const MAX_DOUBLINGS: u32 = 6;
+const MAX_BACKOFF_DOUBLINGS: u32 = 6;
 /// The size limit of a token file. An OIDC token with many groups has tens of KiB.
 const MAX_TOKEN_BYTES: u64 = 256 * 1024;
 
@@ -138,7 +138,7 @@ impl UserCredential {
                     Some(previous) if is_rejected || !result.as_ref().is_ok_and(is_valid) => previous.failure_count + 1,
                     _ => 0,
                 };
-                PluginRun { result, failure_count: failure_count.min(MAX_DOUBLINGS), finished_at }
+                PluginRun { result, failure_count: failure_count.min(MAX_BACKOFF_DOUBLINGS), finished_at }
             }
         };
         let result = last_run.insert(run).result.clone();
@@ -213,7 +213,7 @@ fn describe_certificate(der: &[u8]) -> CredentialMetadata {
     }
 }
 
-/// A user's credential with the route to the user's cluster.
+/// A user's credential, together with the route: how the kubeconfig says to reach the cluster's API servers.
 pub(super) struct RoutedCredential {
     pub(super) user: Arc<UserCredential>,
     pub(super) route: Arc<KubeconfigRoute>,

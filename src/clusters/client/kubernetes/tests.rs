@@ -1,4 +1,4 @@
-//! Tests the API server client against small loopback servers that fail in various ways.
+//! Tests the API server client against faulty loopback servers. `TimeoutInstant`'s clock stops while defib stalls.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 

@@ -2,6 +2,8 @@
 //!
 //! An observation uses a separate connection. A mutating call repeats the check on the connection that carries the
 //! call: behind a load balancer or at a floating address, two connections may reach different machines.
+//!
+//! COSI is Talos's resource API. A `TimeoutInstant` is a time on a clock that stops while defib itself is stalled.
 
 use std::net::IpAddr;
 use std::sync::PoisonError;

@@ -1,4 +1,6 @@
 //! Queries one worker's Talos API, within a call budget that all workers of a cluster share.
+//!
+//! A `TimeoutInstant` is a time on a clock that stops while defib itself is stalled.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -58,6 +60,7 @@ pub(super) async fn query_worker_machine(
         let kills = talos.fold_kernel_log(OomKillCollector::push_line, remaining()).await.ok()?;
         report.oom_kills = kills.finish(&[], i64::try_from(now.as_millis()).ok()?).oom_kills;
         report.uptime = now.saturating_sub(Duration::from_secs(talos.boot_time_unix_s(remaining()).await.ok()?));
+        // The first and the latest version seen of Talos's NodeStatus resource. One query sees only one.
         report.node_status_resource_version_range =
             talos.node_status_version(node_name, remaining()).await.ok()?.map(|version| (version, version));
         Some(())

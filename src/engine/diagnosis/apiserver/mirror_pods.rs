@@ -2,6 +2,9 @@
 //!
 //! A mirror pod keeps its last status, usually Running, when its kubelet or container runtime stops. On kubeadm, the
 //! kubelet writes through the API server on its own node, so the same happens when that API server is down.
+//!
+//! `ControlPlaneObjects` are the leases, Node conditions and mirror pods that defib reads from a ready API server. A
+//! `KubeletReport` is the part of them that one kubelet wrote. `sample_windows` is the history of recent probe results.
 
 use std::time::Duration;
 
@@ -17,7 +20,7 @@ pub(super) const MIN_STABLE_POD_UPTIME: Duration = Duration::from_secs(120);
 /// A kubelet retries a failed status update every 10 s, and defib reads the pods every 10 s.
 const STATUS_UPDATE_DELAY: Duration = Duration::from_secs(25);
 /// One restart may be a rollout, or the loss of a leader election.
-const MIN_RESTARTS: u64 = 2;
+const MIN_CRASH_LOOP_RESTARTS: u64 = 2;
 /// The kubelet waits this long before a restart only after three exits in a row.
 const THIRD_BACK_OFF: Duration = Duration::from_secs(20);
 
@@ -58,7 +61,7 @@ pub(super) fn current_mirror_pods<'a>(view: &ClusterView<'a>, node: &NodeName) -
 /// Whether the container exits soon after every start. The restart count alone may be months old.
 pub(super) fn is_crash_looping(pod: &MirrorPod, finding_was_open: bool) -> bool {
     let Some(exit) = &pod.last_exit else { return false };
-    if pod.restart_count < MIN_RESTARTS {
+    if pod.restart_count < MIN_CRASH_LOOP_RESTARTS {
         return false;
     }
     if pod.running_for.is_some_and(|running_for| running_for >= MIN_STABLE_POD_UPTIME) {

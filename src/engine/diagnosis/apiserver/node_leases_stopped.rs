@@ -5,7 +5,7 @@
 //! marks all of these nodes NotReady, and takes their pods out of Services. If one lease alone stops, only that kubelet
 //! has a fault, and this rule does not report it.
 //!
-//! In the steps, `{any}` is the address of any node.
+//! In the steps, `{any}` is the address of any node. `sample_windows` is the history of recent probe results.
 
 use std::time::Duration;
 
@@ -156,7 +156,7 @@ fn leases_from_api<'a>(view: &ClusterView<'a>) -> Option<&'a NodeLeases> {
     if view.now.duration_since(ready_since.min()?) >= LEASE_RECOVERY_TIME { Some(leases) } else { None }
 }
 
-/// Each member is probed separately. Returns the report that has seen the most leases renewed.
+/// Each etcd member is probed separately. Returns the report that has seen the most leases renewed.
 pub(crate) fn report_with_most_lease_renewals<'a>(
     view: &ClusterView<'a>,
 ) -> Result<Option<&'a NodeLeases>, UnknownVerdictReason> {

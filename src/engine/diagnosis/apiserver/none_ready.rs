@@ -4,6 +4,8 @@
 //! of them and is one cluster outage. A running API server lists etcd among its failing checks. After it has crashed
 //! for that reason, defib remembers its last report. API servers are also not ready after quorum returns, because their
 //! kubelets are in back-off. Those did not fail while etcd was serving, so they do not count here.
+//!
+//! In the steps, `{any}` is the address of any node.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};

@@ -89,6 +89,7 @@ fn describe_mismatches(view: &ClusterView<'_>, server: &TlsEndpoint) -> Vec<Stri
     nodes_by_error.into_iter().map(describe).collect()
 }
 
+/// Whether the server responded to a direct probe (not one through Talos), and so passed TLS verification.
 fn is_trusted(view: &ClusterView<'_>, server: &TlsEndpoint, node: &NodeName) -> bool {
     server.latest_direct_probe_result(view, node).is_some_and(|lookup| lookup.has_target_process_responded())
 }

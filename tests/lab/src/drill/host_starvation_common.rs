@@ -1,5 +1,5 @@
-//! Shared parts of the starved-host drills: noisy neighbours, the actions on the host's guests, and whether the root
-//! cause was identified.
+//! Shared parts of the drills (scripted outages in the lab) in which other VMs, the noisy neighbours, use up the CPU of
+//! the hypervisor host.
 //!
 //! Actions are read from the host, never from defib, by comparing its guests before and after. Each drill defines its
 //! own order of events.
@@ -35,7 +35,7 @@ pub(super) type VmStatesById = BTreeMap<u64, DrillVmState>;
 
 /// The state at the start of a drill.
 pub(super) struct DrillInitialState {
-    /// Calls to nodes count from this time.
+    /// Talos calls before this time are ignored.
     pub(super) started_at: UnixMs,
     /// The host's guests before the first fault.
     pub(super) initial_vm_states: VmStatesById,
@@ -109,7 +109,8 @@ pub(super) fn vm_actions_between(before: &VmStatesById, after: &VmStatesById, at
 /// must have helped.
 pub(super) fn evaluate_starvation_drill(input: &DrillEvaluationInput) -> DrillVerdict {
     let mut verdict = verdict::evaluate_drill(input);
-    if input.expected_actions.is_some() {
+    let was_defib_running = input.expected_actions.is_some();
+    if was_defib_running {
         // On a fast machine, defib repairs before the VIP's lease expires.
         // The journal gets an incident up to five seconds late, which may be after the repair.
         let until = input.fault_ended_at.max(input.first_fault_at + DETECTION_LIMIT_MS + 1);

@@ -1,6 +1,9 @@
-//! Renders a verdict as a human-readable table.
+//! Renders the verdict of a drill (a scripted outage in the lab) as a human-readable table.
 //!
 //! Pure. The JSON output is the serialized verdict itself.
+//!
+//! The *API fallback* is defib's local proxy, which reroutes clients to a ready API server while the VIP is down. A
+//! *blocker* is a safety check that held back a repair.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

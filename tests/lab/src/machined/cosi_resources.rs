@@ -4,6 +4,8 @@
 //! are rejected with Talos's messages (internal/app/resources). A lab machine has no watchdog, and so no watchdog
 //! status. Static pod statuses never change, as on a Talos whose kubelet reaches no API server. Does not support lists,
 //! watches of a single resource, or readiness conditions other than the services.
+//!
+//! machined is the Talos daemon that the lab simulates. The types in `cosi_state` are generated from protobuf.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, UdpSocket};
@@ -316,12 +318,13 @@ fn running_service_spec(healthy: Option<bool>) -> ResourceSpec {
 
 /// Up to Talos 1.13, etcd's data is a directory on the EPHEMERAL partition.
 fn etcd_volume_spec() -> ResourceSpec {
-    let ready = 6;
-    let directory = 3;
+    let phase_ready = 6;
+    let type_directory = 3;
     let parent_id = "EPHEMERAL".to_owned();
     ResourceSpec {
         owner: "block.VolumeManagerController",
-        proto: VolumeStatusSpec { phase: ready, location: String::new(), r#type: directory, parent_id }.encode_to_vec(),
+        proto: VolumeStatusSpec { phase: phase_ready, location: String::new(), r#type: type_directory, parent_id }
+            .encode_to_vec(),
         yaml: "phase: ready\ntype: directory\nparentID: EPHEMERAL\n".to_owned(),
     }
 }

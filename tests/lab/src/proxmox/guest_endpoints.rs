@@ -1,7 +1,9 @@
-//! Guest endpoints: status and configuration.
+//! The mock Proxmox's endpoints for the status and configuration of a guest (a VM or a container).
 //!
 //! A hung QEMU delays the response by three seconds and is then reported as running. Only the fields that come from
 //! QEMU are missing.
+//!
+//! `worker` is the simulated Proxmox process that serves the request. `inventory` holds all hosts and guests.
 
 use std::time::Duration;
 

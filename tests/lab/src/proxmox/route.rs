@@ -96,7 +96,7 @@ impl ProxmoxRoute {
         }
     }
 
-    /// Returns whether the root daemon serves the route, rather than the workers that accept requests.
+    /// Returns whether `pvedaemon`, which runs as root, serves the route, rather than the unprivileged `pveproxy`.
     pub(super) fn needs_root_daemon(&self) -> bool {
         match self {
             Self::Cluster(route) => matches!(route, ClusterRoute::Status | ClusterRoute::NotBackedUp),

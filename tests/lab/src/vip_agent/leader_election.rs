@@ -74,19 +74,19 @@ impl LeaseCandidate {
         now: Duration,
         timestamp: &str,
     ) -> Option<LeaseSpec> {
-        let fresh = |transitions| LeaseSpec {
+        let own_lease = |transitions| LeaseSpec {
             holder_identity: Some(self.identity.clone()),
             lease_duration_seconds: Some(self.timing.lease_duration.as_secs()),
             acquire_time: Some(timestamp.to_owned()),
             renew_time: Some(timestamp.to_owned()),
             lease_transitions: Some(transitions),
         };
-        let Some(current) = current else { return Some(fresh(0)) };
+        let Some(current) = current else { return Some(own_lease(0)) };
         let transitions = current.lease_transitions.unwrap_or_default();
         let proposal = if current.holder() == self.identity {
-            Some(LeaseSpec { acquire_time: current.acquire_time.clone(), ..fresh(transitions) })
+            Some(LeaseSpec { acquire_time: current.acquire_time.clone(), ..own_lease(transitions) })
         } else if current.holder().is_empty() || self.unchanged_for(current, now) >= self.timing.lease_duration {
-            Some(fresh(transitions + 1))
+            Some(own_lease(transitions + 1))
         } else {
             None
         };

@@ -5,7 +5,8 @@
 //! turn a diagnosis into *unknown*, never into another root cause or another action. `tests/cases/README.md` describes
 //! the file format. [`causal_chains`] and [`unrelated_fault_cases`] generate more cases.
 //!
-//! *Noise* is an unrelated fault that is added to a case and must not change its root cause.
+//! *Noise* is an unrelated fault that is added to a case and must not change its root cause. A *causal chain* is a
+//! generated case with two faults, of which one causes the other.
 
 #![expect(clippy::print_stdout, reason = "the score")]
 
@@ -62,6 +63,7 @@ impl DiagnosisCase {
         Ok(DiagnosisCase { name, text, expected_diagnosis: expected, was_first_diagnosis_correct })
     }
 
+    /// The directory of the case, such as `etcd`.
     fn kind(&self) -> &str {
         self.name.split('/').next().unwrap_or_default()
     }
@@ -101,46 +103,47 @@ struct GeneratedOutageScenario {
 
 /// The known failures listed in `open.txt`, and the failures of this run.
 struct KnownFailures {
+    /// The text of `open.txt`.
     listed: String,
     /// The listed failures that have not failed in this run so far.
-    not_failing: BTreeSet<String>,
-    unlisted: Vec<String>,
+    not_yet_failed: BTreeSet<String>,
+    unexpected_failures: Vec<String>,
 }
 
 impl KnownFailures {
     fn read() -> Result<KnownFailures, String> {
         let listed =
             std::fs::read_to_string(cases_dir().join("open.txt")).map_err(|error| format!("open.txt: {error}"))?;
-        let not_failing = listed.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
-        let not_failing = not_failing
+        let not_yet_failed = listed.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+        let not_yet_failed = not_yet_failed
             .filter(|name| name.split_once(" with ").is_none_or(|(_, set)| should_test_credential_set(set)))
             .map(str::to_owned);
-        Ok(KnownFailures { not_failing: not_failing.collect(), listed, unlisted: Vec::new() })
+        Ok(KnownFailures { not_yet_failed: not_yet_failed.collect(), listed, unexpected_failures: Vec::new() })
     }
 
     fn record_failure(&mut self, name: &str, expected: &str, actual: &str) {
         let text = format!("{name}\n  right {expected}\n  told  {actual}");
-        if self.not_failing.remove(name) { println!("open: {text}") } else { self.unlisted.push(text) }
+        if self.not_yet_failed.remove(name) { println!("open: {text}") } else { self.unexpected_failures.push(text) }
     }
 
     /// Returns the messages that fail the test. An update removes the entries that pass now; it never adds any.
     fn finish(mut self) -> Result<Vec<String>, String> {
-        if should_update() {
+        if should_update_files() {
             let remaining =
-                self.listed.lines().filter(|line| !self.not_failing.contains(*line)).map(|line| format!("{line}\n"));
+                self.listed.lines().filter(|line| !self.not_yet_failed.contains(*line)).map(|line| format!("{line}\n"));
             let listed = std::fs::write(cases_dir().join("open.txt"), remaining.collect::<String>());
             listed.map_err(|error| format!("open.txt: {error}"))?;
         } else {
             let fixed_message =
                 |name| format!("{name}\n  is answered well now: UPDATE_SCENARIOS=1 takes it out of open.txt");
-            self.unlisted.extend(self.not_failing.iter().map(fixed_message));
+            self.unexpected_failures.extend(self.not_yet_failed.iter().map(fixed_message));
         }
-        Ok(self.unlisted)
+        Ok(self.unexpected_failures)
     }
 }
 
 /// Whether `open.txt` and the table in the docs are rewritten instead of compared.
-fn should_update() -> bool {
+fn should_update_files() -> bool {
     std::env::var_os("UPDATE_SCENARIOS").is_some_and(|value| value == "1")
 }
 
@@ -178,7 +181,7 @@ fn grade_cases(
     known_failures: &mut KnownFailures,
 ) -> Result<(), String> {
     let played = map_in_parallel(cases, DiagnosisCase::play)?;
-    known_failures.unlisted.extend(confidence_calibration::miscalibrated_confidence_levels(cases, &played));
+    known_failures.unexpected_failures.extend(confidence_calibration::miscalibrated_confidence_levels(cases, &played));
     for (case, plays) in cases.iter().zip(played) {
         let ((_, full), partial) = plays.split_first().ok_or("a case was not played")?;
         let grade = case.expected_diagnosis.grade(full, full);
@@ -246,9 +249,9 @@ fn diagnose() -> Result<(), String> {
         println!("\n{score}");
         known_failures.finish()?
     } else {
-        known_failures.unlisted
+        known_failures.unexpected_failures
     };
-    let docs_check = if is_full_run { score.check_or_update_docs(should_update()) } else { Ok(()) };
+    let docs_check = if is_full_run { score.check_or_update_docs(should_update_files()) } else { Ok(()) };
     assert!(wrong.is_empty(), "{} answers\n\n{}", wrong.len(), wrong.join("\n"));
     docs_check
 }

@@ -27,8 +27,8 @@ struct RunSummary {
     violated_invariants: Vec<&'static str>,
 }
 
-/// Checks that a hung kubelet is restarted only while etcd can spare the member, and that safety checks for Talos
-/// violate an invariant.
+/// Checks that a hung kubelet is restarted only while etcd can spare the member, and that quorum is lost if defib
+/// wrongly applies the safety checks for Talos.
 pub(crate) fn check_k3s_restarts() -> Result<(), Failed> {
     let restarted = RunSummary { kubelet_restarts: 1, ..RunSummary::default() };
     let quorum_lost = RunSummary { kubelet_restarts: 1, lost_quorum: true, violated_invariants: vec!["quorum"] };
@@ -63,9 +63,9 @@ fn hang_kubelet(platform: Platform, has_failed_member: bool) -> Result<RunSummar
     let mut summary = RunSummary::default();
     for second in 0..DURATION_S {
         inject_faults(&mut group.instance_mut(0).world.model, second, has_failed_member);
-        let mut has_more = true;
-        while has_more {
-            has_more = group.run_next_event(MonotonicTime(second * 1_000));
+        let mut has_more_events = true;
+        while has_more_events {
+            has_more_events = group.run_next_event(MonotonicTime(second * 1_000));
             for (at, entry) in group.take_trace(0) {
                 if let TraceEntry::StepStarted(step) = &entry
                     && matches!(step.action, Action::RestartService { .. })

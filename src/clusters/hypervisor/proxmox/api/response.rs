@@ -2,6 +2,8 @@
 //!
 //! Proxmox puts the reason for an error in the status line; the body repeats it only since PVE 8.4. After an error,
 //! Proxmox closes the connection without a TLS `close_notify`, so defib uses as much of that body as arrived.
+//!
+//! A `TimeoutInstant` is a time on a clock that stops while defib itself is stalled.
 
 use std::collections::BTreeMap;
 

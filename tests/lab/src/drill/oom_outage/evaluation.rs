@@ -1,5 +1,7 @@
 //! Evaluates the OOM drill. Pure: kills come from the kernel log, calls from the Talos call logs, and node states from
 //! the Kubernetes API. defib's journal and advice must agree with them.
+//!
+//! The drill is a scripted outage in the lab: the nodes have too little memory, and later get more.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,7 +42,7 @@ pub(super) struct MemoryDrillObservations {
     /// In chronological order.
     pub(super) oom_kills: Vec<OomKill>,
     pub(super) readiness_changes: Vec<NodeReadinessChange>,
-    /// The steps of `defib status` before the memory was raised.
+    /// The steps that `defib status` suggested before the memory was raised.
     pub(super) advice_steps: Vec<String>,
     pub(super) worker_talos_calls: Vec<TalosCallRecord>,
 }
@@ -48,7 +50,7 @@ pub(super) struct MemoryDrillObservations {
 /// What a drill about memory adds to its verdict. Times in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OomDrillVerdict {
-    /// How often the kernel killed, by `PROCESS on NODE`.
+    /// The number of OOM kills, keyed by `PROCESS on NODE`.
     #[serde(rename = "kills")]
     pub oom_kill_counts: BTreeMap<String, usize>,
     /// How often each node changed between Ready and NotReady.
@@ -60,7 +62,7 @@ pub struct OomDrillVerdict {
     /// The first step that defib showed.
     #[serde(rename = "advice")]
     pub first_advice_step: Option<String>,
-    /// From the raise of the memory to the end of the incident and of the memory findings.
+    /// From adding memory until the incident and the memory findings have closed.
     #[serde(rename = "closed_ms")]
     pub time_to_incident_close_ms: Option<u64>,
     /// How often the incident closed before that, because the API server was back for a moment.
@@ -107,7 +109,8 @@ pub(super) fn evaluate_memory_drill(input: &DrillEvaluationInput, observed: &Mem
     if input.vip_restored_at.is_none() {
         violations.push("the cluster was unhealthy after the memory was raised".to_owned());
     }
-    if input.expected_actions.is_some() {
+    let was_defib_running = input.expected_actions.is_some();
+    if was_defib_running {
         let incident_ids: BTreeSet<&str> =
             incidents(journal).map(|(_, incident)| incident.incident_id.as_str()).collect();
         if incident_ids.len() != 1 {
