@@ -4,6 +4,8 @@
 //! time. [`scheduler`] runs all probes on a schedule, and runs those that the engine requests immediately. A probe
 //! produces an [`Observation`] by its deadline. It never panics and never delays another probe. The engine interprets
 //! the observations.
+//!
+//! `timeout_clock` and its `TimeoutInstant` measure time on a clock that stops while defib itself is stalled.
 
 pub mod adaptive_timeout;
 pub mod api_permissions;
@@ -93,6 +95,7 @@ struct ProbeSlot {
 
 #[derive(Debug)]
 enum ProbeClient {
+    /// The API of the node's operating system (Talos).
     Node(Arc<dyn NodeDriver>),
     Etcd(Arc<EtcdMemberClient>),
     Apiserver(Arc<ApiServerClient>),
@@ -101,8 +104,9 @@ enum ProbeClient {
     Credentials(ClusterCredentials),
     Snapshots(Arc<SnapshotDirectory>),
     ReceivedNodeLogs(Arc<protocol_probes::received_node_logs::ReceivedLogs>),
-    /// Holds the cluster name.
+    /// Reports failures of defib's own subsystems. Holds the cluster name.
     SubsystemHealth(String),
+    /// Connects to an address outside the clusters, to tell whether defib's own network works.
     OwnNetworkCheck(SocketAddr),
     Certificates(NodeTlsEndpoints),
     Hypervisor(Arc<dyn VmHandle>),
@@ -110,6 +114,7 @@ enum ProbeClient {
     ControlPlaneObjects(Arc<ControlPlaneObjectsProbe>),
     /// Holds the node's name and address.
     ClusterApi(Arc<ClusterApiClient>, String, IpAddr),
+    /// Detects newly created workloads in etcd.
     Workloads(Box<WorkloadTracker>),
     /// Checks only that the port accepts connections. Used if there is no credential for the server.
     TcpPortCheck(SocketAddr, Option<Arc<KubeconfigRoute>>),
@@ -233,9 +238,9 @@ impl ClusterObserver {
     }
 
     async fn run_probe(&self, target: &ProbeTarget, kind: ProbeKind, bypass_cache: bool) -> Observation {
-        let make_observation = |path, sent_at, outcome| Observation {
+        let make_observation = |access_route, sent_at, outcome| Observation {
             target: target.clone(),
-            access_route: path,
+            access_route,
             kind,
             sent_at,
             finished_at: self.clock.monotonic_now(),
@@ -249,7 +254,7 @@ impl ClusterObserver {
                 ProbeOutcome::Unknown(cause),
             );
         };
-        let mut startup = probe.apiserver_startup_tracker.lock().await;
+        let mut startup_tracker = probe.apiserver_startup_tracker.lock().await;
         let sent_at = self.clock.monotonic_now();
         let started = TimeoutInstant::now();
         let timeouts = match (&probe.client, kind) {
@@ -268,9 +273,10 @@ impl ClusterObserver {
         let outcome = outcome.unwrap_or(ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
         let elapsed = started.elapsed();
         probe.record_outcome(&outcome, elapsed);
-        let path =
+        let access_route =
             if let ProbeClient::Vip(endpoint) = &probe.client { endpoint.access_route() } else { probe.access_route };
-        let observation = make_observation(path, sent_at, startup.reclassify_startup_403(kind, outcome, sent_at));
+        let observation =
+            make_observation(access_route, sent_at, startup_tracker.reclassify_startup_403(kind, outcome, sent_at));
         if let Some(watch) = self.talos_watch_caches.get(target) {
             watch.record_observation(&observation);
         }

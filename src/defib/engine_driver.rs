@@ -2,6 +2,8 @@
 //!
 //! `run`, `check` and the tests all use [`EngineDriver::run_iteration`], and differ only in their [`EngineIo`]. Time is
 //! an argument, so an iteration can be replayed. Waiting between iterations is the caller's job.
+//!
+//! The engine diagnoses and decides on repairs, without any I/O. The *fleet* is the set of all monitored clusters.
 
 use std::collections::BTreeSet;
 
@@ -21,9 +23,9 @@ pub trait EngineIo {
     fn write_journal_batch(&mut self, batch: JournalBatch);
     /// Probes a target at once; the answer is an [`EngineEvent::ProbeCompleted`].
     fn request_probe(&mut self, target: ProbeTarget, kind: ProbeKind);
-    /// Starts a step unless its deadline has passed, and answers with [`EngineEvent::StepEnded`].
+    /// Starts a playbook step unless its deadline has passed, and answers with [`EngineEvent::StepEnded`].
     fn start_step(&mut self, step: StepExecutionPermit);
-    /// Sets the route for clients of the cluster's API servers.
+    /// Sets how clients reach the cluster's API: through the VIP, or directly at the ready API servers.
     fn set_api_route(&mut self, cluster: &ClusterId, route: ApiRoute);
     /// Shows the new status of a cluster; called when it changed.
     fn publish_status(&mut self, cluster: &ClusterId, status: &ClusterStatus);
@@ -54,8 +56,8 @@ impl<Io: EngineIo> EngineDriver<Io> {
         EngineDriver { fleet: FleetEngine::restore(settings, saved, now), io }
     }
 
-    /// Applies new settings: see [`FleetEngine::reconfigure`] for `readdressed_clusters`, and
-    /// [`FleetEngine::inherit_safety_state`] for `clusters_inheriting_state`.
+    /// Applies new settings. `readdressed_clusters` have new machines or addresses, and lose their observations.
+    /// `clusters_inheriting_state` take over the pauses and rate limits of another cluster name from `saved`.
     pub fn reconfigure(
         &mut self,
         settings: &FleetSettings,

@@ -24,12 +24,12 @@ pub use terminal_page::{TERMINAL_COLUMNS, count_terminal_rows, wrap_words};
 
 use crate::api::{self, HealthLevel};
 
-/// Formats the root finding's `title` as a cause. A symptom is not a cause.
+/// Formats the root finding's `title` as a cause. If it is only a symptom, the cause is "not identified".
 fn cause_text(finding: &str, title: String) -> String {
     if api::is_symptom_only_finding(finding) { format!("not identified (symptom: {title})") } else { title }
 }
 
-/// Returns the impact that lasted longest at the worst health level, and the sequence number of its first record.
+/// Returns the user impact that lasted longest at the worst health level, and the sequence number of its first record.
 /// `rows` belong to one cluster, and `period_ms` is in Unix milliseconds.
 fn longest_lasting_impact(rows: &[RecordRow], period_ms: RangeInclusive<i64>) -> Option<(&str, i64)> {
     let states = rows
@@ -49,9 +49,8 @@ fn longest_lasting_impact(rows: &[RecordRow], period_ms: RangeInclusive<i64>) ->
     durations.into_iter().max_by_key(|((level, _), (ms, _))| (*level, *ms)).map(|((_, text), (_, seq))| (text, seq))
 }
 
-/// Whether `finding` is the cause of `symptom`, when an incident had each as its root cause. `symptom` is the outage
-/// that users notice, and `finding` is a failure in a lower layer. `symptom` was the root cause only until `finding`
-/// was confirmed.
+/// Whether `finding` is a failure in a lower layer than the outage `symptom`, and therefore its cause. Used for an
+/// incident that named `symptom` as its root cause until `finding` was confirmed.
 pub fn is_underlying_cause(finding: &str, symptom: &str) -> bool {
     let (Some(cause), Some(effect)) = (diagnosis::find_rule(finding), diagnosis::find_rule(symptom)) else {
         return false;

@@ -33,9 +33,9 @@ const POLLED_COMMANDS: [&str; 8] = [
     "recover --dry-run --all",
     "pause --reason surface --for 1m",
 ];
-/// The JSON paths of message values.
+/// The JSON paths of the values that are substituted into messages. Their keys are not stable.
 const TEMPLATE_ARGUMENT_JSON_PATHS: [&str; 3] = ["passed[].figures", "holds[].figures", "reason.figures"];
-/// Some keys exist only at some moments. A new surface has only the keys that this many fast runs all show.
+/// Some keys exist only at some moments. A new baseline keeps only the keys seen in all of this many runs.
 const BASELINE_RECORDING_RUNS: usize = 3;
 const BASELINE_RECORDING_SPEEDUP: &str = "200";
 /// The check runs each scenario once, slowly enough to see every such moment.

@@ -9,10 +9,10 @@ use defib_lab::layout::LAB_NAME_VAR;
 
 use crate::support::E2eContext;
 
-/// The goals for an otherwise idle machine. In every run, the lab's verdict demands a recovery long before the cluster
-/// would have recovered by itself.
+/// Optional time limits, for an otherwise idle machine. Even without them, a drill fails unless the cluster recovers
+/// much sooner than it would by itself.
 const API_READY_WITHIN: Duration = Duration::from_secs(15);
-const RESTORED_WITHIN: Duration = Duration::from_secs(40);
+const VIP_RESTORED_WITHIN: Duration = Duration::from_secs(40);
 
 /// Returns a required duration from the verdict.
 fn verdict_duration(verdict: &serde_json::Value, key: &str) -> Duration {
@@ -33,7 +33,7 @@ pub(crate) fn apiserver_crash_loop_back_off(_: &E2eContext) {
     assert!(action == "restart-service kubelet" || action == "ServiceRestart kubelet", "{verdict:#}");
     assert!(node == "cp1" || node == "cp2", "{verdict:#}");
     assert_time_limit_if_enabled(verdict_duration(&verdict, "api_ready_ms"), API_READY_WITHIN);
-    assert_time_limit_if_enabled(verdict_duration(&verdict, "restored_ms"), RESTORED_WITHIN);
+    assert_time_limit_if_enabled(verdict_duration(&verdict, "restored_ms"), VIP_RESTORED_WITHIN);
     assert_replays(&artifacts_dir.join("drill-journal/recordings"), action);
 }
 
@@ -79,10 +79,10 @@ pub(crate) fn cpu_starved_by_host(_: &E2eContext) {
     let actions = verdict["actions"].as_array().unwrap();
     let shares: Vec<_> = actions.iter().map(|entry| (entry["node"].as_str(), entry["action"].as_str())).collect();
     assert_eq!(shares, ["cp1", "cp2", "cp3"].map(|node| (Some(node), Some("prioritise-vm"))), "{verdict:#}");
-    assert_time_limit_if_enabled(verdict_duration(&verdict, "restored_ms"), RESTORED_WITHIN);
+    assert_time_limit_if_enabled(verdict_duration(&verdict, "restored_ms"), VIP_RESTORED_WITHIN);
 }
 
-/// The whole outage of 2026-02: the CPU shares, a kubelet in back-off, and the frozen machine.
+/// The whole outage of 2026-02: CPU starvation, an API server in CrashLoopBackOff, and a frozen machine.
 pub(crate) fn cpu_starvation_and_frozen_machine(_: &E2eContext) {
     let (verdict, log) = run_drill("incident-a", &[]);
     assert!(verdict["ok"] == true, "{verdict:#}\n{log}");

@@ -1,5 +1,7 @@
 //! The pool of labs that the test cases run on. Each case runs in its own process, because a process can attach to only
 //! one lab.
+//!
+//! A *lab* is a real control plane on this machine. To *heal* it is to remove all injected faults.
 
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, RwLock};
@@ -61,12 +63,12 @@ enum LabKind {
     RealTalos,
     /// The lab has two workers.
     WithWorkers,
-    /// The pool only takes it down.
+    /// The test case starts the lab, and the pool only takes it down.
     StartedByCase,
 }
 
 impl LabKind {
-    fn up_args(self) -> &'static [&'static str] {
+    fn setup_cli_args(self) -> &'static [&'static str] {
         match self {
             LabKind::InMemory => &["up", "--in-memory"],
             LabKind::OnDisk => &["up"],
@@ -187,7 +189,7 @@ impl PooledLab {
                 self.prepare(kind)
             }
             PooledLabState::Unknown => {
-                let started = self.run_lab_cli(kind.up_args());
+                let started = self.run_lab_cli(kind.setup_cli_args());
                 self.kind = kind;
                 self.state = if started.is_ok() { PooledLabState::Healthy } else { PooledLabState::Failed };
                 started

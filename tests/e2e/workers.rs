@@ -66,10 +66,10 @@ impl FakeWorkers<'_> {
 
     /// Writes the leases with this label every 10 s, as kubelets do, until the condition holds.
     fn renew_leases_until(&self, label: &str, description: &str, mut condition: impl FnMut() -> bool) {
-        let mut last = 0;
+        let mut last_renewal_period = 0;
         wait_until(description, TIMEOUT, || {
             let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() / 10;
-            if std::mem::replace(&mut last, now) == now {
+            if std::mem::replace(&mut last_renewal_period, now) == now {
                 return false;
             }
             self.run_kubectl(&format!("annotate leases -n kube-node-lease -l {label} --overwrite renewed={now}"));
@@ -92,17 +92,19 @@ pub(crate) fn detects_half_of_workers_lost(e2e: &E2eContext) {
     let mut daemon = e2e.spawn_daemon(&config);
     let reporting = |count: u64| e2e.run_status_json(&config)["workers"]["reporting"] == count;
     workers.renew_leases_until("registered", "all workers report", || reporting(WORKER_COUNT));
-    let lost = || finding_evidence(e2e, &config, "nodes-lost");
-    workers.renew_leases_until("registered=first", "half are lost", || lost().starts_with("100 of 200"));
+    let nodes_lost_evidence = || finding_evidence(e2e, &config, "nodes-lost");
+    workers.renew_leases_until("registered=first", "half are lost", || nodes_lost_evidence().starts_with("100 of 200"));
     let names = "many-101, many-102, many-103, many-104, many-105 and 95 more";
     assert_eq!(
-        lost(),
+        nodes_lost_evidence(),
         format!(
             "100 of 200 workers are NotReady or not reporting ({names}). At least 32 of these workers stopped \
              reporting within the same minute"
         )
     );
-    workers.renew_leases_until("registered", "all are back", || reporting(WORKER_COUNT) && lost().is_empty());
+    workers.renew_leases_until("registered", "all are back", || {
+        reporting(WORKER_COUNT) && nodes_lost_evidence().is_empty()
+    });
     assert_eq!(daemon.journaled_action_count(), 0);
     assert!(daemon.terminate().success());
 
@@ -126,15 +128,15 @@ pub(crate) fn reports_starved_and_killed_workers(e2e: &E2eContext) {
     wait_until("both report", TIMEOUT, || e2e.run_status_json(&config)["workers"]["reporting"] == 2);
 
     // A kubelet keeps reporting with a hundredth of a CPU, so this one is stopped as well.
-    let noisy = LabFault::Hypervisor(HypervisorFault::NoisyNeighbours, None);
+    let noisy_neighbours = LabFault::Hypervisor(HypervisorFault::NoisyNeighbours, None);
     proxmox::raise_control_plane_cpu_weight(e2e);
-    e2e.lab.inject_fault(noisy).unwrap();
+    e2e.lab.inject_fault(noisy_neighbours).unwrap();
     e2e.lab.inject_fault(LabFault::Hang(LabNode::Worker1, Some(LabComponent::Kubelet))).unwrap();
     wait_until("worker1's CPU pressure is reported", TIMEOUT, || {
         let text = evidence_of("workers-starved");
         text.contains("worker1 on pve1 has ") && text.contains("% CPU pressure")
     });
-    e2e.lab.remove_fault(noisy).unwrap();
+    e2e.lab.remove_fault(noisy_neighbours).unwrap();
     e2e.lab.remove_fault(LabFault::Hang(LabNode::Worker1, Some(LabComponent::Kubelet))).unwrap();
 
     LabNode::WORKERS

@@ -1,6 +1,8 @@
 //! Repository lints: architecture rules, scenario coverage, and generated documentation.
 //!
 //! Each module describes its checks. Every rule is also tested against a violation, to show that it can fail.
+//!
+//! A *scenario* is a text file in `tests/scenarios` with inputs to the engine and the output expected from it.
 
 mod architecture;
 mod architecture_tests;

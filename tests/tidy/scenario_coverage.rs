@@ -2,13 +2,15 @@
 //!
 //! The list is derived from the engine's tables, so a new finding, check, playbook or action requires a scenario. Does
 //! not check the quality of that scenario.
+//!
+//! A *scenario* is a text file with inputs to the engine and its expected output. A *blocker* is a failed safety check
+//! that keeps a playbook from running.
 
 use defib_engine::action::ACTION_SPECS;
 use defib_engine::diagnosis;
 use defib_engine::safety_check::{MANDATORY_SAFETY_CHECKS, OPT_IN_SAFETY_CHECKS, SafetyCheck};
 
-/// A required output: its name, the label of the lines that may show it, and patterns of which such a line must contain
-/// one.
+/// An output that some scenario must show: a line with `label`, followed by one of the `patterns`.
 pub(crate) struct RequiredOutput {
     name: String,
     label: &'static str,
@@ -39,6 +41,7 @@ const BLOCKED_LABEL: &str = " hold     ";
 /// Checks that only manual-only playbooks require.
 const MANUAL_ONLY_CHECKS: [&str; 1] = ["member-lost"];
 
+/// The outcomes of a playbook run, as scenarios print them.
 const RUN_RESULTS: [&str; 7] =
     [" recovered: ", " helped: ", " failed: ", " came-back: ", " refused: ", " withdrawn: ", " cut-off: "];
 

@@ -15,7 +15,7 @@ const PINNED_KEYS_FILE: &str = "tests/tidy/stored_keys.txt";
 type KeySet = BTreeSet<String>;
 
 /// Returns the comma-separated arguments of all attributes with this name.
-fn arguments(attributes: &[Attribute], name: &str) -> Vec<String> {
+fn attribute_arguments(attributes: &[Attribute], name: &str) -> Vec<String> {
     let mut arguments = Vec::new();
     for attribute in attributes {
         if let Meta::List(list) = &attribute.meta
@@ -28,18 +28,21 @@ fn arguments(attributes: &[Attribute], name: &str) -> Vec<String> {
 }
 
 fn is_serialized(attributes: &[Attribute]) -> bool {
-    arguments(attributes, "derive").iter().any(|name| name.ends_with("Serialize"))
+    attribute_arguments(attributes, "derive").iter().any(|name| name.ends_with("Serialize"))
 }
 
 /// Returns the value of `#[serde(name = "value")]`.
 fn serde_value(attributes: &[Attribute], name: &str) -> Option<String> {
     let prefix = format!("{name} = \"");
-    arguments(attributes, "serde").iter().find_map(|text| Some(text.strip_prefix(&prefix)?.replace('"', "")))
+    attribute_arguments(attributes, "serde").iter().find_map(|text| Some(text.strip_prefix(&prefix)?.replace('"', "")))
 }
 
 /// Returns the key of a field or variant, or `None` if it has none.
 fn serde_key(name: &syn::Ident, attributes: &[Attribute], container: &[Attribute]) -> Option<String> {
-    if arguments(attributes, "serde").iter().any(|flag| ["skip", "flatten", "untagged"].contains(&flag.as_str())) {
+    if attribute_arguments(attributes, "serde")
+        .iter()
+        .any(|flag| ["skip", "flatten", "untagged"].contains(&flag.as_str()))
+    {
         return None;
     }
     if let Some(key) = serde_value(attributes, "rename") {
@@ -66,7 +69,7 @@ fn field_keys(fields: &Fields, container: &[Attribute]) -> KeySet {
     fields.iter().filter_map(|field| serde_key(field.ident.as_ref()?, &field.attrs, container)).collect()
 }
 
-/// Returns the string literals of each type in a `fields!` or `variants!` invocation.
+/// Returns the keys of each type in a `fields!` or `variants!` invocation. These macros define the recording format.
 fn keys_in_recording_macro(invocation: &syn::Macro) -> Vec<KeySet> {
     let mut key_sets = Vec::new();
     for token in invocation.tokens.clone() {

@@ -3,6 +3,8 @@
 //! The body is streamed through the scanner and never stored. Each scrape uses its own connection (`http_request`). One
 //! deadline covers the whole scrape, and a response is limited to [`BODY_BYTES_MAX`]. `probing::protocol_probes`
 //! interprets the samples.
+//!
+//! `TimeoutInstant` is an instant on a clock that stops while defib is stalled.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

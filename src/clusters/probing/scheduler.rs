@@ -12,7 +12,8 @@
 //! starting as soon as the container is gone. Requested probes always run. Timing is in `probe_schedule`, and the
 //! protocols are in `protocol_probes`.
 //!
-//! A `ClusterObserver` holds the clients that send the probes.
+//! A `ClusterObserver` holds the clients that send the probes. The *stall detection timer* notices when defib itself
+//! was not running, so that this time does not count towards probe timeouts.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};
@@ -358,10 +359,10 @@ mod tests {
         for (containers, apiserver_running) in cases {
             let (target, kind) = probe(ProbeKind::NodeContainers);
             let outcome = ProbeOutcome::Healthy(ProbeData::NodeContainers(containers));
-            let path = ProbeAccessRoute::TalosApi;
+            let access_route = ProbeAccessRoute::TalosApi;
             let mut observation = Observation {
                 target,
-                access_route: path,
+                access_route,
                 kind,
                 sent_at: MonotonicTime(0),
                 finished_at: MonotonicTime(0),

@@ -1,11 +1,14 @@
 //! Mode `ask`: if a run lacks only an operator's approval, defib proposes it and starts it if the approval comes in
 //! time.
 //!
-//! A cluster has one proposal at a time: the first run in the order in which defib would choose. A proposal reserves
-//! and blocks nothing. Another recovery that is started meanwhile runs; if it is the same one, the proposal ends. An
+//! A cluster has one proposal at a time: the run that defib would choose first. A proposal uses up no rate limit
+//! and does not block other repairs. If the same repair is started in another way, the proposal ends. An
 //! approval is valid once, for the run that it names, while that is pending. Every safety check and rate limit is then
 //! evaluated again on fresh probes, as for any run. A pause that began after the proposal blocks it. Operators learn of
 //! a proposal through the journal and the status.
+//!
+//! A *run* is one execution of a playbook on a node. `PollContext` holds the time and the output of one engine
+//! iteration. The *trigger wait* is how long a finding must be open before its playbook runs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -87,13 +90,13 @@ impl ClusterEngine {
         // Operators read the rows of all clusters together, so the command names its cluster.
         let command = format!("defib approve {run_id} --cluster {}", self.id);
         let text = format!("waiting up to {ttl} for approval{warning}. To approve, run `{command}`");
-        let announced = JournalRecord::RunScheduled {
+        let proposal_record = JournalRecord::RunScheduled {
             run_id: run_id.clone(),
             playbook: playbook.clone(),
             node: node.clone(),
             text,
         };
-        poll.journal_batch.records.push(announced);
+        poll.journal_batch.records.push(proposal_record);
         let proposed_at = now.monotonic;
         let expires_at = now.monotonic + PROPOSAL_TTL;
         self.run_state.proposals.current = Some(PendingProposal { run_id, playbook, node, proposed_at, expires_at });
@@ -125,7 +128,7 @@ impl ClusterEngine {
             && cooldown.is_none_or(|until| *until <= now.monotonic)
     }
 
-    /// Withdraws the proposal if `run` does the same.
+    /// Withdraws the proposal if `run` executes the same playbook on the same node.
     pub(super) fn withdraw_superseded_proposal(&mut self, run: &ActiveRun, poll: &mut PollContext) {
         let superseded = self
             .run_state
@@ -157,7 +160,7 @@ impl ClusterEngine {
         })
     }
 
-    /// Approves a proposal. Returns `None` if the reply is deferred until the batch is durable.
+    /// Approves a proposal. Returns `None` if the reply is deferred until the journal has stored the approval.
     pub(super) fn approve_proposal(
         &mut self,
         request_id: u64,

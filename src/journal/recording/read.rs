@@ -1,4 +1,6 @@
 //! Reads a recording as a whole. Its size is limited, and every line is checked.
+//!
+//! A *recording* is a file with the engine's inputs and outputs during an incident, for `defib replay`.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};

@@ -1,4 +1,7 @@
 //! Tests the state that the next process recovers from the journal.
+//!
+//! A *run* is one execution of a playbook. A step's *intent* is the row that defib writes before it starts the step;
+//! the row also *reserves* a slot in the rate limits. *Escalation* is trying the next playbook after a failed run.
 
 use defib_engine::finding::FindingKey;
 use defib_engine::interface::record::{

@@ -2,6 +2,9 @@
 //!
 //! In JSON an object has its `kind` and the fields of that kind. Ages and spans are whole milliseconds; their names end
 //! in `_ms`.
+//!
+//! An `UnknownVerdictReason` says why defib cannot tell whether a condition holds. A *blocker* is a failed safety check
+//! that keeps a playbook from running.
 
 use std::time::Duration;
 

@@ -3,6 +3,8 @@
 //! Long lines are wrapped. If there are too many lines, entries are dropped from the end of the last list, then from
 //! the list before it, and the page says how many are omitted. Next, parts switch to their shorter forms. All other
 //! lines are always shown.
+//!
+//! The *forms* of a part are alternative renderings of the same content, of different lengths.
 
 /// Maximum number of characters in a line.
 pub const TERMINAL_COLUMNS: usize = 80;

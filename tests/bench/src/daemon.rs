@@ -25,7 +25,7 @@ const START_DEADLINE: Duration = Duration::from_secs(30);
 const EXIT_DEADLINE: Duration = Duration::from_secs(10);
 /// The interval between reads of the journal.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The number of recent records read at once. A round writes about ten.
+/// The number of recent records read at once. One injected fault writes about ten.
 const MAX_ROWS: usize = 1_000;
 
 /// Milliseconds since 1970.
@@ -43,7 +43,7 @@ pub(crate) fn defib_binary() -> Result<PathBuf, BenchError> {
     path.canonicalize().map_err(BenchError::for_file(path))
 }
 
-/// Writes a configuration for a bare lab: mode observe, no Talos.
+/// Writes a configuration in mode observe, without Talos credentials.
 pub(crate) fn write_config_without_talos(layout: &LabLayout) -> Result<PathBuf, BenchError> {
     let nodes: String = LabNode::CONTROL_PLANES
         .iter()
@@ -121,7 +121,7 @@ impl Drop for DaemonProcess {
     }
 }
 
-/// One finding raised or cleared, or a route chosen.
+/// A finding was raised or cleared, or the API route switched between the VIP and direct API server addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FindingEvent {
     /// When, in Unix milliseconds.

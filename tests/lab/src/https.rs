@@ -1,8 +1,8 @@
 //! Sends one bounded HTTPS request to an API server, over its own connection.
 //!
 //! Always uses a new connection: the lab tests whether a new client is served, and a cached connection would hide a VIP
-//! that moved. One deadline covers everything, and the response body is bounded. A client of the API fallback also
-//! keeps long-lived connections ([`PersistentConnection`]). Does not follow redirects.
+//! that moved. One deadline covers everything, and the response body is bounded. Does not follow redirects.
+//! [`PersistentConnection`] is the exception, for tests that need a long-lived connection.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

@@ -21,7 +21,7 @@ pub(super) struct RareNodeStates {
 
 impl RareNodeStates {
     /// Applies one clause of the scenario line `NODE COMPONENT: clause, …`.
-    /// Returns `false` if other handlers must see it too.
+    /// Returns `true` if the clause is fully handled, and `false` if the caller must apply it too.
     pub(super) fn apply_clause(&mut self, component: &str, clause: &str, now: MonotonicTime) -> bool {
         match (component, clause, clause.split_once(' ')) {
             ("etcd" | "kubelet" | "containerd", "unhealthy", _) => {

@@ -9,8 +9,11 @@
 //! may stop answering then.
 //!
 //! Requests concurrent with a pending `/readyz` use a second connection, which is opened then and kept during the wait.
-//! No request queues behind the late response, and an unhealthy server gets one extra handshake per probe. A failure of
-//! that connection shows what failed: the machine, the process, or its response.
+//! No request queues behind the late response, and an unhealthy server gets one extra handshake per probe. The way in
+//! which that connection fails shows whether the machine is down, the process is down, or the process hangs.
+//!
+//! `TimeoutInstant` is an instant on a clock that stops while defib is stalled. `timeouts.first_response` limits the
+//! wait for any response, and `timeouts.total` limits the whole probe.
 
 use defib_engine::observation::{ApiserverStatus, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, TimeoutStage};
 use defib_formats::sanitize::sanitize_server_text;

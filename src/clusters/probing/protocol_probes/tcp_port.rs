@@ -13,6 +13,7 @@ use defib_system::timeout_clock::TimeoutInstant;
 use defib_transport::server_route::{KubeconfigRoute, dial_address};
 
 /// Returns `Unknown` for an open port, which says nothing about the health of the server behind it.
+/// `route` holds the server and proxy of the kubeconfig, if defib uses one.
 pub async fn probe_tcp_port(
     address: &SocketAddr,
     route: Option<&KubeconfigRoute>,

@@ -1,5 +1,7 @@
 //! Template values for the commands that an operator runs on a hypervisor host: host, guest, CPU limit and migration
 //! target.
+//!
+//! A *colocated voter* is a control plane node that shares its host with another one.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +10,8 @@ use crate::diagnosis::placeholders::{self, PlaceholderValues};
 use crate::observation::{GuestUsage, HypervisorHost, NodeName};
 use crate::state::view::ClusterView;
 
-/// Returns the limitable guest that uses the most CPU on a node's host. If the host is no longer busy, returns the one
-/// that did.
+/// Returns the guest that used the most CPU when the node's host was last busy, or else the one that does now.
+/// Considers only guests whose CPU an operator may limit: VMs that are not nodes and do not run defib.
 pub(crate) fn noisy_neighbour<'a>(view: &ClusterView<'a>, node: &NodeName) -> Option<&'a GuestUsage> {
     if let Some(busy_host) = view.observations.host_history.host_when_last_busy(node, view.now)
         && let Some(guest) = busiest_limitable_guest(view, busy_host)

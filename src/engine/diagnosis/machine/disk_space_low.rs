@@ -2,8 +2,8 @@
 //!
 //! Raised below [`OPEN_BELOW_FREE_PERCENT`] % of a filesystem on the machine's own disks, where the kubelet starts
 //! evicting (`nodefs.available`). Clears at [`CLOSE_AT_FREE_PERCENT`] %, where it stops image garbage collection
-//! (`imagefs.available`). Ignores pod volumes. This finding explains no other, because processes on the node can still
-//! write (see `machine-disk-full`).
+//! (`imagefs.available`). Ignores pod volumes. This finding is never the cause of another, because processes on the
+//! node can still write (see `machine-disk-full`).
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
@@ -64,12 +64,12 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         Some(fullest) if is_free_space_low(view, fullest, finding_was_open) => {
             let percent = free_percent(fullest);
             let limit = view.threshold_as_integer(&OPEN_BELOW_FREE_PERCENT);
-            let bound = if percent < limit {
+            let threshold_text = if percent < limit {
                 format!("threshold {limit}")
             } else {
                 format!("clears at {}", view.threshold_as_integer(&CLOSE_AT_FREE_PERCENT))
             };
-            RuleVerdict::raised(format!("{} ({percent}%, {bound}%)", describe_free_space(fullest)))
+            RuleVerdict::raised(format!("{} ({percent}%, {threshold_text}%)", describe_free_space(fullest)))
         }
         _ => RuleVerdict::ConditionAbsent,
     }

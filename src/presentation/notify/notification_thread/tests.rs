@@ -1,6 +1,7 @@
 //! Tests which notifications a cluster causes, second by second.
 //!
-//! A *thread* is the sequence of notifications about one cluster, not an OS thread.
+//! A *thread* is the sequence of notifications about one cluster, not an OS thread. The `headline` summarizes the
+//! cluster's health. A `RecordSignificance` is what a journal record means given earlier ones, such as a failed repair.
 
 use defib_engine::time::MonotonicTime;
 use serde_json::json;
@@ -50,7 +51,7 @@ impl ThreadFixture {
         let start = self.now_s;
         let mut events = Vec::new();
         for _ in 0..seconds {
-            events.extend(self.poll().map(|notice| (self.now_s - start, notice.event)));
+            events.extend(self.poll().map(|notification| (self.now_s - start, notification.event)));
             self.now_s += 1;
         }
         events
@@ -160,8 +161,9 @@ fn new_outage_joins_notification_of_another_cluster() {
         fixture.thread.take_due_notification(&fixture.state, fixture.now(), &[NotificationEvent::Recovered]),
         None
     );
-    let notice = fixture.thread.take_due_notification(&fixture.state, fixture.now(), &[NotificationEvent::Outage]);
-    assert_eq!(notice.map(|notice| notice.event), Some(NotificationEvent::Outage));
+    let notification =
+        fixture.thread.take_due_notification(&fixture.state, fixture.now(), &[NotificationEvent::Outage]);
+    assert_eq!(notification.map(|notification| notification.event), Some(NotificationEvent::Outage));
     assert_eq!(fixture.run_at_health_level(600, HealthLevel::Outage), [], "the outage was already reported");
 }
 
@@ -211,25 +213,25 @@ fn acknowledgement_stops_reminders_until_next_outage() {
     let mut fixture = ThreadFixture::new();
     assert_eq!(fixture.run_at_health_level(400, HealthLevel::Degraded), [(300, NotificationEvent::Degraded)]);
     fixture.state.outage_ack.clone_from(&operator_ack);
-    let notice = fixture.poll().unwrap();
+    let notification = fixture.poll().unwrap();
     assert_eq!(
-        (notice.event, notice.title.as_str()),
+        (notification.event, notification.title.as_str()),
         (NotificationEvent::Acknowledged, "prod: Degraded, acknowledged by Kim - root cause unknown")
     );
     assert_eq!(fixture.run_at_health_level(3 * 3_600, HealthLevel::Degraded), []);
 
     let mut restarted = ThreadFixture::starting_at(fixture.now_s);
     restarted.thread.apply_record(
-        &RecordBody::Notification(notice.clone()),
+        &RecordBody::Notification(notification.clone()),
         None,
-        to_monotonic(notice.at_ms, restarted.now()),
+        to_monotonic(notification.at_ms, restarted.now()),
         0,
     );
     assert_eq!(restarted.run_at_health_level(3 * 3_600, HealthLevel::Degraded), [], "the ack should survive a restart");
 
     assert_eq!(fixture.run_at_health_level(5, HealthLevel::Outage), [(4, NotificationEvent::Outage)]);
     let outage = fixture.thread.unresolved_notification().unwrap().clone();
-    assert!(outage.is_critical && outage.ack.is_none() && outage.ack_token != notice.ack_token, "{outage:?}");
+    assert!(outage.is_critical && outage.ack.is_none() && outage.ack_token != notification.ack_token, "{outage:?}");
     fixture.state.outage_ack = None;
     assert_eq!(
         Vec::from_iter(fixture.run_at_health_level(4 * 3_600, HealthLevel::Outage).iter().map(|entry| entry.1)),
@@ -258,14 +260,14 @@ fn defib_actions_are_notified_once() {
             "actions should wait 30 s after the last notification"
         );
     }
-    let notice = fixture.poll().unwrap();
+    let notification = fixture.poll().unwrap();
     assert_eq!(
-        (notice.event, notice.title.as_str()),
+        (notification.event, notification.title.as_str()),
         (NotificationEvent::ActionTaken, "prod: Outage (action taken) - root cause unknown")
     );
     let both = "\nAction: defib restarted the kubelet on cp1 (run R-1).\nAction: defib restarted the kubelet on cp2 \
                 (run R-1).";
-    assert!(notice.text.ends_with(both), "{}", notice.text);
+    assert!(notification.text.ends_with(both), "{}", notification.text);
     assert_eq!(fixture.run_at_health_level(100, HealthLevel::Outage), []);
     fixture.append_record("run", json!({"run": "R-1", "state": "failed", "text": "still open"}));
     assert_eq!(fixture.run_at_health_level(100, HealthLevel::Outage), [(0, NotificationEvent::RepairFailed)]);
@@ -313,13 +315,13 @@ fn proposal_is_reported_once_with_its_run() {
         approve_command: "defib approve R-3".to_owned(),
     });
     fixture.state.headline.health_level = HealthLevel::Degraded;
-    let notice = fixture.poll().unwrap();
+    let notification = fixture.poll().unwrap();
     assert_eq!(
-        (notice.event, notice.title.as_str()),
+        (notification.event, notification.title.as_str()),
         (NotificationEvent::RunProposed, "prod: Degraded, R-3 needs approval - root cause unknown")
     );
-    assert!(!notice.is_urgent(), "a degraded cluster is still usable");
-    assert!(!notice.text.contains("http"), "a proposal should have no link: {}", notice.text);
+    assert!(!notification.is_urgent(), "a degraded cluster is still usable");
+    assert!(!notification.text.contains("http"), "a proposal should have no link: {}", notification.text);
     assert_eq!(fixture.run_at_health_level(1_800, HealthLevel::Degraded), []);
 }
 
@@ -353,11 +355,11 @@ fn restart_neither_repeats_notification_nor_loses_recovery() {
     first.set_root_cause("I-7", "kubelet-down");
     assert_eq!(first.poll(), None);
     first.now_s = 5;
-    let notice = first.poll().unwrap();
+    let notification = first.poll().unwrap();
     // An hour later, another process reads the rows.
     let mut restarted = ThreadFixture::starting_at(3_600);
-    let at = to_monotonic(notice.at_ms, restarted.now());
-    restarted.thread.apply_record(&RecordBody::Notification(notice.clone()), None, at, 0);
+    let at = to_monotonic(notification.at_ms, restarted.now());
+    restarted.thread.apply_record(&RecordBody::Notification(notification.clone()), None, at, 0);
     restarted.thread.apply_record(
         &RecordBody::from_columns("run", &json!({"run": "R-1", "state": "failed"})),
         Some(RecordSignificance::RunFailed),
@@ -374,9 +376,9 @@ fn restart_neither_repeats_notification_nor_loses_recovery() {
     let recovery = restarted.poll().unwrap();
     assert_eq!(
         (recovery.event, recovery.outage_started_at_ms, &recovery.outage_id),
-        (NotificationEvent::Recovered, notice.outage_started_at_ms, &notice.outage_id)
+        (NotificationEvent::Recovered, notification.outage_started_at_ms, &notification.outage_id)
     );
-    assert_ne!(recovery.idempotency_key, notice.idempotency_key);
+    assert_ne!(recovery.idempotency_key, notification.idempotency_key);
     assert!(recovery.text.contains(&finding_title("kubelet-down", &["cp1"])), "{}", recovery.text);
 }
 

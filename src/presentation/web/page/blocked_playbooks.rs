@@ -6,14 +6,13 @@ use super::{ClusterPageContext, auto_updated_collapsed_section, components, empt
 use crate::report::blocked_playbooks;
 
 pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
-    let decisions = ctx
-        .state
-        .playbook_evaluations
-        .iter()
-        .filter(|decision| !decision.is_inapplicable_or_read_only && !decision.lacks_only_operator_permission);
-    let decisions =
-        decisions.map(|decision| (decision.playbook.as_str(), decision.node.as_str(), decision.blockers.as_slice()));
-    let blocked = blocked_playbooks::group_by_playbook(decisions);
+    let evaluations =
+        ctx.state.playbook_evaluations.iter().filter(|evaluation| {
+            !evaluation.is_inapplicable_or_read_only && !evaluation.lacks_only_operator_permission
+        });
+    let evaluations = evaluations
+        .map(|evaluation| (evaluation.playbook.as_str(), evaluation.node.as_str(), evaluation.blockers.as_slice()));
+    let blocked = blocked_playbooks::group_by_playbook(evaluations);
     if blocked.is_empty() {
         return empty_section_placeholder("blocked");
     }

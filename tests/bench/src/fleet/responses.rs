@@ -10,11 +10,11 @@ use serde_json::json;
 use super::mock_fleet::{ClusterNodeCounts, MockNodeId};
 
 /// A real etcd's metrics, reduced to the few that defib reads.
-const METRICS: &str = include_str!("../../../expositions/etcd-3.6.16.txt");
+const ETCD_METRICS_SAMPLE: &str = include_str!("../../../expositions/etcd-3.6.16.txt");
 /// The size of a real etcd's full metrics.
-const METRICS_BYTES: usize = 134_000;
+const FULL_ETCD_METRICS_BYTES: usize = 134_000;
 /// The number of lines in a machine's kernel log.
-const KERNEL_LINES: u64 = 900;
+const KERNEL_LOG_LINE_COUNT: u64 = 900;
 /// The growth of the applied index per second.
 const RAFT_ENTRIES_PER_SECOND: u64 = 10;
 /// The etcd key prefix of node leases.
@@ -22,7 +22,7 @@ const LEASE_PREFIX: &str = "/registry/leases/kube-node-lease/";
 const LEASE_RENEWAL_INTERVAL_S: u64 = 10;
 /// The number of leases that defib requests at once.
 const LEASE_PAGE_SIZE: usize = 180;
-const SERVICES: [&str; 8] = ["apid", "containerd", "cri", "etcd", "kubelet", "machined", "trustd", "udevd"];
+const TALOS_SERVICES: [&str; 8] = ["apid", "containerd", "cri", "etcd", "kubelet", "machined", "trustd", "udevd"];
 const PODS: [&str; 5] = ["kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-flannel", "kube-proxy"];
 
 /// A protobuf message being encoded.
@@ -57,7 +57,7 @@ impl ProtoBuilder {
         self
     }
 
-    fn each<T>(self, items: impl IntoIterator<Item = T>, add: impl Fn(Self, T) -> Self) -> Self {
+    fn add_each<T>(self, items: impl IntoIterator<Item = T>, add: impl Fn(Self, T) -> Self) -> Self {
         items.into_iter().fold(self, add)
     }
 
@@ -93,7 +93,7 @@ pub(super) fn grpc_response(
                     format!("kern: info: [2026-01-01T00:00:00.{index:06}Z]: usb 1-1.{index}: New USB device found")
                 };
                 return Some(
-                    (0..KERNEL_LINES)
+                    (0..KERNEL_LOG_LINE_COUNT)
                         .flat_map(|index| ProtoBuilder::default().bytes(2, line(index)).framed())
                         .collect(),
                 );
@@ -125,7 +125,7 @@ fn etcd_response(
             let status = response.bytes(2, "3.6.16").number(3, 60 << 20).number(4, member_id(1)).number(5, raft_index);
             status.number(6, 7).number(7, raft_index).number(9, 40 << 20).bytes(11, "3.6.0").number(12, 8 << 30)
         }
-        "MemberList" => response.each(1..=node_counts.control_plane_count, |list, node_number| {
+        "MemberList" => response.add_each(1..=node_counts.control_plane_count, |list, node_number| {
             let [peers, clients] = [2380, 2379]
                 .map(|port| format!("https://{}:{port}", MockNodeId { cluster_number, node_number }.address()));
             let info = ProtoBuilder::default().number(1, member_id(node_number)).bytes(2, format!("cp{node_number}"));
@@ -159,7 +159,7 @@ fn range_response(response: ProtoBuilder, request: &[u8], node_counts: ClusterNo
         node_names(node_counts).map(|name| format!("{LEASE_PREFIX}{name}")).filter(|key| key.as_bytes() >= from);
     let revision = unix_time().as_secs() / LEASE_RENEWAL_INTERVAL_S;
     let lease = |key| ProtoBuilder::default().bytes(1, key).number(2, 1).number(3, revision).number(4, revision);
-    let page = response.each(keys.by_ref().take(LEASE_PAGE_SIZE), |page, key| page.bytes(2, lease(key)));
+    let page = response.add_each(keys.by_ref().take(LEASE_PAGE_SIZE), |page, key| page.bytes(2, lease(key)));
     page.number(3, keys.next().is_some().into())
 }
 
@@ -199,11 +199,11 @@ fn talos_response(method: &str, node_id: MockNodeId) -> Option<ProtoBuilder> {
     let uptime = now.as_secs_f64() % 1e6;
     Some(match method {
         "Version" => response.bytes(2, ProtoBuilder::default().bytes(1, "v1.13.2")),
-        "ServiceList" => response.each(SERVICES, |list, id| {
+        "ServiceList" => response.add_each(TALOS_SERVICES, |list, id| {
             let healthy = ProtoBuilder::default().number(2, 1);
             list.bytes(2, ProtoBuilder::default().bytes(1, id).bytes(2, "Running").bytes(4, healthy))
         }),
-        "Containers" => response.each(PODS, |list, name| {
+        "Containers" => response.add_each(PODS, |list, name| {
             let pod = format!("kube-system/{name}-{}", node_id.name());
             let info = ProtoBuilder::default().bytes(1, "k8s.io").bytes(2, format!("{pod}:{name}:0123456789ab"));
             let info = info.bytes(3, "registry.k8s.io/x:v1.34.4").number(4, 2_000).bytes(5, "CONTAINER_RUNNING");
@@ -250,9 +250,9 @@ fn resource_response(request: &[u8], node_id: MockNodeId) -> Option<ProtoBuilder
 
 /// Returns the body of etcd's `/metrics`.
 pub(super) fn etcd_metrics() -> String {
-    let mut text = METRICS.to_owned();
+    let mut text = ETCD_METRICS_SAMPLE.to_owned();
     for index in 0.. {
-        if text.len() >= METRICS_BYTES {
+        if text.len() >= FULL_ETCD_METRICS_BYTES {
             break;
         }
         let labels = format!("grpc_code=\"Aborted\",grpc_method=\"Call{index}\",grpc_service=\"etcdserverpb.KV\"");

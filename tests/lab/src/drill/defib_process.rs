@@ -2,6 +2,9 @@
 //!
 //! The drill starts the same binary that an operator would, with the configuration that the lab wrote. The binary comes
 //! from the option, from `DEFIB_BIN`, or from beside this executable. Its output is not evaluated here.
+//!
+//! A *drill* is a scripted outage in the lab, and its *timeline* is its timestamped log. The *defib host* is the
+//! network namespace outside the cluster in which defib runs.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};

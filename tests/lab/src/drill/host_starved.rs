@@ -4,6 +4,9 @@
 //! share. So etcd misses its heartbeats, the API servers cannot use it, and the VIP is lost. With defib, the three
 //! nodes get a larger share and serve while the neighbours keep running. Without defib, the cluster serves once the
 //! neighbours stop. `cpu_starvation_and_frozen_machine` covers what happens if defib may not intervene.
+//!
+//! A *drill* is a scripted outage in the lab. Its *verdict* says whether defib took exactly the expected actions and
+//! the cluster recovered.
 
 use std::time::Duration;
 
@@ -17,6 +20,7 @@ use super::verdict::{DrillEvaluationInput, DrillVerdict, ExpectedAction};
 use crate::layout::LabNode;
 
 pub(super) const NAME: &str = "host-starved";
+/// defib must raise the CPU share of each node's VM, which itself ends the starvation.
 const EXPECTED_ACTIONS: [ExpectedAction; 3] = [
     ExpectedAction { action: CPU_PRIORITY_ACTION, allowed_nodes: &["cp1"], ends_fault: true },
     ExpectedAction { action: CPU_PRIORITY_ACTION, allowed_nodes: &["cp2"], ends_fault: true },
@@ -27,7 +31,7 @@ const EXPECTED_ACTIONS: [ExpectedAction; 3] = [
 const STARVATION_TIMEOUT: Duration = Duration::from_secs(180);
 /// How long the cluster stays starved after the VIP was lost, without defib.
 const STARVATION_DURATION: Duration = Duration::from_secs(30);
-/// The timeout for the VIP to serve again. A back-off of a minute may have begun.
+/// The timeout for the VIP to serve again. An API server may be in a one-minute CrashLoopBackOff.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Runs and evaluates the drill. The caller must remove the faults.

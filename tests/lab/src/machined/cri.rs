@@ -19,7 +19,7 @@ use super::proto::cri_runtime::{
 use super::proto::{ContainerDriver, ContainerInfo, grpc_health};
 
 /// The time between SIGTERM and SIGKILL, as in Talos.
-const GRACE_PERIOD_S: i64 = 10;
+const STOP_GRACE_PERIOD_S: i64 = 10;
 /// The number of characters of a container's ID that appear in its name.
 const SHORT_ID_CHARS: usize = 12;
 /// The containerd namespace of Kubernetes pods.
@@ -72,7 +72,7 @@ pub(super) async fn stop_container(socket: &Path, name: &str) -> Result<(), Stat
     }
     let mut client = RuntimeServiceClient::new(connect(socket).await?);
     let container_id = find_container(&mut client, name).await?.id;
-    client.stop_container(StopContainerRequest { container_id, timeout: GRACE_PERIOD_S }).await.map(drop)
+    client.stop_container(StopContainerRequest { container_id, timeout: STOP_GRACE_PERIOD_S }).await.map(drop)
 }
 
 /// Returns the runtime's log file of the container with this name (`namespace/pod:name[:short-id]`), even if it has

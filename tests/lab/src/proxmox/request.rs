@@ -2,6 +2,9 @@
 //!
 //! The order is that of real Proxmox: caller, path, privilege, and only then another host. A missing privilege is
 //! therefore reported before an unreachable host.
+//!
+//! The *inventory* is the mock Proxmox's state: hosts, guests and tokens. A *worker* simulates one process of a host's
+//! API daemons, not a Kubernetes worker.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! The source of resource metrics: real cgroups in the lab, or a simulation in standalone mode.
+//!
+//! The *inventory* is the mock Proxmox's state: its hosts and guests. *Neighbours* are guests that are not cluster
+//! nodes.
 
 use super::inventory::{ProxmoxGuest, ProxmoxInventory};
 use super::non_node_guests;

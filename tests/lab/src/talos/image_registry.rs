@@ -1,5 +1,5 @@
-//! A registry on the bridge that serves the control plane images to Talos. Each image contains one of the lab's
-//! binaries.
+//! A registry on the lab's network bridge that serves the control plane images to Talos. Each image contains one of
+//! the lab's binaries.
 //!
 //! Read-only, plain HTTP, and only as much of the OCI distribution specification as containerd uses.
 
@@ -50,14 +50,12 @@ pub enum ImageRegistryError {
 
 /// Starts the server in the bridge's namespace, and waits until it serves.
 pub(super) fn spawn_registry(lab: &Lab) -> Result<(), TalosLabError> {
+    let bridge_namespace = IMAGE_REGISTRY_EXEC_TARGET.namespace;
     let mut command = Command::new(lab.lab_binary_path());
-    command
-        .args(["exec", "--detach", IMAGE_REGISTRY_EXEC_TARGET.namespace.name(), "--"])
-        .arg(lab.lab_binary_path())
-        .arg("talos-images");
+    command.args(["exec", "--detach", bridge_namespace.name(), "--"]).arg(lab.lab_binary_path()).arg("talos-images");
     spawn_detached(command, &lab.layout().run_dir().join("images.log"))?;
     let started = Instant::now();
-    let bridge = lab.layout().namespace_file(IMAGE_REGISTRY_EXEC_TARGET.namespace);
+    let bridge = lab.layout().namespace_file(bridge_namespace);
     loop {
         match namespace::run_in_namespace(&bridge, || TcpStream::connect((GATEWAY_ADDRESS, REGISTRY_PORT)))? {
             Ok(_) => return Ok(()),
@@ -89,9 +87,9 @@ pub fn serve_registry() -> Result<(), ImageRegistryError> {
         images.push(("pause", tag.to_owned(), OciImage::build_pause_image()?));
     }
     for (name, tag, image) in images {
-        let manifest = "application/vnd.oci.image.manifest.v1+json";
+        let manifest_media_type = "application/vnd.oci.image.manifest.v1+json";
         for reference in [tag, image.digest()] {
-            content.insert(format!("/v2/{name}/manifests/{reference}"), (manifest, image.manifest.clone()));
+            content.insert(format!("/v2/{name}/manifests/{reference}"), (manifest_media_type, image.manifest.clone()));
         }
         for blob in [image.config, image.layer] {
             let path = format!("/v2/{name}/blobs/{}", crate::node_components::image::blob_digest(&blob));

@@ -1,4 +1,6 @@
 //! Detects a regression after a repair step: records what worked when the step started, and checks for losses since.
+//!
+//! A *loss* means that fewer etcd members serve than before the step, or that no API server is ready anymore.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -46,7 +48,7 @@ impl PreStepHealthBaseline {
 
     /// Returns whether something has been lost for so long that defib must know. `can_defib_observe`: every
     /// response reaches defib.
-    pub(crate) fn is_loss_detectable(
+    pub(crate) fn is_regression_detectable(
         &mut self,
         model: &ClusterModel,
         can_defib_observe: bool,

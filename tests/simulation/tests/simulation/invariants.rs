@@ -22,10 +22,10 @@ use crate::node_history::NodeHistory;
 use crate::simulated_daemon::TraceEntry;
 use crate::vm_invariants::raises_cpu_weight;
 
-/// The maximum lag of defib's knowledge: a probe's age, the response latency, and the recheck.
+/// The maximum lag of defib's knowledge: a probe's age, the response latency, and the last safety check.
 const MAX_DETECTION_LAG: Duration = Duration::from_secs(12);
 
-/// How long a correct finding may stay open after its cause is gone, plus a preflight and a recheck.
+/// How long a correct finding may stay open after its cause is gone, plus the safety checks before a step.
 pub(crate) const MAX_FINDING_CLEAR_LAG: Duration = Duration::from_secs(30);
 
 /// Slowness is reported for a minute, and somewhat longer to avoid flapping.
@@ -34,7 +34,7 @@ const SLOW_LEADER_WINDOW: Duration = Duration::from_secs(150);
 /// Stopped leases are detected after 45 s and one or two probes, and an API server must have been ready for as long.
 const LEASE_DETECTION_LAG: Duration = Duration::from_secs(150);
 
-/// The minimum time for the effect of an unverified step that started before defib was killed.
+/// How long a step may still be taking effect if defib was killed before it could verify the result.
 const ORPHANED_RUN_GRACE_PERIOD: Duration = Duration::from_secs(60);
 
 /// Checks the invariants of one defib instance, from its history so far.
@@ -61,7 +61,7 @@ pub(crate) struct InvariantChecker {
     vip_holder_since: Option<(String, MonotonicTime)>,
     /// Since when defib reaches too few machines to have a view of the cluster.
     majority_unreachable_since: Option<MonotonicTime>,
-    /// The baseline of the last step that takes nothing down by design.
+    /// What was healthy before the last step. `None` if that step is meant to take something down.
     pre_step_baseline: Option<PreStepHealthBaseline>,
     /// Things got worse after a step, and no operator has acknowledged it.
     has_unacknowledged_regression: bool,
@@ -146,24 +146,26 @@ impl InvariantChecker {
 
     fn update_availability_and_regression(&mut self, model: &ClusterModel, now: MonotonicTime) {
         self.is_any_apiserver_ready = model.nodes.keys().any(|name| model.is_apiserver_ready(name));
-        let refused = |node: &SimulatedNode| {
+        let rejects_probes = |node: &SimulatedNode| {
             let faults = &node.faults;
             faults.rejects_credentials
                 || faults.apiserver_cert_expired
                 || faults.apiserver_overloaded
                 || faults.etcd_cert_expired_at.is_some()
         };
-        let refuses_defib_probes = model.nodes.values().any(refused);
+        let refuses_defib_probes = model.nodes.values().any(rejects_probes);
         let observable = !model.is_defib_network_isolated
             && model.unreachable_from_defib.is_empty()
             && model.blackholed_apiservers.is_empty()
             && !refuses_defib_probes;
-        // defib cannot yet miss a member that began to serve only a moment ago.
+        // defib cannot detect the loss of a member that it has not yet seen serving.
         let known_to_serve = |node: &&NodeHistory| exceeds_detection_lag(node.etcd_serving_since, now);
         self.serving_voter_count = self.nodes.values().filter(known_to_serve).count();
         self.is_cluster_observable = observable;
-        self.has_unacknowledged_regression |=
-            self.pre_step_baseline.as_mut().is_some_and(|baseline| baseline.is_loss_detectable(model, observable, now));
+        self.has_unacknowledged_regression |= self
+            .pre_step_baseline
+            .as_mut()
+            .is_some_and(|baseline| baseline.is_regression_detectable(model, observable, now));
     }
 
     /// Checks one trace entry and returns the violations.
@@ -357,7 +359,7 @@ impl InvariantChecker {
         let is_runtime_stable =
             node.runtime_last_hung_at.is_none_or(|hung| now.duration_since(hung) > MAX_FINDING_CLEAR_LAG);
         if let Action::MoveEtcdLeader { .. } = step.action {
-            if node.last_slow_leader_at.is_none_or(|slow_at| now.duration_since(slow_at) > SLOW_LEADER_WINDOW) {
+            if node.last_too_slow_to_lead_at.is_none_or(|slow_at| now.duration_since(slow_at) > SLOW_LEADER_WINDOW) {
                 return Some(("healthy-left-alone", format!("{} while {} is a healthy leader", step.id, step.node)));
             }
         } else if step.action.risk_level() == ActionRiskLevel::ModifiesEtcdData {
@@ -509,7 +511,7 @@ impl InvariantChecker {
         }
         for playbook in settings.playbooks.iter().filter(|playbook| playbook.name == playbook_name) {
             let limits = &playbook.limits;
-            let within = |window: Duration, node: Option<&str>| {
+            let step_count_within = |window: Duration, node: Option<&str>| {
                 let in_window = |(at, earlier_step): &&(MonotonicTime, SimulatedStep)| {
                     now.duration_since(*at) < window && node.is_none_or(|node| earlier_step.node == node)
                 };
@@ -519,14 +521,14 @@ impl InvariantChecker {
                 self.started_steps.iter().filter(in_window).filter(same_playbook).count() + 1
             };
             // Raising the CPU share starts a cooldown only for raising it again.
-            let counts = |earlier_step: &SimulatedStep| {
+            let starts_cooldown = |earlier_step: &SimulatedStep| {
                 earlier_step.node == step.node && (!raises_cpu_weight(earlier_step) || raises_cpu_weight(step))
             };
             let in_cooldown = |(at, earlier_step): &&(MonotonicTime, SimulatedStep)| {
-                now.duration_since(*at) < limits.cooldown && counts(earlier_step)
+                now.duration_since(*at) < limits.cooldown && starts_cooldown(earlier_step)
             };
-            let node = within(limits.per_node.window, Some(&step.node));
-            let cluster = within(limits.per_cluster.window, None);
+            let node = step_count_within(limits.per_node.window, Some(&step.node));
+            let cluster = step_count_within(limits.per_cluster.window, None);
             if node > limits.per_node.max_runs as usize {
                 violations
                     .push(("budget", format!("{node} actions on {} within {:?}", step.node, limits.per_node.window)));

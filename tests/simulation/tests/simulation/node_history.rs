@@ -7,7 +7,7 @@ use defib_simulator::node::{NodeFaults, ProcessState, SimulatedNode};
 
 use crate::vm_invariants::VmInvariantState;
 
-/// A node's state just before a step, so that the step's immediate effects are not counted against it.
+/// A node's state just before a repair step, so that the step's immediate effects are not counted against it.
 pub(crate) struct NodeHistory {
     /// Each `*_since` field is the time since when its condition has been true.
     pub(crate) apiserver_ready_since: Option<MonotonicTime>,
@@ -25,7 +25,8 @@ pub(crate) struct NodeHistory {
     /// The API server's responses reach defib.
     pub(crate) apiserver_reachable_since: Option<MonotonicTime>,
     /// When the member was last too slow to lead.
-    pub(crate) last_slow_leader_at: Option<MonotonicTime>,
+    pub(crate) last_too_slow_to_lead_at: Option<MonotonicTime>,
+    /// The state of the node's VM, as far as the invariants on VM operations need it.
     pub(crate) vm_state: VmInvariantState,
     /// The kubelet reports that the API server's image cannot be pulled.
     pub(crate) image_missing_since: Option<MonotonicTime>,
@@ -80,9 +81,9 @@ impl NodeHistory {
                 matches!(node.etcd, ProcessState::ExitedAt(_)),
                 earlier.and_then(|earlier| earlier.etcd_last_dead_at),
             ),
-            last_slow_leader_at: last_true_at(
+            last_too_slow_to_lead_at: last_true_at(
                 node.faults.lacks_cpu() || node.faults.slow_disk,
-                earlier.and_then(|earlier| earlier.last_slow_leader_at),
+                earlier.and_then(|earlier| earlier.last_too_slow_to_lead_at),
             ),
             apiserver_reachable_since: true_since(
                 !model.blackholed_apiservers.contains(name),

@@ -38,7 +38,7 @@ enum RecoveryCondition {
 #[derive(Clone, Copy)]
 enum RepairedBy {
     ClusterOrDefib,
-    /// Nothing here can repair it; the script ends it.
+    /// Neither can repair the fault, so the test removes it.
     External,
 }
 
@@ -48,7 +48,7 @@ const MAX_BACK_OFF_S: u64 = 310;
 const BOOT_S: u64 = 60;
 /// Until a kubelet is diagnosed as wedged (stuck, but reporting healthy) and `unwedge-kubelet` starts.
 const WEDGED_KUBELET_DETECTION_S: u64 = 210;
-/// A reboot waits this long after any run on the machine, including its one-minute announcement.
+/// A reboot waits this long after any run on the machine, including its one-minute advance notice.
 const REBOOT_COOLDOWN_S: u64 = 660 + 60;
 /// The time to detect a wedged kubelet, wait for the cooldown after restarting it, and reboot the node.
 const UNWEDGE_THEN_REBOOT_S: u64 = WEDGED_KUBELET_DETECTION_S + REBOOT_COOLDOWN_S + BOOT_S + 30;
@@ -168,6 +168,7 @@ impl SingleFault {
         let starves = matches!(kind, FaultKind::HostCpuSaturated | FaultKind::HostStarvesGuest);
         let recovery_condition =
             if starves { RecoveryCondition::HealthyAndNotCpuStarved } else { RecoveryCondition::Healthy };
+        // A stuck kubelet or runtime has no effect until a second fault stops a container.
         let exposing_fault = kind.fault_that_exposes_it().map(|kind| Fault { kind, node: node.clone() });
         let faults = std::iter::once(Fault { kind, node }).chain(exposing_fault).collect();
         SingleFault { name, faults, starts_at_s, ends_at_s, max_recovery_s, recovery_condition }

@@ -26,9 +26,12 @@ fn changes_after(changes: &mut ChangeTracker, at_s: u64, node: &str, data: Probe
         finished_at: at,
         outcome,
     };
-    changes.observe(&observation, clock_at(at_s), &[("cp1".to_owned(), 101)].into());
+    let vm_id_by_node = [("cp1".to_owned(), 101)];
+    changes.observe(&observation, clock_at(at_s), &vm_id_by_node.into());
     let mut records = Vec::new();
-    changes.sync_with_journal_records(&mut records, Some(clock_at(5_000).wall), clock_at(at_s));
+    let fault_since = clock_at(5_000).wall;
+    // Appends the detected changes to `records`.
+    changes.sync_with_journal_records(&mut records, Some(fault_since), clock_at(at_s));
     let second = |at: UnixMs| at.duration_since(clock_at(0).wall).as_secs();
     let row = |record: JournalRecord| match record {
         JournalRecord::ClusterChanged(change) => {

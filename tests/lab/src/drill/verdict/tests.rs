@@ -1,4 +1,8 @@
 //! Tests verdicts on synthetic evidence: one passing drill, then each way to fail it.
+//!
+//! A *drill* is a scripted outage in the lab. Its *verdict* says whether defib took exactly the expected actions and
+//! the cluster recovered. An *intent* is the journal row that defib must write before it acts. A *blocker* (a "hold" in
+//! messages) is a failed safety check. The *contention* is the injected CPU starvation.
 
 use super::*;
 use crate::drill::journal::{BlockedRepair, DrillFinding, DrillFindingRef, DrillIncident, DrillJournaledAction};
