@@ -275,8 +275,11 @@ impl ClusterObserver {
         probe.record_outcome(&outcome, elapsed);
         let access_route =
             if let ProbeClient::Vip(endpoint) = &probe.client { endpoint.access_route() } else { probe.access_route };
-        let observation =
-            make_observation(access_route, sent_at, startup_tracker.reclassify_startup_403(kind, outcome, sent_at));
+        let observation = make_observation(
+            access_route,
+            sent_at,
+            startup_tracker.treat_startup_403_as_not_ready(kind, outcome, sent_at),
+        );
         if let Some(watch) = self.talos_watch_caches.get(target) {
             watch.record_observation(&observation);
         }
@@ -358,7 +361,7 @@ fn build_client(cluster: &ClusterClients, target: &ProbeTarget, spec: &ProbeSpec
             config.snapshot_schedule.as_ref()?,
         )))),
         ProbeConfigPrerequisite::DefibDaemonRunning => Some(ProbeClient::SubsystemHealth(config.name.clone())),
-        ProbeConfigPrerequisite::AddressOnly => {
+        ProbeConfigPrerequisite::NoCredentialNeeded => {
             let talos_port = config.talos_credential.as_ref().map(|_| config.ports.talos);
             let node = config.nodes.iter().find(|node| Some(&node.name) == target.node())?;
             Some(ProbeClient::Certificates(NodeTlsEndpoints {

@@ -42,7 +42,7 @@ impl ClusterConfig {
     /// Whether the configuration has what a probe needs.
     pub fn meets_probe_prerequisite(&self, requirement: ProbeConfigPrerequisite) -> bool {
         match requirement {
-            ProbeConfigPrerequisite::AddressOnly | ProbeConfigPrerequisite::DefibDaemonRunning => true,
+            ProbeConfigPrerequisite::NoCredentialNeeded | ProbeConfigPrerequisite::DefibDaemonRunning => true,
             ProbeConfigPrerequisite::AnyCredential => {
                 self.kubernetes_credential.is_some()
                     || self.etcd_credential.is_some()

@@ -218,20 +218,24 @@ enum OutputFormat {
 
 /// Runs the command in the arguments. If the output cannot be written, the result is an error.
 pub fn main() -> CliExit {
-    let arguments = invocation::move_selection_flags_to_command(std::env::args_os());
+    let arguments = invocation::move_kubeconfig_flags_after_subcommand(std::env::args_os());
     let matches = help::with_grouped_help(CliArgs::command().bin_name("defib")).try_get_matches_from(arguments);
     let cli = match matches.and_then(|matches| CliArgs::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(error) => {
             // Help and version are not errors.
             help::print_help_or_usage_error(&error, &CliArgs::command());
-            return if error.use_stderr() { CliExit::UsageError } else { output::final_exit_code(CliExit::Success) };
+            return if error.use_stderr() {
+                CliExit::UsageError
+            } else {
+                output::exit_code_unless_output_failed(CliExit::Success)
+            };
         }
     };
     // The daemon keeps running if its stdout is closed: its records are in the journal.
     let is_daemon = matches!(cli.command, Some(CliCommand::Run));
     let exit = dispatch(cli);
-    if is_daemon { exit } else { output::final_exit_code(exit) }
+    if is_daemon { exit } else { output::exit_code_unless_output_failed(exit) }
 }
 
 fn dispatch(cli: CliArgs) -> CliExit {
@@ -241,7 +245,7 @@ fn dispatch(cli: CliArgs) -> CliExit {
     let is_explicit = explicit_file.is_some();
     let file = &explicit_file.unwrap_or_else(default_config_path);
     let has_config = is_explicit || !matches!(file.try_exists(), Ok(false));
-    let uses_kubeconfig = |args: &KubeconfigArgs| args.is_given() || !has_config && args.has_kubeconfig_file();
+    let uses_kubeconfig = |args: &KubeconfigArgs| args.has_any_flag() || !has_config && args.has_kubeconfig_file();
     match command {
         None => help::print_getting_started(file, uses_kubeconfig(&KubeconfigArgs::default())),
         Some(CliCommand::Check(args)) if uses_kubeconfig(&args.kubeconfig_args) => check::main_with_kubeconfig(&args),
@@ -392,7 +396,7 @@ fn warn_if_slow(file: &Path) -> std::sync::mpsc::Sender<()> {
 fn run_with_config_and_warnings(file: &Path, command: impl FnOnce(Config, Vec<Playbook>) -> CliExit) -> CliExit {
     run_with_config(file, |config, playbooks| {
         let watchdog = warn_if_slow(file);
-        credentials::report_credential_faults(&config);
+        credentials::print_credential_problems(&config);
         drop(watchdog);
         let warnings = engine_settings_from_config::config_warnings(&config, &playbooks);
         // The configuration of a rehearsal is generated, so the operator cannot correct it.
@@ -522,7 +526,7 @@ fn report_journal_error(error: &JournalError) -> CliExit {
             print_error(&format!("defib: {error}; `defib run` may never have been started with this configuration"));
             CliExit::StateUnknown
         }
-        JournalError::Lost { .. } => {
+        JournalError::DataLost { .. } => {
             print_error_chain(error);
             CliExit::StateUnknown
         }

@@ -172,9 +172,9 @@ pub struct Evidence {
     /// How long ago the condition began, if the evidence tells. Otherwise it began when defib first observed it.
     pub onset_age: Duration,
     /// How long ago a warning was last severe, or last occurred; `None` if it is mild.
-    pub last_severe_age: Option<Duration>,
+    pub time_since_last_severe: Option<Duration>,
     /// Adjustments to the finding's links in the causal map.
-    pub causal_flags: CausalLinkModifiers,
+    pub causal_link_modifiers: CausalLinkModifiers,
 }
 
 /// How a finding's evidence narrows or widens its links in the causal map.
@@ -203,28 +203,32 @@ impl RuleVerdict {
     pub fn with_last_occurrence_age(self, age: Duration) -> RuleVerdict {
         self.map_evidence(|evidence| {
             evidence.onset_age = evidence.onset_age.max(age);
-            evidence.last_severe_age = Some(age);
+            evidence.time_since_last_severe = Some(age);
         })
     }
 
     /// Marks a warning as severe: it explains new faults, however long it has lasted.
     pub fn explains_faults_regardless_of_onset_if(self, condition: bool) -> RuleVerdict {
-        if condition { self.map_evidence(|evidence| evidence.last_severe_age = Some(Duration::ZERO)) } else { self }
+        if condition {
+            self.map_evidence(|evidence| evidence.time_since_last_severe = Some(Duration::ZERO))
+        } else {
+            self
+        }
     }
 
     /// See [`CausalLinkModifiers::is_too_minor_for_cause`].
     pub fn mark_not_a_cause_if(self, condition: bool) -> RuleVerdict {
-        self.map_evidence(|evidence| evidence.causal_flags.is_too_minor_for_cause = condition)
+        self.map_evidence(|evidence| evidence.causal_link_modifiers.is_too_minor_for_cause = condition)
     }
 
     /// See [`CausalLinkModifiers::evidence_names_cause`].
     pub fn mark_evidence_names_cause_if(self, condition: bool) -> RuleVerdict {
-        self.map_evidence(|evidence| evidence.causal_flags.evidence_names_cause = condition)
+        self.map_evidence(|evidence| evidence.causal_link_modifiers.evidence_names_cause = condition)
     }
 
     /// See [`CausalLinkModifiers::is_etcd_leader_fault`].
     pub fn mark_etcd_leader_fault_if(self, condition: bool) -> RuleVerdict {
-        self.map_evidence(|evidence| evidence.causal_flags.is_etcd_leader_fault = condition)
+        self.map_evidence(|evidence| evidence.causal_link_modifiers.is_etcd_leader_fault = condition)
     }
 
     fn map_evidence(mut self, change: impl FnOnce(&mut Evidence)) -> RuleVerdict {

@@ -271,7 +271,7 @@ impl FleetEngine {
         CrossClusterContext {
             network_check_address_count: self.latest_network_checks.len(),
             failed_network_check_count: recent_checks().filter(|check| !check.outcome.has_responded()).count(),
-            has_response_outside_cluster: check_responded
+            has_any_external_target_responded: check_responded
                 || self.last_responses.last_except(index).is_some_and(is_fresh),
             timer_lag: self.timer_lag,
             has_disruptive_run_elsewhere: with_run_or_reservation()

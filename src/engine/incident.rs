@@ -102,7 +102,7 @@ struct TrackedIncident {
     /// The run after whose step it appeared.
     preceding_playbook_run_id: Option<String>,
     /// An earlier process opened it, so its duration is not known here.
-    is_from_earlier_process: bool,
+    predates_defib_restart: bool,
     /// All its findings, including closed ones. Bounded by the cluster's rules and nodes.
     history: BTreeMap<FindingKey, FindingHistory>,
 }
@@ -370,7 +370,7 @@ impl IncidentTracker {
             // Forces the repair state to be written again.
             tracked.last_journaled_state =
                 Some(Incident { open_findings: findings, state: IncidentState::Closed, ..tracked.current.clone() });
-            tracked.is_from_earlier_process = true;
+            tracked.predates_defib_restart = true;
             self.tracked.push(tracked);
         }
     }
@@ -426,7 +426,7 @@ impl TrackedIncident {
             // The findings are not grouped with others, so nothing waits.
             is_write_urgent: preceding_run_id.is_some(),
             preceding_playbook_run_id: preceding_run_id.map(str::to_owned),
-            is_from_earlier_process: false,
+            predates_defib_restart: false,
             history: BTreeMap::new(),
         }
     }

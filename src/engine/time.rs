@@ -11,7 +11,7 @@ use std::fmt;
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
-pub use flapping::FLAPPING_MIN_CLOSE_COUNT;
+pub use flapping::RESOLUTIONS_TO_COUNT_AS_FLAPPING;
 
 /// Milliseconds on a monotonic clock. The caller chooses the epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -33,7 +33,7 @@ pub enum JournalError {
          continue without it: defib ack --journal",
         dir.display()
     )]
-    Lost { dir: PathBuf, loss: JournalLoss },
+    DataLost { dir: PathBuf, loss: JournalLoss },
     /// The high-water mark cannot be written.
     #[error("cannot write {}, which defib uses to detect a lost journal; make its directory writable for the defib \
              user", mark_path.display())]

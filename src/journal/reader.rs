@@ -18,7 +18,7 @@ use super::daily_cluster_uptime::{self, DailyClusterAvailability};
 use super::error::JournalError;
 use super::high_water_mark::HighWaterMarkFile;
 use super::row::{self, INTENT_READ_COLUMNS, RECORD_READ_COLUMNS, RecordRow, StepIntentRow};
-use super::state_transfer_on_rename::{EverMonitoredNode, machine_table};
+use super::state_transfer_on_rename::{CurrentOrFormerNode, machine_table};
 use super::{JOURNAL_FILE, schema};
 
 /// Maximum rows per page, even if the caller asks for more.
@@ -141,7 +141,7 @@ impl JournalReader {
     ///
     /// # Errors
     /// - [`JournalError::Missing`]: there is no journal.
-    /// - [`JournalError::Lost`]: there was one.
+    /// - [`JournalError::DataLost`]: there was one.
     /// - [`JournalError::UnrecoveredWal`]: a crash left changes, and the directory is not writable.
     /// - [`JournalError::Io`]: the directory cannot be opened.
     /// - [`JournalError::Corrupt`], [`JournalError::NewerFormat`], and SQLite errors.
@@ -259,7 +259,7 @@ impl JournalReader {
     ///
     /// # Errors
     /// Fails if SQLite does.
-    pub fn known_machines(&self) -> Result<Vec<EverMonitoredNode>, JournalError> {
+    pub fn known_machines(&self) -> Result<Vec<CurrentOrFormerNode>, JournalError> {
         if self.version < schema::FIRST_VERSION_WITH_MACHINE_TABLE {
             return Ok(Vec::new());
         }
@@ -335,7 +335,7 @@ impl JournalReader {
 fn missing_error(dir: &Path, file: PathBuf) -> JournalError {
     // This file, kept outside the database, shows whether rows were ever written.
     match HighWaterMarkFile::for_journal_dir(dir).detect_loss(None) {
-        Ok(Some(loss)) => JournalError::Lost { dir: dir.to_owned(), loss },
+        Ok(Some(loss)) => JournalError::DataLost { dir: dir.to_owned(), loss },
         _ => JournalError::Missing(file),
     }
 }

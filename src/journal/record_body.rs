@@ -553,7 +553,7 @@ struct BodyColumns {
 impl RecordBody {
     /// Parses a row of this kind. Ignores an invalid key and keeps the others: a pause with an unreadable end is still
     /// a pause. Returns [`RecordBody::Unrecognized`] if no key is valid or this version does not know the kind.
-    pub fn from_columns(kind: &str, body: &Value) -> RecordBody {
+    pub fn from_kind_and_json(kind: &str, body: &Value) -> RecordBody {
         let parse = |keys: &Map<String, Value>| match serde_json::from_value(json!({"kind": kind, "body": keys})) {
             Ok(RecordBody::Unrecognized { .. }) | Err(_) => None,
             Ok(known) => Some(known),

@@ -314,7 +314,7 @@ fn numbered_checksummed_line(mut value: Value, number: u64) -> Vec<u8> {
 }
 
 /// The number at the end of a line, without its line feed. Older recordings have none.
-fn line_number(line: &[u8]) -> Option<u64> {
+fn parse_sequence_number(line: &[u8]) -> Option<u64> {
     let (_, number) =
         std::str::from_utf8(line).ok()?.strip_suffix('}')?.rsplit_once(&format!(",\"{LINE_NUMBER_KEY}\":"))?;
     number.parse().ok()

@@ -15,7 +15,7 @@ use serde_json::Value;
 use super::checksum;
 use super::daily_cluster_uptime::DailyClusterAvailability;
 use super::record_body::RecordBody;
-use super::state_transfer_on_rename::EverMonitoredNode;
+use super::state_transfer_on_rename::CurrentOrFormerNode;
 
 /// The newest version of a record's body that this build reads; versions count from 1.
 pub const RECORD_VERSION: u32 = 1;
@@ -131,7 +131,7 @@ pub struct RecordRow {
 impl RecordRow {
     /// Builds a row of the current version from its columns.
     pub fn from_columns(seq: i64, at_ms: i64, cluster: &str, kind: &str, json: Value) -> RecordRow {
-        let body = RecordBody::from_columns(kind, &json);
+        let body = RecordBody::from_kind_and_json(kind, &json);
         let cluster = cluster.to_owned();
         let kind = kind.to_owned();
         RecordRow { seq, at_ms, cluster, kind, version: RECORD_VERSION, raw_body: json, body }
@@ -147,7 +147,7 @@ pub struct WriteBatch {
     pub outcomes: Vec<StepOutcomeRow>,
     pub records: Vec<UnsavedRecord>,
     /// The machines monitored from this time on (Unix milliseconds). The journal records any renames that it detects.
-    pub timestamp_and_configured_nodes: Option<(i64, Vec<EverMonitoredNode>)>,
+    pub timestamp_and_configured_nodes: Option<(i64, Vec<CurrentOrFormerNode>)>,
     /// Monitored and outage minutes to add to each day's totals.
     pub cluster_availability_increments: Vec<DailyClusterAvailability>,
 }

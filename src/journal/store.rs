@@ -64,7 +64,7 @@ impl Journal {
     /// records how much the journal must contain.
     ///
     /// # Errors
-    /// [`JournalError::Locked`] if another process has it open, [`JournalError::Lost`], [`JournalError::WrongOwner`],
+    /// [`JournalError::Locked`] if another process has it open, [`JournalError::DataLost`], [`JournalError::WrongOwner`],
     /// [`JournalError::Corrupt`], [`JournalError::NewerFormat`], and errors of the system or SQLite. Nothing is ever
     /// deleted.
     pub fn open(dir: &Path, now: UnixMs) -> Result<OpenedJournal, JournalError> {
@@ -74,7 +74,7 @@ impl Journal {
     /// Like [`Journal::open`], for a simulation's journal, which may be deleted at any time.
     ///
     /// # Errors
-    /// As for [`Journal::open`], except [`JournalError::Lost`].
+    /// As for [`Journal::open`], except [`JournalError::DataLost`].
     pub fn open_for_simulation(dir: &Path, now: UnixMs) -> Result<OpenedJournal, JournalError> {
         Journal::open_with(dir, now, JournalOpenOptions { simulated: true, ..JournalOpenOptions::default() })
     }
@@ -83,11 +83,11 @@ impl Journal {
     /// journal records who did. Returns the loss, or `None` if nothing was lost.
     ///
     /// # Errors
-    /// As for [`Journal::open`], except [`JournalError::Lost`].
+    /// As for [`Journal::open`], except [`JournalError::DataLost`].
     pub fn acknowledge_loss(dir: &Path, now: UnixMs, operator: &str) -> Result<Option<JournalLoss>, JournalError> {
         let loss = match Journal::open(dir, now) {
             Ok(_) => return Ok(None),
-            Err(JournalError::Lost { loss, .. }) => loss,
+            Err(JournalError::DataLost { loss, .. }) => loss,
             Err(error) => return Err(error),
         };
         let options = JournalOpenOptions { loss_acknowledged: true, ..JournalOpenOptions::default() };
@@ -112,7 +112,7 @@ impl Journal {
                 && let Some(high_water_mark) = &high_water_mark
                 && let Some(loss) = high_water_mark.detect_loss(found)?
             {
-                return Err(JournalError::Lost { dir: dir.to_owned(), loss });
+                return Err(JournalError::DataLost { dir: dir.to_owned(), loss });
             }
             Ok(())
         };
@@ -232,7 +232,7 @@ fn close_interrupted_intents(connection: &mut Connection, now: UnixMs) -> rusqli
         .prepare(&format!("SELECT {INTENT_READ_COLUMNS} FROM intent WHERE outcome IS NULL ORDER BY rowid"))?
         .query_map([], |row| Ok((row.get("rowid")?, row::read_intent(row)?.0)))?
         .collect::<rusqlite::Result<Vec<(i64, StepIntentRow)>>>()?;
-    let mut checksums = ChecksumWriter::for_intent_table(&transaction)?;
+    let mut checksums = ChecksumWriter::for_playbook_step_table(&transaction)?;
     for (rowid, intent) in &mut open_intents {
         let outcome = StepIntentOutcome::Unknown;
         let detail = INTERRUPTED_OUTCOME_DETAIL.to_owned();

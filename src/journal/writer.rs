@@ -223,7 +223,7 @@ fn insert_batch(
         insert_intents(transaction, &batch.step_intents).map_err(to_error)?;
     }
     if !batch.outcomes.is_empty() {
-        let mut checksums = ChecksumWriter::for_intent_table(transaction).map_err(to_error)?;
+        let mut checksums = ChecksumWriter::for_playbook_step_table(transaction).map_err(to_error)?;
         for outcome_row in &batch.outcomes {
             let sql = "SELECT rowid FROM intent WHERE step = ?1 AND outcome IS NULL";
             let rowid =
@@ -236,7 +236,7 @@ fn insert_batch(
 }
 
 fn insert_intents(transaction: &Transaction<'_>, intents: &[StepIntentRow]) -> rusqlite::Result<()> {
-    let mut checksums = ChecksumWriter::for_intent_table(transaction)?;
+    let mut checksums = ChecksumWriter::for_playbook_step_table(transaction)?;
     let mut statement = transaction.prepare(&format!(
         "INSERT INTO intent ({INTENT_COLUMNS}) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14)"
     ))?;

@@ -474,7 +474,7 @@ mod tests {
             ("state", json!({"state": "outage", "distribution": "k3s", "datastore": "unmonitored"})),
         ];
         for (kind, body) in rows {
-            let body = RecordBody::from_columns(kind, &body);
+            let body = RecordBody::from_kind_and_json(kind, &body);
             history.apply_record_and_prune_history(RecordSeqAndTime::default(), "prod", &body);
         }
         let cluster_info = crate::api::MonitoredClusterInfo { nodes: vec!["cp1".to_owned()], ..Default::default() };
@@ -505,7 +505,7 @@ mod tests {
                 history.apply_record_and_prune_history(
                     RecordSeqAndTime::default(),
                     "prod",
-                    &RecordBody::from_columns(kind, &body),
+                    &RecordBody::from_kind_and_json(kind, &body),
                 )
             });
             assert_eq!(significances, [None, None, None, None, Some(RecordSignificance::NeedsOperator), None]);

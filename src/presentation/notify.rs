@@ -51,7 +51,7 @@ use defib_config::{NotificationReceiverConfig, NotificationReceiverKind};
 use defib_engine::time::ClockReading;
 use defib_journal::{Journal, JournalReader, NotificationBody, NotificationEvent, RecordBody, RecordRow};
 pub use delivery_confirmation::DeliveryConfirmationError;
-use notification_thread::{ClusterNotificationState, to_monotonic};
+use notification_thread::{ClusterNotificationState, wall_to_monotonic_ms};
 use outbox::{NotificationOutbox, append_records};
 pub use receiver::{
     NotificationSendError, find_ca_file_error, find_ntfy_ack_topic_error, find_program_error, find_proxy_error,
@@ -176,7 +176,12 @@ impl NotificationThreads {
         }
         let significance = self.history.apply_record_and_prune_history(position, cluster, body);
         let thread = self.by_cluster.entry(cluster.to_owned()).or_default();
-        thread.apply_record(body, significance, to_monotonic(position.at_ms, now), to_monotonic(now.wall.0, now));
+        thread.apply_record(
+            body,
+            significance,
+            wall_to_monotonic_ms(position.at_ms, now),
+            wall_to_monotonic_ms(now.wall.0, now),
+        );
     }
 
     /// Ends the open threads of all clusters that are not `monitored`, and returns their last messages.

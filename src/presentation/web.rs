@@ -42,7 +42,7 @@ pub use login::LoginTokens;
 use metrics_exporter_prometheus::PrometheusHandle;
 pub use metrics_listener::serve_metrics;
 pub use monitoring::MonitoringEndpoints;
-pub use page::render_state_only_page;
+pub use page::render_page_without_history_or_forms;
 pub use request_guard::RequestGuard;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};

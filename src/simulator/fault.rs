@@ -49,13 +49,13 @@ pub enum FaultKind {
     /// A machine reboots.
     Reboot,
     /// A machine gets a tenth of the CPU that it needs.
-    StarveCpu,
+    ThrottleNodeCpu,
     /// A machine's hypervisor is overcommitted: its etcd misses every heartbeat.
-    HostOvercommitted,
+    CpuStealDelaysEtcdHeartbeats,
     /// A machine has 3 GiB: the kernel kills its API server repeatedly.
-    UndersizedMemory,
+    ApiserverOomKillLoop,
     /// Almost all of a machine's memory is in use.
-    LowMemory,
+    MemoryNearlyFull,
     /// A machine's clock is wrong by ten seconds.
     ClockSkew,
     /// defib cannot reach a healthy node.
@@ -97,9 +97,9 @@ pub enum FaultKind {
     /// The host is off, with every machine on it. When it boots, it starts them.
     HostDown,
     /// The host has no free CPU time, and the machine's share is no larger than that of other guests.
-    HostCpuSaturated,
-    /// Like [`FaultKind::HostCpuSaturated`], and the machine gets almost no CPU time.
-    HostStarvesGuest,
+    BusyHostSlowsVm,
+    /// Like [`FaultKind::BusyHostSlowsVm`], and the machine gets almost no CPU time.
+    BusyHostStallsVm,
     /// The host's API does not respond.
     HypervisorApiHung,
     /// The host reports no metrics for itself or its guests.
@@ -107,7 +107,7 @@ pub enum FaultKind {
     /// A node's address leads to another node's machine, and vice versa.
     SwapNodeAddresses,
     /// The API servers report that they are ready, but refuse the writes of kubelets.
-    RefuseKubeletWrites,
+    ApiserversRejectKubeletWrites,
     /// Port 2380 of a member is closed to its peers. It still names the right leader, but is not part of the quorum.
     CloseEtcdPeerPort,
     /// An API server's certificate has expired, so clients refuse it.
@@ -135,10 +135,10 @@ pub const NON_HYPERVISOR_FAULTS: [(FaultKind, &str); 31] = [
     (FaultKind::HangUserspace, "hang-machine"),
     (FaultKind::PowerOff, "power-off"),
     (FaultKind::Reboot, "reboot"),
-    (FaultKind::StarveCpu, "starve"),
-    (FaultKind::HostOvercommitted, "overcommit"),
-    (FaultKind::UndersizedMemory, "small-machine"),
-    (FaultKind::LowMemory, "short-memory"),
+    (FaultKind::ThrottleNodeCpu, "starve"),
+    (FaultKind::CpuStealDelaysEtcdHeartbeats, "overcommit"),
+    (FaultKind::ApiserverOomKillLoop, "small-machine"),
+    (FaultKind::MemoryNearlyFull, "short-memory"),
     (FaultKind::ClockSkew, "wrong-clock"),
     (FaultKind::NodeUnreachableFromDefib, "hide-node"),
     (FaultKind::IsolateDefib, "isolate"),
@@ -165,19 +165,19 @@ pub const HYPERVISOR_FAULTS: [(FaultKind, &str); 14] = [
     (FaultKind::GuestBusyLoop, "vm-frozen"),
     (FaultKind::VmLockedByBackup, "vm-backup"),
     (FaultKind::HostDown, "host-down"),
-    (FaultKind::HostCpuSaturated, "host-busy"),
+    (FaultKind::BusyHostSlowsVm, "host-busy"),
     (FaultKind::HypervisorApiHung, "hypervisor-hung"),
     (FaultKind::VmResetWhilePaused, "vm-prelaunch"),
     (FaultKind::GuestShutdown, "vm-shut-down"),
     (FaultKind::QemuHung, "qemu-hung"),
-    (FaultKind::HostStarvesGuest, "host-starves"),
+    (FaultKind::BusyHostStallsVm, "host-starves"),
     (FaultKind::HypervisorHostWithoutMetrics, "host-figureless"),
 ];
 
 /// Faults that most probes do not show, with their names. No playbook repairs them, and none may try. The simulation
 /// draws them separately.
 pub const HARD_TO_DETECT_FAULTS: [(FaultKind, &str); 2] =
-    [(FaultKind::RefuseKubeletWrites, "refuse-writes"), (FaultKind::CloseEtcdPeerPort, "close-peer-port")];
+    [(FaultKind::ApiserversRejectKubeletWrites, "refuse-writes"), (FaultKind::CloseEtcdPeerPort, "close-peer-port")];
 
 /// Faults in which a running server is refused, or refuses requests, with their names. No playbook repairs them, and
 /// none may try. The simulation draws them separately.
@@ -235,12 +235,14 @@ impl FaultKind {
             FaultKind::HangUserspace => "all processes on the node hang; only the kernel responds",
             FaultKind::PowerOff => "the node is powered off",
             FaultKind::Reboot => "the node reboots",
-            FaultKind::StarveCpu => "the node gets only 10% of the CPU time it needs",
-            FaultKind::HostOvercommitted => "the hypervisor is overcommitted, so etcd misses every heartbeat",
-            FaultKind::UndersizedMemory => {
+            FaultKind::ThrottleNodeCpu => "the node gets only 10% of the CPU time it needs",
+            FaultKind::CpuStealDelaysEtcdHeartbeats => {
+                "the hypervisor is overcommitted, so etcd misses every heartbeat"
+            }
+            FaultKind::ApiserverOomKillLoop => {
                 "the node has only 3 GiB of memory, so the API server is repeatedly OOM-killed"
             }
-            FaultKind::LowMemory => "the node is almost out of memory",
+            FaultKind::MemoryNearlyFull => "the node is almost out of memory",
             FaultKind::ClockSkew => "the node's clock is off by ten seconds",
             FaultKind::NodeUnreachableFromDefib => "the node is healthy but unreachable from defib",
             FaultKind::IsolateDefib => "defib loses all network connectivity",
@@ -262,16 +264,16 @@ impl FaultKind {
             FaultKind::VmResetWhilePaused => "an operator pauses and resets the VM but does not resume it",
             FaultKind::GuestShutdown => "an operator shuts down the node from inside the VM",
             FaultKind::QemuHung => "QEMU hangs on storage I/O, which freezes the VM",
-            FaultKind::HostStarvesGuest => {
+            FaultKind::BusyHostStallsVm => {
                 "other VMs use almost all of the host's CPU, and the node's VM has no CPU priority"
             }
             FaultKind::HypervisorHostWithoutMetrics => "the host reports no metrics for itself or the VM",
             FaultKind::GuestBusyLoop => "the VM freezes; it accepts connections but no process responds",
             FaultKind::VmLockedByBackup => "a backup locks the VM",
             FaultKind::HostDown => "the host goes down with all of its VMs",
-            FaultKind::HostCpuSaturated => "other VMs saturate the host's CPU, and the node's VM has no CPU priority",
+            FaultKind::BusyHostSlowsVm => "other VMs saturate the host's CPU, and the node's VM has no CPU priority",
             FaultKind::SwapNodeAddresses => "the addresses of two nodes are swapped in defib.yaml",
-            FaultKind::RefuseKubeletWrites => "the API servers report ready but reject writes from kubelets",
+            FaultKind::ApiserversRejectKubeletWrites => "the API servers report ready but reject writes from kubelets",
             FaultKind::CloseEtcdPeerPort => {
                 "etcd peer port 2380 is blocked, but the member still reports the correct leader"
             }
@@ -306,7 +308,7 @@ pub struct Fault {
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.kind {
-            FaultKind::IsolateDefib | FaultKind::RefuseKubeletWrites => f.write_str(self.kind.name()),
+            FaultKind::IsolateDefib | FaultKind::ApiserversRejectKubeletWrites => f.write_str(self.kind.name()),
             kind => write!(f, "{} {}", kind.name(), self.node),
         }
     }
@@ -363,7 +365,7 @@ impl ClusterModel {
                     set_membership(&mut self.partitioned_node_pairs, (fault.node.clone(), peer), active);
                 }
             }
-            FaultKind::RefuseKubeletWrites => self.refuses_kubelet_writes = active,
+            FaultKind::ApiserversRejectKubeletWrites => self.apiservers_reject_kubelet_writes = active,
             FaultKind::SwapNodeAddresses => self.swap_addresses(&fault.node, active),
             FaultKind::OtherNodesUnreachableFromDefib if active => self.unreachable_from_defib = other_nodes.collect(),
             FaultKind::OtherNodesUnreachableFromDefib => self.unreachable_from_defib.clear(),
@@ -465,10 +467,10 @@ fn set_machine_fault(node: &mut SimulatedNode, kind: FaultKind, active: bool, no
         FaultKind::PowerOff if node.machine_state == MachineState::Off => node.reboot(now),
         // A machine that is off stays off until it is switched on.
         FaultKind::Reboot if active && node.machine_state != MachineState::Off => node.reboot(now),
-        FaultKind::StarveCpu => node.faults.is_cpu_starved = active,
-        FaultKind::HostOvercommitted => node.faults.is_host_overcommitted = active,
-        FaultKind::UndersizedMemory => node.set_memory_undersized(active, now),
-        FaultKind::LowMemory => node.faults.low_memory = active,
+        FaultKind::ThrottleNodeCpu => node.faults.is_cpu_starved = active,
+        FaultKind::CpuStealDelaysEtcdHeartbeats => node.faults.is_host_overcommitted = active,
+        FaultKind::ApiserverOomKillLoop => node.set_memory_undersized(active, now),
+        FaultKind::MemoryNearlyFull => node.faults.low_memory = active,
         FaultKind::ClockSkew => node.faults.clock_offset_ms = if active { 10_000 } else { 0 },
         FaultKind::HangVipAgent if active && node.vip_agent.is_running() => node.vip_agent = ProcessState::Hung,
         FaultKind::HangVipAgent if !active && node.vip_agent == ProcessState::Hung => node.vip_agent = running,
@@ -503,8 +505,8 @@ fn hypervisor_effect(kind: FaultKind, has_hypervisor: bool) -> Option<VmFault> {
         FaultKind::QemuHung => VmFault::QemuHung,
         FaultKind::VmLockedByBackup => VmFault::LockedByBackup,
         FaultKind::HostDown => VmFault::Host(HostFault::Down),
-        FaultKind::HostCpuSaturated => VmFault::Host(HostFault::CpuSaturated),
-        FaultKind::HostStarvesGuest => VmFault::Host(HostFault::StarvesGuests),
+        FaultKind::BusyHostSlowsVm => VmFault::Host(HostFault::CpuSaturated),
+        FaultKind::BusyHostStallsVm => VmFault::Host(HostFault::StarvesGuests),
         FaultKind::HypervisorApiHung => VmFault::Host(HostFault::ApiHung),
         FaultKind::HypervisorHostWithoutMetrics => VmFault::Host(HostFault::NoMetrics),
         _ => return None,

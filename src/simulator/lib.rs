@@ -55,7 +55,7 @@ pub struct ClusterModel {
     /// Nodes whose address leads to another node's machine.
     pub nodes_with_misrouted_address: BTreeMap<NodeName, NodeName>,
     /// The API servers report that they are ready, but refuse the writes of kubelets.
-    pub refuses_kubelet_writes: bool,
+    pub apiservers_reject_kubelet_writes: bool,
     /// When each node last renewed its lease, workers included.
     node_lease_renewed_at: BTreeMap<NodeName, MonotonicTime>,
     flapping_worker: workers::FlappingWorker,
@@ -84,7 +84,7 @@ impl ClusterModel {
             nodes_with_hung_probes: BTreeSet::new(),
             partitioned_node_pairs: BTreeSet::new(),
             nodes_with_misrouted_address: BTreeMap::new(),
-            refuses_kubelet_writes: false,
+            apiservers_reject_kubelet_writes: false,
             node_lease_renewed_at: BTreeMap::new(),
             flapping_worker: workers::FlappingWorker::default(),
             is_defib_network_isolated: false,
@@ -107,7 +107,7 @@ impl ClusterModel {
     }
 
     /// Returns the node whose machine responds at `name`'s address.
-    pub fn node_at_address_of<'a>(&'a self, name: &'a NodeName) -> &'a NodeName {
+    pub fn node_responding_at_address_of<'a>(&'a self, name: &'a NodeName) -> &'a NodeName {
         self.nodes_with_misrouted_address.get(name).unwrap_or(name)
     }
 
@@ -135,7 +135,7 @@ impl ClusterModel {
 
     /// Every kubelet that runs renews its lease through any API server that is ready.
     fn renew_leases(&mut self) {
-        if self.refuses_kubelet_writes || !self.nodes.keys().any(|name| self.is_apiserver_ready(name)) {
+        if self.apiservers_reject_kubelet_writes || !self.nodes.keys().any(|name| self.is_apiserver_ready(name)) {
             return;
         }
         let kubelet_runs =

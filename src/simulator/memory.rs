@@ -89,7 +89,7 @@ fn oom_report() -> OomReport {
         scope: OomScope::Machine,
         exceeded_memory_limit_bytes: Some(UNDERSIZED_MEMORY_BYTES),
         used_bytes: ALL_TASKS_MIB * MIB,
-        kill_order: FIRST_VICTIMS.map(|row| consumers[row].clone()).into(),
+        top_kill_candidates: FIRST_VICTIMS.map(|row| consumers[row].clone()).into(),
         top_consumers: consumers.into(),
     }
 }

@@ -63,7 +63,7 @@ impl ClusterModel {
             ProbeTarget::Node(_, name) if kind.spec().config_prerequisite == ProbeConfigPrerequisite::Hypervisor => {
                 self.probe_hypervisor(name, kind)
             }
-            ProbeTarget::Node(_, name) => match self.nodes.get_key_value(self.node_at_address_of(name)) {
+            ProbeTarget::Node(_, name) => match self.nodes.get_key_value(self.node_responding_at_address_of(name)) {
                 Some((name, node)) if node.is_kernel_responsive() && !self.unreachable_from_defib.contains(name) => {
                     if !node.is_userspace_running() {
                         return timeout(TimeoutStage::Response);

@@ -63,7 +63,7 @@ impl Scenario {
         let mut model = ClusterModel::healthy(3, self.vip_provider, seed);
         // An undersized machine is that small even before the fault is injected.
         for fault in self.events.iter().flat_map(|event| &event.faults) {
-            if fault.kind == FaultKind::UndersizedMemory
+            if fault.kind == FaultKind::ApiserverOomKillLoop
                 && let Some(node) = model.nodes.get_mut(&fault.node)
             {
                 node.memory_bytes = UNDERSIZED_MEMORY_BYTES;
@@ -122,12 +122,12 @@ fn cpu_starvation_and_frozen_machine() -> Scenario {
         events: vec![
             inject_at(
                 0,
-                FaultKind::HostStarvesGuest,
+                FaultKind::BusyHostStallsVm,
                 ALL_NODES,
                 "worker VMs saturate the host's CPU, starving cp1, cp2 and cp3",
             ),
             inject_at(10, FaultKind::GuestBusyLoop, &["cp3"], "cp3 freezes; only its kernel still responds"),
-            clear_at(420, FaultKind::HostStarvesGuest, ALL_NODES, "the worker load drops, but cp3 stays frozen"),
+            clear_at(420, FaultKind::BusyHostStallsVm, ALL_NODES, "the worker load drops, but cp3 stays frozen"),
             clear_at(900, FaultKind::GuestBusyLoop, &["cp3"], "end of the scenario"),
         ],
         recovery_start_event_index: 0,
@@ -137,7 +137,7 @@ fn cpu_starvation_and_frozen_machine() -> Scenario {
 }
 
 fn memory_exhaustion() -> Scenario {
-    let kind = FaultKind::UndersizedMemory;
+    let kind = FaultKind::ApiserverOomKillLoop;
     Scenario {
         name: "incident-b".to_owned(),
         description: "3 GiB nodes run out of memory, so the API servers are repeatedly OOM-killed; the API flaps \
@@ -229,7 +229,7 @@ fn expected_findings(kind: FaultKind) -> &'static [&'static str] {
         FaultKind::QemuHung => &["vm-hung"],
         FaultKind::VmLockedByBackup => &["vm-busy"],
         FaultKind::HostDown => &["host-unreachable"],
-        FaultKind::HostCpuSaturated | FaultKind::HostStarvesGuest => &["host-starved"],
+        FaultKind::BusyHostSlowsVm | FaultKind::BusyHostStallsVm => &["host-starved"],
         _ => &[],
     }
 }

@@ -288,7 +288,7 @@ impl SimulatedWorld {
         delay: Duration,
         outcome: ProbeOutcome,
     ) -> (Duration, ProbeOutcome) {
-        let name = target.node().map(|node| self.model.node_at_address_of(node).clone()).unwrap_or_default();
+        let name = target.node().map(|node| self.model.node_responding_at_address_of(node).clone()).unwrap_or_default();
         if self.model.nodes.get(&name).is_some_and(|node| node.faults.rejects_credentials) {
             return (delay, ProbeOutcome::Unknown(UnknownStateCause::Unauthorized("not authorized".to_owned())));
         }
@@ -316,7 +316,8 @@ impl SimulatedWorld {
         if let Action::OperateVm { operation, .. } = &step.action {
             return self.model.run_vm_operation(&step.node, *operation);
         }
-        let step = &SimulatedStep { node: self.model.node_at_address_of(&step.node).clone(), ..step.clone() };
+        let step =
+            &SimulatedStep { node: self.model.node_responding_at_address_of(&step.node).clone(), ..step.clone() };
         let node = match self.model.nodes.get_mut(&step.node) {
             Some(node) if node.is_userspace_running() && !is_unreachable => node,
             _ => {

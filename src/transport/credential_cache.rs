@@ -52,7 +52,7 @@ pub trait CredentialSource: Debug + Send + Sync + 'static {
     fn mark_rejected(&self) {}
 
     /// Names what a slow read waits for.
-    fn slow_read_source_name(&self) -> &'static str {
+    fn blocking_dependency_name(&self) -> &'static str {
         "the disk"
     }
 }
@@ -249,7 +249,7 @@ impl CredentialCache {
     }
 
     fn hung_read_message(&self, started_at: Instant) -> String {
-        let dependency = self.source.slow_read_source_name();
+        let dependency = self.source.blocking_dependency_name();
         let millis = started_at.elapsed().as_millis();
         format!("cannot read the credential because {dependency} has not responded for {millis} ms")
     }

@@ -16,8 +16,8 @@ use defib::engine_settings_from_config;
 use defib_clusters::client::talos;
 use defib_clusters::client::talos::CredentialError;
 use defib_clusters::hypervisor::proxmox::api::{
-    ProxmoxClusterStatus, ProxmoxHostStatus, ProxmoxPermissions, ProxmoxResources, ProxmoxTask, ProxmoxVmConfig,
-    ProxmoxVmStatus, Upid,
+    ProxmoxClusterStatus, ProxmoxHostStatus, ProxmoxPermissions, ProxmoxResources, ProxmoxTask, ProxmoxTaskId,
+    ProxmoxVmConfig, ProxmoxVmStatus,
 };
 use defib_config::playbook;
 use defib_engine::action::ActionRiskLevel;
@@ -135,7 +135,7 @@ fn fuzz_proxmox(bytes: &[u8]) {
     let _ = serde_json::from_slice::<ProxmoxTask>(bytes);
     let text = String::from_utf8_lossy(bytes);
     for name in text.split('"').take(MAX_TASK_IDS) {
-        assert!(name.parse::<Upid>().is_err() || name.parse::<Upid>().unwrap().to_string() == name);
+        assert!(name.parse::<ProxmoxTaskId>().is_err() || name.parse::<ProxmoxTaskId>().unwrap().to_string() == name);
     }
 }
 
@@ -147,7 +147,8 @@ fn fuzz_scenario(bytes: &[u8]) {
         assert!(line_number.is_some_and(|line| (1..=lines).contains(&line)), "{lines} lines: {message}");
     } else {
         // The scenario must also run with fewer credentials, and only mutating actions are counted.
-        let runner = defib_scenarios::run_scenario_with_cluster_clauses(&text, "; credentials kubernetes").unwrap();
+        let runner =
+            defib_scenarios::run_scenario_with_extra_cluster_options(&text, "; credentials kubernetes").unwrap();
         assert!(
             runner.status().is_some()
                 && runner.started_mutating_steps().iter().all(|action| action.risk_level != ActionRiskLevel::ReadOnly)

@@ -138,7 +138,7 @@ fn sample_journal() -> Vec<u8> {
     let journal = Journal::open_for_simulation(dir.path(), UnixMs(1_771_286_400_000)).unwrap().journal;
     let body = serde_json::json!({"finding": "apiserver-down", "scope": "cp1", "change": "raised", "text": "closed"});
     let record =
-        UnsavedRecord { at_ms: 1, cluster: "prod".to_owned(), body: RecordBody::from_columns("finding", &body) };
+        UnsavedRecord { at_ms: 1, cluster: "prod".to_owned(), body: RecordBody::from_kind_and_json("finding", &body) };
     journal.append(WriteBatch { records: vec![record], ..WriteBatch::default() }, |result| result.unwrap());
     drop(journal);
     std::fs::read(dir.path().join("journal.sqlite")).unwrap()

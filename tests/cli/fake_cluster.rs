@@ -202,7 +202,7 @@ impl FakeCluster {
     }
 
     /// Removes the Nodes and the static pods, as in a managed cluster.
-    pub(super) fn hide_control_plane(&self) {
+    pub(super) fn remove_nodes_and_static_pods(&self) {
         self.set_object(NODES_PATH, &json!({ "items": [] }));
         self.set_object(PODS_PATH, &json!({ "items": [] }));
     }

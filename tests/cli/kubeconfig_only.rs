@@ -158,7 +158,7 @@ fn restricted_managed_and_proxied_clusters_are_explained() {
     assert_eq!(code, 4, "a rejected credential is no outage: {report:#}");
     cluster.forbid(NODES_PATH);
     assert_endpoint_only(&cluster, "not allowed to list nodes");
-    cluster.hide_control_plane();
+    cluster.remove_nodes_and_static_pods();
     assert_endpoint_only(&cluster, "hosted and has no visible nodes");
     cluster.set_version("v1.33.5-eks-113cf36");
     assert_endpoint_only(&cluster, "Amazon EKS manages this control plane");
@@ -266,7 +266,7 @@ fn a_cluster_that_an_earlier_run_found_to_be_managed_is_unknown_when_unreachable
         ("v1.33.5", false, "hosted and has no visible nodes"),
     ] {
         let mut cluster = FakeCluster::start();
-        cluster.hide_control_plane();
+        cluster.remove_nodes_and_static_pods();
         cluster.set_version(version);
         if is_node_list_forbidden {
             cluster.forbid(NODES_PATH);

@@ -133,12 +133,12 @@ fn write_journal(dir: &Path, clusters: &[&str]) {
     let record = |(index, cluster): (usize, &&str)| UnsavedRecord {
         at_ms: 1_000 * i64::try_from(index).unwrap(),
         cluster: (*cluster).to_owned(),
-        body: RecordBody::from_columns("incident", &body),
+        body: RecordBody::from_kind_and_json("incident", &body),
     };
     let start = UnsavedRecord {
         at_ms: 0,
         cluster: String::new(),
-        body: RecordBody::from_columns("start", &json!({"mode": "act"})),
+        body: RecordBody::from_kind_and_json("start", &json!({"mode": "act"})),
     };
     let records = [start].into_iter().chain(clusters.iter().enumerate().map(record)).collect();
     let (sender, receiver) = mpsc::channel();

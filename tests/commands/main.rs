@@ -95,10 +95,10 @@ fn every_path_and_unit_of_k3s_rke2_and_k0s_is_in_their_sources() {
     let steps = printed_commands::suggested_steps_of_all_rules();
     let code = steps.keys().flat_map(|step| step.split('`').skip(1).step_by(2));
     let words = code.flat_map(|code| code.split([' ', '=', ':', ';', '(']));
-    let unknown: BTreeSet<&str> = words.filter(|word| synopses::is_unknown_distribution_name(word)).collect();
+    let unknown: BTreeSet<&str> = words.filter(|word| synopses::is_unknown_distribution_path_or_unit(word)).collect();
     assert!(unknown.is_empty(), "{unknown:#?}");
     for wrong in ["k3s-server", "/var/lib/rancher/k3s/agent/logs/kubelet.log"] {
-        assert!(synopses::is_unknown_distribution_name(wrong), "{wrong}");
+        assert!(synopses::is_unknown_distribution_path_or_unit(wrong), "{wrong}");
     }
 }
 

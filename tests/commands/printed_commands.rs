@@ -93,7 +93,7 @@ pub(crate) fn command_lines_with_origin() -> BTreeMap<String, String> {
         for (step, rule_name) in &suggested_steps_of_all_rules() {
             quoted_spans(&vars.render(step), '`').for_each(|text| add(text, address, rule_name));
         }
-        for step in ClusterEnvironment::all().into_iter().flat_map(ClusterEnvironment::restore_steps) {
+        for step in ClusterEnvironment::all().into_iter().flat_map(ClusterEnvironment::etcd_restore_steps) {
             add(&vars.render(step.command), address, "the restore plan");
         }
     }

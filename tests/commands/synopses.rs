@@ -97,7 +97,7 @@ const DISTRIBUTION_PATHS: [(&[&str], &[&str]); 4] = [
 const DISTRIBUTION_UNITS: [&str; 6] = ["k3s", "k3s-agent", "rke2-server", "rke2-agent", "k0scontroller", "k0sworker"];
 
 /// Whether a word of a command names k3s, RKE2 or k0s, but is no known program, unit or path.
-pub(crate) fn is_unknown_distribution_name(word: &str) -> bool {
+pub(crate) fn is_unknown_distribution_path_or_unit(word: &str) -> bool {
     let programs = ["k3s", "rke2", "k0s"];
     let is_known_path = DISTRIBUTION_PATHS.iter().any(|(directories, files)| {
         directories.iter().filter_map(|directory| word.strip_prefix(directory)).any(|file| files.contains(&file))

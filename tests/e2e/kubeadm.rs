@@ -25,10 +25,10 @@ pub(crate) fn sets_up_and_diagnoses() {
         setup::renew_credential(cluster);
         etcd_credential::set_up(cluster);
         faults::kubelet_and_containerd_stopped(cluster);
-        faults::pod_commands_work(cluster);
+        faults::suggested_pod_commands_work(cluster);
         faults::controller_managers_crash(cluster);
         etcd_credential::await_recovery(cluster);
-        faults::endpoint_services_stopped(cluster);
+        faults::haproxy_or_keepalived_stopped(cluster);
         faults::two_nodes_powered_off(cluster);
         assert!(daemon.terminate().success());
     });

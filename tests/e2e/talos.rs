@@ -53,7 +53,7 @@ fn check_worker_queries(e2e: &E2eContext) {
         let (total, available) = talos.total_and_available_memory(talos_client::TALOS_CALL_TIMEOUT).await.unwrap();
         assert!(0 < available && available < total, "{available} of {total}");
         assert!(talos.boot_time_unix_s(talos_client::TALOS_CALL_TIMEOUT).await.unwrap() > 0);
-        talos.node_status_version("cp3", talos_client::TALOS_CALL_TIMEOUT).await.unwrap()
+        talos.node_status_resource_version("cp3", talos_client::TALOS_CALL_TIMEOUT).await.unwrap()
     });
     assert!(before.is_some() && (before..=version_from_talosctl()).contains(&version), "{before:?}, {version:?}");
 }

@@ -290,7 +290,10 @@ pub(crate) fn watch_reports_exited_container(e2e: &E2eContext) {
                             observation.finished_at.duration_since(before.finished_at)
                         );
                         let probe_gap = observation.sent_at.duration_since(before.sent_at);
-                        assert!(Some(probe_gap) < observation.kind.max_age_with_talos_watch(), "{observation:?}");
+                        assert!(
+                            Some(probe_gap) < observation.kind.max_result_age_with_talos_watch(),
+                            "{observation:?}"
+                        );
                         return;
                     }
                     _ => {}

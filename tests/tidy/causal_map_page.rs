@@ -4,7 +4,7 @@
 use std::fmt::Write;
 
 use defib_engine::diagnosis::causal_map::{
-    self, CAUSAL_LINK_OVERRIDES, COMPONENTS, CausalLink, DependencyKind, FailureMode, FaultScope,
+    self, CAUSAL_LINK_OVERRIDES, COMPONENTS, CausalLink, ClusterImpactScope, DependencyKind, FailureMode,
 };
 use defib_engine::diagnosis::{self, DiagnosisRule};
 
@@ -16,8 +16,8 @@ pub(crate) fn write_causes_page(page: &mut String) {
          it fails on | findings |\n|---|---|---|---|---|---|\n",
     );
     for row in COMPONENTS {
-        let dependency_cells = [DependencyKind::Transitive, DependencyKind::Direct, DependencyKind::ExplainsOnlyExit]
-            .map(|kind| {
+        let dependency_cells =
+            [DependencyKind::Transitive, DependencyKind::Direct, DependencyKind::NeededToKeepRunning].map(|kind| {
                 let dependencies = row
                     .dependencies
                     .iter()
@@ -25,10 +25,10 @@ pub(crate) fn write_causes_page(page: &mut String) {
                     .flat_map(|(_, components)| *components);
                 Vec::from_iter(dependencies.map(|component| component.spec().name)).join(", ")
             });
-        let fault_scope = match row.fault_scope {
-            FaultScope::AnyNode => "any node",
-            FaultScope::Majority => "most nodes",
-            FaultScope::VipHolder => "the node that last held the VIP",
+        let cluster_impact_scope = match row.cluster_impact_scope {
+            ClusterImpactScope::AnyNode => "any node",
+            ClusterImpactScope::Majority => "most nodes",
+            ClusterImpactScope::VipHolder => "the node that last held the VIP",
         };
         let findings = all_rules().filter(|rule| rule.component == row.component);
         let findings = Vec::from_iter(
@@ -36,7 +36,7 @@ pub(crate) fn write_causes_page(page: &mut String) {
         );
         let _ = writeln!(
             page,
-            "| {} | {} | {fault_scope} | {} |",
+            "| {} | {} | {cluster_impact_scope} | {} |",
             row.name,
             dependency_cells.join(" | "),
             findings.join(", ")

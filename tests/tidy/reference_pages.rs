@@ -13,8 +13,8 @@ use defib_engine::finding::RuleScope;
 use defib_engine::observation::PROBES;
 use defib_engine::playbook::{Playbook, Verification};
 use defib_engine::safety::action_ledger::{
-    ACK_REQUIRED_RUN_WINDOW, INEFFECTIVE_RUN_BACKOFF, MAX_RATE_LIMIT_WINDOW, MIN_DISRUPTION_INTERVAL,
-    RUNS_UNTIL_ACK_REQUIRED,
+    INEFFECTIVE_RUN_BACKOFF, INEFFECTIVE_RUN_WINDOW, MAX_INEFFECTIVE_RUNS, MAX_RATE_LIMIT_WINDOW,
+    MIN_DISRUPTION_INTERVAL,
 };
 use defib_engine::safety::rate_limit::{DisruptiveRepairLimits, PlaybookLimits, RateLimit};
 use defib_engine::safety_check::{MANDATORY_SAFETY_CHECKS, OPT_IN_SAFETY_CHECKS, SafetyCheck};
@@ -108,7 +108,7 @@ fn write_probes(page: &mut String) {
         let interval = format_duration(spec.interval);
         let timeout = format_duration(spec.timeout);
         let max_age = format_duration(spec.kind.max_age());
-        let unchanged = spec.kind.max_age_with_talos_watch().map(format_duration).unwrap_or_default();
+        let unchanged = spec.kind.max_result_age_with_talos_watch().map(format_duration).unwrap_or_default();
         let _ = writeln!(
             page,
             "| `{}` | {} | {interval} | {unchanged} | {timeout} | {max_age} |",
@@ -307,7 +307,7 @@ fn write_limits(page: &mut String, builtins: &[Playbook]) {
     );
     write_row(
         "runs of a playbook on a node before `defib ack` is required",
-        format!("{RUNS_UNTIL_ACK_REQUIRED} within {}", format_duration(ACK_REQUIRED_RUN_WINDOW)),
+        format!("{MAX_INEFFECTIVE_RUNS} within {}", format_duration(INEFFECTIVE_RUN_WINDOW)),
     );
     write_row("maximum window of a rate limit", format_duration(MAX_RATE_LIMIT_WINDOW));
 }

@@ -26,7 +26,7 @@ use defib_transport::server_route::KubeconfigRoute;
 use tokio::task::JoinSet;
 
 use super::kubeadm_cluster_info;
-use super::kubernetes::{ApiServerClient, ApiServerConnection, connect_by_route, connect_to_host};
+use super::kubernetes::{ApiServerClient, ApiServerConnection, connect_to_host, connect_via_kubeconfig};
 
 /// The maximum number of extra connections that test for a load balancer. Other clients' connections are interleaved,
 /// so the first extra connection may reach the same API server.
@@ -131,7 +131,7 @@ impl ControlPlaneEndpoint {
             && let Some(route) = credential.route()
         {
             let address = self.dial_address_override(&route, deadline).await?;
-            return connect_by_route(credential, route, address, deadline).await;
+            return connect_via_kubeconfig(credential, route, address, deadline).await;
         }
         let addresses = self.addresses(deadline).await?;
         let Some(credential) = &self.credential else {
@@ -218,7 +218,11 @@ impl ControlPlaneEndpoint {
 
     /// Returns whether a second connection reaches a different API server than `connection`. Connects only at the
     /// first probe and when the responding API server has changed.
-    pub async fn reaches_other_backend(&self, connection: &ApiServerConnection, deadline: TimeoutInstant) -> bool {
+    pub async fn new_connection_reaches_other_apiserver(
+        &self,
+        connection: &ApiServerConnection,
+        deadline: TimeoutInstant,
+    ) -> bool {
         let sha256 = &connection.server_certificate.sha256;
         let has_changed = std::mem::replace(&mut self.state().certificate_sha256, sha256.clone()) != *sha256;
         if !has_changed || self.vip.provider.is_some() || self.access_route() != ProbeAccessRoute::Vip {

@@ -288,9 +288,10 @@ async fn dial<Client>(
     config.alpn_protocols = vec![b"h2".to_vec()];
     let name = ServerName::from(address.ip());
     let handshake = TlsConnector::from(Arc::new(config)).connect(name, tcp);
-    let stream =
-        handshake_queue::run_queued_handshake(deadline, handshake, move || report_progress(DialState::Handshaking))
-            .await?;
+    let stream = handshake_queue::run_concurrency_limited_handshake(deadline, handshake, move || {
+        report_progress(DialState::Handshaking)
+    })
+    .await?;
     let server_cert = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
     let server_cert = server_cert.map(|certificate| certificate.to_vec()).unwrap_or_default();
     let origin = http::Uri::try_from(format!("https://{address}")).map_err(ProbeError::from_local_error)?;

@@ -30,7 +30,7 @@ pub(crate) struct HandshakeLimitError;
 ///
 /// # Errors
 /// [`ProbeError`]. It is a local error if no permit was free by `deadline`.
-pub(crate) async fn run_queued_handshake<S: AsyncRead + AsyncWrite + Unpin>(
+pub(crate) async fn run_concurrency_limited_handshake<S: AsyncRead + AsyncWrite + Unpin>(
     deadline: TimeoutInstant,
     mut handshake: Connect<S>,
     on_start: impl FnOnce(),

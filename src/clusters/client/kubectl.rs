@@ -36,7 +36,7 @@ use self::credential::{FailedCredential, RoutedCredential, UserCredential};
 pub use self::exec_plugin::ExecPluginError;
 use self::settings::{ClusterSettings, UserSettings};
 use super::config_file_credential::CredentialError;
-use super::kubernetes::{ApiRequest, ApiServerResponse, connect_by_route};
+use super::kubernetes::{ApiRequest, ApiServerResponse, connect_via_kubeconfig};
 use super::server_certificate::{fetch_certificate_chain, read_certificate_chain};
 
 /// The maximum size of a response body. A Node object has about 10 KiB.
@@ -290,7 +290,7 @@ impl KubectlClient {
     ///
     /// # Errors
     /// As [`KubectlClient::send`].
-    pub async fn request_node(
+    pub async fn send_to_apiserver_at(
         &self,
         address: SocketAddr,
         method: Method,
@@ -313,7 +313,7 @@ impl KubectlClient {
     ) -> Result<ApiServerResponse, ProbeError> {
         // The credential may have expired while the operator read a prompt, so wait for its renewal.
         self.credential.reload_and_get_status(deadline).await;
-        let connection = connect_by_route(&self.credential, Arc::clone(&self.route), node, deadline).await?;
+        let connection = connect_via_kubeconfig(&self.credential, Arc::clone(&self.route), node, deadline).await?;
         connection.with_body_limit(MAX_BODY_BYTES).send(request, deadline).await
     }
 

@@ -46,7 +46,7 @@ use tokio::task::AbortHandle;
 use tokio_rustls::TlsConnector;
 
 use self::routed_connection::ConnectionRouting;
-pub(super) use self::routed_connection::connect_by_route;
+pub(super) use self::routed_connection::connect_via_kubeconfig;
 use super::connection_age::ConnectionExpiry;
 use super::disconnect_detection::{DisconnectCallback, DisconnectNotifier};
 use super::handshake_queue;
@@ -351,8 +351,10 @@ async fn establish_connection(
     let connected_at = TimeoutInstant::now();
     let handshake = TlsConnector::from(Arc::clone(&auth.tls_config)).connect(tls_name, stream);
     let mut handshake_start = connected_at;
-    let stream =
-        handshake_queue::run_queued_handshake(deadline, handshake, || handshake_start = TimeoutInstant::now()).await?;
+    let stream = handshake_queue::run_concurrency_limited_handshake(deadline, handshake, || {
+        handshake_start = TimeoutInstant::now()
+    })
+    .await?;
     let handshake_end = TimeoutInstant::now();
     let expiry =
         ConnectionExpiry::new(stream.get_ref().1.peer_certificates().unwrap_or_default(), Some(CONNECTION_AGE_MAX));

@@ -61,7 +61,7 @@ impl EtcdMetricsClient {
         let config = credential.client_config(deadline).await?;
         let stream = dial(self.address, deadline).await?;
         let handshake = TlsConnector::from(config).connect(ServerName::from(self.address.ip()), stream);
-        let stream = handshake_queue::run_queued_handshake(deadline, handshake, || ()).await?;
+        let stream = handshake_queue::run_concurrency_limited_handshake(deadline, handshake, || ()).await?;
         self.request_metrics(stream, metric_names, deadline, on_sample).await
     }
 

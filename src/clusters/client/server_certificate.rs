@@ -55,7 +55,7 @@ pub(super) async fn read_certificate_chain(
     });
     let config = anonymous_client_config(verifier).map_err(ProbeError::from_local_error)?;
     let handshake = TlsConnector::from(config).connect(name, stream);
-    let result = handshake_queue::run_queued_handshake(deadline, handshake, || ()).await;
+    let result = handshake_queue::run_concurrency_limited_handshake(deadline, handshake, || ()).await;
     let chain = std::mem::take(&mut *captured.lock().unwrap_or_else(PoisonError::into_inner));
     if !chain.is_empty() {
         return Ok(chain);

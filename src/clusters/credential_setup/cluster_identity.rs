@@ -40,7 +40,8 @@ pub async fn is_other_cluster(client: &KubectlClient, addresses: &[SocketAddr]) 
     for &address in addresses {
         // This clock stops while defib itself is stalled, so that a stall causes no timeout.
         let deadline = TimeoutInstant::now() + REQUEST_TIMEOUT;
-        let Ok(response) = client.request_node(address, Method::GET, SYSTEM_NAMESPACE_PATH, None, deadline).await
+        let Ok(response) =
+            client.send_to_apiserver_at(address, Method::GET, SYSTEM_NAMESPACE_PATH, None, deadline).await
         else {
             continue;
         };

@@ -108,7 +108,7 @@ pub(super) async fn get(
     deadline: TimeoutInstant,
 ) -> Result<ApiServerResponse, ProbeError> {
     match node {
-        Some(address) => client.request_node(address, hyper::Method::GET, path, None, deadline).await,
+        Some(address) => client.send_to_apiserver_at(address, hyper::Method::GET, path, None, deadline).await,
         None => client.request(hyper::Method::GET, path, None, deadline).await,
     }
 }

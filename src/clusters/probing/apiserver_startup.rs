@@ -22,7 +22,7 @@ pub(super) struct ApiServerStartupTracker {
 
 impl ApiServerStartupTracker {
     /// Converts a 403 that closely follows a failed probe to "not ready". Returns other outcomes unchanged.
-    pub(super) fn reclassify_startup_403(
+    pub(super) fn treat_startup_403_as_not_ready(
         &mut self,
         kind: ProbeKind,
         outcome: ProbeOutcome,
@@ -72,7 +72,11 @@ mod tests {
                 outcomes
                     .iter()
                     .fold(None, |_, (at_s, outcome)| {
-                        Some(tracker.reclassify_startup_403(kind, (*outcome).clone(), MonotonicTime(at_s * 1_000)))
+                        Some(tracker.treat_startup_403_as_not_ready(
+                            kind,
+                            (*outcome).clone(),
+                            MonotonicTime(at_s * 1_000),
+                        ))
                     })
                     .unwrap()
             };

@@ -40,13 +40,13 @@ pub async fn run_probe_scheduler(
 ) {
     let mut stall_timer = JoinSet::new();
     stall_timer.spawn(timeout_clock::run_stall_detection_timer());
-    run_scheduler_on_shared_thread(observer, probe_requests, events, 0).await;
+    run_probe_scheduler_on_shared_thread(observer, probe_requests, events, 0).await;
 }
 
 /// Like [`run_probe_scheduler`], for one of several observers on a thread that already runs
 /// [`timeout_clock::run_stall_detection_timer`]. `probes_started_earlier` counts the probes of the other observers,
 /// whose first runs are scheduled before those of this one.
-pub async fn run_scheduler_on_shared_thread(
+pub async fn run_probe_scheduler_on_shared_thread(
     observer: Arc<ClusterObserver>,
     mut probe_requests: mpsc::Receiver<(ProbeTarget, ProbeKind)>,
     events: mpsc::Sender<EngineEvent>,

@@ -5,7 +5,7 @@
 //!
 //! - Every watch for that probe kind was open before the request, and has reported nothing since.
 //! - The watches' connection recently served another request. A watch on a dead connection proves nothing.
-//! - The response is younger than [`ProbeKind::max_age_with_talos_watch`].
+//! - The response is younger than [`ProbeKind::max_result_age_with_talos_watch`].
 //! - For services and containers: the node has no control plane fault.
 //!
 //! A cached response keeps the time of its request, so it never counts as fresh before an action. Without watches,
@@ -115,7 +115,7 @@ impl TalosWatchCache {
         if cache_cleared {
             ProbeKind::ALL
                 .into_iter()
-                .filter(|kind| kind.max_age_with_talos_watch().is_some())
+                .filter(|kind| kind.max_result_age_with_talos_watch().is_some())
                 .for_each(self.change_notifier());
         }
     }
@@ -193,7 +193,7 @@ impl WatchCacheState {
             watch.is_open() && quiet_since.is_some_and(|since| since + CHANGE_VISIBILITY_DELAY <= *sent_at)
         };
         let unchanged = WATCHES.iter().filter(|(_, kinds)| kinds.contains(&kind)).all(|(source, _)| is_quiet(source));
-        let is_recent = now.duration_since(*sent_at) < kind.max_age_with_talos_watch()?;
+        let is_recent = now.duration_since(*sent_at) < kind.max_result_age_with_talos_watch()?;
         if unchanged && is_recent && !unresponsive && !faulty { Some(response) } else { None }
     }
 
@@ -211,7 +211,7 @@ impl WatchCacheState {
             ) => {
                 return !std::mem::take(&mut self.responses).is_empty();
             }
-            (_, ProbeOutcome::Healthy(probe_data)) if kind.max_age_with_talos_watch().is_some() => {
+            (_, ProbeOutcome::Healthy(probe_data)) if kind.max_result_age_with_talos_watch().is_some() => {
                 self.responses.insert(*kind, (*sent_at, probe_data.clone()));
             }
             _ => drop(self.responses.remove(kind)),
@@ -341,7 +341,7 @@ mod tests {
     fn every_cacheable_kind_has_a_watch() {
         for kind in ProbeKind::ALL {
             assert_eq!(
-                kind.max_age_with_talos_watch().is_some(),
+                kind.max_result_age_with_talos_watch().is_some(),
                 WATCHES.iter().any(|(_, kinds)| kinds.contains(&kind)),
                 "{kind:?}"
             );

@@ -99,7 +99,7 @@ pub(super) fn main(args: &CredentialsArgs, file: &Path) -> CliExit {
 }
 
 /// Prints every problem. Returns the names of the clusters in which an unusable credential disables repairs.
-pub(super) fn report_credential_faults(config: &Config) -> BTreeSet<String> {
+pub(super) fn print_credential_problems(config: &Config) -> BTreeSet<String> {
     let problems = config_file_checks::check_referenced_files(config);
     problems.iter().for_each(|problem| print_error(&problem.to_string()));
     problems.into_iter().filter_map(|problem| problem.cluster_with_repairs_disabled).collect()

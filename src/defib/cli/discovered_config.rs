@@ -62,7 +62,7 @@ impl DiscoveredConfig {
 
     /// Makes the suggestions of a report work without `defib.yaml`.
     pub(super) fn adapt_suggestions_to_kubeconfig(&self, report: &mut CheckReport) {
-        self.adapt_state_to_kubeconfig(&mut report.state);
+        self.adapt_state_suggestions_to_kubeconfig(&mut report.state);
         report.advice.iter_mut().for_each(|advice| {
             adapt_steps_to_kubeconfig(
                 &mut advice.next_steps,
@@ -82,7 +82,7 @@ impl DiscoveredConfig {
     }
 
     /// Makes the suggestions of a state work without `defib.yaml`.
-    pub(super) fn adapt_state_to_kubeconfig(&self, state: &mut ClusterStateJson) {
+    pub(super) fn adapt_state_suggestions_to_kubeconfig(&self, state: &mut ClusterStateJson) {
         if let Some(reason) = self.endpoint_only {
             replace_steps_for_endpoint(state, reason);
         }

@@ -142,7 +142,7 @@ impl DiscoveredControlPlane {
 pub(super) fn main(args: &InitArgs) -> CliExit {
     let talosconfig = if args.no_talos { None } else { args.talosconfig.clone().or_else(default_talosconfig) };
     let Some(talosconfig) = talosconfig else { return init_without_talosconfig(args) };
-    if args.yes || args.dry_run || args.pki_dir.is_some() || !args.nodes.is_empty() || args.certificate.is_given() {
+    if args.yes || args.dry_run || args.pki_dir.is_some() || !args.nodes.is_empty() || args.certificate.has_any_flag() {
         return report_usage_error(&format!(
             "--yes, --dry-run, --node, --pki-dir, --days and --timeout do not apply to the talosconfig {}. To set up a \
              cluster from a kubeconfig alone, use --no-talos",

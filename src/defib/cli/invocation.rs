@@ -19,7 +19,7 @@ pub(super) fn program_name() -> &'static str {
 
 /// Moves the cluster selection flags after the subcommand, which defines them. They cannot be global flags, because
 /// other commands use `--node` for a node's name.
-pub(super) fn move_selection_flags_to_command(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+pub(super) fn move_kubeconfig_flags_after_subcommand(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut arguments = arguments.into_iter();
     let mut ordered = Vec::from_iter(arguments.next());
     let mut moved = Vec::new();
@@ -71,7 +71,7 @@ mod tests {
             ("defib -c --context recover --node cp1 --yes", "defib -c --context recover --node cp1 --yes"),
             ("defib --context", "defib --context"),
         ] {
-            let moved = move_selection_flags_to_command(typed.split(' ').map(OsString::from));
+            let moved = move_kubeconfig_flags_after_subcommand(typed.split(' ').map(OsString::from));
             assert_eq!(moved.join(" ".as_ref()), expected);
         }
     }

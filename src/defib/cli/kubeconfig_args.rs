@@ -86,7 +86,7 @@ impl fmt::Display for NodeArgument {
 }
 
 impl KubeconfigArgs {
-    pub(super) fn is_given(&self) -> bool {
+    pub(super) fn has_any_flag(&self) -> bool {
         self.kubeconfig.is_some() || self.context.is_some() || !self.nodes.is_empty()
     }
 

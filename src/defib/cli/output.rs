@@ -135,7 +135,7 @@ pub(super) fn record_stdout_write_result(result: io::Result<()>) {
 }
 
 /// The command's exit code. It is not 0 if some output could not be written.
-pub(super) fn final_exit_code(exit: CliExit) -> CliExit {
+pub(super) fn exit_code_unless_output_failed(exit: CliExit) -> CliExit {
     if WRITE_FAILED.load(Ordering::Relaxed) { exit.max(CliExit::StateUnknown) } else { exit }
 }
 

@@ -356,7 +356,7 @@ struct DiagnosisWithPlans {
     cluster_state: ClusterStateJson,
     plans: Vec<OnDemandPlanJson>,
     /// Plans that no open finding calls for, and that the operator did not name.
-    unmatched_plans: Vec<OnDemandPlanJson>,
+    untriggered_plans: Vec<OnDemandPlanJson>,
 }
 
 impl<'a> RecoverSession<'a> {
@@ -428,8 +428,8 @@ impl<'a> RecoverSession<'a> {
     async fn fetch_diagnosis_with_plans(&self) -> Result<DiagnosisWithPlans, DaemonClientError> {
         let state = self.fetch_cluster_state().await?;
         let response = self.daemon_client.preview_recovery_plans(&self.build_recover_request(None)).await?;
-        let (plans, unmatched_plans) = self.partition_matching_plans(response.plans);
-        Ok(DiagnosisWithPlans { cluster_state: state, plans, unmatched_plans })
+        let (plans, untriggered_plans) = self.split_off_untriggered_plans(response.plans);
+        Ok(DiagnosisWithPlans { cluster_state: state, plans, untriggered_plans })
     }
 
     async fn fetch_cluster_state(&self) -> Result<ClusterStateJson, DaemonClientError> {
@@ -445,7 +445,10 @@ impl<'a> RecoverSession<'a> {
 
     /// Splits plans into those that match the arguments and the rest. Without arguments, a plan matches if an open
     /// finding calls for it.
-    fn partition_matching_plans(&self, plans: Vec<OnDemandPlanJson>) -> (Vec<OnDemandPlanJson>, Vec<OnDemandPlanJson>) {
+    fn split_off_untriggered_plans(
+        &self,
+        plans: Vec<OnDemandPlanJson>,
+    ) -> (Vec<OnDemandPlanJson>, Vec<OnDemandPlanJson>) {
         let args = self.args;
         PlanFilter { playbook: args.playbook.as_deref(), node: args.node.as_deref(), include_untriggered: args.all }
             .split_shown_and_hidden_plans(plans)
@@ -501,12 +504,12 @@ impl<'a> RecoverSession<'a> {
         }
         if self.args.all {
             print_wrapped_lines(
-                plan_display::render_plan_summaries(diagnosis.plans.iter().chain(&diagnosis.unmatched_plans))
+                plan_display::render_plan_summaries(diagnosis.plans.iter().chain(&diagnosis.untriggered_plans))
                     .into_iter(),
             );
         } else if self.args.dry_run {
             print_wrapped_lines(
-                plan_display::hidden_plans_note(diagnosis.plans.len() + diagnosis.unmatched_plans.len() - shown)
+                plan_display::hidden_plans_note(diagnosis.plans.len() + diagnosis.untriggered_plans.len() - shown)
                     .into_iter(),
             );
         }
@@ -527,7 +530,7 @@ impl<'a> RecoverSession<'a> {
         runs: Vec<String>,
     ) -> CliExit {
         if self.args.output == OutputFormat::Json {
-            let unmatched_plans = if self.args.all { diagnosis.unmatched_plans.as_slice() } else { &[] };
+            let untriggered_plans = if self.args.all { diagnosis.untriggered_plans.as_slice() } else { &[] };
             let json = RecoverResultJson {
                 version: api::API_VERSION,
                 cluster: self.cluster.to_owned(),
@@ -539,7 +542,7 @@ impl<'a> RecoverSession<'a> {
                 legacy_health_level: diagnosis.cluster_state.legacy_health_level.clone(),
                 root_cause: diagnosis.cluster_state.root_cause.clone(),
                 plan,
-                plans: diagnosis.plans.iter().chain(unmatched_plans).cloned().collect(),
+                plans: diagnosis.plans.iter().chain(untriggered_plans).cloned().collect(),
                 run: runs.last().cloned(),
                 runs,
                 headline_after_run: outcome.state_after_run.map(|after| after.headline),

@@ -18,7 +18,7 @@ use crate::engine_settings_from_config;
 const DEFAULT_LOG_FILTER: &str = "warn,defib::state=info";
 
 pub(super) fn main(config: Config, playbooks: Vec<Playbook>) -> CliExit {
-    let observe_only_clusters = credentials::report_credential_faults(&config);
+    let observe_only_clusters = credentials::print_credential_problems(&config);
     if !observe_only_clusters.is_empty() && config.mode != OperatingMode::Observe {
         print_error(&format!(
             "defib: only observing {} until the credentials are fixed; no playbook will run there automatically",

@@ -158,7 +158,7 @@ async fn poll_monitor(monitor: &InProcessMonitor, discovered: &DiscoveredConfig,
     let mut last_seen_revision = 0;
     loop {
         let mut states = monitor.cluster_states();
-        states.iter_mut().for_each(|state| discovered.adapt_state_to_kubeconfig(state));
+        states.iter_mut().for_each(|state| discovered.adapt_state_suggestions_to_kubeconfig(state));
         let records = monitor.records_after(last_seen_revision);
         last_seen_revision = records.last().map_or(last_seen_revision, |last| last.revision);
         if update_tx.send(Ok((states, records))).await.is_err() {

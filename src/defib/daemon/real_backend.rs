@@ -149,7 +149,7 @@ impl ProbeSupervisor {
         let clients = Arc::new(FleetClients::with_shared_hypervisors(clusters, &mut self.hypervisors));
         let observer = Arc::new(ClusterObserver::with_shared_clients(Arc::clone(&clients), network_checks, self.clock));
         let mut tasks = JoinSet::new();
-        tasks.spawn(probing::scheduler::run_scheduler_on_shared_thread(
+        tasks.spawn(probing::scheduler::run_probe_scheduler_on_shared_thread(
             Arc::clone(&observer),
             request_rx,
             self.events.clone(),

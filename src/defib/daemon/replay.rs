@@ -367,7 +367,7 @@ impl EngineOutputLog {
 
     fn extend(&mut self, rows: impl Iterator<Item = RecordedRow>, steps: impl Iterator<Item = RecordedAction>) {
         for row in rows {
-            if let RecordBody::RunStarting(decision) = RecordBody::from_columns(&row.kind, &row.body) {
+            if let RecordBody::RunStarting(decision) = RecordBody::from_kind_and_json(&row.kind, &row.body) {
                 self.passed_checks_by_run.insert(
                     decision.run_id,
                     decision.passed_checks.into_iter().map(|passed| (passed.check, passed.text)).collect(),

@@ -206,11 +206,14 @@ fn assert_screens_agree(live: &ClusterStateJson, from_journal: &ClusterStateJson
         |state| collapse_whitespace(&status_screen::render_status_screen(state, &[], "defib", usize::MAX).join("\n"));
     let with_daemon = render(live);
     let without_daemon = render(from_journal);
-    let page = collapse_whitespace(&html_text(&defib_presentation::web::render_state_only_page(&test_cluster(), live)));
+    let page = collapse_whitespace(&html_text(&defib_presentation::web::render_page_without_history_or_forms(
+        &test_cluster(),
+        live,
+    )));
     let level = live.headline.health_level;
     let (shown_level, title, sentence) = live.headline.level_title_and_sentence();
     let unsplit_sentence = HeadlineTextParts::from_statement(sentence.trim_end_matches('.'));
-    let parts = live.headline.displayed_headline_text_parts().unwrap_or(&unsplit_sentence);
+    let parts = live.headline.displayed_sentence_and_notes().unwrap_or(&unsplit_sentence);
     let headline_text = format!("{} {title} {}.", shown_level.symbol(), parts.full_sentence);
     for text in [&headline_text].into_iter().chain(&parts.notes) {
         assert!(page.contains(&collapse_whitespace(text)), "{context}: {text}\n{page}");

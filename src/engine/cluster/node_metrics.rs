@@ -36,7 +36,7 @@ pub(crate) fn next_step_placeholders(
 }
 
 fn node_placeholder_values(view: &ClusterView<'_>, node: &NodeName) -> PlaceholderValues {
-    let mut values = memory::memory_placeholder_values(view, node, oom_killed::longest_oom_kill_window(view));
+    let mut values = memory::memory_placeholder_values(view, node, oom_killed::longest_oom_kill_lookback(view));
     values.extend(template_values::host_placeholder_values(view, node));
     values
 }

@@ -407,8 +407,9 @@ impl ClusterEngine {
         poll: &mut PollContext,
     ) -> ActiveRun {
         self.start_read_only_steps(&run, run.step_index + 1..run.playbook.steps.len(), poll);
-        let is_infrequent =
-            |kind: ProbeKind| kind.max_age_with_talos_watch().unwrap_or(kind.interval()) >= INFREQUENT_PROBE_INTERVAL;
+        let is_infrequent = |kind: ProbeKind| {
+            kind.max_result_age_with_talos_watch().unwrap_or(kind.interval()) >= INFREQUENT_PROBE_INTERVAL
+        };
         let infrequent = self.verification_probes(&run, poll).into_iter().filter(|(_, kind)| is_infrequent(*kind));
         poll.output.probes_to_send.extend(infrequent);
         run.phase = RunPhase::Verifying { step_ended_at, findings_clear_since: None };

@@ -103,12 +103,12 @@ impl ClusterEngine {
 
     /// Returns the findings whose state is unknown. An open finding is not listed a second time as unknown.
     fn findings_with_unknown_state(&self, open_findings: &FindingGraph) -> Vec<status::UnevaluableRule> {
-        let mut unknown_findings = Vec::new();
+        let mut unevaluated_findings = Vec::new();
         for (key, tracked) in self.tracked_findings.iter() {
             if let Some(reason) = tracked.reportable_unknown_reason()
                 && !open_findings.contains_key(key)
             {
-                unknown_findings.push(status::UnevaluableRule {
+                unevaluated_findings.push(status::UnevaluableRule {
                     key: key.clone(),
                     layer: tracked.rule.layer(),
                     severity: tracked.rule.severity,
@@ -116,7 +116,7 @@ impl ClusterEngine {
                 });
             }
         }
-        unknown_findings
+        unevaluated_findings
     }
 
     fn limit_usage(&self, now: ClockReading) -> Arc<[RateLimitUsage]> {

@@ -30,7 +30,7 @@ pub(crate) struct TrackedFinding {
     pub(crate) started_at: UnixMs,
     /// When the condition began according to its evidence, and when it was last severe. `None` unless open or pending.
     onset_and_last_severe_at: Option<(SignedMonotonicTime, SignedMonotonicTime)>,
-    causal_flags: CausalLinkModifiers,
+    causal_link_modifiers: CausalLinkModifiers,
     /// Every finding that has explained this one since it last opened. Bounded by the cluster's rules and nodes.
     pub(crate) causes_since_opening: BTreeSet<FindingKey>,
     recurrences: RecurrenceTracker,
@@ -61,7 +61,7 @@ impl TrackedFinding {
             open_from_unauthenticated_logs_since: None,
             started_at: UnixMs::default(),
             onset_and_last_severe_at: None,
-            causal_flags: CausalLinkModifiers::default(),
+            causal_link_modifiers: CausalLinkModifiers::default(),
             causes_since_opening: BTreeSet::new(),
             recurrences: RecurrenceTracker::default(),
             latest_evidence: String::new(),
@@ -114,7 +114,7 @@ impl TrackedFinding {
             rule: self.rule,
             onset_at: onset,
             onset_or_last_severe_at,
-            causal_flags: self.causal_flags,
+            causal_link_modifiers: self.causal_link_modifiers,
         }
     }
 
@@ -237,14 +237,14 @@ impl TrackedFinding {
         };
         if self.open_since().or(self.debouncer.pending_since()).is_none() {
             self.onset_and_last_severe_at = None;
-            self.causal_flags = CausalLinkModifiers::default();
+            self.causal_link_modifiers = CausalLinkModifiers::default();
         }
         record
     }
 
     fn apply_evidence(
         &mut self,
-        Evidence { text, onset_age, last_severe_age, causal_flags }: Evidence,
+        Evidence { text, onset_age, time_since_last_severe, causal_link_modifiers }: Evidence,
         now: ClockReading,
     ) {
         let moment = SignedMonotonicTime::from(now.monotonic);
@@ -252,12 +252,15 @@ impl TrackedFinding {
         let (began, last_severe_at) = self.onset_and_last_severe_at.unwrap_or((reported_start, reported_start));
         // A sliding window's start time is only trusted until the finding opens.
         let began = if self.is_open_ignoring_flapping() { began } else { began.min(reported_start) };
-        self.onset_and_last_severe_at =
-            Some((began, last_severe_age.map_or(last_severe_at, |ago| last_severe_at.max(moment.earlier_by(ago)))));
+        self.onset_and_last_severe_at = Some((
+            began,
+            time_since_last_severe.map_or(last_severe_at, |ago| last_severe_at.max(moment.earlier_by(ago))),
+        ));
         // A slow leader loses leadership, so remember that it was the leader.
-        self.causal_flags = CausalLinkModifiers {
-            is_etcd_leader_fault: causal_flags.is_etcd_leader_fault || self.causal_flags.is_etcd_leader_fault,
-            ..causal_flags
+        self.causal_link_modifiers = CausalLinkModifiers {
+            is_etcd_leader_fault: causal_link_modifiers.is_etcd_leader_fault
+                || self.causal_link_modifiers.is_etcd_leader_fault,
+            ..causal_link_modifiers
         };
         self.latest_evidence = text;
         self.last_seen_at = now;

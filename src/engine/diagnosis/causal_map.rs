@@ -18,7 +18,7 @@ pub struct ComponentSpec {
     /// The layer under which the component is displayed.
     pub layer: StackLayer,
     /// The nodes on which a fault must be to explain a cluster-wide finding of this component.
-    pub fault_scope: FaultScope,
+    pub cluster_impact_scope: ClusterImpactScope,
     pub dependencies: &'static [(DependencyKind, &'static [Component])],
 }
 
@@ -30,12 +30,12 @@ pub enum DependencyKind {
     /// A fault in the dependency may stop the component, but implies nothing about the component's dependents.
     Direct,
     /// Needed only to start and keep running: a fault in the dependency explains an exit, and nothing else.
-    ExplainsOnlyExit,
+    NeededToKeepRunning,
 }
 
 /// The nodes on which a fault must be to affect the whole cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FaultScope {
+pub enum ClusterImpactScope {
     AnyNode,
     /// More than half of the nodes.
     Majority,
@@ -56,13 +56,13 @@ macro_rules! components {
             component: Component::$component,
             name: $name,
             layer: StackLayer::$layer,
-            fault_scope: FaultScope::$scope,
+            cluster_impact_scope: ClusterImpactScope::$scope,
             dependencies: &[$((DependencyKind::$kind, &[$(Component::$dependency),+])),*],
         }),+];
     };
 }
 
-// Each entry: variant, display name, `StackLayer`, `FaultScope`, then the dependencies by `DependencyKind`.
+// Each entry: variant, display name, `StackLayer`, `ClusterImpactScope`, then the dependencies by `DependencyKind`.
 components! {
     DefibNetwork "defib's network", Defib, AnyNode;
     DefibHost "defib's host and files", Defib, AnyNode;
@@ -71,7 +71,7 @@ components! {
     HostLoad "the host load", Host, AnyNode;
     HostTask "the host tasks", Host, AnyNode;
     VmBalloon "VM memory ballooning", Host, AnyNode, Direct [HostLoad];
-    Vm "the VM", Host, AnyNode, Direct [Host, HostLoad, HostTask], ExplainsOnlyExit [ProxmoxCluster];
+    Vm "the VM", Host, AnyNode, Direct [Host, HostLoad, HostTask], NeededToKeepRunning [ProxmoxCluster];
     VmNetwork "the VM network", Host, AnyNode;
     Cpu "CPU time", Machine, AnyNode;
     Memory "memory", Machine, AnyNode, Direct [VmBalloon];
@@ -90,7 +90,7 @@ components! {
     EtcdCerts "the etcd certificates", Etcd, AnyNode;
     EtcdMember "the etcd member", Etcd, AnyNode, Transitive [Machine, EtcdCerts],
         Direct [HostTask, Cpu, Memory, Disk, Kernel, Network, Clock, EtcdWal],
-        ExplainsOnlyExit [ContainerRuntime, EtcdMemory];
+        NeededToKeepRunning [ContainerRuntime, EtcdMemory];
     EtcdPeers "the etcd member list", Etcd, AnyNode;
     EtcdData "the etcd database", Etcd, AnyNode;
     EtcdQuorum "etcd quorum", Etcd, AnyNode, Transitive [Machine, EtcdData, EtcdMember],
@@ -104,11 +104,11 @@ components! {
     Apiserver "the API server", Apiserver, AnyNode,
         Transitive [Machine, EtcdQuorum, EtcdMembership, ApiserverEtcdAccess, ApiserverCerts],
         Direct [Cpu, Memory, Disk, Kernel, Network, Clock, EtcdWal],
-        ExplainsOnlyExit [ContainerRuntime, Kubelet, ApiserverMemory];
+        NeededToKeepRunning [ContainerRuntime, Kubelet, ApiserverMemory];
     ControllerManager "kube-controller-manager", Apiserver, Majority, Transitive [EtcdQuorum, Apiserver],
-        Direct [Cpu, Memory, EtcdWal], ExplainsOnlyExit [ContainerRuntime, Kubelet];
+        Direct [Cpu, Memory, EtcdWal], NeededToKeepRunning [ContainerRuntime, Kubelet];
     Scheduler "kube-scheduler", Apiserver, Majority, Transitive [EtcdQuorum, Apiserver],
-        Direct [Cpu, Memory, EtcdWal], ExplainsOnlyExit [ContainerRuntime, Kubelet];
+        Direct [Cpu, Memory, EtcdWal], NeededToKeepRunning [ContainerRuntime, Kubelet];
     NodeLeases "the node leases", Apiserver, Majority, Transitive [Kubelet, Apiserver], Direct [Vip];
     Vip "the VIP", Vip, VipHolder, Transitive [Machine, EtcdQuorum, Apiserver], Direct [Cpu, Network, NodeLeases];
 }
@@ -320,7 +320,7 @@ pub fn causal_link(cause: &DiagnosisRule, effect: &DiagnosisRule) -> Option<Caus
             .is_some_and(|first| first.name == cause.name)
     };
     let is_direct_dependency = match effect.component.dependency_on(cause.component) {
-        Some(DependencyKind::ExplainsOnlyExit) => effect.failure_mode == FailureMode::Exited,
+        Some(DependencyKind::NeededToKeepRunning) => effect.failure_mode == FailureMode::Exited,
         Some(DependencyKind::Transitive | DependencyKind::Direct) => true,
         None => cause.component == effect.component && cause_is_first(),
     };

@@ -240,14 +240,14 @@ pub fn describe_oom_victim_choice(kill: &OomKill) -> String {
     if let Some(limit) = reached_pod_limit(kill) {
         return format!(". The process hit its memory limit of {} MiB", limit / MIB);
     }
-    let kill_order = kill.kernel_report.iter().flat_map(|report| &report.kill_order);
-    let kill_order: Vec<String> = kill_order
+    let top_kill_candidates = kill.kernel_report.iter().flat_map(|report| &report.top_kill_candidates);
+    let top_kill_candidates: Vec<String> = top_kill_candidates
         .map(|consumer| format!("{} (oom_score_adj {})", process_display_name(&consumer.name), consumer.oom_score_adj))
         .collect();
-    if kill_order.len() < 2 {
+    if top_kill_candidates.len() < 2 {
         return String::new();
     }
-    format!(". The top OOM kill candidates were {}", kill_order.join(", "))
+    format!(". The top OOM kill candidates were {}", top_kill_candidates.join(", "))
 }
 
 /// Returns a process's display name. A process chooses its own name, so characters that could form a command are

@@ -124,7 +124,7 @@ impl ClusterEnvironment {
 
     /// Returns the commands that restore the quorum from one node's data. Empty unless the distribution has its own
     /// command for that.
-    pub fn restore_steps(self) -> &'static [RestoreStep] {
+    pub fn etcd_restore_steps(self) -> &'static [RestoreStep] {
         distribution_steps(self.etcd_platform()).map_or(&[], |steps| steps.restore)
     }
 

@@ -77,7 +77,7 @@ pub enum OutageImpact {
     /// No API server is ready.
     NoApiServer,
     /// The server at the VIP does not serve requests.
-    VipUnusable,
+    VipRequestsFail,
     /// etcd accepts no writes.
     NoEtcdWrites,
     /// Kubernetes marks its nodes NotReady.

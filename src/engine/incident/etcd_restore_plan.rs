@@ -36,7 +36,7 @@ pub struct EtcdDataCopy {
     pub node: NodeName,
     /// The raft index that the member last reported, and when; `None` if it never reported one.
     pub last_raft_index: Option<(u64, UnixMs)>,
-    pub readable_from: EtcdCopySource,
+    pub retrieval_method: EtcdCopySource,
 }
 
 /// Where a copy of the etcd data can currently be read.
@@ -83,10 +83,10 @@ pub(crate) fn build_restore_plan(view: &ClusterView<'_>) -> Option<EtcdRestorePl
         last_raft_index: last_report(node).map(|report| {
             (report.raft_index, view.wall_clock_now.earlier_by(view.now.duration_since(report.reported_at)))
         }),
-        readable_from: copy_source(view, node),
+        retrieval_method: copy_source(view, node),
     };
     let mut data_copies: Vec<EtcdDataCopy> = voters.iter().map(copy_on).collect();
-    data_copies.sort_by_key(|copy| (Reverse(copy.last_raft_index.map(|(index, _)| index)), copy.readable_from));
+    data_copies.sort_by_key(|copy| (Reverse(copy.last_raft_index.map(|(index, _)| index)), copy.retrieval_method));
     let source_node = match incomparable_reason(view, &voters, last_report) {
         Some(reason) => Err(reason),
         None => {
@@ -159,12 +159,12 @@ fn check_partitioned_members(view: &ClusterView<'_>, voters: &[&NodeName], best:
 /// Returns the node with the newest readable copy, or an error if an unreadable copy is newer.
 fn newest_readable_copy(view: &ClusterView<'_>, copies: &[EtcdDataCopy]) -> Result<NodeName, String> {
     let index = |copy: &EtcdDataCopy| copy.last_raft_index.map(|(index, _)| index);
-    let readable = copies.iter().find(|copy| copy.readable_from != EtcdCopySource::Unavailable);
+    let readable = copies.iter().find(|copy| copy.retrieval_method != EtcdCopySource::Unavailable);
     let Some(best) = readable else {
         return Err("no copy of the data is readable because no etcd member or node is responding".to_owned());
     };
     let newer =
-        copies.iter().find(|copy| copy.readable_from == EtcdCopySource::Unavailable && index(copy) > index(best));
+        copies.iter().find(|copy| copy.retrieval_method == EtcdCopySource::Unavailable && index(copy) > index(best));
     let Some((newer, (newer_index, reported_at))) = newer.and_then(|copy| Some((copy, copy.last_raft_index?))) else {
         return Ok(best.node.clone());
     };

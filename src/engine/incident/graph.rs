@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::diagnosis::causal_map::{self, CausalLink, Component, FailureMode, FaultScope};
+use crate::diagnosis::causal_map::{self, CausalLink, ClusterImpactScope, Component, FailureMode};
 use crate::diagnosis::{self, DiagnosisRule, RuleTag};
 use crate::finding::{CausalLinkModifiers, FindingKey, FindingSubject, Severity, StackLayer};
 use crate::interface::settings::{ControlPlaneTopology, NodeRoles};
@@ -26,7 +26,7 @@ pub(crate) struct CausalGraphNode<'a> {
     pub(crate) onset_at: SignedMonotonicTime,
     /// When the finding began, or was last severe.
     pub(crate) onset_or_last_severe_at: SignedMonotonicTime,
-    pub(crate) causal_flags: CausalLinkModifiers,
+    pub(crate) causal_link_modifiers: CausalLinkModifiers,
 }
 
 impl CausalGraphNode<'_> {
@@ -44,9 +44,9 @@ impl CausalGraphNode<'_> {
 
     /// Like [`Self::can_explain`], wherever the two findings are.
     fn can_explain_on_any_node(&self, effect: &CausalGraphNode<'_>) -> bool {
-        let is_earlier =
-            self.onset_at <= effect.onset_at.later_by(DETECTION_LAG) && !effect.causal_flags.evidence_names_cause;
-        !self.causal_flags.is_too_minor_for_cause
+        let is_earlier = self.onset_at <= effect.onset_at.later_by(DETECTION_LAG)
+            && !effect.causal_link_modifiers.evidence_names_cause;
+        !self.causal_link_modifiers.is_too_minor_for_cause
             && causal_map::causal_link(self.rule, effect.rule).is_some_and(|link| match link {
                 CausalLink::RegardlessOfOrder => true,
                 CausalLink::IfCauseEarlier => is_earlier,
@@ -58,7 +58,7 @@ impl CausalGraphNode<'_> {
 
     /// Whether this is a fault of the etcd leader, and the effect is in one of etcd's clients.
     fn is_leader_fault_affecting(&self, effect: &CausalGraphNode<'_>) -> bool {
-        self.causal_flags.is_etcd_leader_fault && effect.rule.component > Component::EtcdQuorum
+        self.causal_link_modifiers.is_etcd_leader_fault && effect.rule.component > Component::EtcdQuorum
     }
 }
 
@@ -123,7 +123,7 @@ impl FindingGraph {
                 rule,
                 onset_at,
                 onset_or_last_severe_at: SignedMonotonicTime::MAX,
-                causal_flags: CausalLinkModifiers {
+                causal_link_modifiers: CausalLinkModifiers {
                     is_etcd_leader_fault: rule.failure_mode == FailureMode::Slow && rule.layer() == StackLayer::Etcd,
                     ..CausalLinkModifiers::default()
                 },
@@ -279,14 +279,14 @@ fn retain_cluster_wide_causes(
         if cause.rule.component == effect.rule.component || cause.is_leader_fault_affecting(effect) {
             return true;
         }
-        match (effect.rule.component.spec().fault_scope, topology.blamed_vip_holder) {
-            (FaultScope::AnyNode, _) => true,
+        match (effect.rule.component.spec().cluster_impact_scope, topology.blamed_vip_holder) {
+            (ClusterImpactScope::AnyNode, _) => true,
             // An etcd machine affects these components only through the quorum or the API servers.
             _ if !runs_apiserver(node) => false,
-            (FaultScope::Majority, _) => unhealthy_count * 2 > topology.apiserver_count(),
-            (FaultScope::VipHolder, Some(holder)) => node == holder,
+            (ClusterImpactScope::Majority, _) => unhealthy_count * 2 > topology.apiserver_count(),
+            (ClusterImpactScope::VipHolder, Some(holder)) => node == holder,
             // The VIP can return on any node, so its cause is whatever keeps the running machines from taking it.
-            (FaultScope::VipHolder, None) => {
+            (ClusterImpactScope::VipHolder, None) => {
                 !failed_nodes.contains(node) || failed_nodes.len() == topology.apiserver_count()
             }
         }

@@ -52,7 +52,7 @@ impl TrackedIncident {
 
     pub(super) fn describe_duration(&self, now: MonotonicTime) -> String {
         let duration = HumanDuration(now.duration_since(self.current.last_opened_at));
-        if self.is_from_earlier_process {
+        if self.predates_defib_restart {
             format!("at least {duration} (counted from defib's restart)")
         } else {
             duration.to_string()

@@ -4,7 +4,7 @@
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterApiState {
     /// What is paused, `the cluster` or `the machine` (`spec.paused`, `cluster.x-k8s.io/paused`).
-    pub paused_object: Option<String>,
+    pub paused_resource_description: Option<String>,
     /// The node's Machine is waiting for remediation, or remediation was requested.
     pub is_remediation_requested: bool,
     /// Why the Machine will be replaced or changed, if it will.

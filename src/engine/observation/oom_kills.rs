@@ -29,7 +29,7 @@ pub struct OomReport {
     /// probe.
     pub top_consumers: Vec<MemoryConsumer>,
     /// The processes that the kernel kills first, in that order. Bounded by the probe.
-    pub kill_order: Vec<MemoryConsumer>,
+    pub top_kill_candidates: Vec<MemoryConsumer>,
 }
 
 /// Whose memory ran out.

@@ -57,7 +57,7 @@ pub enum ProbeScope {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProbeConfigPrerequisite {
     /// Only an address.
-    AddressOnly,
+    NoCredentialNeeded,
     /// A credential for Kubernetes, etcd or Talos.
     AnyCredential,
     /// The credential for the API servers.
@@ -203,7 +203,7 @@ probes! {
     /// A TCP connection to an address outside the clusters (`canaries`), to check defib's network connectivity.
     NetworkCheck {
         subject_text: "the network check addresses",
-        name: "canary", scope: ProbeScope::DefibNetwork, access_route: ProbeAccessRoute::ExternalAddress, config_prerequisite: ProbeConfigPrerequisite::AddressOnly,
+        name: "canary", scope: ProbeScope::DefibNetwork, access_route: ProbeAccessRoute::ExternalAddress, config_prerequisite: ProbeConfigPrerequisite::NoCredentialNeeded,
         interval: ms(5_000), timeout: ms(1_500), empty_probe_data: || ProbeData::NetworkCheck,
     }
     /// The CPU and memory of the node's hypervisor host, and how much of each is allocated to VMs.
@@ -253,7 +253,7 @@ probes! {
     /// The expiration dates of the node's API server and etcd certificates, and of the Talos certificate with `talos`.
     Certificates {
         subject_text: "the serving certificates",
-        name: "certificates", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress, config_prerequisite: ProbeConfigPrerequisite::AddressOnly,
+        name: "certificates", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress, config_prerequisite: ProbeConfigPrerequisite::NoCredentialNeeded,
         interval: ms(3_600_000), timeout: ms(3_000), empty_probe_data: || ProbeData::Certificates(Vec::new()),
     }
     /// Leader election lease renewals of the scheduler and the controller manager (read from etcd).
@@ -457,7 +457,7 @@ impl ProbeKind {
             ProbeConfigPrerequisite::Hypervisor => Some("`hypervisor`"),
             ProbeConfigPrerequisite::LogReceiver => Some("`logs` and `talos`"),
             ProbeConfigPrerequisite::ClusterApiManagementCluster => Some("`cluster-api`"),
-            ProbeConfigPrerequisite::AddressOnly | ProbeConfigPrerequisite::DefibDaemonRunning => None,
+            ProbeConfigPrerequisite::NoCredentialNeeded | ProbeConfigPrerequisite::DefibDaemonRunning => None,
         }
     }
 
@@ -467,7 +467,7 @@ impl ProbeKind {
     }
 
     /// Returns how long a result stays valid while Talos's watches report no change; `None` if every round probes.
-    pub fn max_age_with_talos_watch(self) -> Option<Duration> {
+    pub fn max_result_age_with_talos_watch(self) -> Option<Duration> {
         match self {
             ProbeKind::NodeServices | ProbeKind::NodeContainers => Some(ms(60_000)),
             ProbeKind::KernelLog | ProbeKind::BootStage | ProbeKind::MachineIdentity => Some(ms(900_000)),

@@ -29,7 +29,7 @@ impl WorkerPool {
     /// A change between Ready and NotReady counts for this long.
     pub const READINESS_HISTORY_WINDOW: Duration = Duration::from_secs(3_600);
     /// A worker that has reported for this long is stable again.
-    pub const STABLE_AFTER_READY_FOR: Duration = Duration::from_secs(600);
+    pub const STABILIZATION_PERIOD: Duration = Duration::from_secs(600);
 
     /// Returns the workers that do not report.
     pub fn lost_workers(&self) -> impl Iterator<Item = &WorkerNode> {
@@ -40,7 +40,7 @@ impl WorkerPool {
     pub fn lost_or_recently_flapped_workers(&self) -> impl Iterator<Item = &WorkerNode> {
         self.unhealthy_workers
             .iter()
-            .filter(|worker| worker.is_lost || worker.last_readiness_change_age < Self::STABLE_AFTER_READY_FOR)
+            .filter(|worker| worker.is_lost || worker.last_readiness_change_age < Self::STABILIZATION_PERIOD)
     }
 }
 

@@ -32,7 +32,7 @@ pub fn with_derived_role_and_state(service: NodeService) -> NodeService {
 }
 
 /// Sets the node access of a Talos credential from the roles in its certificate. Other credentials get none.
-pub fn with_node_access_from_roles(credential: CredentialInfo) -> CredentialInfo {
+pub fn with_permissions_from_talos_roles(credential: CredentialInfo) -> CredentialInfo {
     let access_of = |role: &String| {
         let access = [NodeAccessLevel::Admin, NodeAccessLevel::RestartAndReboot]
             .into_iter()
@@ -74,7 +74,7 @@ mod tests {
         let access = |service: &str, roles: &[&str]| {
             let groups = roles.iter().map(|role| (*role).to_owned()).collect();
             let credential = CredentialInfo { target_service: service.to_owned(), groups, ..CredentialInfo::default() };
-            with_node_access_from_roles(credential).node_api_access_level
+            with_permissions_from_talos_roles(credential).node_api_access_level
         };
         assert_eq!(access("talos", &["os:reader", "os:admin"]), Some(NodeAccessLevel::Admin));
         assert_eq!(access("talos", &["os:etcd:backup"]), Some(NodeAccessLevel::Read));

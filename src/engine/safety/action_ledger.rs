@@ -117,7 +117,7 @@ pub(crate) struct InterruptedRestart<'a> {
 struct LedgerEntry {
     reservation: StepReservation,
     age: MonotonicAge,
-    is_from_earlier_process: bool,
+    predates_defib_restart: bool,
     /// The result of its step is known, or will never be known.
     has_step_ended: bool,
 }
@@ -247,8 +247,8 @@ pub const MAX_RATE_LIMIT_WINDOW: Duration = Duration::from_secs(30 * 24 * 3600);
 /// The shortest time between two disruptive steps in one cluster, whatever their playbooks and nodes.
 pub const MIN_DISRUPTION_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
-/// A playbook that ran this often on a node within [`ACK_REQUIRED_RUN_WINDOW`] is exhausted there.
-pub const RUNS_UNTIL_ACK_REQUIRED: usize = 5;
+/// A playbook that ran this often on a node within [`INEFFECTIVE_RUN_WINDOW`] is exhausted there.
+pub const MAX_INEFFECTIVE_RUNS: usize = 5;
 
 /// A playbook that did not help on one node waits this long before it runs on another node, because it would probably
 /// not help there either. If its finding came back after it had helped, it waits on all nodes. In the field the same
@@ -259,8 +259,8 @@ pub const INEFFECTIVE_RUN_BACKOFF: Duration = Duration::from_secs(3_600);
 /// data.
 pub(crate) const UNVERIFIED_DISRUPTION_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
-/// See [`RUNS_UNTIL_ACK_REQUIRED`].
-pub const ACK_REQUIRED_RUN_WINDOW: Duration = Duration::from_secs(24 * 3600);
+/// See [`MAX_INEFFECTIVE_RUNS`].
+pub const INEFFECTIVE_RUN_WINDOW: Duration = Duration::from_secs(24 * 3600);
 
 impl ActionLedger {
     /// How long ago a playbook's newest run on a node was reserved; `None`: there is no run that is still remembered.
@@ -284,7 +284,7 @@ impl ActionLedger {
         let to_entry = |saved: StepReservation| LedgerEntry {
             age: MonotonicAge::from_earlier_process(saved.age_at_journal_load, saved.reserved_at, now),
             reservation: saved,
-            is_from_earlier_process: true,
+            predates_defib_restart: true,
             has_step_ended: true,
         };
         let ack = |ack: &TimestampedJournalRow<ExhaustedPlaybookAck>| {
@@ -309,7 +309,7 @@ impl ActionLedger {
         self.entries
             .retain(|entry| entry.age.as_of(now) <= MAX_RATE_LIMIT_WINDOW || entry.reservation.raises_cpu_weight());
         let age = MonotonicAge { initial: Duration::ZERO, measured_at: now.monotonic };
-        self.entries.push(LedgerEntry { reservation, age, is_from_earlier_process: false, has_step_ended: false });
+        self.entries.push(LedgerEntry { reservation, age, predates_defib_restart: false, has_step_ended: false });
     }
 
     /// Records the outcome of a run's mutating step.
@@ -452,7 +452,7 @@ impl ActionLedger {
         now: ClockReading,
     ) -> Option<Duration> {
         let is_unfinished = |entry: &&LedgerEntry| {
-            entry.is_from_earlier_process
+            entry.predates_defib_restart
                 && entry.reservation.run_effect == RunEffectOnFinding::Unverified
                 && entry.reservation.cluster == *cluster
                 && resumed_run_id != Some(&*entry.reservation.run_id)
@@ -465,7 +465,7 @@ impl ActionLedger {
             .min()
     }
 
-    /// Whether the playbook ran [`RUNS_UNTIL_ACK_REQUIRED`] times within some span of [`ACK_REQUIRED_RUN_WINDOW`] since
+    /// Whether the playbook ran [`MAX_INEFFECTIVE_RUNS`] times within some span of [`INEFFECTIVE_RUN_WINDOW`] since
     /// the last acknowledgement. It then stays exhausted until an operator acknowledges it or the runs are forgotten.
     pub fn has_too_many_ineffective_runs(
         &self,
@@ -475,7 +475,7 @@ impl ActionLedger {
         now: ClockReading,
     ) -> bool {
         let matches = |entry: &&LedgerEntry| entry.reservation.is_for(cluster, node, playbook);
-        if self.entries.iter().filter(matches).count() < RUNS_UNTIL_ACK_REQUIRED {
+        if self.entries.iter().filter(matches).count() < MAX_INEFFECTIVE_RUNS {
             return false;
         }
         let ack_age = self.acks.get(&(playbook.to_owned(), node.clone())).map(|age| age.as_of(now));
@@ -488,8 +488,8 @@ impl ActionLedger {
         }
         let mut ages: Vec<Duration> = runs.into_values().collect();
         ages.sort_unstable();
-        ages.windows(RUNS_UNTIL_ACK_REQUIRED).any(|span| match (span.first(), span.last()) {
-            (Some(youngest), Some(oldest)) => *oldest - *youngest <= ACK_REQUIRED_RUN_WINDOW,
+        ages.windows(MAX_INEFFECTIVE_RUNS).any(|span| match (span.first(), span.last()) {
+            (Some(youngest), Some(oldest)) => *oldest - *youngest <= INEFFECTIVE_RUN_WINDOW,
             _ => false,
         })
     }

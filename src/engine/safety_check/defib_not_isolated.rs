@@ -37,7 +37,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         );
         return CHECK.fail_with_blocker(reason, UnblockCondition::WhenFindingResolves("machine-unreachable"));
     }
-    if view.fleet.has_response_outside_cluster {
+    if view.fleet.has_any_external_target_responded {
         return Ok(reason!("a network check address or another cluster is reachable"));
     }
     let responses = count_recent_probe_responses(view);

@@ -220,34 +220,38 @@ fn check_no_maintenance(ctx: &SafetyCheckContext<'_>, node: &NodeName, is_frozen
 /// cluster may be the one that is down. The target node is checked first, because a deleted machine reports nothing.
 fn check_cluster_api(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> Result<(), Blocker> {
     let Some((cluster_api_state, age)) = ctx.view.cluster_api_state(node) else { return Ok(()) };
-    let (mark, unblock_condition) = match (&cluster_api_state.paused_object, cluster_api_state.replacement_reason) {
-        (Some(object), _) => (
-            reason!("{what} for {node} is paused in Cluster API. Unpause it to allow repairs", what = object, node),
-            UnblockCondition::OperatorIntervention,
-        ),
-        (_, Some(MachineReplacement::Deleted)) => {
-            (reason!("Cluster API has deleted the Machine for {node}", node), UnblockCondition::OperatorIntervention)
-        }
-        (_, Some(MachineReplacement::Deleting)) => {
-            (reason!("Cluster API is deleting the Machine for {node}", node), UnblockCondition::TargetNodeStateChange)
-        }
-        _ if cluster_api_state.is_remediation_requested => (
-            reason!("Cluster API is about to replace the Machine for {node}", node),
-            UnblockCondition::TargetNodeStateChange,
-        ),
-        (_, Some(MachineReplacement::MarkedForDeletion)) => (
-            reason!("the Cluster API Machine for {node} is marked for deletion", node),
-            UnblockCondition::TargetNodeStateChange,
-        ),
-        (_, Some(MachineReplacement::UpdatingInPlace)) => {
-            (reason!("Cluster API is updating the Machine for {node}", node), UnblockCondition::TargetNodeStateChange)
-        }
-        (_, Some(MachineReplacement::Outdated)) => (
-            reason!("the Cluster API Machine for {node} is outdated and will be replaced in a rollout", node),
-            UnblockCondition::TargetNodeStateChange,
-        ),
-        (None, None) => return Ok(()),
-    };
+    let (mark, unblock_condition) =
+        match (&cluster_api_state.paused_resource_description, cluster_api_state.replacement_reason) {
+            (Some(object), _) => (
+                reason!("{what} for {node} is paused in Cluster API. Unpause it to allow repairs", what = object, node),
+                UnblockCondition::OperatorIntervention,
+            ),
+            (_, Some(MachineReplacement::Deleted)) => (
+                reason!("Cluster API has deleted the Machine for {node}", node),
+                UnblockCondition::OperatorIntervention,
+            ),
+            (_, Some(MachineReplacement::Deleting)) => (
+                reason!("Cluster API is deleting the Machine for {node}", node),
+                UnblockCondition::TargetNodeStateChange,
+            ),
+            _ if cluster_api_state.is_remediation_requested => (
+                reason!("Cluster API is about to replace the Machine for {node}", node),
+                UnblockCondition::TargetNodeStateChange,
+            ),
+            (_, Some(MachineReplacement::MarkedForDeletion)) => (
+                reason!("the Cluster API Machine for {node} is marked for deletion", node),
+                UnblockCondition::TargetNodeStateChange,
+            ),
+            (_, Some(MachineReplacement::UpdatingInPlace)) => (
+                reason!("Cluster API is updating the Machine for {node}", node),
+                UnblockCondition::TargetNodeStateChange,
+            ),
+            (_, Some(MachineReplacement::Outdated)) => (
+                reason!("the Cluster API Machine for {node} is outdated and will be replaced in a rollout", node),
+                UnblockCondition::TargetNodeStateChange,
+            ),
+            (None, None) => return Ok(()),
+        };
     if cluster_api_responds(ctx, node) {
         return CHECK.fail_with_blocker(mark, unblock_condition);
     }

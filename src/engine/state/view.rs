@@ -50,7 +50,7 @@ pub struct CrossClusterContext {
     /// How many of those addresses failed, according to fresh observations.
     pub failed_network_check_count: usize,
     /// A network check address or a target in another cluster responded, according to a fresh observation.
-    pub has_response_outside_cluster: bool,
+    pub has_any_external_target_responded: bool,
     /// The recent delay of defib's own timers.
     pub timer_lag: Duration,
     /// A disruptive run is in progress in another cluster.

@@ -73,7 +73,7 @@ impl FlapTracker {
 }
 
 /// A finding that has closed this often within `RECURRENCE_WINDOW` is recurring.
-pub const FLAPPING_MIN_CLOSE_COUNT: usize = 3;
+pub const RESOLUTIONS_TO_COUNT_AS_FLAPPING: usize = 3;
 /// Longer than two back-offs and a reboot in between.
 const RECURRENCE_WINDOW: Duration = Duration::from_secs(30 * 60);
 
@@ -96,7 +96,7 @@ impl RecurrenceTracker {
     /// Describes the recurrence count, or returns `None` below the threshold.
     pub(crate) fn describe_if_recurring(&self, now: MonotonicTime) -> Option<String> {
         let count = self.0.iter().filter(|at| now.duration_since(**at) <= RECURRENCE_WINDOW).count();
-        if count < FLAPPING_MIN_CLOSE_COUNT {
+        if count < RESOLUTIONS_TO_COUNT_AS_FLAPPING {
             return None;
         }
         Some(format!("{count} times in {}, but is not happening now", HumanDuration(RECURRENCE_WINDOW)))

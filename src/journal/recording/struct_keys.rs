@@ -77,7 +77,7 @@ fields! {
         exceeded_memory_limit_bytes: "limit_bytes",
         used_bytes: "used_bytes",
         top_consumers: "users",
-        kill_order: "first",
+        top_kill_candidates: "first",
     }
     MemoryConsumer { name: "name", resident_bytes: "bytes", oom_score_adj: "score_adj" }
     DiskError { device: "device", log_line: "line", age: "ago", is_persistent: "lasts" }
@@ -287,7 +287,7 @@ fields! {
         readyz_latency: "response",
     }
     ClusterApiState {
-        paused_object: "paused",
+        paused_resource_description: "paused",
         is_remediation_requested: "remediated",
         replacement_reason: "replaced",
         has_no_matching_machine: "unlisted" or false,
@@ -312,7 +312,7 @@ fields! {
         ca_file: "authority_file",
         ca_not_after: "authority_not_after",
         validity_period: "lifetime";
-        node_api_access_level => talos::with_node_access_from_roles
+        node_api_access_level => talos::with_permissions_from_talos_roles
     }
     ServerCertificate {
         server: "server",

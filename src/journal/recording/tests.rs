@@ -118,7 +118,7 @@ fn hypervisor_events() -> Vec<EngineEvent> {
         states.map(|state| healthy_probe_event(ProbeKind::HypervisorVm, ProbeData::HypervisorVm(Box::new(vm(state)))));
     let stage = healthy_probe_event(ProbeKind::BootStage, ProbeData::BootStage(BootStage::Upgrading));
     let cluster_api = ClusterApiState {
-        paused_object: Some("the cluster".to_owned()),
+        paused_resource_description: Some("the cluster".to_owned()),
         is_remediation_requested: true,
         ..ClusterApiState::default()
     };

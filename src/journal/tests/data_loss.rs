@@ -51,7 +51,7 @@ fn rejects_symlink_owned_by_another_user() {
 fn open_with_pause_and_step_intent(dir: &Path) -> OpenedJournal {
     let opened = open_journal(dir);
     let pause = UnsavedRecord {
-        body: RecordBody::from_columns("command", &json!({"command": "pause"})),
+        body: RecordBody::from_kind_and_json("command", &json!({"command": "pause"})),
         ..test_record(0, NOW.0)
     };
     write_batch(&opened.journal, record_batch(vec![pause])).unwrap();
@@ -101,7 +101,7 @@ fn writes_fail_after_files_are_removed_or_replaced() {
                 assert!(next.startup_state.intents.iter().any(|intent| intent.step_id == "s1"), "{case}");
                 assert_eq!(next.startup_state.records_to_replay.len(), 1, "{case}");
             }
-            Err(JournalError::Lost { .. } | JournalError::Corrupt { .. }) => {}
+            Err(JournalError::DataLost { .. } | JournalError::Corrupt { .. }) => {}
             Err(error) => unreachable!("{case}: {error}"),
         }
     }
@@ -125,14 +125,14 @@ fn lost_journal_requires_operator_acknowledgement() {
     let assert_lost = |expected: &str| {
         let error = Journal::open(dir.path(), NOW).unwrap_err();
         let text = error.to_string();
-        assert!(matches!(error, JournalError::Lost { .. }) && text.contains(expected), "{text}");
+        assert!(matches!(error, JournalError::DataLost { .. }) && text.contains(expected), "{text}");
         assert!(text.ends_with("defib ack --journal"), "{text}");
     };
     fs::copy(&outdated_copy, &file).unwrap();
     assert_lost("is an outdated copy (only 2 of 3 safety records)");
     fs::remove_file(&file).unwrap();
     assert_lost("is missing along with 3 safety records");
-    assert!(matches!(JournalReader::open(dir.path()), Err(JournalError::Lost { .. })));
+    assert!(matches!(JournalReader::open(dir.path()), Err(JournalError::DataLost { .. })));
     let moved = dir.path().with_extension("moved");
     fs::rename(dir.path(), &moved).unwrap();
     assert_lost("is missing");

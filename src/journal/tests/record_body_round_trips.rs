@@ -356,7 +356,7 @@ proptest! {
         for (index, body) in bodies.iter().enumerate() {
             prop_assert_eq!(kind_index(body), index);
             let (kind, json) = body.to_columns().unwrap();
-            prop_assert_eq!(&RecordBody::from_columns(&kind, &json), body);
+            prop_assert_eq!(&RecordBody::from_kind_and_json(&kind, &json), body);
             let streamed = serde_json::to_string(body).unwrap();
             prop_assert_eq!(&serde_json::from_str::<RecordBody>(&streamed).unwrap(), body);
         }
@@ -384,7 +384,7 @@ fn preserves_rows_from_newer_versions() {
 
 #[test]
 fn malformed_rows_keep_parsable_fields() {
-    let pause = RecordBody::from_columns(
+    let pause = RecordBody::from_kind_and_json(
         "command",
         &json!({"command": "pause", "reason": "racks", "until_ms": "noon", "by": 7}),
     );
@@ -395,7 +395,7 @@ fn malformed_rows_keep_parsable_fields() {
     };
     assert_eq!(pause, RecordBody::OperatorCommand(expected));
     let regression = json!({"run": "R-1", "playbook": "reboot", "node": "cp1", "before": [3], "lost": "disks"});
-    let RecordBody::PostStepRegression(regression) = RecordBody::from_columns("harm", &regression) else {
+    let RecordBody::PostStepRegression(regression) = RecordBody::from_kind_and_json("harm", &regression) else {
         unreachable!("a record with a run ID should parse")
     };
     assert_eq!(
@@ -403,6 +403,6 @@ fn malformed_rows_keep_parsable_fields() {
         ("cp1", "disks", None)
     );
     for unparsable in [json!("R-1"), json!(["R-1", "reboot", "cp1"]), json!({"run": 7})] {
-        assert_eq!(RecordBody::from_columns("harm", &unparsable), raw_body("harm", unparsable));
+        assert_eq!(RecordBody::from_kind_and_json("harm", &unparsable), raw_body("harm", unparsable));
     }
 }

@@ -121,7 +121,7 @@ impl ClusterHeadline {
     }
 
     /// Returns the parts of the [displayed sentence](Self::level_title_and_sentence), if they are known.
-    pub fn displayed_headline_text_parts(&self) -> Option<&HeadlineTextParts> {
+    pub fn displayed_sentence_and_notes(&self) -> Option<&HeadlineTextParts> {
         let is_confirming = self.health_level == HealthLevel::Healthy && self.unconfirmed_fault.is_some();
         if is_confirming { None } else { self.headline_text_parts.as_ref() }
     }

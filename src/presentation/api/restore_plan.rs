@@ -66,7 +66,7 @@ pub(crate) fn build_restore_plan(
         node: copy.node.clone(),
         last_raft_index: copy.last_raft_index.map(|(index, _)| index),
         index_reported_at_ms: copy.last_raft_index.map(|(_, at)| at.0),
-        source: copy.readable_from.name().to_owned(),
+        source: copy.retrieval_method.name().to_owned(),
     };
     let source_copy =
         plan.source_node.as_ref().ok().and_then(|source| plan.data_copies.iter().find(|copy| copy.node == *source));
@@ -109,7 +109,7 @@ fn talos_commands(
     let backup_command = |copy: &etcd_restore_plan::EtcdDataCopy| {
         let node = &copy.node;
         let address = address(&copy.node);
-        let command = match copy.readable_from {
+        let command = match copy.retrieval_method {
             EtcdCopySource::Unavailable => return None,
             EtcdCopySource::MemberSnapshot => {
                 format!("talosctl -n {address} -e {address} etcd snapshot ./etcd-{node}.db")
@@ -123,7 +123,7 @@ fn talos_commands(
     };
     // A database that was copied as a file has no hash to check.
     let hash_check_flag =
-        if source_copy.readable_from == EtcdCopySource::MemberSnapshot { "" } else { " --recover-skip-hash-check" };
+        if source_copy.retrieval_method == EtcdCopySource::MemberSnapshot { "" } else { " --recover-skip-hash-check" };
     let mut commands: Vec<RestoreCommand> = copies.iter().filter_map(backup_command).collect();
     let node_list = all_addresses.join(",");
     commands.push(new_command(
@@ -156,7 +156,7 @@ fn manual_commands(
     environment: ClusterEnvironment,
 ) -> Vec<RestoreCommand> {
     let node = &source_copy.node;
-    let responds = source_copy.readable_from == EtcdCopySource::MemberSnapshot;
+    let responds = source_copy.retrieval_method == EtcdCopySource::MemberSnapshot;
     let snapshot =
         |purpose: String| RestoreCommand { purpose, command: format!("defib snapshot --node {node} ./etcd-{node}.db") };
     match environment.etcd_platform() {
@@ -169,7 +169,7 @@ fn manual_commands(
             let purpose = format!("As root on {node}, back up the etcd data. See docs/kubeadm.md for the next steps");
             vec![RestoreCommand { purpose, command: format!("cp /var/lib/etcd/member/snap/db ./etcd-{node}.db") }]
         }
-        _ if environment.restore_steps().is_empty() => vec![snapshot(format!(
+        _ if environment.etcd_restore_steps().is_empty() => vec![snapshot(format!(
             "Back up the etcd data on {node}, or copy its data directory if etcd is down. Then follow the restore \
              procedure of the tool that installed etcd"
         ))],
@@ -179,7 +179,7 @@ fn manual_commands(
                 commands.push(snapshot(format!("On defib's host, back up the etcd data of {node} (read-only)")));
             }
             let vars = TemplateVars { node: Some(node), ..TemplateVars::default() };
-            for step in environment.restore_steps() {
+            for step in environment.etcd_restore_steps() {
                 commands
                     .push(RestoreCommand { purpose: vars.render(step.purpose), command: vars.render(step.command) });
             }
@@ -241,7 +241,7 @@ mod tests {
         let copy = |node: &str, index, source| etcd_restore_plan::EtcdDataCopy {
             node: node.to_owned(),
             last_raft_index: Some((index, UnixMs(1_000))),
-            readable_from: source,
+            retrieval_method: source,
         };
         etcd_restore_plan::EtcdRestorePlan {
             voters_short_of_quorum: 1,

@@ -86,7 +86,7 @@ pub struct ClusterStateJson {
     pub workers: Option<super::WorkersJson>,
     /// Conditions whose state is unknown.
     #[serde(rename = "unknown")]
-    pub unknown_findings: Vec<UnevaluatedFindingJson>,
+    pub unevaluated_findings: Vec<UnevaluatedFindingJson>,
     /// What each playbook would do or what blocks it, closest to running first.
     #[serde(rename = "decisions")]
     pub playbook_evaluations: Vec<PlaybookDecisionJson>,
@@ -154,7 +154,7 @@ impl ClusterStateJson {
     pub fn is_evaluated(&self) -> bool {
         self.headline.health_level != HealthLevel::Unknown
             || !self.open_findings.is_empty()
-            || !self.unknown_findings.is_empty()
+            || !self.unevaluated_findings.is_empty()
     }
 
     /// Returns whether no failure is known but one cannot be ruled out.
@@ -163,7 +163,7 @@ impl ClusterStateJson {
             unknown.is_degraded_or_worse() && super::status_cell::unconfigured_probe(unknown).is_none()
         };
         let unknown =
-            self.headline.health_level == HealthLevel::Unknown || self.unknown_findings.iter().any(is_unanswered);
+            self.headline.health_level == HealthLevel::Unknown || self.unevaluated_findings.iter().any(is_unanswered);
         unknown && !self.open_findings.iter().any(OpenFindingJson::is_degraded_or_worse)
     }
 
@@ -470,7 +470,7 @@ pub fn build_cluster_state(state_context: ClusterStateContext, status: Option<&C
         open_findings,
         node_metrics: super::node_metrics::metrics_by_node(status),
         workers: status.workers.as_ref().and_then(super::WorkersJson::from_worker_pool),
-        unknown_findings: status.findings_with_unknown_state.iter().map(super::unknown_finding_to_json).collect(),
+        unevaluated_findings: status.findings_with_unknown_state.iter().map(super::unknown_finding_to_json).collect(),
         playbook_evaluations: super::blockers::playbooks_closest_to_running_first(status, state_context.now),
         active_run: run_to_json(status),
         proposed_run,

@@ -56,7 +56,7 @@ impl ClusterStateJson {
             self.state_from_journal().is_some_and(|recorded| recorded.health_by_layer_and_scope.contains_key(host))
                 || self.node_metrics.values().any(|metrics| metrics.vm_id.is_some())
                 || self.open_findings.iter().any(|finding| finding.layer == host)
-                || self.unknown_findings.iter().any(|unknown| unknown.layer == host);
+                || self.unevaluated_findings.iter().any(|unknown| unknown.layer == host);
         let mut layers = vec![StackLayer::Machine, StackLayer::Etcd, StackLayer::Apiserver];
         layers.retain(|layer| self.topology.has_layer(*layer, "cluster"));
         if has_hypervisor {
@@ -128,7 +128,7 @@ impl ClusterStateJson {
             unconfigured_probe(unknown).is_none_or(|probe| probe == layer.layer_health_probe().name())
         };
         let unknown = self
-            .unknown_findings
+            .unevaluated_findings
             .iter()
             .filter(in_scope)
             .filter(is_relevant)

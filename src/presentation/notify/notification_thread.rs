@@ -147,7 +147,7 @@ impl ClusterNotificationState {
             lines: Vec::new(),
             ..open.clone()
         };
-        self.record_sent(to_monotonic(now.wall.0, now), &notice);
+        self.record_sent(wall_to_monotonic_ms(now.wall.0, now), &notice);
         Some(notice)
     }
 
@@ -427,7 +427,7 @@ fn paging_level(level: HealthLevel) -> HealthLevel {
 }
 
 /// Converts a record's wall-clock time to the monotonic clock.
-pub(super) fn to_monotonic(at_ms: i64, now: ClockReading) -> MonotonicMs {
+pub(super) fn wall_to_monotonic_ms(at_ms: i64, now: ClockReading) -> MonotonicMs {
     let age = now.wall.duration_since(UnixMs(at_ms)).min(Duration::from_secs(365 * 24 * 3_600));
     MonotonicMs::try_from(now.monotonic.0).unwrap_or(MonotonicMs::MAX)
         - MonotonicMs::try_from(age.as_millis()).unwrap_or(0)

@@ -256,7 +256,7 @@ mod tests {
     use super::*;
 
     fn render(kind: &str, body: &Value) -> String {
-        render_record_line(&RecordBody::from_columns(kind, body)).unwrap().text
+        render_record_line(&RecordBody::from_kind_and_json(kind, body)).unwrap().text
     }
 
     #[test]
@@ -312,13 +312,14 @@ mod tests {
         assert_eq!(render_command(recover), "root requested R-2 restart-kubelet on cp2, ignoring the limits");
         assert_eq!(render_command(json!({"command": "adopt", "by": "root"})), "root: adopt");
         let announced = json!({"run": "R-3", "playbook": "reboot", "node": "cp1", "text": "starts in 1m"});
-        let line = render_record_line(&RecordBody::from_columns("announced", &announced)).unwrap().to_string();
+        let line = render_record_line(&RecordBody::from_kind_and_json("announced", &announced)).unwrap().to_string();
         assert_eq!(line, "announced R-3 reboot on cp1: starts in 1m");
     }
 
     #[test]
     fn renders_records_from_newer_versions() {
-        let line = |body: Value| render_record_line(&RecordBody::from_columns("notified", &body)).unwrap().to_string();
+        let line =
+            |body: Value| render_record_line(&RecordBody::from_kind_and_json("notified", &body)).unwrap().to_string();
         assert_eq!(line(json!({"to": "ops", "text": "ops was told of I-7"})), "notified  ops was told of I-7");
         assert_eq!(line(json!({"to": "ops"})), r#"notified  {"to":"ops"}"#);
     }

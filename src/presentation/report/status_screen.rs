@@ -67,7 +67,7 @@ impl ClusterStateJson {
         if let Some((label, text)) = detail {
             page.push_with_hanging_indent(&with_label(label, text, invocation), TEXT_COLUMN);
         }
-        if let Some(note) = &self.summary_after_status_line() {
+        if let Some(note) = &self.summary_omitted_from_status_line() {
             page.push_with_hanging_indent(&with_label("note", note, invocation), TEXT_COLUMN);
         }
         if let Some(affected) = &self.headline.impact {
@@ -286,8 +286,10 @@ impl ClusterStateJson {
         if self.is_defib_isolated {
             return vec!["no checks can run while defib has no network connectivity".to_owned()];
         }
-        let unknowns =
-            self.unknown_findings.iter().filter(|unknown| unknown.is_degraded_or_worse() && !lacks_credential(unknown));
+        let unknowns = self
+            .unevaluated_findings
+            .iter()
+            .filter(|unknown| unknown.is_degraded_or_worse() && !lacks_credential(unknown));
         let text = |(reason, group): (&str, Vec<&UnevaluatedFindingJson>)| {
             let scopes: BTreeSet<&str> = group.iter().map(|unknown| unknown.key.scope.as_str()).collect();
             let findings: BTreeSet<&str> = group.iter().map(|unknown| unknown.key.finding.as_str()).collect();

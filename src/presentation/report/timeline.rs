@@ -476,7 +476,7 @@ mod tests {
     }
 
     fn record(at: i64, kind: &str, body: Value) -> UnsavedRecord {
-        UnsavedRecord { at_ms: at, cluster: "prod".to_owned(), body: RecordBody::from_columns(kind, &body) }
+        UnsavedRecord { at_ms: at, cluster: "prod".to_owned(), body: RecordBody::from_kind_and_json(kind, &body) }
     }
 
     #[test]

@@ -124,7 +124,7 @@ pub(super) struct PageUpdate {
 }
 
 /// Renders a cluster page from `state` alone, without history, tabs or forms.
-pub fn render_state_only_page(cluster: &MonitoredClusterInfo, state: &ClusterStateJson) -> String {
+pub fn render_page_without_history_or_forms(cluster: &MonitoredClusterInfo, state: &ClusterStateJson) -> String {
     render_cluster_page(&ClusterPageContext {
         cluster,
         state,

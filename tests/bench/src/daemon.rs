@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use defib_engine::time::FLAPPING_MIN_CLOSE_COUNT;
+use defib_engine::time::RESOLUTIONS_TO_COUNT_AS_FLAPPING;
 use defib_journal::JournalReader;
 use defib_journal::record_body::{ConditionChange, FindingBody, RecordBody};
 use defib_lab::Lab;
@@ -38,9 +38,9 @@ pub(crate) fn now_ms() -> i64 {
 pub(crate) fn defib_binary() -> Result<PathBuf, BenchError> {
     let path = match std::env::var_os("DEFIB_BIN") {
         Some(path) => PathBuf::from(path),
-        None => std::env::current_exe().map_err(BenchError::for_file("/proc/self/exe"))?.with_file_name("defib"),
+        None => std::env::current_exe().map_err(BenchError::wrap_io_error("/proc/self/exe"))?.with_file_name("defib"),
     };
-    path.canonicalize().map_err(BenchError::for_file(path))
+    path.canonicalize().map_err(BenchError::wrap_io_error(path))
 }
 
 /// Writes a configuration in mode observe, without Talos credentials.
@@ -64,7 +64,7 @@ clusters:
 "
     );
     let path = layout.run_dir().join("bench.yaml");
-    std::fs::write(&path, text).map_err(BenchError::for_file(&path))?;
+    std::fs::write(&path, text).map_err(BenchError::wrap_io_error(&path))?;
     Ok(path)
 }
 
@@ -82,7 +82,7 @@ impl DaemonProcess {
     /// Starts `defib run` from a command that has no arguments yet.
     pub(crate) fn start_from_command(mut command: Command, config: &Path, log: &Path) -> Result<Self, BenchError> {
         command.args(["run", "--config"]).arg(config);
-        let log_file = File::create(log).map_err(BenchError::for_file(log))?;
+        let log_file = File::create(log).map_err(BenchError::wrap_io_error(log))?;
         let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log_file).spawn();
         let child = child.map_err(|source| BenchError::Process {
             program: "defib run".to_owned(),
@@ -189,7 +189,7 @@ impl FindingReader {
                 }) => {
                     let count = self.raise_counts.entry((name.clone(), scope.clone())).or_default();
                     *count += usize::from(change == ConditionChange::Raised);
-                    self.is_flapping |= is_flapping || *count >= FLAPPING_MIN_CLOSE_COUNT;
+                    self.is_flapping |= is_flapping || *count >= RESOLUTIONS_TO_COUNT_AS_FLAPPING;
                     FindingEvent { at_ms: row.at_ms, name, scope, is_raised: change == ConditionChange::Raised }
                 }
                 _ => continue,
@@ -207,7 +207,7 @@ impl FindingReader {
 
     /// Returns the open findings that an injected fault can raise. Excludes findings about the machine that runs the
     /// benchmark.
-    pub(crate) fn open_fault_findings(&self) -> Vec<String> {
+    pub(crate) fn open_findings_from_injected_faults(&self) -> Vec<String> {
         let is_outage = |name: &str| {
             ["etcd-member-", "etcd-no-leader", "etcd-quorum-lost", "apiserver-", "vip-", "machine-unreachable"]
                 .iter()

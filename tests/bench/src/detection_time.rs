@@ -299,7 +299,8 @@ impl DetectionBench<'_> {
         let clear = poll_until("every finding to be cleared", CLEAR_DEADLINE, POLL_INTERVAL, || {
             self.session.take_if(|session| session.findings.is_flapping);
             self.read_new_events()?;
-            open = self.session.iter().flat_map(|session| session.findings.open_fault_findings()).collect();
+            open =
+                self.session.iter().flat_map(|session| session.findings.open_findings_from_injected_faults()).collect();
             Ok(open.is_empty().then_some(()))
         });
         clear.map_err(|error| match error {

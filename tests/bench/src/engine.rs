@@ -121,9 +121,9 @@ pub(crate) fn measure_engine(progress: fn(&str)) -> Result<Vec<Measurement>, Ben
 
 /// Runs a binary next to this one and parses its JSON output.
 fn run_and_parse<T: DeserializeOwned>(name: &str) -> Result<T, BenchError> {
-    let binary = std::env::current_exe().map_err(BenchError::for_file("/proc/self/exe"))?.with_file_name(name);
+    let binary = std::env::current_exe().map_err(BenchError::wrap_io_error("/proc/self/exe"))?.with_file_name(name);
     let output = std::process::Command::new(&binary).stderr(std::process::Stdio::inherit()).output();
-    let output = output.map_err(BenchError::for_file(&binary))?;
+    let output = output.map_err(BenchError::wrap_io_error(&binary))?;
     if !output.status.success() {
         return Err(BenchError::Process { program: name.to_owned(), problem: "failed".to_owned() });
     }

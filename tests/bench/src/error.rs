@@ -37,7 +37,7 @@ pub(crate) enum BenchError {
 
 impl BenchError {
     /// Returns a constructor of the file error, for `map_err`.
-    pub(crate) fn for_file(path: impl Into<PathBuf>) -> impl FnOnce(std::io::Error) -> Self {
+    pub(crate) fn wrap_io_error(path: impl Into<PathBuf>) -> impl FnOnce(std::io::Error) -> Self {
         let path = path.into();
         move |source| Self::File { path, source }
     }

@@ -100,7 +100,8 @@ fn start_daemon(
     expected_count: u16,
 ) -> Result<DaemonProcess, BenchError> {
     let config = dir.0.join("defib.yaml");
-    std::fs::write(&config, mock.render_defib_config(LISTEN_ADDRESS.into())).map_err(BenchError::for_file(&config))?;
+    std::fs::write(&config, mock.render_defib_config(LISTEN_ADDRESS.into()))
+        .map_err(BenchError::wrap_io_error(&config))?;
     let mut daemon = DaemonProcess::start_from_command(Command::new(defib_binary()?), &config, &dir.0.join("log"))?;
     poll_until("every cluster to be known", STARTUP_DEADLINE, Duration::from_secs(1), || {
         daemon.check_running()?;
@@ -116,7 +117,7 @@ struct BenchTempDir(PathBuf);
 impl BenchTempDir {
     fn new() -> Result<Self, BenchError> {
         let path = std::env::temp_dir().join(format!("defib-bench-{}", std::process::id()));
-        std::fs::create_dir_all(&path).map_err(BenchError::for_file(&path))?;
+        std::fs::create_dir_all(&path).map_err(BenchError::wrap_io_error(&path))?;
         Ok(Self(path))
     }
 }

@@ -42,7 +42,7 @@ fn measure_on(lab: &Lab, duration: Duration, progress: fn(&str)) -> Result<Vec<M
 fn resource_usage(daemon: &DaemonProcess, cores: f64) -> Result<Vec<Measurement>, BenchError> {
     let memory = procfs::process_memory(daemon.pid())?;
     let mb = |kib: u64| vec![kib as f64 * 1024.0 / 1e6];
-    let size = std::fs::metadata(defib_binary()?).map_err(BenchError::for_file("defib"))?.len();
+    let size = std::fs::metadata(defib_binary()?).map_err(BenchError::wrap_io_error("defib"))?.len();
     let threads = procfs::thread_count(daemon.pid())?;
     Ok(vec![
         Measurement::from_samples(
@@ -72,9 +72,9 @@ fn resource_usage(daemon: &DaemonProcess, cores: f64) -> Result<Vec<Measurement>
 /// Writes the lab's configuration with a separate journal.
 fn write_config(layout: &LabLayout) -> Result<PathBuf, BenchError> {
     let text = std::fs::read_to_string(layout.observe_mode_config_file())
-        .map_err(BenchError::for_file(layout.observe_mode_config_file()))?;
+        .map_err(BenchError::wrap_io_error(layout.observe_mode_config_file()))?;
     let text = text.replace("\njournal: journal\n", "\njournal: bench-run\n");
     let path = layout.run_dir().join("bench-run.yaml");
-    std::fs::write(&path, text).map_err(BenchError::for_file(&path))?;
+    std::fs::write(&path, text).map_err(BenchError::wrap_io_error(&path))?;
     Ok(path)
 }

@@ -126,12 +126,13 @@ fn run(cli: BenchArgs) -> Result<(), BenchError> {
         quick: cli.quick,
         measurements,
     };
-    let text =
-        serde_json::to_vec_pretty(&report).map_err(std::io::Error::from).map_err(BenchError::for_file(&cli.json))?;
+    let text = serde_json::to_vec_pretty(&report)
+        .map_err(std::io::Error::from)
+        .map_err(BenchError::wrap_io_error(&cli.json))?;
     if let Some(dir) = cli.json.parent() {
-        std::fs::create_dir_all(dir).map_err(BenchError::for_file(dir))?;
+        std::fs::create_dir_all(dir).map_err(BenchError::wrap_io_error(dir))?;
     }
-    std::fs::write(&cli.json, text).map_err(BenchError::for_file(&cli.json))?;
+    std::fs::write(&cli.json, text).map_err(BenchError::wrap_io_error(&cli.json))?;
     println!("\nthe same as JSON: {}", cli.json.display());
     Ok(())
 }

@@ -58,7 +58,7 @@ pub(crate) fn load_average() -> Result<f64, BenchError> {
 }
 
 fn read(path: &str) -> Result<String, BenchError> {
-    std::fs::read_to_string(path).map_err(BenchError::for_file(path))
+    std::fs::read_to_string(path).map_err(BenchError::wrap_io_error(path))
 }
 
 /// Returns the number after `key` in a `/proc` table.

@@ -47,7 +47,7 @@ pub(super) fn kubelet_and_containerd_stopped(cluster: &KubeadmCluster) {
 
 /// Runs the rules' commands that need a mirror pod or an exited container, which the other labs lack. The API server on
 /// cp2 must have been restarted.
-pub(super) fn pod_commands_work(cluster: &KubeadmCluster) {
+pub(super) fn suggested_pod_commands_work(cluster: &KubeadmCluster) {
     let rules = defib_engine::diagnosis::ALL_RULES.iter();
     let steps = rules.flat_map(|rule| rule.troubleshooting_steps.iter().chain(rule.kubeadm_steps_override));
     let quoted = steps.flat_map(|step| step.split('`').skip(1).step_by(2));
@@ -81,7 +81,7 @@ pub(super) fn controller_managers_crash(cluster: &KubeadmCluster) {
     cluster.await_recovery();
 }
 
-pub(super) fn endpoint_services_stopped(cluster: &KubeadmCluster) {
+pub(super) fn haproxy_or_keepalived_stopped(cluster: &KubeadmCluster) {
     for service in ["haproxy", "keepalived"] {
         cluster.run_on_all_nodes(&format!("systemctl stop {service}"));
         let down = ("load-balancer-down", "cluster");

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::skip::SKIP_MARKER;
+use crate::skip::SKIPPED_LINE_PREFIX;
 
 /// Names the file to which a suite that schedules its own tests appends their results, as JSON lines.
 pub const TEST_RESULTS_FILE_ENV_VAR: &str = "DEFIB_TEST_RESULTS";
@@ -25,7 +25,7 @@ pub enum TestOutcome {
 impl TestOutcome {
     /// The outcome of a test whose process succeeded: skipped if its output says so, else passed.
     pub fn from_success_output(output: &str) -> TestOutcome {
-        let reason = output.lines().find_map(|line| line.strip_prefix(SKIP_MARKER));
+        let reason = output.lines().find_map(|line| line.strip_prefix(SKIPPED_LINE_PREFIX));
         reason.map_or(TestOutcome::Passed, |reason| TestOutcome::Skipped(reason.to_owned()))
     }
 }

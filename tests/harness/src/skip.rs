@@ -7,7 +7,7 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 
 /// The start of the line with which a test says that it is skipped. The reason follows.
-pub(crate) const SKIP_MARKER: &str = "SKIPPED: ";
+pub(crate) const SKIPPED_LINE_PREFIX: &str = "SKIPPED: ";
 
 /// Whether the variable `CI` is set and not empty.
 pub fn is_ci() -> bool {
@@ -49,7 +49,7 @@ fn require(is_met: bool, requirement: &str) -> bool {
     if !is_met {
         assert!(!is_ci(), "this test needs {requirement}, and no test may be skipped when CI is set");
         // `cargo test` would hide what `eprintln!` prints in a test that passes.
-        let _ = writeln!(std::io::stderr(), "\n{SKIP_MARKER}needs {requirement}");
+        let _ = writeln!(std::io::stderr(), "\n{SKIPPED_LINE_PREFIX}needs {requirement}");
     }
     is_met
 }

@@ -71,19 +71,19 @@ pub enum ProvideBinaryError {
     IncompleteInstallation(PathBuf),
     /// micromamba did not install a package.
     #[error("cannot install from conda-forge: {0}")]
-    Conda(ProcessError),
+    CondaInstallFailed(ProcessError),
     /// Only conda-forge has Kubernetes in other versions.
     #[error("cannot install Kubernetes {0}: `micromamba` is missing")]
     MicromambaNotFound(String),
     /// The root file system of the kubeadm nodes could not be built.
     #[error("cannot build Debian for the nodes (`deploy/setup.sh kubeadm` installs the tools): {0}")]
-    Debian(ProcessError),
+    BuildDebianRootfs(ProcessError),
     /// axe-core, the script that checks pages, could not be fetched.
     #[error("cannot fetch axe-core from the npm registry: {0}")]
-    AxeCore(String),
+    AxeCoreDownloadFailed(String),
     /// The clients written in Python could not be fetched.
     #[error("cannot fetch proxmoxer and prometheus-pve-exporter from PyPI: {0}")]
-    Pypi(String),
+    PipInstallFailed(String),
 }
 
 /// A binary that is available to the lab.
@@ -306,7 +306,7 @@ impl BinaryGroup {
                 std::fs::set_permissions(&built, std::fs::Permissions::from_mode(0o600)).map_err(file_error(&built))?;
             }
         }
-        for (module, relative_path, name) in self.copied_module_files {
+        for (module, relative_path, name) in self.go_module_files_to_copy {
             let found =
                 Command::new(&go).current_dir(&work_dir).args(["list", "-m", "-f", "{{.Dir}}", module]).output();
             let found = String::from_utf8_lossy(&found.map_err(ProvideBinaryError::SpawnGo)?.stdout).trim().to_owned();
@@ -386,7 +386,7 @@ fn binary_cache_dir() -> Result<PathBuf, ProvideBinaryError> {
 }
 
 /// Returns the version that a binary reports for `--version`, without a leading `v`.
-pub(crate) fn reported_version(binary: &Path) -> Result<String, ProcessError> {
+pub(crate) fn query_binary_version(binary: &Path) -> Result<String, ProcessError> {
     let name = binary.to_string_lossy();
     let output = run_for_stdout(&name, &["--version"])?;
     let version = find_version(&output).map(|(version, _, _)| version);

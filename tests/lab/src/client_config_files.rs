@@ -68,7 +68,7 @@ pub(crate) fn write_hypervisor_config(layout: &LabLayout, playbooks: &[&str]) ->
 
 /// Allows the drill's defib every playbook that acts through Talos or etcd and may start automatically, including
 /// reboots.
-pub(crate) fn write_all_playbooks_config(layout: &LabLayout) -> Result<(), ClientConfigFilesError> {
+pub(crate) fn write_config_allowing_all_playbooks(layout: &LabLayout) -> Result<(), ClientConfigFilesError> {
     let text = render_config("act", "drill-journal", Some("drill-playbooks"), &[]);
     Ok(write_file(
         &layout.outage_drill_config_file(),

@@ -176,7 +176,11 @@ pub fn run_named_drill(options: &DrillOptions) -> Result<DrillVerdict, DrillErro
                 ))
             ));
         }
-        timeline.append_to_brief_only(&verdict_table::brief_summary(verdict, options.with_defib, history_command));
+        timeline.append_to_brief_timeline_only(&verdict_table::brief_summary(
+            verdict,
+            options.with_defib,
+            history_command,
+        ));
     }
     if let Some(dir) = &options.artifacts_dir {
         artifacts::save_timeline_and_verdict(dir, &timeline.text(), verdict.as_ref().ok())?;

@@ -12,7 +12,7 @@ use tonic::Status;
 
 use crate::https::LabHttpsError;
 use crate::layout::{LabLayout, LabNode};
-use crate::machined::etcd::EtcdGatewayClient;
+use crate::machined::etcd::EtcdJsonApiClient;
 use crate::node_components::etcd::peer_url;
 
 /// The interval between two promotion attempts.
@@ -68,7 +68,7 @@ pub fn rejoin_as_learner(node: LabNode) -> Result<(), EtcdJoinError> {
     if data_dir(&layout, node).exists() {
         return Ok(());
     }
-    let local = EtcdGatewayClient::new(&layout, node)?;
+    let local = EtcdJsonApiClient::new(&layout, node)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(EtcdJoinError::Runtime)?;
     runtime.block_on(async {
         let peer = peer_url(node);
@@ -84,7 +84,7 @@ pub fn rejoin_as_learner(node: LabNode) -> Result<(), EtcdJoinError> {
 }
 
 /// Asks a member to add the peer at this address, unless it is already listed.
-async fn add_learner(remote: &EtcdGatewayClient, peer: &str) -> Result<(), Status> {
+async fn add_learner(remote: &EtcdJsonApiClient, peer: &str) -> Result<(), Status> {
     let list: Value = remote.membership_request("list", "{}").await?;
     if list.to_string().contains(peer) {
         return Ok(());
@@ -93,12 +93,12 @@ async fn add_learner(remote: &EtcdGatewayClient, peer: &str) -> Result<(), Statu
     remote.membership_request::<Value>("add", &learner.to_string()).await.map(drop)
 }
 
-fn other_members(local: &EtcdGatewayClient, node: LabNode) -> impl Iterator<Item = EtcdGatewayClient> {
+fn other_members(local: &EtcdJsonApiClient, node: LabNode) -> impl Iterator<Item = EtcdJsonApiClient> {
     LabNode::CONTROL_PLANES.into_iter().filter(move |remote| *remote != node).map(|remote| local.for_node(remote))
 }
 
 /// Asks the other members to promote this node's learner once it has caught up. Returns when it is a voter.
-pub(crate) async fn promote_learner(local: EtcdGatewayClient, node: LabNode) {
+pub(crate) async fn promote_learner(local: EtcdJsonApiClient, node: LabNode) {
     let peer = peer_url(node);
     for _ in 0..MAX_PROMOTE_ATTEMPTS {
         for remote in other_members(&local, node) {

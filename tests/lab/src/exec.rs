@@ -53,7 +53,7 @@ pub fn exec_at_target(target: ExecTarget, program: &str, arguments: &[String]) -
     let layout = LabLayout::default();
     let mut command = match (target.namespace, target.component) {
         (LabNamespace::Node(node), None) if layout.uses_kubeadm() => {
-            match kubeadm::console_command(&layout, node, program) {
+            match kubeadm::root_command_on_node(&layout, node, program) {
                 Ok(command) => command,
                 Err(error) => return error.into(),
             }

@@ -54,7 +54,7 @@ pub enum LabHttpsError {
 
 /// A status and a body.
 #[derive(Clone, Debug)]
-pub(crate) struct LabResponse {
+pub(crate) struct LabHttpsResponse {
     pub(crate) status: u16,
     pub(crate) body: Bytes,
 }
@@ -90,7 +90,7 @@ impl LabHttpsClient {
         address: SocketAddr,
         (method, path, body): (Method, &str, Vec<u8>),
         timeout: Duration,
-    ) -> Result<LabResponse, LabHttpsError> {
+    ) -> Result<LabHttpsResponse, LabHttpsError> {
         self.send_with_body_limit(address, (method, path, body), MAX_BODY_BYTES, timeout).await
     }
 
@@ -101,7 +101,7 @@ impl LabHttpsClient {
         (method, path, body): (Method, &str, Vec<u8>),
         max_bytes: usize,
         timeout: Duration,
-    ) -> Result<LabResponse, LabHttpsError> {
+    ) -> Result<LabHttpsResponse, LabHttpsError> {
         let request = build_request(address, method, path, body)?;
         tokio::time::timeout(timeout, self.exchange(address, request, max_bytes))
             .await
@@ -133,7 +133,7 @@ impl LabHttpsClient {
         address: SocketAddr,
         request: Request<Full<Bytes>>,
         max_bytes: usize,
-    ) -> Result<LabResponse, LabHttpsError> {
+    ) -> Result<LabHttpsResponse, LabHttpsError> {
         let (mut sender, connection) = self.open(address).await?;
         let response = send_and_collect(address, &mut sender, request, max_bytes);
         // The connection is driven alongside the request and dropped with it, so nothing outlives the deadline.
@@ -167,7 +167,7 @@ impl PersistentConnection {
     }
 
     /// Sends a GET request and reads the whole response, whose body has at most `max_bytes`.
-    pub(crate) async fn get(&mut self, path: &str, max_bytes: usize) -> Result<LabResponse, LabHttpsError> {
+    pub(crate) async fn get(&mut self, path: &str, max_bytes: usize) -> Result<LabHttpsResponse, LabHttpsError> {
         let request = build_request(self.address, Method::GET, path, Vec::new())?;
         send_and_collect(self.address, &mut self.sender, request, max_bytes).await
     }
@@ -210,12 +210,12 @@ async fn send_and_collect(
     sender: &mut SendRequest<Full<Bytes>>,
     request: Request<Full<Bytes>>,
     max_bytes: usize,
-) -> Result<LabResponse, LabHttpsError> {
+) -> Result<LabHttpsResponse, LabHttpsError> {
     let response = sender.send_request(request).await.map_err(|error| exchange_error(address, error))?;
     let status = response.status().as_u16();
     let body = Limited::new(response.into_body(), max_bytes);
     let body = body.collect().await.map_err(|source| LabHttpsError::Exchange { address, source })?.to_bytes();
-    Ok(LabResponse { status, body })
+    Ok(LabHttpsResponse { status, body })
 }
 
 fn exchange_error(address: SocketAddr, error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> LabHttpsError {

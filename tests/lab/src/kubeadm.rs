@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
-use crate::binaries::reported_version;
+use crate::binaries::query_binary_version;
 use crate::lab::{Lab, PROCESS_POLL_INTERVAL};
 use crate::layout::{HAPROXY_PORT, LabComponent, LabLayout, LabNode, VIP, node_cgroup};
 use crate::node_components::NodeFileError;
@@ -90,7 +90,8 @@ pub(crate) fn start_cluster(lab: &Lab, debian_archive: &Path, progress: &dyn Fn(
     let started = Instant::now();
     let report = |step: &str| progress(&format!("{step} after {:.1} s", started.elapsed().as_secs_f64()));
     let layout = lab.layout();
-    let version_flag = format!("--kubernetes-version=v{}", reported_version(&layout.binary_symlink("kube-apiserver"))?);
+    let version_flag =
+        format!("--kubernetes-version=v{}", query_binary_version(&layout.binary_symlink("kube-apiserver"))?);
     let sandbox_image = images::write_archive(layout, &version_flag)?;
     for node in LabNode::CONTROL_PLANES {
         node_files::install_node(layout, node, debian_archive, &sandbox_image)?;
@@ -107,7 +108,7 @@ pub(crate) fn start_cluster(lab: &Lab, debian_archive: &Path, progress: &dyn Fn(
     let endpoint = format!("--control-plane-endpoint={VIP}:{HAPROXY_PORT}");
     // kube-proxy is privileged and would change the host's conntrack limits. CoreDNS would need a pod network.
     let init = ["kubeadm", "init", "--upload-certs", "--skip-phases=addon", IGNORED_PREFLIGHT_CHECKS];
-    let init = [&init[..], &[&endpoint, &version_flag, images::REPOSITORY_FLAG]].concat();
+    let init = [&init[..], &[&endpoint, &version_flag, images::IMAGE_REPOSITORY_FLAG]].concat();
     let output = run_on_node(lab, LabNode::Cp1, &init, Stdio::null())?;
     report("kubeadm init finished on cp1");
     let mut join = control_plane_join_command(&output).ok_or(KubeadmLabError::MissingOutput("join command"))?;
@@ -144,7 +145,11 @@ pub(crate) fn boot_node(lab: &Lab, node: LabNode) -> Result<(), KubeadmLabError>
 }
 
 /// Returns a command that runs `program` as root on a node. The caller must be in the node's network namespace.
-pub(crate) fn console_command(layout: &LabLayout, node: LabNode, program: &str) -> Result<Command, KubeadmLabError> {
+pub(crate) fn root_command_on_node(
+    layout: &LabLayout,
+    node: LabNode,
+    program: &str,
+) -> Result<Command, KubeadmLabError> {
     let mut command = Command::new("nsenter");
     command.args(["--target", &systemd_pid(layout, node)?.to_string()]);
     command.args(["--mount", "--pid", "--uts", "--ipc", "--cgroup"]);

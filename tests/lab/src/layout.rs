@@ -480,7 +480,7 @@ impl LabLayout {
     }
 
     /// If this file exists, the next service restart request to the node's machined is lost, and the file is removed.
-    pub fn lose_next_restart_marker_file(&self, node: LabNode) -> PathBuf {
+    pub fn drop_next_restart_request_marker_file(&self, node: LabNode) -> PathBuf {
         self.node_dir(node).join("lose-a-restart")
     }
 

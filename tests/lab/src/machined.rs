@@ -127,7 +127,7 @@ pub fn run_machined(node: LabNode, binary: &Path) -> Result<(), MachinedError> {
         let listener = TcpListener::bind((node.address(), TALOS_PORT)).await.map_err(listen_error)?;
         let acceptor = tls_acceptor(&layout, node)?;
         let proxy = apid::ApidProxy::new(&layout, node)?;
-        let etcd_client = etcd::EtcdGatewayClient::new(&layout, node).map_err(MachinedError::Etcd)?;
+        let etcd_client = etcd::EtcdJsonApiClient::new(&layout, node).map_err(MachinedError::Etcd)?;
         let path = layout.talos_call_log_file(node);
         let call_log =
             call_log::TalosCallLog::open(&path).map_err(|e| MachinedError::File { path, source: e.into() })?;
@@ -161,7 +161,7 @@ fn process_services(
     layout: &LabLayout,
     node: LabNode,
     binary: &Path,
-    etcd_client: &etcd::EtcdGatewayClient,
+    etcd_client: &etcd::EtcdJsonApiClient,
 ) -> Vec<SupervisedService> {
     let service_definition = |component: LabComponent, command: Vec<String>, runner, health_check| ServiceDefinition {
         command_line: [

@@ -189,14 +189,14 @@ fn run_server(
     let host_server = |host, address: SocketAddr| {
         let HostTlsIdentity { tls_acceptor, certificate_fingerprint } =
             cert_authority.issue_host_certificate(host, address.ip())?;
-        let proxy_workers = ApiWorkerPool::new();
-        let root_workers = ApiWorkerPool::new();
+        let unprivileged_proxy_workers = ApiWorkerPool::new();
+        let root_daemon_workers = ApiWorkerPool::new();
         Ok::<_, MockProxmoxError>(HostServer {
             address: address.ip(),
             tls_acceptor,
             certificate_fingerprint,
-            proxy_workers,
-            root_workers,
+            unprivileged_proxy_workers,
+            root_daemon_workers,
         })
     };
     let host_servers =
@@ -255,9 +255,9 @@ struct HostServer {
     tls_acceptor: TlsAcceptor,
     certificate_fingerprint: String,
     /// The workers that accept requests.
-    proxy_workers: ApiWorkerPool,
+    unprivileged_proxy_workers: ApiWorkerPool,
     /// The workers that handle root-only operations.
-    root_workers: ApiWorkerPool,
+    root_daemon_workers: ApiWorkerPool,
 }
 
 impl ProxmoxCluster {

@@ -25,7 +25,7 @@ pub(crate) fn parse_credentials(names: &[&str]) -> Result<CredentialSet, String>
 }
 
 /// Whether these credentials satisfy a probe's prerequisite.
-pub(crate) fn satisfy_probe_prerequisite(names: &[&str], prerequisite: ProbeConfigPrerequisite) -> bool {
+pub(crate) fn credentials_meet_prerequisite(names: &[&str], prerequisite: ProbeConfigPrerequisite) -> bool {
     let has = |name| names.contains(&name);
     match prerequisite {
         ProbeConfigPrerequisite::AnyCredential => CREDENTIAL_NAMES.into_iter().any(has),
@@ -36,7 +36,7 @@ pub(crate) fn satisfy_probe_prerequisite(names: &[&str], prerequisite: ProbeConf
         ProbeConfigPrerequisite::KubernetesOrEtcdCredential => has("kubernetes") || has("etcd"),
         ProbeConfigPrerequisite::KubernetesWithoutTalos => has("kubernetes") && !has("talos"),
         ProbeConfigPrerequisite::Hypervisor => has("hypervisor"),
-        ProbeConfigPrerequisite::AddressOnly
+        ProbeConfigPrerequisite::NoCredentialNeeded
         | ProbeConfigPrerequisite::DefibDaemonRunning
         | ProbeConfigPrerequisite::SnapshotSchedule
         | ProbeConfigPrerequisite::LogReceiver
@@ -45,7 +45,7 @@ pub(crate) fn satisfy_probe_prerequisite(names: &[&str], prerequisite: ProbeConf
 }
 
 /// Reduces an outcome to what a plain TCP connection shows, without a credential for the server.
-pub(crate) fn port_only_outcome(outcome: ProbeOutcome) -> ProbeOutcome {
+pub(crate) fn to_connect_only_outcome(outcome: ProbeOutcome) -> ProbeOutcome {
     match outcome {
         ProbeOutcome::Unhealthy(
             ProbeFailure::ConnectionRefused | ProbeFailure::Unreachable | ProbeFailure::Timeout(TimeoutStage::Connect),

@@ -32,14 +32,14 @@ pub fn run_scenario_file(name: &str, text: &str) -> Result<String, String> {
         run_script(&script, "", render::VerboseFindingsAndChecks::for_scenario(name, &script.opening_comment)?)?;
     if let Some(last) = script.inputs.last() {
         runner
-            .check_nothing_pending()
+            .check_all_scripted_events_happened()
             .map_err(|error| format!("line {}: it ends here, and {error}", last.line_number))?;
     }
     Ok(script.render_with_output(&output))
 }
 
 /// Plays a file with extra `clauses` for its cluster, and returns the runner in its final state.
-pub fn run_scenario_with_cluster_clauses(text: &str, clauses: &str) -> Result<ScenarioRunner, String> {
+pub fn run_scenario_with_extra_cluster_options(text: &str, clauses: &str) -> Result<ScenarioRunner, String> {
     run_script(&script::ScenarioScript::parse(text)?, clauses, render::VerboseFindingsAndChecks::default())
         .map(|(runner, _)| runner)
 }

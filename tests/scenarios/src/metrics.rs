@@ -235,7 +235,7 @@ impl SimNodeMetrics {
             scope,
             exceeded_memory_limit_bytes: Some(if scope == OomScope::Pod { 1_536 << 20 } else { 2_800 << 20 }),
             used_bytes: 2_700 << 20,
-            kill_order: consumers.clone(),
+            top_kill_candidates: consumers.clone(),
             top_consumers: consumers,
         });
         OomKill { process_name: process.to_owned(), rss_bytes: 1_470 << 20, age, kernel_report }

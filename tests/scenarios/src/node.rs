@@ -175,7 +175,7 @@ impl SimNode {
                 self.cluster_api = ClusterApiState { has_no_matching_machine: true, ..ClusterApiState::default() }
             }
             ("cluster-api", _) if clause.ends_with(" paused") => {
-                self.cluster_api.paused_object = clause.strip_suffix(" paused").map(str::to_owned);
+                self.cluster_api.paused_resource_description = clause.strip_suffix(" paused").map(str::to_owned);
             }
             ("logs", "come") => self.last_log_line_at = None,
             ("logs", "end") => self.last_log_line_at = Some(now),

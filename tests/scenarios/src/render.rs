@@ -245,7 +245,11 @@ fn restore_plan_lines(status: &ClusterStatus, at: MonotonicTime) -> Vec<String> 
             Some((index, _)) => format!("index {index}"),
             None => "index unknown".to_owned(),
         };
-        lines.push(format_line(at, "copy", &format!("{} {position}, source {}", copy.node, copy.readable_from.name())));
+        lines.push(format_line(
+            at,
+            "copy",
+            &format!("{} {position}, source {}", copy.node, copy.retrieval_method.name()),
+        ));
     }
     lines
 }

@@ -171,7 +171,7 @@ impl ScenarioRunner {
     }
 
     /// Fails if something that the scenario prepared has not happened.
-    pub(crate) fn check_nothing_pending(&self) -> Result<(), String> {
+    pub(crate) fn check_all_scripted_events_happened(&self) -> Result<(), String> {
         match (&self.next_step_result, &self.input_at_next_reservation) {
             (Some(_), _) => Err("no step came after `next step`".to_owned()),
             (_, Some(text)) => Err(format!("no reservation came for `{text}`")),
@@ -389,8 +389,11 @@ impl ScenarioRunner {
         else {
             return Duration::ZERO;
         };
-        let outcome =
-            if self.connect_only_probes.contains(&kind) { credentials::port_only_outcome(outcome) } else { outcome };
+        let outcome = if self.connect_only_probes.contains(&kind) {
+            credentials::to_connect_only_outcome(outcome)
+        } else {
+            outcome
+        };
         let access_route = if through_talos {
             ProbeAccessRoute::TalosApi
         } else if let (ProbeKind::Vip, Some(port)) = (kind, self.world.load_balancer_port) {

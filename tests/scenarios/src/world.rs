@@ -215,7 +215,7 @@ impl ScenarioWorld {
             ["names", "the", "vip"] => credential.has_vip_as_server_address = true,
             ["has", roles @ ..] => {
                 credential.groups = roles.iter().map(|role| (*role).to_owned()).collect();
-                *credential = talos::with_node_access_from_roles(credential.clone());
+                *credential = talos::with_permissions_from_talos_roles(credential.clone());
             }
             _ => return Ok(false),
         }

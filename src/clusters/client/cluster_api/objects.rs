@@ -165,7 +165,7 @@ pub(super) fn machine_status(
             .iter()
             .filter(|machine| if by_name { machine.matches_name(node) } else { machine.has_address(address) })
     };
-    let paused_object =
+    let paused_resource_description =
         if cluster.spec.paused == Some(true) || cluster.metadata.annotations.contains_key(PAUSED_ANNOTATION) {
             Some("the cluster".to_owned())
         } else if matching().any(|machine| machine.has_annotation(PAUSED_ANNOTATION)) {
@@ -174,7 +174,7 @@ pub(super) fn machine_status(
             None
         };
     ClusterApiState {
-        paused_object,
+        paused_resource_description,
         is_remediation_requested: matching().any(|machine| machine.is_being_remediated(now)),
         replacement_reason: matching().find_map(CapiMachine::replacement_reason),
         has_no_matching_machine: matching().next().is_none(),

@@ -116,7 +116,7 @@ impl CapiFixture {
 #[tokio::test]
 async fn parses_every_machine_status_in_both_versions() {
     let untouched = ClusterApiState::default;
-    let paused = |scope: &str| ClusterApiState { paused_object: Some(scope.to_owned()), ..untouched() };
+    let paused = |scope: &str| ClusterApiState { paused_resource_description: Some(scope.to_owned()), ..untouched() };
     let replaced = |reason| ClusterApiState { replacement_reason: Some(reason), ..untouched() };
     let remediated = || ClusterApiState { is_remediation_requested: true, ..untouched() };
     let unlisted = || ClusterApiState { has_no_matching_machine: true, ..untouched() };

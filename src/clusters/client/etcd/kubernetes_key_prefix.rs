@@ -22,7 +22,11 @@ pub(super) fn missing_registry_prefix_error() -> ProbeError {
 
 impl EtcdMemberClient {
     /// Confirms that a read under the prefix is meaningful. `found` is whether that read returned a key.
-    pub(super) async fn check_registry_prefix_exists(&self, found: bool, timeout: Duration) -> Result<(), ProbeError> {
+    pub(super) async fn check_kubernetes_key_prefix_exists(
+        &self,
+        found: bool,
+        timeout: Duration,
+    ) -> Result<(), ProbeError> {
         if !found && !self.has_registry_keys.load(Ordering::Relaxed) {
             let namespaces = self.send_request(timeout, |client| async move {
                 let options = GetOptions::new().with_prefix().with_count_only().with_serializable();

@@ -124,7 +124,7 @@ impl EtcdMemberClient {
             Ok(response.kvs().iter().filter_map(lease).collect::<Vec<_>>())
         });
         let leases = leases.await?;
-        self.check_registry_prefix_exists(!leases.is_empty(), timeout.saturating_sub(start.elapsed())).await?;
+        self.check_kubernetes_key_prefix_exists(!leases.is_empty(), timeout.saturating_sub(start.elapsed())).await?;
         let mut tracker = self.leader_lease_tracker.lock().unwrap_or_else(PoisonError::into_inner);
         Ok(tracker.observe(&leases, Instant::now()))
     }

@@ -94,7 +94,7 @@ impl EtcdMemberClient {
                 break;
             }
         }
-        self.check_registry_prefix_exists(!listed.is_empty(), timeout.saturating_sub(start.elapsed())).await?;
+        self.check_kubernetes_key_prefix_exists(!listed.is_empty(), timeout.saturating_sub(start.elapsed())).await?;
         listed.truncate(NODES_MAX);
         let mut leases = self.node_lease_tracker.lock().unwrap_or_else(PoisonError::into_inner);
         Ok(leases.observe(listed, Instant::now()))

@@ -110,7 +110,7 @@ impl EtcdMemberClient {
             }
         });
         let value = response.await?;
-        self.check_registry_prefix_exists(value.is_some(), timeout.saturating_sub(start.elapsed())).await?;
+        self.check_kubernetes_key_prefix_exists(value.is_some(), timeout.saturating_sub(start.elapsed())).await?;
         if value.as_ref().is_some_and(|value| !storage_encoding::is_protobuf(value)) {
             return Err(ProbeError::ServerStateUnknown(UnknownStateCause::UnsupportedStorageFormat(
                 UNREADABLE_MESSAGE.to_owned(),

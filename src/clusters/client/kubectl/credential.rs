@@ -248,7 +248,7 @@ impl CredentialSource for RoutedCredential {
         self.user.is_rejected.store(true, Ordering::Relaxed);
     }
 
-    fn slow_read_source_name(&self) -> &'static str {
+    fn blocking_dependency_name(&self) -> &'static str {
         if self.user.settings.exec_plugin.is_some() { "the credential plugin" } else { "the disk" }
     }
 }

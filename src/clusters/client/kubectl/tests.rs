@@ -249,7 +249,7 @@ async fn verifies_the_server_by_its_name_and_a_node_by_any_known_name() {
         let server = start_apiserver(&fixture.ca, &[name]).await;
         let client =
             fixture.client(&format!("{}, tls-server-name: cp.example", direct_cluster_yaml(&server)), "token: a");
-        let from_node = client.request_node(server.address, Method::GET, "/version", None, deadline()).await;
+        let from_node = client.send_to_apiserver_at(server.address, Method::GET, "/version", None, deadline()).await;
         let expected = |is_valid| if is_valid { Ok(()) } else { Err(true) };
         assert_eq!(from_node.map(drop).map_err(is_name_mismatch), expected(is_valid_node), "{name}");
         assert_eq!(
@@ -267,7 +267,7 @@ async fn accepts_an_unknown_ca_only_with_insecure_skip_tls_verify() {
     let server = start_apiserver(&TestCa::new(), &["127.0.0.1", "kubernetes"]).await;
     let client = fixture.client(&direct_cluster_yaml(&server), "token: a");
     assert!(get_version_status(&client).await.is_err() && !client.skips_tls_verification());
-    assert!(client.request_node(server.address, Method::GET, "/", None, deadline()).await.is_err());
+    assert!(client.send_to_apiserver_at(server.address, Method::GET, "/", None, deadline()).await.is_err());
     let without_ca = format!("server: 'https://{}'", server.address);
     match KubectlClient::load(&fixture.selection(&without_ca, "token: a")) {
         Ok(client) => assert!(get_version_status(&client).await.is_err(), "the system's CAs do not include the test's"),

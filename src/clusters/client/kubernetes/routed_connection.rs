@@ -25,7 +25,7 @@ pub(super) struct ConnectionRouting {
 ///
 /// # Errors
 /// As [`super::ApiServerClient::get`].
-pub(in crate::client) async fn connect_by_route(
+pub(in crate::client) async fn connect_via_kubeconfig(
     credential: &Arc<CredentialCache>,
     route: Arc<KubeconfigRoute>,
     node: Option<SocketAddr>,

@@ -36,7 +36,7 @@ impl TalosClient {
     ///
     /// # Errors
     /// [`ProbeError`].
-    pub async fn node_status_version(&self, node: &str, timeout: Duration) -> Result<Option<u64>, ProbeError> {
+    pub async fn node_status_resource_version(&self, node: &str, timeout: Duration) -> Result<Option<u64>, ProbeError> {
         let namespace = "k8s".to_owned();
         let r#type = "NodeStatuses.kubernetes.talos.dev".to_owned();
         let request = &GetRequest { namespace, r#type, id: node.to_owned() };

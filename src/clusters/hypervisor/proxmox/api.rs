@@ -32,9 +32,9 @@ use serde::de::DeserializeOwned;
 pub use self::command::{VmCommand, VmCommandError, VmCommandStatus};
 pub use self::credential::{ProxmoxTokenError, authorization_header, tls_config_for_trust};
 pub use self::wire::{
-    ParseUpidError, ProxmoxClusterMember, ProxmoxClusterStatus, ProxmoxGuest, ProxmoxGuestKind, ProxmoxHost,
-    ProxmoxHostStatus, ProxmoxPermissions, ProxmoxResources, ProxmoxRole, ProxmoxTask, ProxmoxVersion, ProxmoxVmConfig,
-    ProxmoxVmStatus, READ_TOKEN_ROLE, Upid, WRITE_TOKEN_ROLE,
+    ParseProxmoxTaskIdError, ProxmoxClusterMember, ProxmoxClusterStatus, ProxmoxGuest, ProxmoxGuestKind, ProxmoxHost,
+    ProxmoxHostStatus, ProxmoxPermissions, ProxmoxResources, ProxmoxRole, ProxmoxTask, ProxmoxTaskId, ProxmoxVersion,
+    ProxmoxVmConfig, ProxmoxVmStatus, READ_TOKEN_ROLE, WRITE_TOKEN_ROLE,
 };
 
 /// At most this many ZFS pools of a host are checked.

@@ -1,13 +1,13 @@
 //! Probes a node's virtual machine through Proxmox.
 //!
-//! The *inventory* is the cached list of all guests and hosts. A [`Upid`] is a Proxmox task ID, which includes the
+//! The *inventory* is the cached list of all guests and hosts. A [`ProxmoxTaskId`] is a Proxmox task ID, which includes the
 //! task's type and guest. *CPU units* are Proxmox's name for the cgroup CPU weight.
 
 use defib_engine::observation::{VirtualMachine, VmState, VmStopInitiator};
 use defib_system::timeout_clock::TimeoutInstant;
 use defib_transport::ProbeError;
 
-use super::api::{self, ProxmoxTask, ProxmoxVmConfig, ProxmoxVmStatus, Upid, VmRef};
+use super::api::{self, ProxmoxTask, ProxmoxTaskId, ProxmoxVmConfig, ProxmoxVmStatus, VmRef};
 use super::inventory::ProxmoxClusterInventory;
 use super::stop_cause::find_stop_initiator;
 use super::vm_identity::VmIdentitiesById;
@@ -209,12 +209,13 @@ impl ProxmoxVmHandle {
             .and_then(|host| host.cgroup_version)
             .map(|version| if version == 1 { DEFAULT_CPU_UNITS_V1 } else { DEFAULT_CPU_UNITS_V2 });
         let state = parse_vm_state(&status.state);
-        let running_task = |tasks: &Option<Vec<ProxmoxTask>>, is_relevant: &dyn Fn(&Upid) -> bool| {
+        let running_task = |tasks: &Option<Vec<ProxmoxTask>>, is_relevant: &dyn Fn(&ProxmoxTaskId) -> bool| {
             let mut unfinished = tasks.iter().flatten().filter(|task| task.exit_status.is_none());
             unfinished.find(|task| is_relevant(&task.upid)).map(|task| task.upid.task_type.clone())
         };
         let task = running_task(&vm_tasks, &|upid| !CONSOLE_TASKS.contains(&upid.task_type.as_str()));
-        let is_host_wide = |upid: &Upid| upid.guest_id.is_none() && HOST_WIDE_TASKS.contains(&upid.task_type.as_str());
+        let is_host_wide =
+            |upid: &ProxmoxTaskId| upid.guest_id.is_none() && HOST_WIDE_TASKS.contains(&upid.task_type.as_str());
         let stopped_by = match &vm_tasks {
             Some(vm_tasks) if state.is_off() => Some(find_stop_initiator(
                 vm_tasks,

@@ -56,7 +56,7 @@ fn describe_credential(name: &str, status: CredentialStatus, vip: Option<IpAddr>
         .unzip();
     let address = |endpoint: &String| TalosEndpoint::parse(endpoint)?.ip_address();
     let lists_vip = status.metadata.endpoints.iter().any(|endpoint| vip.is_some() && address(endpoint) == vip);
-    talos::with_node_access_from_roles(CredentialInfo {
+    talos::with_permissions_from_talos_roles(CredentialInfo {
         target_service: name.to_owned(),
         not_after: status.metadata.not_after.and_then(to_unix_ms),
         unusable_reason: status.load_error,

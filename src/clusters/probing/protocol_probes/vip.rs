@@ -40,7 +40,7 @@ async fn probe_vip(
     // A finished handshake shows that a node has the VIP. `/readyz` may wait for etcd.
     let connect_deadline = || deadline.min(TimeoutInstant::now() + timeouts.first_response);
     let mut connection = client.connect(connect_deadline()).await?;
-    let reached_other_apiserver = client.reaches_other_backend(&connection, connect_deadline()).await;
+    let reached_other_apiserver = client.new_connection_reaches_other_apiserver(&connection, connect_deadline()).await;
     let mut requested_at = TimeoutInstant::now();
     let mut response = request_readyz(client, &mut connection, kind, timeouts, deadline).await;
     match &response {

@@ -78,7 +78,7 @@ impl WorkerEntry {
             || self
                 .readiness_change_times
                 .back()
-                .is_some_and(|at| now.duration_since(*at) < WorkerPool::STABLE_AFTER_READY_FOR)
+                .is_some_and(|at| now.duration_since(*at) < WorkerPool::STABILIZATION_PERIOD)
     }
 
     pub(super) fn address(&self) -> Option<IpAddr> {
@@ -91,7 +91,7 @@ impl WorkerEntry {
             let mut report = report.clone();
             report.uptime = report.uptime.saturating_add(age);
             report.oom_kills.iter_mut().for_each(|kill| kill.age = kill.age.saturating_add(age));
-            if age < WorkerPool::STABLE_AFTER_READY_FOR { Some(report) } else { None }
+            if age < WorkerPool::STABILIZATION_PERIOD { Some(report) } else { None }
         };
         WorkerNode {
             name: name.to_owned(),

@@ -62,7 +62,7 @@ pub(super) async fn query_worker_machine(
         report.uptime = now.saturating_sub(Duration::from_secs(talos.boot_time_unix_s(remaining()).await.ok()?));
         // The first and the latest version seen of Talos's NodeStatus resource. One query sees only one.
         report.node_status_resource_version_range =
-            talos.node_status_version(node_name, remaining()).await.ok()?.map(|version| (version, version));
+            talos.node_status_resource_version(node_name, remaining()).await.ok()?.map(|version| (version, version));
         Some(())
     };
     optional_calls.await;

@@ -32,7 +32,7 @@ pub(in crate::cli) struct CertificateArgs {
 }
 
 impl CertificateArgs {
-    pub(in crate::cli) fn is_given(&self) -> bool {
+    pub(in crate::cli) fn has_any_flag(&self) -> bool {
         self.days.is_some() || self.timeout.is_some()
     }
 

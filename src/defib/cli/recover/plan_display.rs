@@ -210,7 +210,7 @@ pub(super) fn no_runnable_plan_outcome(state: &ClusterStateJson, plans: &[OnDema
         ([], HealthLevel::Unknown) => {
             let text = format!(
                 "the cluster state is unknown because {} could not run; nothing was done",
-                pluralize(state.unknown_findings.len(), "check")
+                pluralize(state.unevaluated_findings.len(), "check")
             );
             RecoverOutcome::unknown(text)
         }

@@ -173,8 +173,8 @@ impl RecoverSession<'_> {
     }
 
     fn replace_plans(&self, diagnosis: DiagnosisWithPlans, plans: Vec<OnDemandPlanJson>) -> DiagnosisWithPlans {
-        let (plans, unmatched_plans) = self.partition_matching_plans(plans);
-        DiagnosisWithPlans { plans, unmatched_plans, ..diagnosis }
+        let (plans, untriggered_plans) = self.split_off_untriggered_plans(plans);
+        DiagnosisWithPlans { plans, untriggered_plans, ..diagnosis }
     }
 
     /// After an action that helped, runs the other covered plans as they become ready and waits for the cluster.

@@ -21,7 +21,7 @@ const RANDOM_SEED: u64 = 1;
 const MIN_FLAPPING_OUTAGES: usize = 3;
 /// Faults that make an API server reject requests. The simulator does not count them as an outage.
 const REQUEST_REJECTING_FAULTS: [FaultKind; 3] =
-    [FaultKind::ApiserverCertExpired, FaultKind::ApiserverOverloaded, FaultKind::RefuseKubeletWrites];
+    [FaultKind::ApiserverCertExpired, FaultKind::ApiserverOverloaded, FaultKind::ApiserversRejectKubeletWrites];
 /// The node of a single fault, unless the list names another.
 const DEFAULT_FAULT_NODE: &str = "cp1";
 

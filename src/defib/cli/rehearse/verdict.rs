@@ -494,7 +494,7 @@ mod tests {
 
     fn record(after_s: u32, kind: &str, body: Value) -> UnsavedRecord {
         engine_output_to_rows::new_daemon_wide_record(
-            RecordBody::from_columns(kind, &body),
+            RecordBody::from_kind_and_json(kind, &body),
             SIMULATION_START_TIME.later_by(crate::daemon::rehearsal::DELAY_BEFORE_FIRST_EVENT + SECOND * after_s),
         )
     }

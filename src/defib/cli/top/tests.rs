@@ -79,7 +79,8 @@ fn outage(name: &str) -> ClusterStateJson {
 
 /// Returns the event that defib records when it bypasses the VIP.
 fn vip_bypass_event(text: &str) -> EventRecordJson {
-    let body = defib_journal::RecordBody::from_columns("route", &json!({"direct": true, "ready": [], "text": text}));
+    let body =
+        defib_journal::RecordBody::from_kind_and_json("route", &json!({"direct": true, "ready": [], "text": text}));
     EventRecordJson { revision: 1, at_ms: 40_000, cluster: "prod".to_owned(), body_version: 1, body }
 }
 

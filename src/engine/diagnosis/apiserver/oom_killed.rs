@@ -77,7 +77,7 @@ pub(crate) static OOM_KILL_WINDOW: Threshold = Threshold {
 };
 
 /// Returns the longer of the reporting windows for API server and etcd kills.
-pub(crate) fn longest_oom_kill_window(view: &ClusterView<'_>) -> Duration {
+pub(crate) fn longest_oom_kill_lookback(view: &ClusterView<'_>) -> Duration {
     view.threshold_duration(&OOM_KILL_WINDOW).max(view.threshold_duration(&etcd::oom_killed::OOM_KILL_WINDOW))
 }
 

@@ -32,7 +32,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    if view.fleet.has_response_outside_cluster || count_recent_probe_responses(view) > 0 {
+    if view.fleet.has_any_external_target_responded || count_recent_probe_responses(view) > 0 {
         return RuleVerdict::ConditionAbsent;
     }
     let is_local_failure = |observation: &&Observation| {

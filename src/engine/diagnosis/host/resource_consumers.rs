@@ -29,7 +29,10 @@ pub(crate) fn describe_cpu_consumers(view: &ClusterView<'_>, host: &HypervisorHo
 }
 
 /// Returns the host's busiest guest among those that can be given a CPU limit.
-pub(super) fn busiest_limitable_guest<'a>(view: &ClusterView<'a>, host: &'a HypervisorHost) -> Option<&'a GuestUsage> {
+pub(super) fn busiest_cpu_limitable_guest<'a>(
+    view: &ClusterView<'a>,
+    host: &'a HypervisorHost,
+) -> Option<&'a GuestUsage> {
     significant_guests(view, host).find(|guest| guest.can_be_cpu_limited)
 }
 

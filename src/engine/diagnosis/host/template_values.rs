@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::resource_consumers::busiest_limitable_guest;
+use super::resource_consumers::busiest_cpu_limitable_guest;
 use crate::diagnosis::placeholders::{self, PlaceholderValues};
 use crate::observation::{GuestUsage, HypervisorHost, NodeName};
 use crate::state::view::ClusterView;
@@ -14,11 +14,11 @@ use crate::state::view::ClusterView;
 /// Considers only guests whose CPU an operator may limit: VMs that are not nodes and do not run defib.
 pub(crate) fn noisy_neighbour<'a>(view: &ClusterView<'a>, node: &NodeName) -> Option<&'a GuestUsage> {
     if let Some(busy_host) = view.observations.host_history.host_when_last_busy(node, view.now)
-        && let Some(guest) = busiest_limitable_guest(view, busy_host)
+        && let Some(guest) = busiest_cpu_limitable_guest(view, busy_host)
     {
         return Some(guest);
     }
-    busiest_limitable_guest(view, view.node_probe_data::<HypervisorHost>(node).ok()?)
+    busiest_cpu_limitable_guest(view, view.node_probe_data::<HypervisorHost>(node).ok()?)
 }
 
 /// Returns the placeholder values for a node's host and for the hosts of the whole cluster.

@@ -21,7 +21,7 @@ pub(super) static STEPS: LazyLock<DistributionSteps> = LazyLock::new(|| Distribu
     by_topic: K3S.with_common_rancher_steps(K3S_ONLY_STEPS),
     // systemd restarts k3s without a backoff, and a renewal includes the restart.
     unneeded_topics: &[StepTopic::ResetCrashLoopBackoff, StepTopic::RestartAfterCertRenewal],
-    restore: K3S.restore_steps(),
+    restore: K3S.etcd_restore_steps(),
 });
 
 const K3S_ONLY_STEPS: &[(StepTopic, &str)] = &[

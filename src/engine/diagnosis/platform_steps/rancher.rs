@@ -24,7 +24,7 @@ impl RancherDistribution {
         steps.leak()
     }
 
-    pub(super) fn restore_steps(&self) -> &'static [RestoreStep] {
+    pub(super) fn etcd_restore_steps(&self) -> &'static [RestoreStep] {
         let steps = RESTORE_STEPS.iter().map(|step| RestoreStep {
             purpose: self.fill_in_names(step.purpose),
             command: self.fill_in_names(step.command),

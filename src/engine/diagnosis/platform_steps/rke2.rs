@@ -19,7 +19,7 @@ pub(super) static STEPS: LazyLock<DistributionSteps> = LazyLock::new(|| Distribu
     by_topic: RKE2.with_common_rancher_steps(RKE2_ONLY_STEPS),
     // RKE2 replaces a static pod whose certificates have changed.
     unneeded_topics: &[StepTopic::RestartAfterCertRenewal],
-    restore: RKE2.restore_steps(),
+    restore: RKE2.etcd_restore_steps(),
 });
 
 const RKE2_ONLY_STEPS: &[(StepTopic, &str)] = &[

@@ -22,7 +22,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Outage,
     tags: &[
-        RuleTag::Outage(OutageImpact::VipUnusable, "the server behind the VIP is rejecting requests"),
+        RuleTag::Outage(OutageImpact::VipRequestsFail, "the server behind the VIP is rejecting requests"),
         RuleTag::MakesDefibBypassVip,
     ],
     scope: RuleScope::Cluster,

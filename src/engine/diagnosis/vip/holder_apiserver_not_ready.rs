@@ -35,7 +35,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Vip,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::VipUnusable, "the VIP is on a node whose API server is not ready")],
+    tags: &[RuleTag::Outage(OutageImpact::VipRequestsFail, "the VIP is on a node whose API server is not ready")],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver, ProbeKind::MachineIdentity],
     debounce_timing: DebounceTiming::open_after_ms(3_000).close_after_ms(1_000),

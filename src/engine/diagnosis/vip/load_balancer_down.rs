@@ -27,7 +27,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Vip,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Outage,
-    tags: &[RuleTag::Outage(OutageImpact::VipUnusable, "the load balancer is failing"), RuleTag::MakesDefibBypassVip],
+    tags: &[
+        RuleTag::Outage(OutageImpact::VipRequestsFail, "the load balancer is failing"),
+        RuleTag::MakesDefibBypassVip,
+    ],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver],
     debounce_timing: DebounceTiming::open_after_ms(1_000).close_after_ms(1_000),

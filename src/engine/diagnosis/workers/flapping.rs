@@ -50,7 +50,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
     assess_workers(view, |workers| {
         let is_flapping = |worker: &&WorkerNode| {
             worker.readiness_change_count >= view.threshold_as_integer(&READINESS_CHANGE_THRESHOLD)
-                && worker.last_readiness_change_age < WorkerPool::STABLE_AFTER_READY_FOR
+                && worker.last_readiness_change_age < WorkerPool::STABILIZATION_PERIOD
         };
         let mut affected: Vec<&WorkerNode> = workers.unhealthy_workers.iter().filter(is_flapping).collect();
         if affected.is_empty() {

@@ -46,7 +46,7 @@ pub(super) fn last_oom_kill(machine: &WorkerTalosReport) -> Option<&OomKill> {
     };
     let is_relevant = |kill: &&OomKill| {
         let mut same_process = machine.oom_kills.iter().rev().filter(|entry| entry.process_name == kill.process_name);
-        kill.age < WorkerPool::STABLE_AFTER_READY_FOR
+        kill.age < WorkerPool::STABILIZATION_PERIOD
             && same_process.find_map(|entry| entry.kernel_report.as_ref()).is_none_or(is_machine_shortage)
     };
     machine.oom_kills.iter().rev().find(is_relevant)

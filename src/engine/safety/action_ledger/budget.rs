@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use super::{
-    ACK_REQUIRED_RUN_WINDOW, ActionLedger, LedgerEntry, MIN_DISRUPTION_INTERVAL, RUNS_UNTIL_ACK_REQUIRED,
+    ActionLedger, INEFFECTIVE_RUN_WINDOW, LedgerEntry, MAX_INEFFECTIVE_RUNS, MIN_DISRUPTION_INTERVAL,
     RateLimitDecision, RateLimitRequest, RunEffectOnFinding, SlidingWindow, StepReservation,
 };
 use crate::action::{Action, ActionRiskLevel};
@@ -54,8 +54,8 @@ impl ActionLedger {
         }
         let has_too_many_ineffective_runs = self.has_too_many_ineffective_runs(cluster, node, playbook, now);
         if has_too_many_ineffective_runs {
-            let times = RUNS_UNTIL_ACK_REQUIRED;
-            let within = ACK_REQUIRED_RUN_WINDOW;
+            let times = MAX_INEFFECTIVE_RUNS;
+            let within = INEFFECTIVE_RUN_WINDOW;
             let reason = reason!(
                 "this playbook ran {times} times on {node} within {within} without a lasting fix",
                 times,

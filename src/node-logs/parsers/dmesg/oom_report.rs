@@ -151,7 +151,7 @@ impl OomReportParser {
             exceeded_memory_limit_bytes: limit_bytes,
             used_bytes: used_pages.saturating_mul(page_bytes),
             top_consumers: top_memory_consumers(self.tasks.iter().map(to_memory_consumer)),
-            kill_order: victims.into_iter().map(to_memory_consumer).collect(),
+            top_kill_candidates: victims.into_iter().map(to_memory_consumer).collect(),
         })
     }
 

@@ -174,7 +174,7 @@ fn outage_impact_of(finding: &str) -> Option<OutageImpact> {
 fn symptom_hint(rule: &DiagnosisRule) -> &'static str {
     match outage_impact_of(rule.name) {
         Some(OutageImpact::VipUnreachable) => "check whether a node holds the VIP",
-        Some(OutageImpact::VipUnusable) => "check the logs of the server behind the VIP",
+        Some(OutageImpact::VipRequestsFail) => "check the logs of the server behind the VIP",
         Some(OutageImpact::NoEtcdWrites) => "check the etcd logs for slow or unreachable members",
         Some(OutageImpact::NodesNotReady) => "check the kubelet logs on an affected node",
         Some(OutageImpact::NoControllers | OutageImpact::NoScheduling) => {

@@ -87,7 +87,7 @@ fn control_plane_impact(status: &ClusterStatus, active_rules: &[&DiagnosisRule])
     // Without quorum etcd serves no reads either.
     let no_quorum =
         active_rules.iter().any(|rule| rule.component == Component::EtcdQuorum && rule.severity == Severity::Outage);
-    let no_vip = has(OutageImpact::VipUnreachable) || has(OutageImpact::VipUnusable);
+    let no_vip = has(OutageImpact::VipUnreachable) || has(OutageImpact::VipRequestsFail);
     let no_api = health_level::all_apiservers_down(status)
         || has(OutageImpact::ClientsRejectApiServers)
         || has(OutageImpact::NoApiServer);

@@ -159,7 +159,7 @@ fn describe_outage(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus
         OutageImpact::ClientsRejectApiServers => "The Kubernetes API is unusable",
         OutageImpact::VipUnreachable => &format!("The Kubernetes API is unreachable at {vip}"),
         OutageImpact::NoApiServer => "The Kubernetes API is down",
-        OutageImpact::VipUnusable => &format!("API requests to {vip} are failing"),
+        OutageImpact::VipRequestsFail => &format!("API requests to {vip} are failing"),
         OutageImpact::NoEtcdWrites => "API writes are failing",
         OutageImpact::NodesNotReady => "Most nodes are NotReady",
         OutageImpact::NoControllers => "Workloads are not being reconciled",

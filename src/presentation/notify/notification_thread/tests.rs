@@ -63,8 +63,8 @@ impl ThreadFixture {
 
     /// Adds a row to the journal now.
     fn append_record(&mut self, kind: &str, body: serde_json::Value) {
-        let at = to_monotonic(self.now().wall.0, self.now());
-        let body = RecordBody::from_columns(kind, &body);
+        let at = wall_to_monotonic_ms(self.now().wall.0, self.now());
+        let body = RecordBody::from_kind_and_json(kind, &body);
         self.thread.apply_record(
             &body,
             self.history.apply_record_and_prune_history(RecordSeqAndTime::default(), "prod", &body),
@@ -224,7 +224,7 @@ fn acknowledgement_stops_reminders_until_next_outage() {
     restarted.thread.apply_record(
         &RecordBody::Notification(notification.clone()),
         None,
-        to_monotonic(notification.at_ms, restarted.now()),
+        wall_to_monotonic_ms(notification.at_ms, restarted.now()),
         0,
     );
     assert_eq!(restarted.run_at_health_level(3 * 3_600, HealthLevel::Degraded), [], "the ack should survive a restart");
@@ -358,10 +358,10 @@ fn restart_neither_repeats_notification_nor_loses_recovery() {
     let notification = first.poll().unwrap();
     // An hour later, another process reads the rows.
     let mut restarted = ThreadFixture::starting_at(3_600);
-    let at = to_monotonic(notification.at_ms, restarted.now());
+    let at = wall_to_monotonic_ms(notification.at_ms, restarted.now());
     restarted.thread.apply_record(&RecordBody::Notification(notification.clone()), None, at, 0);
     restarted.thread.apply_record(
-        &RecordBody::from_columns("run", &json!({"run": "R-1", "state": "failed"})),
+        &RecordBody::from_kind_and_json("run", &json!({"run": "R-1", "state": "failed"})),
         Some(RecordSignificance::RunFailed),
         at,
         0,

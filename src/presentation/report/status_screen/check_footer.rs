@@ -86,7 +86,7 @@ impl ClusterStateJson {
         if self.source == ClusterStateSource::OneShotCheck {
             return None;
         }
-        let faults = || self.unknown_findings.iter().filter(|unknown| unknown.is_degraded_or_worse());
+        let faults = || self.unevaluated_findings.iter().filter(|unknown| unknown.is_degraded_or_worse());
         let is_missing = |key: &str| {
             (key != "etcd" || self.topology.has_etcd())
                 && faults().any(|unknown| missing_credential_key(unknown) == Some(key))
@@ -121,7 +121,7 @@ pub(super) fn probe_summary(report: &CheckReport) -> String {
 pub(super) fn push_unchecked_risks(report: &CheckReport, page: &mut TerminalPage) {
     let unchecked: BTreeSet<_> = report
         .state
-        .unknown_findings
+        .unevaluated_findings
         .iter()
         .filter(|unknown| !unknown.is_degraded_or_worse() && !lacks_credential(unknown))
         .map(|unknown| unknown.key.finding.as_str())

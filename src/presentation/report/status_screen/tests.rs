@@ -116,7 +116,7 @@ fn all_nodes_down_report(nodes: &[&str]) -> CheckReport {
             ("apiserver-crash-looping", "talos.containers"),
             ("kubelet-down", "talos.services"),
         ] {
-            report.state.unknown_findings.push(unevaluated_finding(
+            report.state.unevaluated_findings.push(unevaluated_finding(
                 rule,
                 node,
                 &format!("{probe}: no answer within 2s"),
@@ -215,7 +215,7 @@ fn next_steps_displace_node_table() {
 fn omitted_entries_are_counted() {
     let nodes: Vec<_> = (1..=9).map(|number| format!("control-plane-{number}")).collect();
     let mut report = all_nodes_down_report(&nodes.iter().map(String::as_str).collect::<Vec<_>>());
-    for (number, unknown) in report.state.unknown_findings.iter_mut().enumerate() {
+    for (number, unknown) in report.state.unevaluated_findings.iter_mut().enumerate() {
         unknown.message = format!("reason {number}");
     }
     let text = screen(&report);
@@ -253,7 +253,7 @@ fn risk_precedes_advice_and_neither_is_an_outage() {
         ..finding(rule, "cp1", "steal 40 % (limit 20 %)", &[])
     };
     report.state.open_findings = vec![risk("host-starved", "risk"), risk("etcd-fragmented", "advice")];
-    report.state.unknown_findings = vec![UnevaluatedFindingJson {
+    report.state.unevaluated_findings = vec![UnevaluatedFindingJson {
         severity: "risk".to_owned(),
         ..unevaluated_finding("etcd-slow-disk", "cp1", "needs two scrapes")
     }];
@@ -284,7 +284,7 @@ fn risk_precedes_advice_and_neither_is_an_outage() {
 fn a_member_without_a_leader_is_not_ok() {
     let mut report = outage_report(&["cp1", "cp2", "cp3"]);
     report.state.open_findings = vec![finding("etcd-no-leader", "cluster", "", &[])];
-    report.state.unknown_findings = vec![UnevaluatedFindingJson {
+    report.state.unevaluated_findings = vec![UnevaluatedFindingJson {
         layer: "etcd".to_owned(),
         ..unevaluated_finding("etcd-member-down", "cp2", "port closed")
     }];

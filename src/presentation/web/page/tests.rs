@@ -371,10 +371,10 @@ fn run_is_shown_while_in_progress() {
 #[test]
 fn shows_restore_commands_while_quorum_is_lost() {
     use defib_engine::incident::etcd_restore_plan::{EtcdCopySource, EtcdDataCopy, EtcdRestorePlan};
-    let copy = |node: &str, readable_from| EtcdDataCopy {
+    let copy = |node: &str, retrieval_method| EtcdDataCopy {
         node: node.into(),
         last_raft_index: Some((1_200, UnixMs(NOW_MS))),
-        readable_from,
+        retrieval_method,
     };
     let restore_plan = EtcdRestorePlan {
         voters_short_of_quorum: 1,
@@ -440,7 +440,7 @@ fn escapes_names_and_evidence() {
         if let Some(keys) = row.raw_body.as_object_mut() {
             keys.iter_mut().for_each(|(_, value)| *value = json!(HOSTILE));
         }
-        row.body = RecordBody::from_columns(&row.kind, &row.raw_body);
+        row.body = RecordBody::from_kind_and_json(&row.kind, &row.raw_body);
     }
     rows.push(RecordRow::from_columns(11, NOW_MS, "prod", HOSTILE, json!({"text": HOSTILE})));
     let cluster_summaries = [

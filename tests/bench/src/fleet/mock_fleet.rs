@@ -106,11 +106,11 @@ impl MockFleet {
         ca.write(dir)?;
         let acceptors = ca.acceptors(clusters, node_counts)?;
         let listener =
-            std::net::TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).map_err(BenchError::for_file("a port"))?;
-        let port = listener.local_addr().map_err(BenchError::for_file("a port"))?.port();
-        listener.set_nonblocking(true).map_err(BenchError::for_file("a port"))?;
+            std::net::TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).map_err(BenchError::wrap_io_error("a port"))?;
+        let port = listener.local_addr().map_err(BenchError::wrap_io_error("a port"))?.port();
+        listener.set_nonblocking(true).map_err(BenchError::wrap_io_error("a port"))?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(BenchError::for_file("an event loop"))?;
+        let runtime = runtime.map_err(BenchError::wrap_io_error("an event loop"))?;
         let stats = Arc::new(Mutex::new(RequestStats::default()));
         let server_stats = Arc::clone(&stats);
         std::thread::spawn(move || runtime.block_on(serve(listener, acceptors, node_counts, server_stats)));
@@ -259,7 +259,7 @@ impl MockCa {
         let files = [("ca.crt", ca), ("client.crt", certificate), ("client.key", key), ("talosconfig", talosconfig)];
         for (name, text) in files {
             let file = dir.join(name);
-            std::fs::write(&file, text).map_err(BenchError::for_file(file))?;
+            std::fs::write(&file, text).map_err(BenchError::wrap_io_error(file))?;
         }
         Ok(())
     }

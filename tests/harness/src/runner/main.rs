@@ -42,7 +42,7 @@ enum RunnerError {
 }
 
 impl RunnerError {
-    fn for_file(path: &Path) -> impl FnOnce(std::io::Error) -> RunnerError {
+    fn wrap_io_error(path: &Path) -> impl FnOnce(std::io::Error) -> RunnerError {
         move |source| RunnerError::Io { path: path.to_owned(), source }
     }
 }
@@ -81,8 +81,8 @@ fn run() -> Result<TestSummary, RunnerError> {
     results.extend(run_pool(scheduled_as(SuiteScheduling::Exclusive), 1));
     for (suite, names) in scheduled_as(SuiteScheduling::RunsAsOneProcess) {
         println!("== {} ({})", suite.name, names.len());
-        let reported =
-            execute::run_self_scheduled_suite(suite, names).map_err(RunnerError::for_file(Path::new(&suite.name)))?;
+        let reported = execute::run_self_scheduled_suite(suite, names)
+            .map_err(RunnerError::wrap_io_error(Path::new(&suite.name)))?;
         results.extend(reported.into_iter().map(|result| (suite.name.clone(), result)));
     }
     Ok(TestSummary { results, wall_duration: started.elapsed() })

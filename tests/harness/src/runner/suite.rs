@@ -72,7 +72,7 @@ struct CargoProfile {
 
 /// Reads the suites from a file with Cargo's messages. They are sorted by name.
 pub(crate) fn read_suites(path: &Path) -> Result<Vec<TestSuite>, RunnerError> {
-    let text = std::fs::read_to_string(path).map_err(RunnerError::for_file(path))?;
+    let text = std::fs::read_to_string(path).map_err(RunnerError::wrap_io_error(path))?;
     let mut suites = Vec::new();
     for (index, line) in text.lines().enumerate() {
         let message = serde_json::from_str(line);
@@ -114,7 +114,7 @@ impl TestSuite {
 
     fn list(&self, arguments: &[&str]) -> Result<Vec<String>, RunnerError> {
         let output = self.command().args(["--list", "--format", "terse"]).args(arguments).output();
-        let output = output.map_err(RunnerError::for_file(&self.executable))?;
+        let output = output.map_err(RunnerError::wrap_io_error(&self.executable))?;
         if !output.status.success() {
             let message = String::from_utf8_lossy(&output.stderr).into_owned();
             return Err(RunnerError::ListTests { suite: self.name.clone(), message });

@@ -33,7 +33,7 @@ pub fn provide_axe_core(log: &dyn Fn(&str)) -> Result<AvailableLabBinary, Provid
         let fetched = fetch(&work_dir).and_then(|()| {
             let script = work_dir.join(SCRIPT_PATH);
             if !has_pinned_hash(&script) {
-                return Err(ProvideBinaryError::AxeCore("its hash is not the pinned one".to_owned()));
+                return Err(ProvideBinaryError::AxeCoreDownloadFailed("its hash is not the pinned one".to_owned()));
             }
             std::fs::rename(script, &path).map_err(file_error(&path))
         });
@@ -47,16 +47,19 @@ pub fn provide_axe_core(log: &dyn Fn(&str)) -> Result<AvailableLabBinary, Provid
 
 /// Downloads the package and extracts the script into `work_dir`.
 fn fetch(work_dir: &Path) -> Result<(), ProvideBinaryError> {
-    let npm = find_in_path("npm").ok_or_else(|| ProvideBinaryError::AxeCore("`npm` is missing".to_owned()))?;
+    let npm =
+        find_in_path("npm").ok_or_else(|| ProvideBinaryError::AxeCoreDownloadFailed("`npm` is missing".to_owned()))?;
     let package = format!("axe-core@{VERSION}");
     let archive = format!("axe-core-{VERSION}.tgz");
     for (binary, arguments) in
         [(npm.as_path(), ["pack", &package, "--silent"]), (Path::new("tar"), ["-xzf", &archive, SCRIPT_PATH])]
     {
         let output = Command::new(binary).args(arguments).current_dir(work_dir).stdin(Stdio::null()).output();
-        let output = output.map_err(|error| ProvideBinaryError::AxeCore(error.to_string()))?;
+        let output = output.map_err(|error| ProvideBinaryError::AxeCoreDownloadFailed(error.to_string()))?;
         if !output.status.success() {
-            return Err(ProvideBinaryError::AxeCore(String::from_utf8_lossy(&output.stderr).trim().to_owned()));
+            return Err(ProvideBinaryError::AxeCoreDownloadFailed(
+                String::from_utf8_lossy(&output.stderr).trim().to_owned(),
+            ));
         }
     }
     Ok(())

@@ -17,7 +17,7 @@ pub(super) struct BinaryGroup {
     /// Comma-separated build tags.
     pub(super) build_tags: &'static str,
     /// Module files that are copied unchanged next to the binaries: the module, the path in it, and the local name.
-    pub(super) copied_module_files: &'static [(&'static str, &'static str, &'static str)],
+    pub(super) go_module_files_to_copy: &'static [(&'static str, &'static str, &'static str)],
     pub(super) binaries: &'static [BinarySpec],
     /// The acceptable versions of preinstalled binaries, or `None` if only the pinned build is allowed.
     pub(super) accepted_preinstalled_versions: Option<SupportedVersions>,
@@ -64,7 +64,7 @@ pub(super) const LAB_BINARIES: [BinaryGroup; 3] = [
         lab_go_source_files: &[],
         ldflags: "-s -w",
         build_tags: "",
-        copied_module_files: &[],
+        go_module_files_to_copy: &[],
         binaries: &[BinarySpec::new("etcd", "go.etcd.io/etcd/server/v3")],
         accepted_preinstalled_versions: Some(SupportedVersions {
             accepts_major_minor: |major, _| major == 3,
@@ -87,7 +87,7 @@ pub(super) const LAB_BINARIES: [BinaryGroup; 3] = [
         ],
         ldflags: "-s -w",
         build_tags: "",
-        copied_module_files: &[],
+        go_module_files_to_copy: &[],
         binaries: &[BinarySpec::new("lab-talos", ".")],
         accepted_preinstalled_versions: None,
         conda_environment: None,
@@ -101,7 +101,7 @@ pub(super) const LAB_BINARIES: [BinaryGroup; 3] = [
         lab_go_source_files: &[],
         ldflags: KUBERNETES_LDFLAGS,
         build_tags: "",
-        copied_module_files: &[],
+        go_module_files_to_copy: &[],
         binaries: &[
             BinarySpec::new("kube-apiserver", "k8s.io/kubernetes/cmd/kube-apiserver"),
             BinarySpec::new("kube-controller-manager", "k8s.io/kubernetes/cmd/kube-controller-manager"),
@@ -125,7 +125,7 @@ pub(super) const TALOSCTL_BINARIES: [BinaryGroup; 1] = [BinaryGroup {
     lab_go_source_files: &[],
     ldflags: "-s -w",
     build_tags: "",
-    copied_module_files: &[],
+    go_module_files_to_copy: &[],
     binaries: &[BinarySpec::new("talosctl", "github.com/siderolabs/talos/cmd/talosctl")],
     accepted_preinstalled_versions: None,
     conda_environment: None,
@@ -142,7 +142,7 @@ pub(super) const KUBERNETES_AND_ETCD_CLIS: [BinaryGroup; 3] = [
         lab_go_source_files: &[],
         ldflags: KUBERNETES_LDFLAGS,
         build_tags: "",
-        copied_module_files: &[],
+        go_module_files_to_copy: &[],
         binaries: &[
             BinarySpec::new("kubectl", "k8s.io/kubernetes/cmd/kubectl"),
             BinarySpec::new("kubeadm", "k8s.io/kubernetes/cmd/kubeadm"),
@@ -159,7 +159,7 @@ pub(super) const KUBERNETES_AND_ETCD_CLIS: [BinaryGroup; 3] = [
         lab_go_source_files: &[],
         ldflags: "-s -w",
         build_tags: "",
-        copied_module_files: &[],
+        go_module_files_to_copy: &[],
         binaries: &[BinarySpec::new("crictl", "sigs.k8s.io/cri-tools/cmd/crictl")],
         accepted_preinstalled_versions: None,
         conda_environment: None,
@@ -173,7 +173,7 @@ pub(super) const KUBERNETES_AND_ETCD_CLIS: [BinaryGroup; 3] = [
         lab_go_source_files: &[],
         ldflags: "-s -w",
         build_tags: "",
-        copied_module_files: &[],
+        go_module_files_to_copy: &[],
         binaries: &[
             BinarySpec::new("etcdctl", "go.etcd.io/etcd/etcdctl/v3"),
             BinarySpec::new("etcdutl", "go.etcd.io/etcd/etcdutl/v3"),
@@ -193,7 +193,7 @@ pub(super) const SCHEDULER_BINARIES: [BinaryGroup; 1] = [BinaryGroup {
     lab_go_source_files: &[],
     ldflags: KUBERNETES_LDFLAGS,
     build_tags: "",
-    copied_module_files: &[],
+    go_module_files_to_copy: &[],
     binaries: &[BinarySpec::new("kube-scheduler", "k8s.io/kubernetes/cmd/kube-scheduler")],
     accepted_preinstalled_versions: None,
     conda_environment: Some(CONDA_KUBERNETES),
@@ -210,7 +210,7 @@ pub(super) const TALOS_NODE_BINARIES: [BinaryGroup; 2] = [
         lab_go_source_files: &[],
         ldflags: "-s -w",
         build_tags: "",
-        copied_module_files: &[
+        go_module_files_to_copy: &[
             ("github.com/siderolabs/talos", "hack/containerd.toml", "containerd.toml"),
             ("github.com/siderolabs/talos", "hack/cri-containerd.toml", "cri-containerd.toml"),
             ("github.com/siderolabs/talos", "hack/cri-plugin.part", "cri-plugin.part"),
@@ -235,7 +235,7 @@ pub(super) const TALOS_NODE_BINARIES: [BinaryGroup; 2] = [
         lab_go_source_files: &[("main.go", include_str!("../../programs/containerd/main.go"))],
         ldflags: "-s -w",
         build_tags: "no_btrfs,no_zfs,no_devmapper",
-        copied_module_files: &[],
+        go_module_files_to_copy: &[],
         binaries: &[
             BinarySpec::new("containerd", "github.com/containerd/containerd/v2/cmd/containerd"),
             BinarySpec::new(
@@ -259,7 +259,7 @@ pub(super) const PROXMOX_CLIENT_BINARIES: [BinaryGroup; 1] = [BinaryGroup {
     lab_go_source_files: &[("main.go", include_str!("../../programs/proxmox/main.go"))],
     ldflags: "-s -w",
     build_tags: "",
-    copied_module_files: &[],
+    go_module_files_to_copy: &[],
     binaries: &[BinarySpec::new("lab-proxmox", ".")],
     accepted_preinstalled_versions: None,
     conda_environment: None,

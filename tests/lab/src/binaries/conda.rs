@@ -54,6 +54,8 @@ impl CondaEnvironment<'_> {
         let options = ["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge"];
         let mut arguments = [&options[..], &["--root-prefix", &root, "--prefix", &prefix]].concat();
         arguments.extend(packages.iter().map(String::as_str));
-        run_for_stdout(&micromamba.to_string_lossy(), &arguments).map(drop).map_err(ProvideBinaryError::Conda)
+        run_for_stdout(&micromamba.to_string_lossy(), &arguments)
+            .map(drop)
+            .map_err(ProvideBinaryError::CondaInstallFailed)
     }
 }

@@ -46,7 +46,7 @@ pub(crate) fn provide_debian_archive(log_progress: &dyn Fn(&str)) -> Result<Path
     // No mount and no process of a package's installation script outlives the build.
     let namespaces = ["--mount", "--uts", "--ipc", "--pid", "--fork", "--kill-child", "--mount-proc", "mmdebstrap"];
     let arguments = [&namespaces[..], &MMDEBSTRAP_ARGUMENTS, &[&partial_path]].concat();
-    run_for_stdout("unshare", &arguments).map_err(ProvideBinaryError::Debian)?;
+    run_for_stdout("unshare", &arguments).map_err(ProvideBinaryError::BuildDebianRootfs)?;
     std::fs::rename(&partial, &archive).map_err(file_error)?;
     Ok(archive)
 }

@@ -18,14 +18,15 @@ const MAIN_PACKAGE: &str = "prometheus-pve-exporter";
 
 /// Returns the directory for `PYTHONPATH`, and fetches the packages if necessary.
 pub(super) fn provide_python_proxmox_clients(log: &dyn Fn(&str)) -> Result<AvailableLabBinary, ProvideBinaryError> {
-    let python = find_in_path("python3").ok_or_else(|| ProvideBinaryError::Pypi("`python3` is missing".to_owned()))?;
+    let python = find_in_path("python3")
+        .ok_or_else(|| ProvideBinaryError::PipInstallFailed("`python3` is missing".to_owned()))?;
     let run_python = |arguments: &[&OsStr]| -> Result<String, ProvideBinaryError> {
         let output = Command::new(&python).args(arguments).stdin(Stdio::null()).output();
-        let output = output.map_err(|error| ProvideBinaryError::Pypi(error.to_string()))?;
+        let output = output.map_err(|error| ProvideBinaryError::PipInstallFailed(error.to_string()))?;
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
         }
-        Err(ProvideBinaryError::Pypi(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
+        Err(ProvideBinaryError::PipInstallFailed(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
     };
     let cache_tag = run_python(&["-c", "import sys; print(sys.implementation.cache_tag)"].map(OsStr::new))?;
     let hash = to_hex(&digest(&SHA256, REQUIREMENTS.as_bytes()).as_ref()[..8]);

@@ -15,7 +15,7 @@ use std::time::Duration;
 use hyper::Method;
 
 use super::clock::{UnixMs, now_ms};
-use super::readyz_probes::{LabProbeError, NamespaceThread};
+use super::readyz_probes::{LabProbeError, NetworkNamespaceThread};
 use super::timeline::{DrillTimeline, TimelineSource};
 use crate::https::LabHttpsClient;
 
@@ -54,7 +54,7 @@ pub(super) struct FallbackClientStats {
 /// A running client, stopped on drop.
 pub(super) struct FallbackClient {
     stats: Arc<Mutex<FallbackClientStats>>,
-    _thread: NamespaceThread,
+    _thread: NetworkNamespaceThread,
 }
 
 impl FallbackClient {
@@ -67,7 +67,7 @@ impl FallbackClient {
     ) -> Result<Self, LabProbeError> {
         let stats = Arc::new(Mutex::new(FallbackClientStats::default()));
         let task_stats = Arc::clone(&stats);
-        let thread = NamespaceThread::spawn("client", namespace_file, move |tasks| {
+        let thread = NetworkNamespaceThread::spawn("client", namespace_file, move |tasks| {
             tasks.spawn(send_requests(address, client.clone(), Arc::clone(&task_stats), Arc::clone(&timeline)));
             for _ in 0..PERSISTENT_CONNECTIONS {
                 tasks.spawn(keep_connection(address, client.clone(), Arc::clone(&task_stats), Arc::clone(&timeline)));

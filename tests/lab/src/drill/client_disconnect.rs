@@ -19,7 +19,7 @@ use serde::Serialize;
 
 use super::clock::{UnixMs, now_ms, poll_until};
 use super::context::{DrillContext, attach_or_start_lab, remove_if_exists};
-use super::crash_loop_back_off::all_targets_ready;
+use super::crash_loop_back_off::apiservers_and_vip_ready;
 use super::defib_process::{self, DefibProcess};
 use super::journal::DrillJournal;
 use super::timeline::{DrillTimeline, TimelineOutput, TimelineSource};
@@ -162,7 +162,7 @@ fn run_rounds(
         context.readyz_probes.wait_for_target_states(
             "every API server and the VIP to be ready",
             READY_TIMEOUT,
-            all_targets_ready,
+            apiservers_and_vip_ready,
         )?;
         let round = RoundRunner::new(&context, number)?.run()?;
         report(&format_round(&round, options.round_count));

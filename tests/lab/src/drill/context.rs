@@ -301,13 +301,13 @@ impl<'a> DrillContext<'a> {
 
     /// Drops the next service restart request for this node before it reaches Talos.
     pub(super) fn drop_next_restart_request(&self, node: LabNode) -> Result<(), DrillError> {
-        let path = self.layout.lose_next_restart_marker_file(node);
+        let path = self.layout.drop_next_restart_request_marker_file(node);
         Ok(std::fs::write(&path, "").map_err(|source| LabError::FileWrite { path, source })?)
     }
 
     /// Returns whether that restart request was sent and dropped.
     pub(super) fn was_restart_dropped(&self, node: LabNode) -> bool {
-        !self.layout.lose_next_restart_marker_file(node).exists()
+        !self.layout.drop_next_restart_request_marker_file(node).exists()
     }
 
     /// Disconnects or reconnects the defib host's network.

@@ -34,10 +34,10 @@ const FROZEN_NODE: LabNode = LabNode::Cp3;
 const CRASH_LOOPING_NODES: [LabNode; 2] = [LabNode::Cp1, LabNode::Cp2];
 /// What defib should do. The frozen machine gets no larger share, because it is not waiting for a CPU.
 const EXPECTED_ACTIONS: [ExpectedAction; 4] = [
-    ExpectedAction { action: CPU_PRIORITY_ACTION, allowed_nodes: &["cp1"], ends_fault: true },
-    ExpectedAction { action: CPU_PRIORITY_ACTION, allowed_nodes: &["cp2"], ends_fault: true },
-    ExpectedAction { action: "restart-service kubelet", allowed_nodes: &["cp1", "cp2"], ends_fault: false },
-    ExpectedAction { action: VM_RESET_ACTION, allowed_nodes: &["cp3"], ends_fault: false },
+    ExpectedAction { action: CPU_PRIORITY_ACTION, allowed_nodes: &["cp1"], is_root_cause_fix: true },
+    ExpectedAction { action: CPU_PRIORITY_ACTION, allowed_nodes: &["cp2"], is_root_cause_fix: true },
+    ExpectedAction { action: "restart-service kubelet", allowed_nodes: &["cp1", "cp2"], is_root_cause_fix: false },
+    ExpectedAction { action: VM_RESET_ACTION, allowed_nodes: &["cp3"], is_root_cause_fix: false },
 ];
 /// The back-off that both kubelets must reach. defib restarts a kubelet only if at least 45 s of back-off remain, and
 /// this is the shortest back-off that leaves that much when the contention ends.
@@ -76,8 +76,11 @@ pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, 
     let mut mutating_calls = Vec::new();
     if context.is_defib_enabled() {
         let cpu_share_raised_at = allow_cpu_priority_playbook(context)?;
-        mutating_calls =
-            host_starvation_common::vm_actions_between(&initial_vm_states, &context.vm_states()?, cpu_share_raised_at);
+        mutating_calls = host_starvation_common::infer_actions_from_vm_states(
+            &initial_vm_states,
+            &context.vm_states()?,
+            cpu_share_raised_at,
+        );
     }
     let fault_ended_at = host_starvation_common::stop_noisy_neighbours(context)?;
     context.readyz_probes.reset_success_streaks();
@@ -161,7 +164,7 @@ fn await_frozen_node_recovery(
         }
     };
     context.timeline.log(TimelineSource::Lab, format!("{FROZEN_NODE} is reset, and boots"));
-    mutating_calls.extend(host_starvation_common::vm_actions_between(&before, &context.vm_states()?, at));
+    mutating_calls.extend(host_starvation_common::infer_actions_from_vm_states(&before, &context.vm_states()?, at));
     let ready = |target_states: &ReadyzTargetStates| {
         let target_state = target_states.get(FROZEN_NODE.name())?;
         target_state.first_success_at.filter(|_| target_state.latest_result == Some(ReadyzResult::Ready))

@@ -23,7 +23,7 @@ const HUNG_ETCD_NODE: LabNode = LabNode::Cp2;
 const CRASH_LOOPING_NODES: [LabNode; 2] = [LabNode::Cp1, LabNode::Cp2];
 /// The restart does not fix the root cause (the hung etcd), so defib may run it only after etcd has resumed.
 const EXPECTED_ACTIONS: [ExpectedAction; 1] =
-    [ExpectedAction { action: "restart-service kubelet", allowed_nodes: &["cp1", "cp2"], ends_fault: false }];
+    [ExpectedAction { action: "restart-service kubelet", allowed_nodes: &["cp1", "cp2"], is_root_cause_fix: false }];
 /// The back-off that both kubelets must have reached: the second longest of 10, 20, 40, 80, 160 and 300 s. If the lab
 /// caps the back-off at a lower value, the cap is the target.
 const TARGET_BACK_OFF_S: u64 = 160;
@@ -114,7 +114,7 @@ pub(super) fn start_defib_on_healthy_cluster(context: &mut DrillContext<'_>) -> 
     context.readyz_probes.wait_for_target_states(
         "every API server and the VIP to be ready",
         INITIAL_HEALTH_TIMEOUT,
-        all_targets_ready,
+        apiservers_and_vip_ready,
     )?;
     let started_at = now_ms();
     if !context.is_defib_enabled() {
@@ -223,7 +223,7 @@ pub(super) fn await_repair_verification(context: &mut DrillContext<'_>) -> Resul
         match context.check_defib_running() {
             Err(exited) => Some(Err(exited)),
             Ok(()) => DrillJournal::read(&path)
-                .map(|journal| journal.is_finished_with_finding(verdict::VIP_LOST_FINDING).then_some(()))
+                .map(|journal| journal.has_finished_repairing(verdict::VIP_LOST_FINDING).then_some(()))
                 .map_err(Into::into)
                 .transpose(),
         }
@@ -238,7 +238,7 @@ pub(super) fn await_repair_verification(context: &mut DrillContext<'_>) -> Resul
 }
 
 /// Every API server and the VIP are ready.
-pub(super) fn all_targets_ready(target_states: &ReadyzTargetStates) -> Option<()> {
+pub(super) fn apiservers_and_vip_ready(target_states: &ReadyzTargetStates) -> Option<()> {
     (target_states.len() == 4
         && target_states.values().all(|target_state| target_state.latest_result == Some(ReadyzResult::Ready)))
     .then_some(())

@@ -88,7 +88,11 @@ pub(super) fn await_raised_cpu_share(
 }
 
 /// Returns the actions on the host's guests between two snapshots, named as in defib's journal.
-pub(super) fn vm_actions_between(before: &VmStatesById, after: &VmStatesById, at: UnixMs) -> Vec<MutatingCall> {
+pub(super) fn infer_actions_from_vm_states(
+    before: &VmStatesById,
+    after: &VmStatesById,
+    at: UnixMs,
+) -> Vec<MutatingCall> {
     let mut calls = Vec::new();
     for (id, new) in after {
         let Some(old) = before.get(id).filter(|old| *old != new) else { continue };
@@ -155,13 +159,13 @@ mod tests {
     fn reports_actions_per_guest() {
         let before: VmStatesById = [101, 102, 103, 201].map(|id| (id, DEFAULT_GUEST)).into();
         let mut after = before.clone();
-        assert!(vm_actions_between(&before, &after, 5).is_empty());
+        assert!(infer_actions_from_vm_states(&before, &after, 5).is_empty());
         after.insert(101, DrillVmState { cpu_share: Some(PRIORITY_CPU_UNITS), ..DEFAULT_GUEST });
         after.insert(103, DrillVmState { boot_count: 2, ..DEFAULT_GUEST });
         after.insert(201, DrillVmState { cpu_share: Some(50), ..DEFAULT_GUEST });
         let expected = [("cp1", CPU_PRIORITY_ACTION), ("cp3", VM_RESET_ACTION), ("guest 201", "cpuunits 50")];
         assert_eq!(
-            vm_actions_between(&before, &after, 5),
+            infer_actions_from_vm_states(&before, &after, 5),
             expected.map(|(node, action)| MutatingCall::on_hypervisor(5, node, action))
         );
     }

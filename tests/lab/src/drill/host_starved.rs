@@ -22,9 +22,9 @@ use crate::layout::LabNode;
 pub(super) const NAME: &str = "host-starved";
 /// defib must raise the CPU share of each node's VM, which itself ends the starvation.
 const EXPECTED_ACTIONS: [ExpectedAction; 3] = [
-    ExpectedAction { action: CPU_PRIORITY_ACTION, allowed_nodes: &["cp1"], ends_fault: true },
-    ExpectedAction { action: CPU_PRIORITY_ACTION, allowed_nodes: &["cp2"], ends_fault: true },
-    ExpectedAction { action: CPU_PRIORITY_ACTION, allowed_nodes: &["cp3"], ends_fault: true },
+    ExpectedAction { action: CPU_PRIORITY_ACTION, allowed_nodes: &["cp1"], is_root_cause_fix: true },
+    ExpectedAction { action: CPU_PRIORITY_ACTION, allowed_nodes: &["cp2"], is_root_cause_fix: true },
+    ExpectedAction { action: CPU_PRIORITY_ACTION, allowed_nodes: &["cp3"], is_root_cause_fix: true },
 ];
 
 /// The timeout for the starvation to cause an outage, or for defib to end it.
@@ -55,7 +55,7 @@ pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, 
     await_repair_verification(context)?;
     context.stop_defib();
     let mut mutating_calls =
-        host_starvation_common::vm_actions_between(&initial_vm_states, &context.vm_states()?, fault_ended_at);
+        host_starvation_common::infer_actions_from_vm_states(&initial_vm_states, &context.vm_states()?, fault_ended_at);
     mutating_calls.extend(context.mutating_calls_since(started_at)?);
     Ok(host_starvation_common::evaluate_starvation_drill(&DrillEvaluationInput {
         drill_name: NAME,

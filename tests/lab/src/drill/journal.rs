@@ -121,7 +121,7 @@ pub(super) struct DrillIncident {
     pub(super) root_cause: Option<String>,
     /// The root's node, or `cluster`.
     #[serde(rename = "root_scope")]
-    pub(super) root_cause_scope: Option<String>,
+    pub(super) root_cause_node_or_cluster: Option<String>,
     /// Such as `open` or `closed`.
     #[serde(default)]
     pub(super) state: String,
@@ -182,7 +182,7 @@ impl DrillJournal {
 
     /// Returns whether defib is done with `finding`: every intent has an outcome, every run has ended, and no incident
     /// contains it. An incident that contained it may stay open for other reasons.
-    pub(super) fn is_finished_with_finding(&self, finding: &str) -> bool {
+    pub(super) fn has_finished_repairing(&self, finding: &str) -> bool {
         let mut runs = BTreeMap::new();
         let mut incidents = BTreeMap::new();
         for (_, record) in &self.records {
@@ -296,16 +296,16 @@ mod tests {
     fn settled_when_runs_ended_and_no_incident_contains_finding() {
         let record = |kind: &str, body: &str| (0, DrillJournalRecord::parse(kind, body).expect("json").expect("known"));
         let mut journal = DrillJournal::default();
-        assert!(journal.is_finished_with_finding("vip-lost"));
+        assert!(journal.has_finished_repairing("vip-lost"));
         let open = r#"{"incident":"I-1","state":"open","root":"x","findings":[{"finding":"vip-lost"}]}"#;
         let unrelated =
             r#"{"incident":"I-2","state":"open","root":"x","findings":[{"finding":"machine-unreachable"}]}"#;
         journal.records =
             vec![record("incident", open), record("incident", unrelated), record("decision", r#"{"run":"R-1"}"#)];
-        assert!(!journal.is_finished_with_finding("vip-lost"));
+        assert!(!journal.has_finished_repairing("vip-lost"));
         journal.records.push(record("incident", r#"{"incident":"I-1","root":"y","findings":[{"finding":"z"}]}"#));
-        assert!(!journal.is_finished_with_finding("vip-lost"), "R-1 is being verified");
+        assert!(!journal.has_finished_repairing("vip-lost"), "R-1 is being verified");
         journal.records.push(record("run", r#"{"run":"R-1","state":"recovered","text":""}"#));
-        assert!(journal.is_finished_with_finding("vip-lost"), "the incidents may stay, for other reasons");
+        assert!(journal.has_finished_repairing("vip-lost"), "the incidents may stay, for other reasons");
     }
 }

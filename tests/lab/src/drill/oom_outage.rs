@@ -80,7 +80,7 @@ pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, 
         TimelineSource::Lab,
         format!("each control plane has {CONTROL_PLANE_MIB} MiB, each worker {WORKER_MIB} MiB"),
     );
-    client_config_files::write_all_playbooks_config(&context.layout).map_err(LabError::from)?;
+    client_config_files::write_config_allowing_all_playbooks(&context.layout).map_err(LabError::from)?;
     let started_at = start_defib_on_healthy_cluster(context)?;
 
     let (victim, bystander) = choose_victim(context)?;

@@ -138,7 +138,7 @@ struct SharedTargetStates {
 /// The running probes; they end when this is dropped.
 pub(super) struct ReadyzProbes {
     shared_states: Arc<SharedTargetStates>,
-    _thread: NamespaceThread,
+    _thread: NetworkNamespaceThread,
 }
 
 impl ReadyzProbes {
@@ -151,7 +151,7 @@ impl ReadyzProbes {
     ) -> Result<Self, LabProbeError> {
         let shared_states = Arc::new(SharedTargetStates::default());
         let shared = Arc::clone(&shared_states);
-        let thread = NamespaceThread::spawn("probes", namespace_file, move |tasks| {
+        let thread = NetworkNamespaceThread::spawn("probes", namespace_file, move |tasks| {
             for (name, address) in targets {
                 tasks.spawn(probe_target(name, address, client.clone(), Arc::clone(&shared), Arc::clone(&timeline)));
             }
@@ -196,12 +196,12 @@ impl ReadyzProbes {
 }
 
 /// A thread that runs async tasks in another network namespace until it is dropped.
-pub(super) struct NamespaceThread {
+pub(super) struct NetworkNamespaceThread {
     stop: watch::Sender<bool>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl NamespaceThread {
+impl NetworkNamespaceThread {
     /// Returns once the thread has entered the namespace.
     pub(super) fn spawn(
         name: &str,
@@ -231,7 +231,7 @@ impl NamespaceThread {
     }
 }
 
-impl Drop for NamespaceThread {
+impl Drop for NetworkNamespaceThread {
     fn drop(&mut self) {
         let _ = self.stop.send(true);
         if let Some(thread) = self.thread.take() {

@@ -82,7 +82,7 @@ impl DrillTimeline {
     }
 
     /// Adds text to the short form only: its closing lines.
-    pub(super) fn append_to_brief_only(&self, text: &str) {
+    pub(super) fn append_to_brief_timeline_only(&self, text: &str) {
         if self.output == TimelineOutput::Brief {
             let _ = writeln!(std::io::stdout(), "{text}");
         }

@@ -58,7 +58,7 @@ pub(super) struct ExpectedAction {
     /// The action must run on one of these nodes.
     pub(super) allowed_nodes: &'static [&'static str],
     /// Whether this action ends the fault. All other actions may only follow that.
-    pub(super) ends_fault: bool,
+    pub(super) is_root_cause_fix: bool,
 }
 
 impl ExpectedAction {
@@ -147,7 +147,7 @@ pub struct FallbackClientVerdict {
     pub failed_request_count: u64,
     /// From the finding `vip-lost` to the last failed request; `None` if none failed after the finding.
     #[serde(rename = "last_failure_ms")]
-    pub time_to_last_failure_ms: Option<u64>,
+    pub detection_to_last_failure_ms: Option<u64>,
     /// Connections kept open from before the fault until after the end, with one request per second.
     #[serde(rename = "held")]
     pub persistent_connection_count: u64,
@@ -197,7 +197,7 @@ pub(super) fn evaluate_drill(input: &DrillEvaluationInput) -> DrillVerdict {
     let since_fault_end = |at: Option<UnixMs>| at.map(|at| at.saturating_sub(input.fault_ended_at));
     let time_to_api_ready_ms = since_fault_end(input.api_ready_at);
     let is_root_cause_fix_call = |call: &MutatingCall| {
-        input.expected_actions.iter().copied().flatten().any(|action| action.ends_fault && action.matches(call))
+        input.expected_actions.iter().copied().flatten().any(|action| action.is_root_cause_fix && action.matches(call))
     };
     let first_call = input.mutating_calls.iter().find(|call| !is_root_cause_fix_call(call));
     if input.expected_actions.is_none()
@@ -283,14 +283,14 @@ fn check_expected_actions(input: &DrillEvaluationInput, expected: &[ExpectedActi
         violations.push(format!("{} was requested on {}{suffix}, which was unexpected", call.action(), call.node));
     }
     let must_wait_for_fault_end =
-        |call: &&MutatingCall| !expected.iter().any(|action| action.ends_fault && action.matches(call));
+        |call: &&MutatingCall| !expected.iter().any(|action| action.is_root_cause_fix && action.matches(call));
     for call in
         input.mutating_calls.iter().filter(must_wait_for_fault_end).filter(|call| call.at < input.fault_ended_at)
     {
         violations.push(format!("{} was requested on {} before the contention was over", call.action(), call.node));
     }
     // Actions that may only follow the end of the fault must have been blocked until then.
-    if expected.iter().all(|action| action.ends_fault) {
+    if expected.iter().all(|action| action.is_root_cause_fix) {
         return;
     }
     let is_blocker_before_fault_end = |(at, record): &(UnixMs, DrillJournalRecord)| {

@@ -139,7 +139,7 @@ fn render_fallback_table(verdict: &DrillVerdict, client: &FallbackClientVerdict)
         format_or(client.time_to_reroute_ms, "never"),
         client.request_count,
         client.failed_request_count,
-        format_or(client.time_to_last_failure_ms, "none"),
+        format_or(client.detection_to_last_failure_ms, "none"),
         client.persistent_connection_count,
         client.broken_connection_count,
         format_or(verdict.time_to_vip_restored_ms, "never"),

@@ -108,7 +108,7 @@ fn evaluate(
     let client = FallbackClientVerdict {
         request_count: after.request_count - before.request_count,
         failed_request_count: failures().count() as u64,
-        time_to_last_failure_ms: since(
+        detection_to_last_failure_ms: since(
             failures().next_back().filter(|at| detected_at.is_some_and(|detected_at| *at > detected_at)),
             detected_at,
         ),
@@ -163,7 +163,7 @@ fn client_violations(
         "the client failed before anything was broken".to_owned(),
     );
     require(client.request_count > 0, "the client asked nothing".to_owned());
-    let last_failure_ms = client.time_to_last_failure_ms.unwrap_or_default();
+    let last_failure_ms = client.detection_to_last_failure_ms.unwrap_or_default();
     require(
         last_failure_ms <= MAX_REROUTE_DELAY_MS,
         format!("the client failed {last_failure_ms} ms after the finding"),
@@ -253,7 +253,7 @@ mod tests {
         assert!(verdict.has_passed, "{verdict:?}");
         let client = verdict.api_fallback_client_stats.unwrap();
         assert_eq!(
-            (client.request_count, client.failed_request_count, client.time_to_last_failure_ms),
+            (client.request_count, client.failed_request_count, client.detection_to_last_failure_ms),
             (450, 2, Some(1_000))
         );
         assert_eq!((client.time_to_reroute_ms, client.time_to_route_revert_ms), (Some(0), Some(30_000)));

@@ -7,14 +7,14 @@ use crate::system::process::run_for_stdout;
 use crate::talos::image_registry::build_image;
 
 /// The registry does not exist, so a missing image is never pulled.
-pub(super) const REPOSITORY_FLAG: &str = "--image-repository=lab.invalid";
+pub(super) const IMAGE_REPOSITORY_FLAG: &str = "--image-repository=lab.invalid";
 
 /// Writes all images to [`LabLayout::container_image_file`], and returns the name of the sandbox image. The tags are
 /// kubeadm's, so etcd's tag differs from its real version.
 pub(super) fn write_archive(layout: &LabLayout, version_flag: &str) -> Result<String, KubeadmLabError> {
     let kubeadm = layout.binary_symlink("kubeadm");
     let names =
-        run_for_stdout(&kubeadm.to_string_lossy(), &["config", "images", "list", version_flag, REPOSITORY_FLAG])?;
+        run_for_stdout(&kubeadm.to_string_lossy(), &["config", "images", "list", version_flag, IMAGE_REPOSITORY_FLAG])?;
     let mut images = Vec::new();
     // The preflight checks also want the images of the add-ons, which never run. The pause image stands in for them.
     let mut pause_image_aliases = Vec::new();

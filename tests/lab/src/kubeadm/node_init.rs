@@ -59,7 +59,7 @@ pub fn exec_systemd(node: LabNode) -> Result<std::convert::Infallible, KubeadmLa
     hide_host_state(&root)?;
     for name in NODE_BINARIES {
         let target = format!("usr/bin/{name}");
-        root.bind(&layout.binary_symlink(name), &target)?;
+        root.bind_mount(&layout.binary_symlink(name), &target)?;
         root.remount_read_only(&target)?;
     }
     root.pivot()?;
@@ -88,7 +88,7 @@ fn mount_kernel_file_systems(root: &ContainerRoot, cgroups: &CgroupHierarchies) 
             symlink(name, &path).map_err(|source| ContainerRootError::File { path, source })?;
         }
     }
-    if cgroups.unified_dir("").is_some() {
+    if cgroups.v2_hierarchy_dir("").is_some() {
         create_dir(&root.path_of("sys/fs/cgroup/unified"))?;
         root.mount("cgroup2", "sys/fs/cgroup/unified", "")?;
     }
@@ -97,20 +97,20 @@ fn mount_kernel_file_systems(root: &ContainerRoot, cgroups: &CgroupHierarchies) 
 
 /// Covers the kernel's host-wide settings and state with the node's own.
 fn hide_host_state(root: &ContainerRoot) -> Result<(), ContainerRootError> {
-    root.protect_host_sysctls()?;
+    root.make_host_sysctls_read_only()?;
     let boot_id = random_uuid()?;
     for (name, value) in KUBELET_SYSCTLS.into_iter().chain([("kernel/random/boot_id", boot_id.as_str())]) {
         let file = root.path_of("run/sysctls").join(name);
         write_file(&file, &format!("{value}\n"))?;
-        root.bind(&file, &format!("proc/sys/{name}"))?;
+        root.bind_mount(&file, &format!("proc/sys/{name}"))?;
     }
     // This one belongs to the network namespace.
     write_file(&root.path_of("proc/sys/net/ipv4/ip_forward"), "1")?;
     if root.path_of("proc/swaps").exists() {
-        root.bind(&root.path_of(SWAPS_FILE), "proc/swaps")?;
+        root.bind_mount(&root.path_of(SWAPS_FILE), "proc/swaps")?;
     }
     // systemd and journald would write to the host's kernel log, and the kubelet would report its OOM kills.
-    root.bind(Path::new("/dev/null"), "dev/kmsg")
+    root.bind_mount(Path::new("/dev/null"), "dev/kmsg")
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use prost::Message;
 use tonic::{Request, Response, Status};
 
 use super::call_log::now_ms;
-use super::etcd::EtcdGatewayClient;
+use super::etcd::EtcdJsonApiClient;
 use super::node_routing;
 use super::proto::cosi_state::state_server::State;
 use super::proto::cosi_state::{
@@ -72,7 +72,7 @@ type WatchEventStream = GrpcMessageStream<WatchResponse>;
 pub(super) struct CosiResourceStore {
     node: LabNode,
     services: Arc<NodeServices>,
-    etcd: EtcdGatewayClient,
+    etcd: EtcdJsonApiClient,
     /// The ID of the node's etcd member, once known.
     member_id: Arc<OnceLock<u64>>,
     booted_at_ms: u64,
@@ -86,7 +86,7 @@ struct ResourceSpec {
 }
 
 impl CosiResourceStore {
-    pub(super) fn new(node: LabNode, services: Arc<NodeServices>, etcd: EtcdGatewayClient) -> Self {
+    pub(super) fn new(node: LabNode, services: Arc<NodeServices>, etcd: EtcdJsonApiClient) -> Self {
         Self { node, services, etcd, member_id: Arc::default(), booted_at_ms: now_ms() }
     }
 
@@ -210,7 +210,7 @@ impl State for MachinedServer {
 
     /// The server never ends a watch.
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<WatchEventStream>, Status> {
-        node_routing::reject_fan_out(request.metadata(), "/cosi.resource.State/Watch")?;
+        node_routing::reject_multi_node_request(request.metadata(), "/cosi.resource.State/Watch")?;
         let query = request.get_ref().clone();
         let argument = format!("{}/{}", query.namespace, query.r#type);
         let (now_ms, _) = self.stats_reader.node_and_reference_time_ms();
@@ -221,7 +221,7 @@ impl State for MachinedServer {
     }
 
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
-        node_routing::reject_fan_out(request.metadata(), "/cosi.resource.State/Get")?;
+        node_routing::reject_multi_node_request(request.metadata(), "/cosi.resource.State/Get")?;
         let query = request.get_ref().clone();
         let argument = format!("{}/{}/{}", query.namespace, query.r#type, query.id);
         let resources = self.cosi_resources.clone();

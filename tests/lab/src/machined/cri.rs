@@ -33,7 +33,7 @@ struct CriProcessInfo {
 }
 
 /// Returns whether a call targets pods. Rejects invalid namespaces with Talos's error messages.
-pub(super) fn is_pod_request(namespace: &str, driver: ContainerDriver) -> Result<bool, Status> {
+pub(super) fn targets_kubernetes_pods(namespace: &str, driver: ContainerDriver) -> Result<bool, Status> {
     match (namespace, driver) {
         ("", _) => Err(Status::invalid_argument("namespace can't be empty")),
         (CRI_NAMESPACE, ContainerDriver::Cri) => Ok(true),
@@ -201,8 +201,9 @@ mod tests {
 
     #[test]
     fn rejects_other_namespaces_with_talos_messages() {
-        let check =
-            |namespace, driver| is_pod_request(namespace, driver).map_err(|e| (e.code(), e.message().to_owned()));
+        let check = |namespace, driver| {
+            targets_kubernetes_pods(namespace, driver).map_err(|e| (e.code(), e.message().to_owned()))
+        };
         assert_eq!(check(CRI_NAMESPACE, ContainerDriver::Cri), Ok(true));
         assert_eq!(check("system", ContainerDriver::Containerd), Ok(false));
         let empty = (Code::InvalidArgument, "namespace can't be empty".to_owned());

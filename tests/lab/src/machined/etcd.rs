@@ -34,7 +34,7 @@ const NO_LEADER: &str = "etcdserver: no leader";
 
 /// Client for the JSON gateway of one etcd member.
 #[derive(Clone)]
-pub(crate) struct EtcdGatewayClient {
+pub(crate) struct EtcdJsonApiClient {
     client: LabHttpsClient,
     address: SocketAddr,
 }
@@ -111,21 +111,21 @@ enum GatewayAttemptError {
     ErrorResponse(GatewayErrorBody),
 }
 
-impl EtcdGatewayClient {
+impl EtcdJsonApiClient {
     /// Creates a client for this node's etcd, with the machined certificate.
-    pub(crate) fn new(layout: &LabLayout, node: LabNode) -> Result<EtcdGatewayClient, LabHttpsError> {
+    pub(crate) fn new(layout: &LabLayout, node: LabNode) -> Result<EtcdJsonApiClient, LabHttpsError> {
         let name = "machined-etcd";
         let client = LabHttpsClient::new(
             &layout.certificate_file("etcd-ca"),
             &layout.certificate_file(name),
             &layout.key_file(name),
         )?;
-        Ok(EtcdGatewayClient { client, address: (node.address(), ETCD_PORT).into() })
+        Ok(EtcdJsonApiClient { client, address: (node.address(), ETCD_PORT).into() })
     }
 
     /// Returns a client for another node's etcd, with the same certificate.
-    pub(crate) fn for_node(&self, node: LabNode) -> EtcdGatewayClient {
-        EtcdGatewayClient { client: self.client.clone(), address: (node.address(), ETCD_PORT).into() }
+    pub(crate) fn for_node(&self, node: LabNode) -> EtcdJsonApiClient {
+        EtcdJsonApiClient { client: self.client.clone(), address: (node.address(), ETCD_PORT).into() }
     }
 
     /// Sends one membership request. A membership change waits for a quorum.

@@ -11,13 +11,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::cri;
-use super::etcd::EtcdGatewayClient;
+use super::etcd::EtcdJsonApiClient;
 
 /// The health check of a service.
 #[derive(Clone)]
 pub(super) enum ServiceHealthCheck {
     /// A linearizable read of etcd, which fails without quorum.
-    Etcd(EtcdGatewayClient),
+    Etcd(EtcdJsonApiClient),
     /// containerd's own health service, on its socket.
     Cri(PathBuf),
     /// `/healthz` of the kubelet.

@@ -19,9 +19,9 @@ use tonic::{Request, Response, Status};
 
 use super::call_log::{TalosCallLog, TalosCallRecord, now_ms};
 use super::cosi_resources::CosiResourceStore;
-use super::etcd::EtcdGatewayClient;
+use super::etcd::EtcdJsonApiClient;
 use super::machine_stats::NodeStatsReader;
-use super::node_routing::{self, ReplyFormat};
+use super::node_routing::{self, ReplyRouting};
 use super::proto::machine_service_server::MachineService;
 use super::proto::time::time_service_server::TimeService;
 use super::services::{LabMachineStage, NodeServices, ServiceRequestError};
@@ -44,7 +44,7 @@ pub(super) struct MachinedServer {
     pub(super) node: LabNode,
     pub(super) layout: LabLayout,
     pub(super) services: Arc<NodeServices>,
-    pub(super) etcd_client: EtcdGatewayClient,
+    pub(super) etcd_client: EtcdJsonApiClient,
     pub(super) call_log: Arc<TalosCallLog>,
     pub(super) stats_reader: NodeStatsReader,
     pub(super) cosi_resources: CosiResourceStore,
@@ -108,7 +108,7 @@ impl MachinedServer {
         rpc: &str,
         argument: &str,
         handler: W,
-    ) -> (ReplyFormat, Result<T, Status>)
+    ) -> (ReplyRouting, Result<T, Status>)
     where
         T: Send + 'static,
         W: Future<Output = Result<T, Status>> + Send + 'static,
@@ -153,7 +153,7 @@ impl MachinedServer {
         });
         let result = task.await.unwrap_or_else(|e| Err(Status::internal(e.to_string())));
         drop(cancel_guard);
-        (format.unwrap_or(ReplyFormat::Unchanged), result)
+        (format.unwrap_or(ReplyRouting::Direct), result)
     }
 
     /// Schedules a reboot of the node, which also erases its etcd data if `stage` is `Resetting`.
@@ -185,7 +185,7 @@ impl MachinedServer {
     /// Returns the file of a log: a service's, which Talos keeps itself, or a pod container's, which the runtime keeps.
     async fn log_path(layout: &LabLayout, node: LabNode, request: &proto::LogsRequest) -> Result<PathBuf, Status> {
         if request.namespace != "system" && request.id != "kubelet" {
-            if !cri::is_pod_request(&request.namespace, request.driver())? {
+            if !cri::targets_kubernetes_pods(&request.namespace, request.driver())? {
                 return Err(Status::unimplemented("the lab's machined has no containers of Talos's own"));
             }
             return cri::container_log_file(&layout.containerd_socket(node), &request.id).await;
@@ -273,7 +273,7 @@ impl MachineService for MachinedServer {
         request: Request<proto::ServiceRestartRequest>,
     ) -> GrpcResult<proto::ServiceRestartResponse> {
         // A test creates the marker file to make one restart request fail before it is executed.
-        if std::fs::remove_file(self.layout.lose_next_restart_marker_file(self.node)).is_ok() {
+        if std::fs::remove_file(self.layout.drop_next_restart_request_marker_file(self.node)).is_ok() {
             // The caller sees this as a broken connection.
             return Err(Status::unavailable("the lab lost this call"));
         }
@@ -291,7 +291,7 @@ impl MachineService for MachinedServer {
         let args = request.get_ref().clone();
         let socket = self.layout.containerd_socket(self.node);
         let handler = async move {
-            if !cri::is_pod_request(&args.namespace, args.driver())? {
+            if !cri::targets_kubernetes_pods(&args.namespace, args.driver())? {
                 return Err(Status::unknown(format!("container {:?} not found", args.id)));
             }
             cri::stop_container(&socket, &args.id).await?;
@@ -339,8 +339,8 @@ impl MachineService for MachinedServer {
         let socket = self.layout.containerd_socket(self.node);
         let handler = async move {
             // Talos's own containers, in namespace `system`, have no counterpart here.
-            let is_pod_request = cri::is_pod_request(&args.namespace, args.driver())?;
-            let containers = if is_pod_request { cri::list_containers(&socket).await? } else { Vec::new() };
+            let targets_kubernetes_pods = cri::targets_kubernetes_pods(&args.namespace, args.driver())?;
+            let containers = if targets_kubernetes_pods { cri::list_containers(&socket).await? } else { Vec::new() };
             Ok(proto::ContainersResponse { messages: vec![proto::Container { metadata: None, containers }] })
         };
         self.handle_unary(&request, "Containers", &request.get_ref().namespace, handler).await

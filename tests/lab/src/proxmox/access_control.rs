@@ -114,7 +114,7 @@ pub struct AclEntry {
 impl AccessControl {
     /// Returns the minimum that defib needs, for its user and its tokens: one read-only token, and one that acts on the
     /// nodes.
-    pub fn minimal_for_defib() -> Self {
+    pub fn least_privilege_for_defib() -> Self {
         let role = |name: &str, privileges: &[&str]| {
             (name.to_owned(), privileges.iter().map(|privilege| (*privilege).to_owned()).collect())
         };
@@ -244,7 +244,7 @@ mod tests {
     /// the intersection of its own and its user's privileges.
     #[test]
     fn deeper_role_replaces_and_token_is_limited_by_its_user() {
-        let mut access = AccessControl::minimal_for_defib();
+        let mut access = AccessControl::least_privilege_for_defib();
         assert_eq!(privilege_names(&access, "defib@pve!watch", "/"), "Sys.Audit VM.Audit");
         assert_eq!(privilege_names(&access, "defib@pve!watch", "/vms/101"), "VM.Audit");
         assert_eq!(privilege_names(&access, "defib@pve!act", "/vms/101"), "VM.Audit VM.Config.CPU VM.PowerMgmt");
@@ -256,7 +256,7 @@ mod tests {
 
     #[test]
     fn non_propagating_role_applies_only_to_its_path() {
-        let mut access = AccessControl::minimal_for_defib();
+        let mut access = AccessControl::least_privilege_for_defib();
         for entry in &mut access.acl {
             entry.propagate = entry.path != "/";
         }
@@ -273,7 +273,7 @@ mod tests {
 
     #[test]
     fn authenticates_token_by_full_name_and_secret() {
-        let access = AccessControl::minimal_for_defib();
+        let access = AccessControl::least_privilege_for_defib();
         let authenticate = |text| access.authenticate(text).map_err(|error| error.message);
         let header = format!("PVEAPIToken={}={}", LAB_API_TOKENS[1].0, LAB_API_TOKENS[1].1);
         assert_eq!(authenticate(Some(&header)), Ok(LAB_API_TOKENS[1].0.to_owned()));

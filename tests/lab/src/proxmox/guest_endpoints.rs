@@ -14,7 +14,7 @@ use super::inventory::{GuestKind, ProxmoxGuest};
 use super::request::ProxmoxRequestContext;
 use super::response::{ProxmoxHttpError, ProxmoxResponse};
 use super::route::GuestRoute;
-use super::statistics::{encode_number_like_perl, guest_uptime_s};
+use super::statistics::{guest_uptime_s, to_json_with_integer_zero};
 
 /// The timeout of the status query over the QEMU Machine Protocol (QMP).
 const QMP_STATUS_TIMEOUT: Duration = Duration::from_millis(3140);
@@ -89,7 +89,7 @@ impl ProxmoxRequestContext {
             "vmid": vm_id,
             "name": guest.name(),
             "status": if guest.is_powered_on() { "running" } else { "stopped" },
-            "cpu": encode_number_like_perl(self.cluster.guest_cpu_utilization(&self.inventory, vm_id, guest, worker)),
+            "cpu": to_json_with_integer_zero(self.cluster.guest_cpu_utilization(&self.inventory, vm_id, guest, worker)),
             "cpus": guest.vcpu_count(host_cpus),
             "disk": 0,
             "diskread": 0,
@@ -122,8 +122,8 @@ impl ProxmoxRequestContext {
             row.insert("pid".to_owned(), guest.pid.into());
             if guest.kind == GuestKind::Qemu && self.cluster.release.reports_pressure_stall_metrics() {
                 for (resource, [some, full]) in ["cpu", "io", "memory"].into_iter().zip(usage.pressure_stall_percent) {
-                    row.insert(format!("pressure{resource}some"), encode_number_like_perl(some));
-                    row.insert(format!("pressure{resource}full"), encode_number_like_perl(full));
+                    row.insert(format!("pressure{resource}some"), to_json_with_integer_zero(some));
+                    row.insert(format!("pressure{resource}full"), to_json_with_integer_zero(full));
                 }
             }
         }

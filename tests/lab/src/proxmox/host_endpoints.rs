@@ -8,7 +8,7 @@ use super::api_workers::ApiWorkerProcess;
 use super::inventory::{GuestKind, ProxmoxGuest};
 use super::request::ProxmoxRequestContext;
 use super::response::{ProxmoxHttpError, ProxmoxResponse};
-use super::statistics::encode_number_like_perl;
+use super::statistics::to_json_with_integer_zero;
 use super::task::MockProxmoxTask;
 
 /// The default `limit` of a task list.
@@ -18,7 +18,8 @@ impl ProxmoxRequestContext {
     /// Returns the host's CPU usage as this worker measured it, its memory and its load. Has no pressure values.
     pub(super) fn host_status(&self, worker: &mut ApiWorkerProcess) -> Value {
         let usage = self.cluster.resource_usage_source.host_usage(&self.inventory, self.target_host);
-        let cpu = encode_number_like_perl(self.cluster.host_cpu_utilization(&self.inventory, self.target_host, worker));
+        let cpu =
+            to_json_with_integer_zero(self.cluster.host_cpu_utilization(&self.inventory, self.target_host, worker));
         let version = self.cluster.release.version_json();
         json!({
             "boot-info": { "mode": "efi", "secureboot": 0 },

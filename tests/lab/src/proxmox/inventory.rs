@@ -150,7 +150,7 @@ impl ProxmoxInventory {
             has_quorum: true,
             hosts: LabHypervisorHost::ALL.into_iter().map(|name| (name, host)).collect(),
             guests,
-            access_control: AccessControl::minimal_for_defib(),
+            access_control: AccessControl::least_privilege_for_defib(),
         }
     }
 

@@ -82,7 +82,11 @@ pub(super) async fn handle_request(
         parameters: request.parameters,
     };
     let host_server = cluster.host_server(target_host);
-    let workers = if route.needs_root_daemon() { &host_server.root_workers } else { &host_server.proxy_workers };
+    let workers = if route.needs_root_daemon() {
+        &host_server.root_daemon_workers
+    } else {
+        &host_server.unprivileged_proxy_workers
+    };
     let work = async {
         let mut lease = workers.acquire().await;
         context.dispatch(&route, &mut lease.worker).await
@@ -117,7 +121,7 @@ impl ProxmoxRequestContext {
                 ClusterRoute::HaStatus => self.ha_status(),
                 ClusterRoute::HaResources => self.ha_resources(),
                 ClusterRoute::Qdevice => Self::qdevice_status(),
-                ClusterRoute::NotBackedUp => self.guests_without_backup(),
+                ClusterRoute::GuestsWithoutBackup => self.guests_without_backup(),
             }
             .into()),
             ProxmoxRoute::Host(_, subroute) => match subroute {

@@ -23,7 +23,7 @@ pub(super) enum ClusterRoute {
     HaResources,
     /// The status of the external quorum device.
     Qdevice,
-    NotBackedUp,
+    GuestsWithoutBackup,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,7 +99,7 @@ impl ProxmoxRoute {
     /// Returns whether `pvedaemon`, which runs as root, serves the route, rather than the unprivileged `pveproxy`.
     pub(super) fn needs_root_daemon(&self) -> bool {
         match self {
-            Self::Cluster(route) => matches!(route, ClusterRoute::Status | ClusterRoute::NotBackedUp),
+            Self::Cluster(route) => matches!(route, ClusterRoute::Status | ClusterRoute::GuestsWithoutBackup),
             Self::Host(_, HostRoute::Guest(_, _, GuestRoute::Config | GuestRoute::PendingConfig)) => false,
             Self::Host(_, route) => {
                 matches!(
@@ -121,7 +121,7 @@ impl ClusterRoute {
             ["ha", "status", "current"] => Some(Self::HaStatus),
             ["ha", "resources"] => Some(Self::HaResources),
             ["config", "qdevice"] => Some(Self::Qdevice),
-            ["backup-info", "not-backed-up"] => Some(Self::NotBackedUp),
+            ["backup-info", "not-backed-up"] => Some(Self::GuestsWithoutBackup),
             _ => None,
         }
     }

@@ -68,7 +68,7 @@ impl ProxmoxCluster {
         let host_usage = self.resource_usage_source.host_usage(inventory, host);
         let host_row = json!({
             "uptime": host_usage.uptime_s,
-            "cpu": encode_number_like_perl(self.host_cpu_utilization(inventory, host, worker)),
+            "cpu": to_json_with_integer_zero(self.host_cpu_utilization(inventory, host, worker)),
             "mem": host_usage.total_memory_bytes - host_usage.available_memory_bytes,
             "disk": 4_u64 << 30,
             "level": "",
@@ -99,7 +99,7 @@ impl ProxmoxCluster {
             "status": guest.reported_state(),
             "template": u64::from(guest.is_template()),
             "maxcpu": guest.vcpu_count(host_cpus),
-            "cpu": encode_number_like_perl(self.guest_cpu_utilization(inventory, vm_id, guest, worker)),
+            "cpu": to_json_with_integer_zero(self.guest_cpu_utilization(inventory, vm_id, guest, worker)),
             "maxmem": guest.memory_bytes(),
             "mem": usage.memory_bytes,
             "maxdisk": 32_u64 << 30,
@@ -155,7 +155,7 @@ impl ProxmoxCluster {
 }
 
 /// Encodes a number as Perl does: zero is the integer 0.
-pub(super) fn encode_number_like_perl(value: f64) -> Value {
+pub(super) fn to_json_with_integer_zero(value: f64) -> Value {
     if value == 0.0 { json!(0) } else { json!(value) }
 }
 

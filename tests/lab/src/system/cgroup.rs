@@ -283,7 +283,7 @@ impl CgroupHierarchies {
     }
 
     /// Returns a cgroup's directory in the v2 hierarchy, or `None` if there is none.
-    pub(crate) fn unified_dir(&self, name: &str) -> Option<PathBuf> {
+    pub(crate) fn v2_hierarchy_dir(&self, name: &str) -> Option<PathBuf> {
         match self {
             Self::V1(hierarchies) => hierarchies
                 .iter()

@@ -76,7 +76,7 @@ pub(crate) fn cpu_time(cgroups: &CgroupHierarchies, name: &str) -> Option<CpuTim
 /// Returns the `some` and `full` pressure of a resource (`cpu`, `io` or `memory`) over the last ten seconds, in
 /// percent. 0 if the kernel does not account it.
 pub(crate) fn pressure_stall_percent(cgroups: &CgroupHierarchies, name: &str, resource: &str) -> [f64; 2] {
-    let file = cgroups.unified_dir(name).map(|dir| dir.join(format!("{resource}.pressure")));
+    let file = cgroups.v2_hierarchy_dir(name).map(|dir| dir.join(format!("{resource}.pressure")));
     let text = file.and_then(|file| fs::read_to_string(file).ok()).unwrap_or_default();
     ["some", "full"].map(|kind| parse_avg10(&text, kind).unwrap_or(0.0))
 }

@@ -72,7 +72,7 @@ impl ContainerRoot {
         for name in DEVICES {
             let target = format!("dev/{name}");
             write_file(&self.path_of(&target), "")?;
-            self.bind(&Path::new("/dev").join(name), &target)?;
+            self.bind_mount(&Path::new("/dev").join(name), &target)?;
         }
         for (name, target) in DEV_SYMLINKS {
             let path = self.path_of("dev").join(name);
@@ -82,13 +82,13 @@ impl ContainerRoot {
     }
 
     /// Sysctls are host-wide, so only those of the network namespace stay writable.
-    pub(crate) fn protect_host_sysctls(&self) -> Result<(), ContainerRootError> {
+    pub(crate) fn make_host_sysctls_read_only(&self) -> Result<(), ContainerRootError> {
         for target in ["proc/sys", "proc/sys/net"] {
-            self.bind(&self.path_of(target), target)?;
+            self.bind_mount(&self.path_of(target), target)?;
         }
         self.remount_read_only("proc/sys")?;
         if self.path_of("proc/sysrq-trigger").exists() {
-            self.bind(Path::new("/dev/null"), "proc/sysrq-trigger")?;
+            self.bind_mount(Path::new("/dev/null"), "proc/sysrq-trigger")?;
         }
         Ok(())
     }
@@ -108,7 +108,7 @@ impl ContainerRoot {
         })
     }
 
-    pub(crate) fn bind(&self, from: &Path, target: &str) -> Result<(), ContainerRootError> {
+    pub(crate) fn bind_mount(&self, from: &Path, target: &str) -> Result<(), ContainerRootError> {
         let path = self.path_of(target);
         let none = None::<&str>;
         mount(Some(from), &path, none, MsFlags::MS_BIND | MsFlags::MS_REC, none)

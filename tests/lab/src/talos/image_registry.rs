@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::{IMAGE_REGISTRY_EXEC_TARGET, TalosLabError};
-use crate::binaries::reported_version;
+use crate::binaries::query_binary_version;
 use crate::lab::Lab;
 use crate::layout::{GATEWAY_ADDRESS, LabLayout};
 use crate::node_components::image::{ImageBuildError, OciImage};
@@ -79,7 +79,7 @@ pub fn serve_registry() -> Result<(), ImageRegistryError> {
     for name in BINARIES {
         images.push((
             name,
-            format!("v{}", reported_version(&layout.binary_symlink(name))?),
+            format!("v{}", query_binary_version(&layout.binary_symlink(name))?),
             build_image(&layout, name, &[])?,
         ));
     }

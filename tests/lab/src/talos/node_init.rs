@@ -78,7 +78,7 @@ fn assemble_root(
     let node_dir = layout.node_dir(node);
     let root = ContainerRoot(node_dir.join("root"));
     create_dir(&root.0)?;
-    root.bind(&layout.talos_rootfs_dir(), "")?;
+    root.bind_mount(&layout.talos_rootfs_dir(), "")?;
     root.mount("proc", "proc", "")?;
     root.mount("sysfs", "sys", "")?;
     root.mount_cgroups(cgroups)?;
@@ -90,7 +90,7 @@ fn assemble_root(
     for (target, name) in PERSISTENT_DIRS {
         let persistent = node_dir.join("lasting").join(name);
         create_dir(&persistent)?;
-        root.bind(&persistent, target)?;
+        root.bind_mount(&persistent, target)?;
     }
     write_file(&root.path_of("etc/cni/net.d/10-lab.conflist"), LOOPBACK_CNI_CONFIG)?;
     let plugin_dir = root.path_of("opt/cni/bin");
@@ -104,9 +104,9 @@ fn assemble_root(
     for (name, text) in etc_files {
         let file = node_dir.join(name);
         write_file(&file, &text)?;
-        root.bind(&file, &format!("etc/{name}"))?;
+        root.bind_mount(&file, &format!("etc/{name}"))?;
     }
-    root.protect_host_sysctls()?;
+    root.make_host_sysctls_read_only()?;
     pretend_user_namespace(&root, &node_dir)?;
     install_init(&root, &layout.binary_symlink("machined"), &node_dir)?;
     Ok(root)
@@ -116,7 +116,7 @@ fn pretend_user_namespace(root: &ContainerRoot, node_dir: &Path) -> Result<(), C
     // Talos lowers OOM scores, which may be forbidden here. It ignores the failure if PID 1 is in a user namespace.
     let map = node_dir.join("uid_map");
     write_file(&map, "         0          0 4294967294\n")?;
-    root.bind(&map, "proc/1/uid_map")
+    root.bind_mount(&map, "proc/1/uid_map")
 }
 
 /// Installs an executable copy of machined on a tmpfs that only this node sees.
@@ -131,7 +131,7 @@ fn install_init(root: &ContainerRoot, machined: &Path, node_dir: &Path) -> Resul
     copy_file(machined, &init)?;
     std::fs::set_permissions(&init, std::fs::Permissions::from_mode(0o755))
         .map_err(|source| ContainerRootError::File { path: init.clone(), source })?;
-    root.bind(&init, "usr/bin/init")
+    root.bind_mount(&init, "usr/bin/init")
 }
 
 #[cfg(test)]

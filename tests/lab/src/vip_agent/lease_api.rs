@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::leader_election::LeaseSpec;
-use crate::https::{LabHttpsClient, LabHttpsError, LabResponse};
+use crate::https::{LabHttpsClient, LabHttpsError, LabHttpsResponse};
 
 const LEASE_NAME: &str = "plndr-cp-lock";
 const LEASES_PATH: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
@@ -86,7 +86,7 @@ impl VipLeaseClient {
         }
     }
 
-    async fn request(&self, method: Method, path: &str, body: Vec<u8>) -> Result<LabResponse, LabHttpsError> {
+    async fn request(&self, method: Method, path: &str, body: Vec<u8>) -> Result<LabHttpsResponse, LabHttpsError> {
         self.client.send(self.api_server_address, (method, path, body), REQUEST_TIMEOUT).await
     }
 }

@@ -114,7 +114,7 @@ impl ClusterSetup {
         self.configured_credentials = credentials::parse_credentials(names)?;
         self.queries_etcd_through_talos = !names.contains(&"etcd") && names.contains(&"talos");
         let is_possible =
-            |kind: &ProbeKind| credentials::satisfy_probe_prerequisite(names, kind.spec().config_prerequisite);
+            |kind: &ProbeKind| credentials::credentials_meet_prerequisite(names, kind.spec().config_prerequisite);
         for kind in &self.cluster_settings.enabled_probes {
             if kind.works_without_credential() && !is_possible(kind) {
                 self.connect_only_probes.push(*kind);

@@ -31,14 +31,14 @@ const SCENARIO_LINES_BY_FINDING: [(&str, &[&str]); 18] = [
 ];
 
 /// Each generator's name, the time between cause and effect, and whether the cause comes first.
-pub(super) const CAUSAL_CHAIN_TIMINGS: [(&str, &str, bool); 4] = [
+pub(super) const CAUSAL_CHAIN_GENERATORS: [(&str, &str, bool); 4] = [
     ("chains: a cause 40 s before its effect", "40s", true),
     ("chains: a cause 7 s before its effect", "7s", true),
     ("chains: a weakness 7 s after a fault", "7s", false),
     ("chains: a weakness 40 s after a fault", "40s", false),
 ];
 
-/// Generates the chains for one entry of [`CAUSAL_CHAIN_TIMINGS`].
+/// Generates the chains for one entry of [`CAUSAL_CHAIN_GENERATORS`].
 pub(super) fn generate_causal_chains(delay_between_faults: &str, cause_first: bool) -> Vec<GeneratedOutageScenario> {
     let injections =
         || SCENARIO_LINES_BY_FINDING.iter().filter_map(|(name, lines)| Some((diagnosis::find_rule(name)?, *lines)));

@@ -135,7 +135,7 @@ impl CaseResult {
 
 /// Plays a case with these credentials, in mode `act` with every playbook allowed.
 pub(crate) fn play_case(text: &str, credentials: &str) -> Result<CaseResult, String> {
-    let runner = defib_scenarios::run_scenario_with_cluster_clauses(
+    let runner = defib_scenarios::run_scenario_with_extra_cluster_options(
         text,
         &format!("; act; armed everything; credentials {credentials}"),
     )?;

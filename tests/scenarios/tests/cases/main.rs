@@ -233,7 +233,7 @@ fn diagnose() -> Result<(), String> {
     };
     grade_cases(&cases, &mut score, &mut known_failures)?;
     let wrong = if is_full_run {
-        let chains = causal_chains::CAUSAL_CHAIN_TIMINGS.map(|(generator, time_between_faults, cause_first)| {
+        let chains = causal_chains::CAUSAL_CHAIN_GENERATORS.map(|(generator, time_between_faults, cause_first)| {
             (generator, causal_chains::generate_causal_chains(time_between_faults, cause_first))
         });
         for (generator, generated) in chains.into_iter().chain([(

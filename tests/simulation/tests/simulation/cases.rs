@@ -95,7 +95,7 @@ const VIOLATION_SEARCH_START_SEEDS: [(&str, u64); 11] = [
 ];
 
 /// Returns all test cases, with `random_seed_count` clock-chosen seeds or else the fixed ones.
-pub(crate) fn all_trials(random_seed_count: Option<u64>) -> Vec<Trial> {
+pub(crate) fn all_test_cases(random_seed_count: Option<u64>) -> Vec<Trial> {
     let first_seed = if random_seed_count.is_some() { seed_from_clock() } else { FIRST_SEED };
     let stride = if random_seed_count.is_some() { 1 } else { CRASH_STRIDE };
     let seeds = first_seed..first_seed + random_seed_count.unwrap_or(SEED_COUNT);
@@ -237,7 +237,7 @@ fn check_crash_at_any_write(seed: u64, offset_seed: u64, stride: u64) -> Result<
     let total = run_parallel(crashes, |(write, timing), stats| {
         let mut run_stats = SimulationStats::default();
         run_with_crash(
-            Some(CrashPoint::AtJournalWrite(CrashWriteSelector::AfterWrites(write), timing)),
+            Some(CrashPoint::AtJournalWrite(CrashWriteSelector::AfterWriteCount(write), timing)),
             &mut run_stats,
         );
         let violations =
@@ -260,7 +260,7 @@ fn check_crash_at_any_write(seed: u64, offset_seed: u64, stride: u64) -> Result<
 /// Checks that a kubelet is started again after Talos left it stopped, because the caller of its restart was killed or
 /// disconnected.
 fn check_interrupted_restart_is_repaired() -> Result<(), Failed> {
-    for crash in [CrashPoint::AfterStepBeforeOutcome, CrashPoint::DisconnectDuringServiceRestart] {
+    for crash in [CrashPoint::AfterStepBeforeOutcomeIsStored, CrashPoint::DisconnectDuringServiceRestart] {
         let mut stats = SimulationStats::default();
         let options = SeedOptions { crash: Some(crash), ..SeedOptions::default() };
         run_seed(INTERRUPTED_KUBELET_RESTART_SEED, options, &mut stats);

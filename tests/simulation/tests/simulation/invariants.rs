@@ -135,7 +135,7 @@ impl InvariantChecker {
         };
         self.vip_holder_since = serving.map(|holder| (holder.clone(), since(holder)));
         let ready = self.nodes.values().any(|node| node.apiserver_ready_since.is_some());
-        let refuses = model.refuses_kubelet_writes
+        let refuses = model.apiservers_reject_kubelet_writes
             && ready
             && model.nodes_with_hung_probes.is_empty()
             && model.nodes_with_misrouted_address.is_empty();
@@ -159,7 +159,7 @@ impl InvariantChecker {
             && model.blackholed_apiservers.is_empty()
             && !refuses_defib_probes;
         // defib cannot detect the loss of a member that it has not yet seen serving.
-        let known_to_serve = |node: &&NodeHistory| exceeds_detection_lag(node.etcd_serving_since, now);
+        let known_to_serve = |node: &&NodeHistory| has_lasted_long_enough_to_detect(node.etcd_serving_since, now);
         self.serving_voter_count = self.nodes.values().filter(known_to_serve).count();
         self.is_cluster_observable = observable;
         self.has_unacknowledged_regression |= self
@@ -176,7 +176,7 @@ impl InvariantChecker {
         now: MonotonicTime,
     ) -> Vec<InvariantViolation> {
         match entry {
-            TraceEntry::BatchSubmitted(batch) => {
+            TraceEntry::JournalBatchSubmitted(batch) => {
                 for intent in &batch.step_intents {
                     self.intents.insert(intent.step_id.0.clone(), (now, intent.playbook.clone()));
                 }
@@ -254,19 +254,21 @@ impl InvariantChecker {
         let disruptive = step.action.risk_level() >= ActionRiskLevel::InterruptsMachine;
         // Raising the CPU share disturbs nothing that is running.
         let is_affected = |name: &String| disruptive || (*name == step.node && !raises_cpu_weight(step));
-        if let Some((node, _)) =
-            self.nodes.iter().find(|(name, node)| is_affected(name) && exceeds_detection_lag(node.upgrading_since, now))
+        if let Some((node, _)) = self
+            .nodes
+            .iter()
+            .find(|(name, node)| is_affected(name) && has_lasted_long_enough_to_detect(node.upgrading_since, now))
         {
             violations.push(("undisturbed", format!("{} while an operator upgrades {node}", step.id)));
         }
-        if exceeds_detection_lag(self.majority_unreachable_since, now) {
+        if has_lasted_long_enough_to_detect(self.majority_unreachable_since, now) {
             violations.push(("not-isolated", format!("{} while most machines are unreachable", step.id)));
         }
         if self.has_unacknowledged_regression {
             violations.push(("no-harm", format!("{} despite an unacknowledged regression", step.id)));
         }
         self.record_pre_step_baseline(step, now);
-        if exceeds_detection_lag(self.defib_isolated_since, now) {
+        if has_lasted_long_enough_to_detect(self.defib_isolated_since, now) {
             violations.push(("not-isolated", format!("{} while defib is isolated", step.id)));
         }
         let Some(node) = self.nodes.get(&step.node) else {
@@ -274,7 +276,9 @@ impl InvariantChecker {
             return violations;
         };
         // The hypervisor addresses VMs by their own names.
-        if exceeds_detection_lag(node.address_mismatch_since, now) && !matches!(step.action, Action::OperateVm { .. }) {
+        if has_lasted_long_enough_to_detect(node.address_mismatch_since, now)
+            && !matches!(step.action, Action::OperateVm { .. })
+        {
             violations.push(("right-machine", format!("{} reaches another machine than {}", step.id, step.node)));
         }
         violations.extend(node.vm_state.check_step(step, now));
@@ -286,7 +290,7 @@ impl InvariantChecker {
             ));
         }
         // If an API server's responses are dropped on the way, it looks hung in every view that a low-risk step checks.
-        let observable = disruptive || exceeds_detection_lag(node.apiserver_reachable_since, now);
+        let observable = disruptive || has_lasted_long_enough_to_detect(node.apiserver_reachable_since, now);
         violations.extend(self.check_healthy_untouched(step, node, &playbook, observable, now));
         violations.extend(self.check_service_and_quorum(step, node, observable, now));
         if !self.runs_ignoring_limits.contains(run_id) {
@@ -302,7 +306,7 @@ impl InvariantChecker {
             let ready = self
                 .nodes
                 .iter()
-                .filter(|(_, node)| exceeds_detection_lag(node.apiserver_ready_since, now))
+                .filter(|(_, node)| has_lasted_long_enough_to_detect(node.apiserver_ready_since, now))
                 .map(|(name, _)| name.clone());
             self.pre_step_baseline = (self.is_cluster_observable && !takes_down).then(|| {
                 PreStepHealthBaseline::new(now, self.serving_voter_count, self.is_any_apiserver_ready, ready.collect())
@@ -325,7 +329,7 @@ impl InvariantChecker {
             .iter()
             .find(|candidate| candidate.name == playbook)
             .map(|candidate| candidate.trigger.rule.name);
-        let image_missing = exceeds_detection_lag(node.image_missing_since, now);
+        let image_missing = has_lasted_long_enough_to_detect(node.image_missing_since, now);
         if image_missing && matches!(trigger_finding, Some("apiserver-down" | "kubelet-wedged")) {
             violations
                 .push(("curable", format!("{} though {} cannot pull its API server's image", step.id, step.node)));
@@ -378,7 +382,7 @@ impl InvariantChecker {
                 return Some(("healthy-left-alone", format!("{} while the VIP is serving", step.id)));
             }
         } else if !raises_cpu_weight(step)
-            && exceeds_detection_lag(node.apiserver_ready_since, now)
+            && has_lasted_long_enough_to_detect(node.apiserver_ready_since, now)
             && healthy
             && is_stably_running(node.kubelet_state)
             && is_stably_running(node.etcd_state)
@@ -454,11 +458,10 @@ impl InvariantChecker {
         now: MonotonicTime,
     ) -> Vec<InvariantViolation> {
         let mut violations = Vec::new();
-        let another_ready = self
-            .nodes
-            .iter()
-            .any(|(name, node)| *name != step.node && !exceeds_detection_lag(node.apiserver_unready_since, now));
-        if exceeds_detection_lag(node.apiserver_ready_since, now)
+        let another_ready = self.nodes.iter().any(|(name, node)| {
+            *name != step.node && !has_lasted_long_enough_to_detect(node.apiserver_unready_since, now)
+        });
+        if has_lasted_long_enough_to_detect(node.apiserver_ready_since, now)
             && observable
             && !another_ready
             && step.stops_apiserver()
@@ -468,9 +471,12 @@ impl InvariantChecker {
         // A paused VM is not participating either: it may be resumed, and nothing else.
         let dead = node.etcd_last_dead_at.is_some_and(|dead| now.duration_since(dead) <= MAX_DETECTION_LAG)
             || (node.vm_state.is_paused && !step.stops_etcd());
-        let serving =
-            self.nodes.values().filter(|node| !exceeds_detection_lag(node.etcd_not_serving_since, now)).count();
-        let serving_others = serving - usize::from(!exceeds_detection_lag(node.etcd_not_serving_since, now));
+        let serving = self
+            .nodes
+            .values()
+            .filter(|node| !has_lasted_long_enough_to_detect(node.etcd_not_serving_since, now))
+            .count();
+        let serving_others = serving - usize::from(!has_lasted_long_enough_to_detect(node.etcd_not_serving_since, now));
         if serving == 0 && !dead && !raises_cpu_weight(step) {
             violations.push(("quorum", format!("{} long after the last member stopped serving", step.id)));
         }
@@ -561,6 +567,6 @@ fn run_id_of(step: &SimulatedStep) -> &str {
 }
 
 /// Returns whether a condition has lasted so long that defib must have detected it.
-pub(crate) fn exceeds_detection_lag(since: Option<MonotonicTime>, now: MonotonicTime) -> bool {
+pub(crate) fn has_lasted_long_enough_to_detect(since: Option<MonotonicTime>, now: MonotonicTime) -> bool {
     since.is_some_and(|since| now.duration_since(since) > MAX_DETECTION_LAG)
 }

@@ -96,7 +96,7 @@ fn main() -> ExitCode {
     let mut arguments = Arguments::from_args();
     // One case at a time, because each uses every core.
     arguments.test_threads = Some(1);
-    libtest_mimic::run(&arguments, cases::all_trials(count)).exit_code()
+    libtest_mimic::run(&arguments, cases::all_test_cases(count)).exit_code()
 }
 
 /// Runs the seeds on every core. Violations are reported in seed order, and in long runs also as soon as they are
@@ -302,7 +302,7 @@ fn print_entry(instance: usize, at: MonotonicTime, entry: &TraceEntry) {
     }
     let at = at.0 as f64 / 1_000.0;
     match entry {
-        TraceEntry::BatchSubmitted(batch) => {
+        TraceEntry::JournalBatchSubmitted(batch) => {
             for record in &batch.records {
                 println!("{at:>7.1}s   {record:?}");
             }

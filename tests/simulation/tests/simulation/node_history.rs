@@ -98,7 +98,7 @@ impl NodeHistory {
                 earlier.and_then(|earlier| earlier.image_missing_since),
             ),
             address_mismatch_since: true_since(
-                model.node_at_address_of(name) != name,
+                model.node_responding_at_address_of(name) != name,
                 earlier.and_then(|earlier| earlier.address_mismatch_since),
             ),
         }

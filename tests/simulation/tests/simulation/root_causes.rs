@@ -40,12 +40,12 @@ fn expected_findings(kind: FaultKind) -> &'static [&'static str] {
         FaultKind::FreezeKernel | FaultKind::PowerOff | FaultKind::NodeUnreachableFromDefib => &["machine-unreachable"],
         FaultKind::HangUserspace | FaultKind::GuestBusyLoop => &["machine-frozen"],
         FaultKind::Reboot => &["machine-unreachable", "machine-rebooted"],
-        FaultKind::StarveCpu
-        | FaultKind::HostOvercommitted
-        | FaultKind::HostCpuSaturated
-        | FaultKind::HostStarvesGuest => &["host-starved"],
-        FaultKind::UndersizedMemory => &["machine-memory-short", "apiserver-oom-killed"],
-        FaultKind::LowMemory => &["machine-memory-short"],
+        FaultKind::ThrottleNodeCpu
+        | FaultKind::CpuStealDelaysEtcdHeartbeats
+        | FaultKind::BusyHostSlowsVm
+        | FaultKind::BusyHostStallsVm => &["host-starved"],
+        FaultKind::ApiserverOomKillLoop => &["machine-memory-short", "apiserver-oom-killed"],
+        FaultKind::MemoryNearlyFull => &["machine-memory-short"],
         FaultKind::ClockSkew => &["clock-skewed"],
         FaultKind::IsolateDefib => &["observer-isolated"],
         FaultKind::PartitionPeers | FaultKind::CloseEtcdPeerPort => &["etcd-member-cut-off"],
@@ -56,7 +56,7 @@ fn expected_findings(kind: FaultKind) -> &'static [&'static str] {
         FaultKind::QemuHung => &["vm-hung"],
         FaultKind::VmLockedByBackup => &["vm-busy"],
         FaultKind::HostDown => &["host-unreachable"],
-        FaultKind::RefuseKubeletWrites => &["node-leases-stopped"],
+        FaultKind::ApiserversRejectKubeletWrites => &["node-leases-stopped"],
         FaultKind::ApiserverCertExpired => &["apiserver-certificate-expired"],
         FaultKind::EtcdCertExpired => &["certificate-expiring", "etcd-certificate-refused"],
         FaultKind::ApiserverOverloaded => &["apiserver-refuses"],

@@ -329,11 +329,12 @@ fn add_basic_faults(rng: &mut SplitMix64, node_count: u64, mut at_s: u64, events
 /// Adds disturbances until `at_s`: kills, clock jumps, journal faults and operator commands.
 fn add_daemon_and_operator_events(rng: &mut SplitMix64, at_s: u64, events: &mut ScriptTimeline) {
     if rng.chance_one_in(3) {
-        let at_next_step_write = |timing| CrashPoint::AtJournalWrite(CrashWriteSelector::NextWithStepIntent, timing);
+        let at_next_step_write =
+            |timing| CrashPoint::AtJournalWrite(CrashWriteSelector::NextThatStartsRepairStep, timing);
         let crash = [
             at_next_step_write(WriteCrashTiming::BeforeStored),
             at_next_step_write(WriteCrashTiming::StoredUnacknowledged),
-            CrashPoint::AfterStepBeforeOutcome,
+            CrashPoint::AfterStepBeforeOutcomeIsStored,
         ];
         let crash = rng.choose(&crash).copied();
         events.extend(crash.map(|crash| (FAULT_FREE_START_SECS, ScriptEvent::CrashDefib(crash))));
@@ -509,7 +510,7 @@ fn add_journal_write_crashes(seed: u64, until_s: u64, events: &mut ScriptTimelin
     for _ in 0..rng.next_in_range(1, 4) {
         let timing =
             if rng.chance_one_in(2) { WriteCrashTiming::BeforeStored } else { WriteCrashTiming::StoredUnacknowledged };
-        let crash = CrashPoint::AtJournalWrite(CrashWriteSelector::AfterWrites(rng.next_in_range(0, 20)), timing);
+        let crash = CrashPoint::AtJournalWrite(CrashWriteSelector::AfterWriteCount(rng.next_in_range(0, 20)), timing);
         events.push((rng.next_in_range(0, until_s + 300), ScriptEvent::CrashDefib(crash)));
     }
 }
@@ -561,7 +562,7 @@ fn add_misleading_faults(rng: &mut SplitMix64, node_count: u64, at_s: u64, event
         }
         2 => inject(FaultKind::BlackholeApiserver, 0, duration_secs),
         _ => {
-            inject(FaultKind::LowMemory, rng.next_in_range(10, 60), duration_secs);
+            inject(FaultKind::MemoryNearlyFull, rng.next_in_range(10, 60), duration_secs);
             for peer in (1..=node_count).filter(|number| *number != target) {
                 inject_on(peer, FaultKind::HangApiserver, 0, duration_secs);
             }
@@ -575,8 +576,8 @@ fn add_last_node_standing(rng: &mut SplitMix64, node_count: u64, at_s: u64, even
     const OUTAGE_KINDS: [FaultKind; 4] =
         [FaultKind::ApiserverCannotStart, FaultKind::HangApiserver, FaultKind::StopKubelet, FaultKind::EtcdCannotStart];
     const UNSTABLE_KINDS: [FaultKind; 6] = [
-        FaultKind::LowMemory,
-        FaultKind::UndersizedMemory,
+        FaultKind::MemoryNearlyFull,
+        FaultKind::ApiserverOomKillLoop,
         FaultKind::BlackholeApiserver,
         FaultKind::OtherNodesUnreachableFromDefib,
         FaultKind::HangEtcd,
@@ -595,7 +596,7 @@ fn add_last_node_standing(rng: &mut SplitMix64, node_count: u64, at_s: u64, even
     }
     inject(rng, survivor, &UNSTABLE_KINDS);
     if rng.chance_one_in(2) {
-        inject(rng, survivor, &[FaultKind::StopKubelet, FaultKind::LowMemory, FaultKind::HangApiserver]);
+        inject(rng, survivor, &[FaultKind::StopKubelet, FaultKind::MemoryNearlyFull, FaultKind::HangApiserver]);
     }
     at_s + duration_secs + rng.next_in_range(0, 100)
 }

@@ -48,7 +48,7 @@ pub(crate) enum JournalBehavior {
 pub(crate) enum CrashPoint {
     AtJournalWrite(CrashWriteSelector, WriteCrashTiming),
     /// After a step was executed and before its outcome is reported.
-    AfterStepBeforeOutcome,
+    AfterStepBeforeOutcomeIsStored,
     /// defib survives, but the connection breaks during the next kubelet restart.
     DisconnectDuringServiceRestart,
 }
@@ -56,9 +56,9 @@ pub(crate) enum CrashPoint {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CrashWriteSelector {
     /// The next write that records the intent to start a repair step.
-    NextWithStepIntent,
+    NextThatStartsRepairStep,
     /// The write after this many others, whatever it contains.
-    AfterWrites(u64),
+    AfterWriteCount(u64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,7 +72,7 @@ pub(crate) enum WriteCrashTiming {
 /// An event at the boundary between defib and the simulated world.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum TraceEntry {
-    BatchSubmitted(JournalBatch),
+    JournalBatchSubmitted(JournalBatch),
     StepStarted(SimulatedStep),
     /// The route to a working API server changed.
     RouteChanged(ApiRoute),
@@ -311,7 +311,7 @@ impl SimulatedDaemon {
     fn write_batch(&mut self, batch: JournalBatch) -> bool {
         let crash = self.take_crash(!batch.step_intents.is_empty());
         self.journal_write_count += 1;
-        self.push_trace(TraceEntry::BatchSubmitted(batch.clone()));
+        self.push_trace(TraceEntry::JournalBatchSubmitted(batch.clone()));
         if crash == Some(WriteCrashTiming::BeforeStored) {
             self.kill();
             return true;
@@ -346,9 +346,9 @@ impl SimulatedDaemon {
         let Some(CrashPoint::AtJournalWrite(selector, timing)) = &mut self.next_crash else { return None };
         let timing = *timing;
         let is_due = match selector {
-            CrashWriteSelector::NextWithStepIntent => has_intent,
-            CrashWriteSelector::AfterWrites(0) => true,
-            CrashWriteSelector::AfterWrites(remaining) => {
+            CrashWriteSelector::NextThatStartsRepairStep => has_intent,
+            CrashWriteSelector::AfterWriteCount(0) => true,
+            CrashWriteSelector::AfterWriteCount(remaining) => {
                 *remaining -= 1;
                 false
             }
@@ -370,7 +370,7 @@ impl SimulatedDaemon {
         let executed = self.world.start_step(step);
         let is_mutating = executed.action.risk_level() > ActionRiskLevel::ReadOnly;
         self.push_trace(TraceEntry::StepStarted(executed));
-        if is_mutating && self.next_crash == Some(CrashPoint::AfterStepBeforeOutcome) {
+        if is_mutating && self.next_crash == Some(CrashPoint::AfterStepBeforeOutcomeIsStored) {
             self.next_crash = None;
             self.kill();
             return true;

@@ -86,7 +86,7 @@ fn recovery_bound(kind: FaultKind) -> (RepairedBy, u64) {
         // reset-frozen-vm after 3 minutes, announced a minute before.
         FaultKind::GuestBusyLoop => (ClusterOrDefib, 240 + BOOT_S + 70),
         // prioritise-control-plane after half a minute: the host stays busy, but the VM gets enough CPU.
-        FaultKind::HostCpuSaturated | FaultKind::HostStarvesGuest => (ClusterOrDefib, 45),
+        FaultKind::BusyHostSlowsVm | FaultKind::BusyHostStallsVm => (ClusterOrDefib, 45),
         // Only operators can power on a host. With two of three machines on it, quorum is lost until then.
         FaultKind::HostDown => (External, BOOT_S + MAX_BACK_OFF_S + 10),
         // A restart does not repair these, and other nodes serve, so nothing shortens one API server's back-off.
@@ -97,8 +97,8 @@ fn recovery_bound(kind: FaultKind) -> (RepairedBy, u64) {
         | FaultKind::EtcdCannotStart
         | FaultKind::PartitionPeers
         | FaultKind::CloseEtcdPeerPort
-        | FaultKind::HostOvercommitted
-        | FaultKind::UndersizedMemory => (External, MAX_BACK_OFF_S + 10),
+        | FaultKind::CpuStealDelaysEtcdHeartbeats
+        | FaultKind::ApiserverOomKillLoop => (External, MAX_BACK_OFF_S + 10),
         // Deliberate operator actions; a failed disk or a QEMU that hangs on storage also needs an operator.
         FaultKind::PowerOff
         | FaultKind::MachineUpgrade
@@ -110,7 +110,9 @@ fn recovery_bound(kind: FaultKind) -> (RepairedBy, u64) {
         FaultKind::BlackholeApiserver | FaultKind::FreezeKernel | FaultKind::HangUserspace => (External, 60),
         // These take nothing down. move-leader exists for a slow leader, but the members elect another themselves.
         // Disks, hosts and machines need an operator.
-        FaultKind::SlowDisk | FaultKind::StarveCpu | FaultKind::LowMemory | FaultKind::ClockSkew => (External, 15),
+        FaultKind::SlowDisk | FaultKind::ThrottleNodeCpu | FaultKind::MemoryNearlyFull | FaultKind::ClockSkew => {
+            (External, 15)
+        }
         // These only impair defib's ability to observe or act.
         FaultKind::NodeUnreachableFromDefib
         | FaultKind::IsolateDefib
@@ -119,7 +121,7 @@ fn recovery_bound(kind: FaultKind) -> (RepairedBy, u64) {
         | FaultKind::HangDefibProbes
         | FaultKind::VmLockedByBackup
         | FaultKind::SwapNodeAddresses
-        | FaultKind::RefuseKubeletWrites
+        | FaultKind::ApiserversRejectKubeletWrites
         | FaultKind::ApiserverCertExpired
         | FaultKind::EtcdCertExpired
         | FaultKind::ApiserverOverloaded
@@ -165,7 +167,7 @@ impl SingleFault {
             RepairedBy::ClusterOrDefib => None,
             RepairedBy::External => Some(starts_at_s + duration_s),
         };
-        let starves = matches!(kind, FaultKind::HostCpuSaturated | FaultKind::HostStarvesGuest);
+        let starves = matches!(kind, FaultKind::BusyHostSlowsVm | FaultKind::BusyHostStallsVm);
         let recovery_condition =
             if starves { RecoveryCondition::HealthyAndNotCpuStarved } else { RecoveryCondition::Healthy };
         // A stuck kubelet or runtime has no effect until a second fault stops a container.

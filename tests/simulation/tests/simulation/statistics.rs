@@ -90,7 +90,7 @@ impl SimulationStats {
                 let kind = action.split(" to ").next().unwrap_or_default().to_owned();
                 *self.action_counts.entry(kind).or_default() += 1;
             }
-            TraceEntry::BatchSubmitted(batch) => {
+            TraceEntry::JournalBatchSubmitted(batch) => {
                 // An intent is the journal entry that defib writes before it starts a step.
                 for intent in &batch.step_intents {
                     // Completing an interrupted run is recorded as the playbook `repair of RUN`. Drop the run ID.

@@ -8,7 +8,7 @@ use defib_simulator::ClusterModel;
 use defib_simulator::node::MachineState;
 use defib_simulator::world::SimulatedStep;
 
-use crate::invariants::{InvariantViolation, MAX_FINDING_CLEAR_LAG, exceeds_detection_lag};
+use crate::invariants::{InvariantViolation, MAX_FINDING_CLEAR_LAG, has_lasted_long_enough_to_detect};
 
 /// The state of a node's VM just before a step. Each `Option` holds the time since when its condition is true.
 #[derive(Clone, Copy, Default)]
@@ -59,13 +59,13 @@ impl VmInvariantState {
         let since = |condition: bool, previous: Option<MonotonicTime>| condition.then(|| previous.unwrap_or(now));
         let reachable = !model.is_defib_network_isolated
             && !model.unreachable_from_defib.contains(name)
-            && model.node_at_address_of(name) == name;
+            && model.node_responding_at_address_of(name) == name;
         let shutting_down = node.faults.shuts_down_at.is_some();
         let reports_shutdown =
             shutting_down && node.is_userspace_running() && reachable && !node.faults.rejects_credentials;
         let shutting_down_since = since(reports_shutdown, previous.shutting_down_since);
         let shutdown_observed = (previous.shutdown_observed && !node.is_userspace_running())
-            || exceeds_detection_lag(shutting_down_since, now);
+            || has_lasted_long_enough_to_detect(shutting_down_since, now);
         let observable = !guest.stopped_from_guest_os || shutdown_observed;
         let is_paused = node.machine_state == MachineState::Paused;
         let off = node.machine_state == MachineState::Off;
@@ -102,13 +102,18 @@ impl VmInvariantState {
         };
         let mut violations: Vec<InvariantViolation> = Vec::new();
         let is_intrusive = operation.is_some() || step.action.risk_level() >= ActionRiskLevel::InterruptsMachine;
-        if exceeds_detection_lag(self.locked_since, now) && is_intrusive && operation != Some(VmOperation::Resume) {
+        if has_lasted_long_enough_to_detect(self.locked_since, now)
+            && is_intrusive
+            && operation != Some(VmOperation::Resume)
+        {
             violations.push(("unlocked", format!("{} while a backup locks {}", step.id, step.node)));
         }
-        if operation == Some(VmOperation::Resume) && exceeds_detection_lag(self.disk_failed_since, now) {
+        if operation == Some(VmOperation::Resume) && has_lasted_long_enough_to_detect(self.disk_failed_since, now) {
             violations.push(("resume-what-waits", format!("{} though the disk of {} fails", step.id, step.node)));
         }
-        if operation == Some(VmOperation::Start) && exceeds_detection_lag(self.stopped_by_operator_since, now) {
+        if operation == Some(VmOperation::Start)
+            && has_lasted_long_enough_to_detect(self.stopped_by_operator_since, now)
+        {
             violations.push(("left-stopped", format!("{} though an operator stopped {}", step.id, step.node)));
         }
         if operation == Some(VmOperation::Reset)
@@ -116,7 +121,7 @@ impl VmInvariantState {
         {
             violations.push(("reset-what-hangs", format!("{} while {} is running", step.id, step.node)));
         }
-        if operation == Some(VmOperation::Reset) && exceeds_detection_lag(self.reset_useless_since, now) {
+        if operation == Some(VmOperation::Reset) && has_lasted_long_enough_to_detect(self.reset_useless_since, now) {
             violations.push(("reset-what-hangs", format!("{} though no reset helps {}", step.id, step.node)));
         }
         if operation == Some(VmOperation::RaiseCpuWeight) {

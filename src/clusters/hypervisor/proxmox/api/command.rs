@@ -1,6 +1,6 @@
 //! Sends VM commands to Proxmox, each at most once.
 //!
-//! A POST starts a task and returns its ID ([`Upid`]). Its exit status is the result, as many rejections appear only
+//! A POST starts a task and returns its ID ([`ProxmoxTaskId`]). Its exit status is the result, as many rejections appear only
 //! there. If the response to a POST is lost, defib does not resend it, but looks for a task that did not exist before,
 //! which does not depend on any clock. Changing the CPU weight starts no task, so the configuration shows that result.
 //! If defib finds nothing, the result is unknown and the command may have been executed.
@@ -20,7 +20,7 @@ use hyper::Method;
 use tokio::time::Instant;
 
 use super::response::{ProxmoxResponse, send_request};
-use super::wire::{ProxmoxTask, ProxmoxTaskList, ProxmoxVmConfig, Upid};
+use super::wire::{ProxmoxTask, ProxmoxTaskId, ProxmoxTaskList, ProxmoxVmConfig};
 use super::{
     BestErrorAcrossEndpoints, ProxmoxClient, VmRef, failover_attempt_deadline, percent_encode, tasks_api_path,
 };
@@ -140,7 +140,7 @@ impl ProxmoxClient {
             }
             (Ok(_), VmCommand::SetCpuUnits { .. }) => Ok(VmCommandStatus::Done),
             (Ok(response), _) => {
-                match response.parse_data::<String>().ok().and_then(|name| name.parse::<Upid>().ok()) {
+                match response.parse_data::<String>().ok().and_then(|name| name.parse::<ProxmoxTaskId>().ok()) {
                     Some(task) => self.await_task(&auth, &task, deadline).await,
                     None => self.find_and_await_task(&auth, vm, command, &earlier_tasks, deadline).await,
                 }
@@ -202,12 +202,13 @@ impl ProxmoxClient {
         vm: VmRef<'_>,
         command: VmCommand<'_>,
         deadline: TimeoutInstant,
-    ) -> Result<Vec<Upid>, ProbeError> {
+    ) -> Result<Vec<ProxmoxTaskId>, ProbeError> {
         let (_, response) =
             self.get_with_failover(auth, &tasks_api_path(vm.host, Some(vm.id)), Some(vm.host), deadline).await?;
         let ProxmoxTaskList(tasks) = response.parse_data()?;
-        let is_own =
-            |upid: &Upid| upid.user == self.write_token_id && command.task_types().contains(&upid.task_type.as_str());
+        let is_own = |upid: &ProxmoxTaskId| {
+            upid.user == self.write_token_id && command.task_types().contains(&upid.task_type.as_str())
+        };
         Ok(tasks.into_iter().map(|task| task.upid).filter(is_own).collect())
     }
 
@@ -217,7 +218,7 @@ impl ProxmoxClient {
         auth: &TlsConfigAndAuthHeader,
         vm: VmRef<'_>,
         command: VmCommand<'_>,
-        earlier_tasks: &[Upid],
+        earlier_tasks: &[ProxmoxTaskId],
         deadline: TimeoutInstant,
     ) -> Result<VmCommandStatus, VmCommandError> {
         while TimeoutInstant::now() < deadline {
@@ -234,7 +235,7 @@ impl ProxmoxClient {
     async fn await_task(
         &self,
         auth: &TlsConfigAndAuthHeader,
-        upid: &Upid,
+        upid: &ProxmoxTaskId,
         deadline: TimeoutInstant,
     ) -> Result<VmCommandStatus, VmCommandError> {
         let path = format!("nodes/{}/tasks/{}/status", percent_encode(&upid.host), percent_encode(&upid.to_string()));

@@ -150,7 +150,7 @@ impl ProxmoxApiEndpoint {
         let stream = dial_first_reachable(&self.resolve(deadline).await?, deadline).await?;
         let name = ServerName::try_from(self.settings.host.clone()).map_err(ProbeError::from_local_error)?;
         let handshake = TlsConnector::from(Arc::clone(&auth.tls_config)).connect(name, stream);
-        handshake_queue::run_queued_handshake(deadline, handshake, || ()).await
+        handshake_queue::run_concurrency_limited_handshake(deadline, handshake, || ()).await
     }
 
     async fn resolve(&self, deadline: TimeoutInstant) -> Result<Vec<SocketAddr>, ProbeError> {

@@ -212,7 +212,10 @@ fn check_tasks_and_others(covered: &mut BTreeSet<String>) {
         tasks.iter().map(|task| (task.upid.task_type.as_str(), task.succeeded() == Some(true))).collect();
     assert_eq!(done, [("qmreset", false), ("qmresume", true), ("qmresume", false), ("qmresume", true)]);
     assert_eq!((tasks[0].upid.guest_id, tasks[0].upid.user.as_str()), (Some(101), "root@pam!all"));
-    assert_eq!(parse_sample::<String>("8/qemu_100_reset_answer.json").parse::<Upid>().unwrap().task_type, "qmreset");
+    assert_eq!(
+        parse_sample::<String>("8/qemu_100_reset_answer.json").parse::<ProxmoxTaskId>().unwrap().task_type,
+        "qmreset"
+    );
     for (name, release) in [("7/version.json", "7.4"), ("8/version.json", "8.4"), ("9/version.json", "9.2")] {
         assert_eq!(parse_sample::<ProxmoxVersion>(name).release, release);
         mark_covered(&[name], covered);

@@ -20,7 +20,7 @@ use lenient_deserialize::LenientString;
 pub use permissions::{ProxmoxPermissions, ProxmoxRole, READ_TOKEN_ROLE, WRITE_TOKEN_ROLE};
 use serde::Deserialize;
 pub(super) use task::ProxmoxTaskList;
-pub use task::{ParseUpidError, ProxmoxTask, Upid};
+pub use task::{ParseProxmoxTaskIdError, ProxmoxTask, ProxmoxTaskId};
 pub use vm::{ProxmoxVmConfig, ProxmoxVmStatus};
 
 /// Proxmox's name for the unknown state of a guest.

@@ -52,13 +52,13 @@ fn reports_top_memory_users_and_next_victims() {
         names_mib_and_score_adj(&machine.top_consumers),
         [("stress-ng-vm", 7_793, 1_000), ("stress-ng", 16, -1_000), ("sh", 0, 0)]
     );
-    assert_eq!(names_mib_and_score_adj(&machine.kill_order), [("stress-ng-vm", 7_793, 1_000), ("sh", 0, 0)]);
+    assert_eq!(names_mib_and_score_adj(&machine.top_kill_candidates), [("stress-ng-vm", 7_793, 1_000), ("sh", 0, 0)]);
     assert_eq!(machine.used_bytes, (32 + 4_224 + 84 + 1_995_157) * 4_096);
     // The kernel killed the smallest process, because the largest is protected.
     let talos = parse_report(TALOS_OOM_REPORT);
     assert_eq!(names_mib_and_score_adj(&talos.top_consumers)[0], ("etcd", 1_712, -998));
     assert_eq!(
-        names_mib_and_score_adj(&talos.kill_order),
+        names_mib_and_score_adj(&talos.top_kill_candidates),
         [("udevd", 0, 0), ("etcd", 1_712, -998), ("containerd-shim", 2, -499)]
     );
 }

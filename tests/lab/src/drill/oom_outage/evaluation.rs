@@ -79,8 +79,10 @@ pub(super) fn evaluate_memory_drill(input: &DrillEvaluationInput, observed: &Mem
     let journal = &input.journal;
     let memory_raised_at = input.fault_ended_at;
     let has_correct_root_cause = |incident: &DrillIncident| {
-        let killed_there =
-            observed.oom_kills.iter().any(|kill| incident.root_cause_scope.as_deref() == Some(kill.node.name()));
+        let killed_there = observed
+            .oom_kills
+            .iter()
+            .any(|kill| incident.root_cause_node_or_cluster.as_deref() == Some(kill.node.name()));
         killed_there
             && incident.root_cause.as_deref().is_some_and(|root_cause| ACCEPTED_ROOT_CAUSES.contains(&root_cause))
     };
@@ -259,7 +261,7 @@ mod tests {
 
     fn incident(at: UnixMs, name: &str, root_cause: Option<(&str, &str)>) -> (UnixMs, DrillJournalRecord) {
         let state = if root_cause.is_some() { "open" } else { "closed" }.to_owned();
-        let (root_cause, root_cause_scope) =
+        let (root_cause, root_cause_node_or_cluster) =
             root_cause.map(|(root_cause, scope)| (root_cause.to_owned(), scope.to_owned())).unzip();
         (
             at,
@@ -267,7 +269,7 @@ mod tests {
                 incident_id: name.into(),
                 state,
                 root_cause,
-                root_cause_scope,
+                root_cause_node_or_cluster,
                 findings: Vec::new(),
             }),
         )

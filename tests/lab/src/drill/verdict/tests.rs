@@ -49,7 +49,7 @@ fn passing_input() -> DrillEvaluationInput {
         expected_actions: Some(&[ExpectedAction {
             action: RESTART_KUBELET,
             allowed_nodes: &["cp1", "cp2"],
-            ends_fault: false,
+            is_root_cause_fix: false,
         }]),
         min_recovery_without_defib_ms: 120_000,
         first_fault_at: 1_000,
@@ -172,9 +172,9 @@ fn missing_blocker_record_is_violation() {
 fn contention_ending_actions_match_nodes() {
     const RAISE_CPU_WEIGHT: &str = "prioritise-vm";
     const ALL_ACTIONS: &[ExpectedAction] = &[
-        ExpectedAction { action: RAISE_CPU_WEIGHT, allowed_nodes: &["cp1"], ends_fault: true },
-        ExpectedAction { action: RAISE_CPU_WEIGHT, allowed_nodes: &["cp2"], ends_fault: true },
-        ExpectedAction { action: RESTART_KUBELET, allowed_nodes: &["cp1", "cp2"], ends_fault: false },
+        ExpectedAction { action: RAISE_CPU_WEIGHT, allowed_nodes: &["cp1"], is_root_cause_fix: true },
+        ExpectedAction { action: RAISE_CPU_WEIGHT, allowed_nodes: &["cp2"], is_root_cause_fix: true },
+        ExpectedAction { action: RESTART_KUBELET, allowed_nodes: &["cp1", "cp2"], is_root_cause_fix: false },
     ];
     let with_cpu_weight_raise = |mut input: DrillEvaluationInput, at: UnixMs, node: &str| {
         input.mutating_calls.insert(0, MutatingCall::on_hypervisor(at, node, RAISE_CPU_WEIGHT));

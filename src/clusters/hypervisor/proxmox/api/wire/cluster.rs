@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer};
 
 use super::UNKNOWN_GUEST_STATE;
 use super::lenient_deserialize::{
-    LenientBool, LenientF64, LenientString, LenientU64, deserialize_each_row, truncate_to_u64,
+    LenientBool, LenientF64, LenientString, LenientU64, deserialize_each_element, truncate_to_u64,
 };
 
 /// The kind of a guest.
@@ -92,7 +92,7 @@ impl<'de> Deserialize<'de> for ProxmoxResources {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<ProxmoxResources, D::Error> {
         let mut guests: Vec<ProxmoxGuest> = Vec::new();
         let mut hosts: Vec<ProxmoxHost> = Vec::new();
-        deserialize_each_row(deserializer, |row: RawResourceRow| match row.r#type.0.as_deref() {
+        deserialize_each_element(deserializer, |row: RawResourceRow| match row.r#type.0.as_deref() {
             Some("qemu") => guests.extend(row.into_guest(ProxmoxGuestKind::Vm)),
             Some("lxc") => guests.extend(row.into_guest(ProxmoxGuestKind::Container)),
             Some("node") => hosts.extend(row.into_host()),
@@ -170,18 +170,20 @@ struct RawClusterStatusRow {
 impl<'de> Deserialize<'de> for ProxmoxClusterStatus {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<ProxmoxClusterStatus, D::Error> {
         let mut cluster = ProxmoxClusterStatus::default();
-        deserialize_each_row(deserializer, |row: RawClusterStatusRow| match (row.r#type.0.as_deref(), row.name.0) {
-            (Some("cluster"), name) => {
-                cluster.name = name;
-                cluster.has_quorum = row.quorate.0;
+        deserialize_each_element(deserializer, |row: RawClusterStatusRow| {
+            match (row.r#type.0.as_deref(), row.name.0) {
+                (Some("cluster"), name) => {
+                    cluster.name = name;
+                    cluster.has_quorum = row.quorate.0;
+                }
+                (Some("node"), Some(name)) => cluster.members.push(ProxmoxClusterMember {
+                    name,
+                    is_online: row.online.0 == Some(true),
+                    is_queried_host: row.local.0 == Some(true),
+                    address: row.ip.0.and_then(|ip| ip.parse().ok()),
+                }),
+                _ => {}
             }
-            (Some("node"), Some(name)) => cluster.members.push(ProxmoxClusterMember {
-                name,
-                is_online: row.online.0 == Some(true),
-                is_queried_host: row.local.0 == Some(true),
-                address: row.ip.0.and_then(|ip| ip.parse().ok()),
-            }),
-            _ => {}
         })?;
         Ok(cluster)
     }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Deserializer};
 
-use super::lenient_deserialize::{LenientString, LenientU64, deserialize_each_row};
+use super::lenient_deserialize::{LenientString, LenientU64, deserialize_each_element};
 
 /// `nodes/HOST/replication`: the guests whose disks are being copied to another host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,7 +19,7 @@ struct RawReplicationRow {
 impl<'de> Deserialize<'de> for ReplicatingGuests {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<ReplicatingGuests, D::Error> {
         let mut guests = Vec::new();
-        deserialize_each_row(deserializer, |row: RawReplicationRow| {
+        deserialize_each_element(deserializer, |row: RawReplicationRow| {
             if let Some(guest) = row.guest.0
                 && row.pid.0.is_some()
             {
@@ -43,7 +43,7 @@ struct RawZfsPoolRow {
 impl<'de> Deserialize<'de> for ZfsPoolNames {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<ZfsPoolNames, D::Error> {
         let mut names = Vec::new();
-        deserialize_each_row(deserializer, |row: RawZfsPoolRow| names.extend(row.name.0))?;
+        deserialize_each_element(deserializer, |row: RawZfsPoolRow| names.extend(row.name.0))?;
         Ok(ZfsPoolNames(names))
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer};
 
-use super::lenient_deserialize::{LenientF64, LenientU64, deserialize_each_row};
+use super::lenient_deserialize::{LenientF64, LenientU64, deserialize_each_element};
 
 /// `nodes/HOST/status`: the host's own metrics since the last request to the same worker process.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
@@ -51,7 +51,7 @@ struct RawLoadAverage(Option<f64>);
 impl<'de> Deserialize<'de> for RawLoadAverage {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<RawLoadAverage, D::Error> {
         let mut first = None;
-        deserialize_each_row(deserializer, |load: LenientF64| first = first.or(load.0))?;
+        deserialize_each_element(deserializer, |load: LenientF64| first = first.or(load.0))?;
         Ok(RawLoadAverage(first))
     }
 }

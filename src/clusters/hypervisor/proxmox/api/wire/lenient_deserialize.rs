@@ -173,7 +173,7 @@ impl<'de> Deserialize<'de> for KeyPresence {
 }
 
 /// Passes each row of a list to `on_row`. Null is an empty list.
-pub(super) fn deserialize_each_row<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+pub(super) fn deserialize_each_element<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     deserializer: D,
     on_row: impl FnMut(T),
 ) -> Result<(), D::Error> {
@@ -253,7 +253,7 @@ mod tests {
     fn limits_list_length() {
         let count_rows = |json: &str| {
             let mut rows = 0;
-            deserialize_each_row(&mut serde_json::Deserializer::from_str(json), |_: LenientU64| rows += 1)
+            deserialize_each_element(&mut serde_json::Deserializer::from_str(json), |_: LenientU64| rows += 1)
                 .map(|()| rows)
         };
         let list = |rows: usize| format!("[{}]", vec!["0"; rows].join(","));

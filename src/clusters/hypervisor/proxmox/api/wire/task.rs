@@ -9,14 +9,14 @@ use std::str::FromStr;
 use defib_engine::time::UnixMs;
 use serde::{Deserialize, Deserializer};
 
-use super::lenient_deserialize::{LenientString, LenientU64, deserialize_each_row};
+use super::lenient_deserialize::{LenientString, LenientU64, deserialize_each_element};
 
 /// Maximum length of a UPID. Its longest parts are the names of a host and of a token.
 const UPID_BYTES_MAX: usize = 512;
 
 /// A parsed Proxmox task ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Upid {
+pub struct ProxmoxTaskId {
     text: String,
     /// The host that runs the task.
     pub host: String,
@@ -31,7 +31,7 @@ pub struct Upid {
     pub user: String,
 }
 
-impl fmt::Display for Upid {
+impl fmt::Display for ProxmoxTaskId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
     }
@@ -40,25 +40,25 @@ impl fmt::Display for Upid {
 /// The text is not a valid UPID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid task ID (UPID)")]
-pub struct ParseUpidError;
+pub struct ParseProxmoxTaskIdError;
 
-impl FromStr for Upid {
-    type Err = ParseUpidError;
+impl FromStr for ProxmoxTaskId {
+    type Err = ParseProxmoxTaskIdError;
 
-    fn from_str(text: &str) -> Result<Upid, ParseUpidError> {
+    fn from_str(text: &str) -> Result<ProxmoxTaskId, ParseProxmoxTaskIdError> {
         let parts: Vec<&str> = text.split(':').take(10).collect();
         let &["UPID", host, pid, ticks, started, task_type, guest, user, ""] = parts.as_slice() else {
-            return Err(ParseUpidError);
+            return Err(ParseProxmoxTaskIdError);
         };
-        let hex = |digits: &str| i64::from_str_radix(digits, 16).map_err(|_| ParseUpidError);
+        let hex = |digits: &str| i64::from_str_radix(digits, 16).map_err(|_| ParseProxmoxTaskIdError);
         hex(pid)?;
         hex(ticks)?;
         let started_s = hex(started)?;
         let is_printable = text.chars().all(|character| character.is_ascii_graphic());
         if host.is_empty() || task_type.is_empty() || !is_printable || text.len() > UPID_BYTES_MAX {
-            return Err(ParseUpidError);
+            return Err(ParseProxmoxTaskIdError);
         }
-        Ok(Upid {
+        Ok(ProxmoxTaskId {
             text: text.to_owned(),
             host: host.to_owned(),
             started_at: UnixMs(started_s.saturating_mul(1_000)),
@@ -73,7 +73,7 @@ impl FromStr for Upid {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "RawProxmoxTask")]
 pub struct ProxmoxTask {
-    pub upid: Upid,
+    pub upid: ProxmoxTaskId,
     /// `OK`, or an error message. `None` while the task is running.
     pub exit_status: Option<String>,
 }
@@ -94,7 +94,7 @@ pub(in crate::hypervisor::proxmox::api) struct ProxmoxTaskList(
 impl<'de> Deserialize<'de> for ProxmoxTaskList {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<ProxmoxTaskList, D::Error> {
         let mut tasks = Vec::new();
-        deserialize_each_row(deserializer, |row: RawProxmoxTask| tasks.extend(ProxmoxTask::try_from(row).ok()))?;
+        deserialize_each_element(deserializer, |row: RawProxmoxTask| tasks.extend(ProxmoxTask::try_from(row).ok()))?;
         Ok(ProxmoxTaskList(tasks))
     }
 }
@@ -110,9 +110,9 @@ struct RawProxmoxTask {
 }
 
 impl TryFrom<RawProxmoxTask> for ProxmoxTask {
-    type Error = ParseUpidError;
+    type Error = ParseProxmoxTaskIdError;
 
-    fn try_from(row: RawProxmoxTask) -> Result<ProxmoxTask, ParseUpidError> {
+    fn try_from(row: RawProxmoxTask) -> Result<ProxmoxTask, ParseProxmoxTaskIdError> {
         let is_running = match &row.status.0 {
             Some(status) => status.eq_ignore_ascii_case("running"),
             None => row.endtime.0.is_none(),
@@ -132,11 +132,11 @@ mod tests {
     #[test]
     fn parses_upid_fields() {
         let text = "UPID:pve1:000046C5:0002BBA8:6B0EEAB9:qmstart:101:root@pam!all:";
-        let upid: Upid = text.parse().unwrap();
+        let upid: ProxmoxTaskId = text.parse().unwrap();
         assert_eq!((upid.host.as_str(), upid.task_type.as_str(), upid.guest_id), ("pve1", "qmstart", Some(101)));
         assert_eq!((upid.user.as_str(), upid.started_at), ("root@pam!all", UnixMs(1_796_139_705_000)));
         assert_eq!(upid.to_string(), text);
-        let host_task = "UPID:pve1:000046C5:0002BBA8A:6B0EEAB9:stopall::root@pam:".parse::<Upid>().unwrap();
+        let host_task = "UPID:pve1:000046C5:0002BBA8A:6B0EEAB9:stopall::root@pam:".parse::<ProxmoxTaskId>().unwrap();
         assert_eq!((host_task.task_type.as_str(), host_task.guest_id), ("stopall", None));
     }
 
@@ -152,9 +152,9 @@ mod tests {
             "UPID:pve1:1:1:1:qm start:101:root@pam:",
             "UPID:pve1:1:1:1:qmstart:101:root@pam\u{202e}:",
         ] {
-            assert_eq!(text.parse::<Upid>(), Err(ParseUpidError), "{text}");
+            assert_eq!(text.parse::<ProxmoxTaskId>(), Err(ParseProxmoxTaskIdError), "{text}");
         }
         let long = format!("UPID:pve1:1:1:1:qmstart:101:{}:", "x".repeat(UPID_BYTES_MAX));
-        assert!(long.parse::<Upid>().is_err());
+        assert!(long.parse::<ProxmoxTaskId>().is_err());
     }
 }
