@@ -57,7 +57,8 @@ pub fn builtin_playbook_yaml(name: &str) -> Option<&'static str> {
 
 /// Returns a one-sentence summary of a built-in playbook: the first paragraph of its file.
 pub fn builtin_playbook_summary(name: &str) -> Option<String> {
-    let lines: Vec<&str> = builtin_playbook_yaml(name)?.lines().map_while(|line| line.strip_prefix("# ")).collect();
+    let comments = builtin_playbook_yaml(name)?.lines().map_while(|line| line.strip_prefix('#'));
+    let lines: Vec<&str> = comments.map(str::trim).take_while(|line| !line.is_empty()).collect();
     Some(lines.join(" "))
 }
 

@@ -26,6 +26,7 @@
 pub mod etcd_restore_plan;
 mod graph;
 mod messages;
+mod root_cause;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +35,7 @@ use std::time::Duration;
 pub use self::graph::FindingGraph;
 pub(crate) use self::graph::{CausalGraphNode, ClusterTopology};
 use self::messages::{RESOLUTION_UNKNOWN_MESSAGE, describe_changes, incident_record};
+use self::root_cause::{find_root, root_rank};
 use crate::diagnosis::{self, Component, causal_map};
 use crate::finding::{FindingKey, Severity, StackLayer};
 use crate::interface::record::{IncidentState, JournalRecord};
@@ -571,31 +573,6 @@ fn is_oom_kill(key: &FindingKey) -> bool {
 
 fn highest_layer(group: &BTreeSet<FindingKey>) -> Option<StackLayer> {
     group.iter().filter_map(layer_of).max()
-}
-
-/// Returns the finding that no other finding in the group explains. If there are several, or if the causes form a
-/// cycle, returns the first by [`root_rank`].
-fn find_root(group: &BTreeSet<FindingKey>, graph: &FindingGraph) -> Option<FindingKey> {
-    let is_explained = |key: &FindingKey| graph.causes(key).iter().any(|cause| group.contains(cause));
-    // Ranking walks all effects of a finding, so only candidates are ranked.
-    let is_cycle = group.iter().all(is_explained);
-    group.iter().filter(|key| is_cycle || !is_explained(key)).min_by_key(|key| root_rank(key, graph)).cloned()
-}
-
-/// Sort key for root candidates. Contradicted findings come last, and the one that explains most outages comes first.
-/// Ties are broken by lowest component, time and name.
-fn root_rank(
-    key: &FindingKey,
-    graph: &FindingGraph,
-) -> (bool, Reverse<usize>, Option<Component>, Option<MonotonicTime>, FindingKey) {
-    let component = diagnosis::find_rule(key.rule_name).map(|rule| rule.component);
-    (
-        graph.stale_contradicted_findings.contains_key(key),
-        Reverse(graph.caused_outage_count(key)),
-        component,
-        graph.get(key).copied(),
-        key.clone(),
-    )
 }
 
 fn layer_of(key: &FindingKey) -> Option<StackLayer> {

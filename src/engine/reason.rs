@@ -55,8 +55,8 @@ impl UnknownVerdictReason {
     /// Returns the probe for which no source is configured. The state stays unknown until an operator configures one.
     pub fn unconfigured_probe(&self) -> Option<ProbeKind> {
         match self {
-            UnknownVerdictReason::NotConfigured(probe)
-            | UnknownVerdictReason::DefibSideFailure { probe, cause: UnknownStateCause::UnsupportedStorageFormat(_) } => {
+            UnknownVerdictReason::NotConfigured(probe) => Some(*probe),
+            UnknownVerdictReason::DefibSideFailure { probe, cause: UnknownStateCause::UnsupportedStorageFormat(_) } => {
                 Some(*probe)
             }
             UnknownVerdictReason::OnNode(_, cause) => cause.unconfigured_probe(),

@@ -64,9 +64,9 @@ impl Journal {
     /// records how much the journal must contain.
     ///
     /// # Errors
-    /// [`JournalError::Locked`] if another process has it open, [`JournalError::DataLost`], [`JournalError::WrongOwner`],
-    /// [`JournalError::Corrupt`], [`JournalError::NewerFormat`], and errors of the system or SQLite. Nothing is ever
-    /// deleted.
+    /// [`JournalError::Locked`] if another process has it open, [`JournalError::DataLost`],
+    /// [`JournalError::WrongOwner`], [`JournalError::Corrupt`], [`JournalError::NewerFormat`], and errors of the system
+    /// or SQLite. Nothing is ever deleted.
     pub fn open(dir: &Path, now: UnixMs) -> Result<OpenedJournal, JournalError> {
         Journal::open_with(dir, now, JournalOpenOptions::default())
     }

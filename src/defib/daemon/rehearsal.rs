@@ -271,7 +271,8 @@ impl SimulationLoop<'_> {
                 signal = next_signal(signals) => return Some(signal),
                 Some(command) = self.commands.recv() => {
                     command_event = Some(self.driver.io.register_operator_command(command));
-                    self.clock_handle.set_time(self.progress.operator_command_arrival_time(clock.monotonic_now(), next_at));
+                    let arrived_at = self.progress.operator_command_arrival_time(clock.monotonic_now(), next_at);
+                    self.clock_handle.set_time(arrived_at);
                 }
                 () = self.progress.wait_until_virtual_time(next_at) => self.clock_handle.set_time(next_at),
             }

@@ -113,109 +113,127 @@ probes! {
     /// The state and health of the Talos services, and the Talos version (`ServiceList`, `Version`).
     NodeServices {
         subject_text: "the Talos services",
-        name: "talos.services", scope: ProbeScope::Node, access_route: ProbeAccessRoute::TalosApi, config_prerequisite: ProbeConfigPrerequisite::TalosCredential,
+        name: "talos.services", scope: ProbeScope::Node, access_route: ProbeAccessRoute::TalosApi,
+        config_prerequisite: ProbeConfigPrerequisite::TalosCredential,
         interval: ms(5_000), timeout: ms(3_000), empty_probe_data: || ProbeData::NodeServices(Default::default()),
     }
     /// The containers of the static pods (Talos `Containers`).
     NodeContainers {
         subject_text: "the containers",
-        name: "talos.containers", scope: ProbeScope::Node, access_route: ProbeAccessRoute::TalosApi, config_prerequisite: ProbeConfigPrerequisite::TalosCredential,
+        name: "talos.containers", scope: ProbeScope::Node, access_route: ProbeAccessRoute::TalosApi,
+        config_prerequisite: ProbeConfigPrerequisite::TalosCredential,
         interval: ms(5_000), timeout: ms(3_000), empty_probe_data: || ProbeData::NodeContainers(Vec::new()),
     }
     /// The end of the kubelet log (Talos `Logs`).
     KubeletLog {
         subject_text: "the kubelet log",
-        name: "talos.kubelet-log", scope: ProbeScope::Node, access_route: ProbeAccessRoute::TalosApi, config_prerequisite: ProbeConfigPrerequisite::TalosCredential,
+        name: "talos.kubelet-log", scope: ProbeScope::Node, access_route: ProbeAccessRoute::TalosApi,
+        config_prerequisite: ProbeConfigPrerequisite::TalosCredential,
         interval: ms(5_000), timeout: ms(3_000), empty_probe_data: || ProbeData::KubeletLog(Default::default()),
     }
     /// Node memory and CPU usage (Talos `Memory`, `SystemStat`). Load and clock every 30 s, disks every 5 minutes.
     MachineMetrics {
         subject_text: "the node metrics",
-        name: "talos.machine", scope: ProbeScope::Node, access_route: ProbeAccessRoute::TalosApi, config_prerequisite: ProbeConfigPrerequisite::TalosCredential,
+        name: "talos.machine", scope: ProbeScope::Node, access_route: ProbeAccessRoute::TalosApi,
+        config_prerequisite: ProbeConfigPrerequisite::TalosCredential,
         interval: ms(10_000), timeout: ms(3_000), empty_probe_data: || ProbeData::MachineMetrics(Default::default()),
     }
     /// The kernel log: OOM kills, disk errors, hung tasks, clock source (Talos `Dmesg`).
     KernelLog {
         subject_text: "the kernel log",
-        name: "talos.dmesg", scope: ProbeScope::Node, access_route: ProbeAccessRoute::TalosApi, config_prerequisite: ProbeConfigPrerequisite::TalosCredential,
+        name: "talos.dmesg", scope: ProbeScope::Node, access_route: ProbeAccessRoute::TalosApi,
+        config_prerequisite: ProbeConfigPrerequisite::TalosCredential,
         interval: ms(30_000), timeout: ms(3_000), empty_probe_data: || ProbeData::KernelLog(Default::default()),
     }
     /// The member's status: leader, term, alarms, database size (etcd `Maintenance.Status`). Does not require quorum.
     EtcdStatus {
         subject_text: "the etcd status",
-        name: "etcd.status", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress, config_prerequisite: ProbeConfigPrerequisite::EtcdOrTalosCredential,
+        name: "etcd.status", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress,
+        config_prerequisite: ProbeConfigPrerequisite::EtcdOrTalosCredential,
         interval: ms(1_000), timeout: ms(1_500), empty_probe_data: || ProbeData::EtcdStatus(Default::default()),
     }
     /// A read of the member's local data (etcd serializable `Range`). Does not require quorum.
     EtcdReadSerializable {
         subject_text: "local etcd reads",
-        name: "etcd.read-serializable", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress, config_prerequisite: ProbeConfigPrerequisite::EtcdCredential,
+        name: "etcd.read-serializable", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress,
+        config_prerequisite: ProbeConfigPrerequisite::EtcdCredential,
         interval: ms(2_000), timeout: ms(1_500), empty_probe_data: || ProbeData::EtcdRead { latency: Duration::ZERO },
     }
     /// A quorum read through this member (etcd linearizable `Range`). The timeout is shorter than etcd's own 7 s.
     EtcdReadLinearizable {
         subject_text: "etcd quorum reads",
-        name: "etcd.read-linearizable", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress, config_prerequisite: ProbeConfigPrerequisite::EtcdOrTalosCredential,
+        name: "etcd.read-linearizable", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress,
+        config_prerequisite: ProbeConfigPrerequisite::EtcdOrTalosCredential,
         interval: ms(2_000), timeout: ms(2_500), empty_probe_data: || ProbeData::EtcdRead { latency: Duration::ZERO },
     }
     /// The etcd member list as reported by this member (`MemberList`).
     EtcdMembers {
         subject_text: "the etcd member list",
-        name: "etcd.members", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress, config_prerequisite: ProbeConfigPrerequisite::EtcdOrTalosCredential,
+        name: "etcd.members", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress,
+        config_prerequisite: ProbeConfigPrerequisite::EtcdOrTalosCredential,
         interval: ms(10_000), timeout: ms(2_000), empty_probe_data: || ProbeData::EtcdMembers(Default::default()),
     }
     /// etcd's Prometheus metrics: disk latency, heartbeats, database size and quota.
     EtcdMetrics {
         subject_text: "the etcd metrics",
-        name: "etcd.metrics", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress, config_prerequisite: ProbeConfigPrerequisite::EtcdMetricsPort,
+        name: "etcd.metrics", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress,
+        config_prerequisite: ProbeConfigPrerequisite::EtcdMetricsPort,
         interval: ms(10_000), timeout: ms(3_000), empty_probe_data: || ProbeData::EtcdMetrics(Default::default()),
     }
     /// `/livez?exclude=etcd` and `/readyz?verbose` of the API server. Each of its checks may wait 2 s for etcd.
     Apiserver {
         subject_text: "the API server",
-        name: "apiserver", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress, config_prerequisite: ProbeConfigPrerequisite::KubernetesCredential,
+        name: "apiserver", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress,
+        config_prerequisite: ProbeConfigPrerequisite::KubernetesCredential,
         interval: ms(1_000), timeout: ms(5_000), empty_probe_data: || ProbeData::Apiserver(Default::default()),
     }
     /// `/readyz` at the VIP, over a new connection.
     Vip {
         subject_text: "the VIP",
-        name: "vip", scope: ProbeScope::Vip, access_route: ProbeAccessRoute::Vip, config_prerequisite: ProbeConfigPrerequisite::KubernetesCredential,
+        name: "vip", scope: ProbeScope::Vip, access_route: ProbeAccessRoute::Vip,
+        config_prerequisite: ProbeConfigPrerequisite::KubernetesCredential,
         interval: ms(1_000), timeout: ms(5_000), empty_probe_data: || ProbeData::Vip(Default::default()),
     }
     /// The expiration dates and permissions of defib's own certificates.
     Credentials {
         subject_text: "defib's certificates",
-        name: "credentials", scope: ProbeScope::Cluster, access_route: ProbeAccessRoute::LocalDisk, config_prerequisite: ProbeConfigPrerequisite::AnyCredential,
+        name: "credentials", scope: ProbeScope::Cluster, access_route: ProbeAccessRoute::LocalDisk,
+        config_prerequisite: ProbeConfigPrerequisite::AnyCredential,
         interval: ms(60_000), timeout: ms(2_000), empty_probe_data: || ProbeData::Credentials(Vec::new()),
     }
     /// The etcd snapshots stored on defib's host.
     Snapshots {
         subject_text: "the etcd snapshots",
-        name: "snapshots", scope: ProbeScope::Cluster, access_route: ProbeAccessRoute::LocalDisk, config_prerequisite: ProbeConfigPrerequisite::SnapshotSchedule,
+        name: "snapshots", scope: ProbeScope::Cluster, access_route: ProbeAccessRoute::LocalDisk,
+        config_prerequisite: ProbeConfigPrerequisite::SnapshotSchedule,
         interval: ms(30_000), timeout: ms(2_000), empty_probe_data: || ProbeData::Snapshots(Default::default()),
     }
     /// The time of each node's last forwarded log line, and its kernel messages. Read from defib's disk.
     Logs {
         subject_text: "the forwarded logs",
-        name: "logs", scope: ProbeScope::Cluster, access_route: ProbeAccessRoute::LocalDisk, config_prerequisite: ProbeConfigPrerequisite::LogReceiver,
+        name: "logs", scope: ProbeScope::Cluster, access_route: ProbeAccessRoute::LocalDisk,
+        config_prerequisite: ProbeConfigPrerequisite::LogReceiver,
         interval: ms(5_000), timeout: ms(2_000), empty_probe_data: || ProbeData::Logs(Default::default()),
     }
     /// A TCP connection to an address outside the clusters (`canaries`), to check defib's network connectivity.
     NetworkCheck {
         subject_text: "the network check addresses",
-        name: "canary", scope: ProbeScope::DefibNetwork, access_route: ProbeAccessRoute::ExternalAddress, config_prerequisite: ProbeConfigPrerequisite::NoCredentialNeeded,
+        name: "canary", scope: ProbeScope::DefibNetwork, access_route: ProbeAccessRoute::ExternalAddress,
+        config_prerequisite: ProbeConfigPrerequisite::NoCredentialNeeded,
         interval: ms(5_000), timeout: ms(1_500), empty_probe_data: || ProbeData::NetworkCheck,
     }
     /// The CPU and memory of the node's hypervisor host, and how much of each is allocated to VMs.
     HypervisorHost {
         subject_text: "the hypervisor host",
-        name: "hypervisor.host", scope: ProbeScope::AllNodesOnHypervisorHost, access_route: ProbeAccessRoute::Hypervisor, config_prerequisite: ProbeConfigPrerequisite::Hypervisor,
+        name: "hypervisor.host", scope: ProbeScope::AllNodesOnHypervisorHost, access_route: ProbeAccessRoute::Hypervisor,
+        config_prerequisite: ProbeConfigPrerequisite::Hypervisor,
         interval: ms(10_000), timeout: ms(8_000), empty_probe_data: || ProbeData::HypervisorHost(Default::default()),
     }
     /// The node's VM as reported by the hypervisor. If QEMU hangs, the hypervisor responds after 3.2 s.
     HypervisorVm {
         subject_text: "the VM",
-        name: "hypervisor.vm", scope: ProbeScope::Node, access_route: ProbeAccessRoute::Hypervisor, config_prerequisite: ProbeConfigPrerequisite::Hypervisor,
+        name: "hypervisor.vm", scope: ProbeScope::Node, access_route: ProbeAccessRoute::Hypervisor,
+        config_prerequisite: ProbeConfigPrerequisite::Hypervisor,
         interval: ms(10_000), timeout: ms(8_000), empty_probe_data: || ProbeData::HypervisorVm(Default::default()),
     }
     /// The Talos machine stage, such as `running` or `upgrading` (Talos `MachineStatus`).
@@ -229,56 +247,65 @@ probes! {
     /// The state of the node's Cluster API Machine and Cluster. One list request covers all nodes.
     ClusterApi {
         subject_text: "Cluster API",
-        name: "cluster-api", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress, config_prerequisite: ProbeConfigPrerequisite::ClusterApiManagementCluster,
+        name: "cluster-api", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress,
+        config_prerequisite: ProbeConfigPrerequisite::ClusterApiManagementCluster,
         interval: ms(10_000), timeout: ms(3_000), empty_probe_data: || ProbeData::ClusterApi(Default::default()),
     }
     /// The hostname, certificate and etcd member ID at the node's address, over a new connection.
     MachineIdentity {
         subject_text: "the node identity",
-        name: "talos.identity", scope: ProbeScope::Node, access_route: ProbeAccessRoute::TalosApi, config_prerequisite: ProbeConfigPrerequisite::TalosCredential,
+        name: "talos.identity", scope: ProbeScope::Node, access_route: ProbeAccessRoute::TalosApi,
+        config_prerequisite: ProbeConfigPrerequisite::TalosCredential,
         interval: ms(10_000), timeout: ms(3_000), empty_probe_data: || ProbeData::MachineIdentity(Default::default()),
     }
     /// The Kubernetes version of the API server (`/version`).
     ApiserverVersion {
         subject_text: "the Kubernetes version",
-        name: "apiserver.version", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress, config_prerequisite: ProbeConfigPrerequisite::KubernetesCredential,
+        name: "apiserver.version", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress,
+        config_prerequisite: ProbeConfigPrerequisite::KubernetesCredential,
         interval: ms(60_000), timeout: ms(3_000), empty_probe_data: || ProbeData::ApiserverVersion(String::new()),
     }
     /// Lease renewals of all nodes, including workers (read from etcd).
     EtcdNodeLeases {
         subject_text: "the node leases",
-        name: "etcd.node-leases", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress, config_prerequisite: ProbeConfigPrerequisite::EtcdCredential,
+        name: "etcd.node-leases", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress,
+        config_prerequisite: ProbeConfigPrerequisite::EtcdCredential,
         interval: ms(10_000), timeout: ms(3_000), empty_probe_data: || ProbeData::EtcdNodeLeases(Default::default()),
     }
     /// The expiration dates of the node's API server and etcd certificates, and of the Talos certificate with `talos`.
     Certificates {
         subject_text: "the serving certificates",
-        name: "certificates", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress, config_prerequisite: ProbeConfigPrerequisite::NoCredentialNeeded,
+        name: "certificates", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress,
+        config_prerequisite: ProbeConfigPrerequisite::NoCredentialNeeded,
         interval: ms(3_600_000), timeout: ms(3_000), empty_probe_data: || ProbeData::Certificates(Vec::new()),
     }
     /// Leader election lease renewals of the scheduler and the controller manager (read from etcd).
     LeaderLeasesFromEtcd {
         subject_text: "the scheduler and controller manager leases",
-        name: "etcd.leaders", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress, config_prerequisite: ProbeConfigPrerequisite::EtcdCredential,
+        name: "etcd.leaders", scope: ProbeScope::Node, access_route: ProbeAccessRoute::NodeAddress,
+        config_prerequisite: ProbeConfigPrerequisite::EtcdCredential,
         interval: ms(10_000), timeout: ms(3_000),
         empty_probe_data: || ProbeData::LeaderLeasesFromEtcd(Default::default()),
     }
     /// The health of the API fallback, its kubeconfig, the receivers and `metrics-listen`. Sends no requests.
     DefibSubsystems {
         subject_text: "defib's alerting and fallback",
-        name: "safety-nets", scope: ProbeScope::Cluster, access_route: ProbeAccessRoute::LocalDisk, config_prerequisite: ProbeConfigPrerequisite::DefibDaemonRunning,
+        name: "safety-nets", scope: ProbeScope::Cluster, access_route: ProbeAccessRoute::LocalDisk,
+        config_prerequisite: ProbeConfigPrerequisite::DefibDaemonRunning,
         interval: ms(5_000), timeout: ms(2_000), empty_probe_data: || ProbeData::DefibSubsystems(Default::default()),
     }
     /// Worker leases and the API server's node list. A worker is probed directly only if it is or was lost.
     Workers {
         subject_text: "the worker nodes",
-        name: "workers", scope: ProbeScope::Cluster, access_route: ProbeAccessRoute::NodeAddress, config_prerequisite: ProbeConfigPrerequisite::KubernetesOrEtcdCredential,
+        name: "workers", scope: ProbeScope::Cluster, access_route: ProbeAccessRoute::NodeAddress,
+        config_prerequisite: ProbeConfigPrerequisite::KubernetesOrEtcdCredential,
         interval: ms(10_000), timeout: ms(4_000), empty_probe_data: || ProbeData::Workers(Default::default()),
     }
     /// New workloads, namespaces and Helm releases, from their keys in etcd. Queries one member and reads no values.
     NewWorkloads {
         subject_text: "new workloads",
-        name: "etcd.workloads", scope: ProbeScope::Cluster, access_route: ProbeAccessRoute::NodeAddress, config_prerequisite: ProbeConfigPrerequisite::EtcdCredential,
+        name: "etcd.workloads", scope: ProbeScope::Cluster, access_route: ProbeAccessRoute::NodeAddress,
+        config_prerequisite: ProbeConfigPrerequisite::EtcdCredential,
         interval: ms(60_000), timeout: ms(3_000), empty_probe_data: || ProbeData::NewWorkloads(Default::default()),
     }
     /// The control plane's leases, Node conditions, mirror pods and their warning events, from one ready API server.

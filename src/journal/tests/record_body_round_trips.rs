@@ -46,7 +46,7 @@ fn arb_process_start() -> impl Strategy<Value = ProcessStartBody> {
         |(process, permissions, previous_process, (simulated, scenario, seed))| {
             let (pid, version, mode, cluster_descriptions, journal_dir, dashboard_address) = process;
             let (allowed_playbooks, simulation_tested_playbooks) = permissions;
-            let (last_heartbeat_at_ms, interrupted_steps, unfinished_runs, corrupt_rows_description, no_journal_reason) =
+            let (last_heartbeat_at_ms, interrupted_steps, unfinished_runs, corruption, no_journal_reason) =
                 previous_process;
             ProcessStartBody {
                 pid,
@@ -60,7 +60,7 @@ fn arb_process_start() -> impl Strategy<Value = ProcessStartBody> {
                 last_heartbeat_at_ms,
                 interrupted_steps,
                 unfinished_runs,
-                corrupt_rows_description,
+                corrupt_rows_description: corruption,
                 no_journal_reason,
                 simulated,
                 scenario,

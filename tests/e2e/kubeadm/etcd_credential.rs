@@ -20,7 +20,7 @@ pub(super) fn set_up(cluster: &KubeadmCluster) {
     for name in ["ca.crt", "healthcheck-client.crt", "healthcheck-client.key"] {
         write(name, &cluster.run_on_node(LabNode::Cp1, &format!("cat /etc/kubernetes/pki/etcd/{name}")));
     }
-    let issue_kubeconfig = "kubectl -n kube-system get configmap kubeadm-config -o jsonpath='{.data.*}' > cluster.yaml; \
+    let issue_kubeconfig = "kubectl -n kube-system get cm kubeadm-config -o jsonpath='{.data.*}' > cluster.yaml; \
                             kubeadm kubeconfig user --client-name no-roles --config cluster.yaml";
     write("no-roles.conf", &cluster.run_on_node(LabNode::Cp1, issue_kubeconfig));
     let nodes = LabNode::CONTROL_PLANES.map(|node| format!("{{ name: {node}, address: {} }}", node.address()));

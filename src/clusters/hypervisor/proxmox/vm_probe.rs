@@ -1,6 +1,6 @@
 //! Probes a node's virtual machine through Proxmox.
 //!
-//! The *inventory* is the cached list of all guests and hosts. A [`ProxmoxTaskId`] is a Proxmox task ID, which includes the
+//! The *inventory* is the cached list of all guests and hosts. A [`ProxmoxTaskId`] includes the
 //! task's type and guest. *CPU units* are Proxmox's name for the cgroup CPU weight.
 
 use defib_engine::observation::{VirtualMachine, VmState, VmStopInitiator};

@@ -111,8 +111,8 @@ fn read_current_group(file: &Path) -> Result<Option<&'static str>, CliExit> {
         certificates.iter().find(|der| common_name(der).as_deref() == Some(DEFIB_KUBERNETES_USER))
     else {
         return Err(report_usage_error(&format!(
-            "{} is not a certificate of the user {DEFIB_KUBERNETES_USER}, so defib does not replace it. To give defib its own \
-             certificate, see `defib help init`",
+            "{} is not a certificate of the user {DEFIB_KUBERNETES_USER}, so defib does not replace it. To give \
+             defib its own certificate, see `defib help init`",
             file.display()
         )));
     };

@@ -68,7 +68,9 @@ fn finding_card(rule: &DiagnosisRule, clusters: &[ClusterSummary]) -> Markup {
     html! {
         section.card id=(rule.name) {
             h2 {
-                @if let Some(level) = HealthLevel::from_rule_name(rule.name) { (components::health_level_symbol(level)) " " }
+                @if let Some(level) = HealthLevel::from_rule_name(rule.name) {
+                    (components::health_level_symbol(level)) " "
+                }
                 (components::capitalize(&fill_placeholders(rule.title))) " " code { (rule.name) }
             }
             p { (components::render_inline_code(&components::capitalize(rule.description))) "." }

@@ -1,9 +1,9 @@
 //! Sends VM commands to Proxmox, each at most once.
 //!
-//! A POST starts a task and returns its ID ([`ProxmoxTaskId`]). Its exit status is the result, as many rejections appear only
-//! there. If the response to a POST is lost, defib does not resend it, but looks for a task that did not exist before,
-//! which does not depend on any clock. Changing the CPU weight starts no task, so the configuration shows that result.
-//! If defib finds nothing, the result is unknown and the command may have been executed.
+//! A POST starts a task and returns its ID ([`ProxmoxTaskId`]). Its exit status is the result, as many rejections
+//! appear only there. If the response to a POST is lost, defib does not resend it, but looks for a task that did not
+//! exist before, which does not depend on any clock. Changing the CPU weight starts no task, so the configuration shows
+//! that result. If defib finds nothing, the result is unknown and the command may have been executed.
 //!
 //! Does not check whether the command helped. A VM may still be paused after a successful reset.
 //!

@@ -1,0 +1,34 @@
+//! Selects the root cause among findings that explain each other.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use super::FindingGraph;
+use crate::diagnosis::{self, Component};
+use crate::finding::FindingKey;
+use crate::time::MonotonicTime;
+
+/// Returns the finding that no other finding in the group explains. If there are several, or if the causes form a
+/// cycle, returns the first by [`root_rank`].
+pub(super) fn find_root(group: &BTreeSet<FindingKey>, graph: &FindingGraph) -> Option<FindingKey> {
+    let is_explained = |key: &FindingKey| graph.causes(key).iter().any(|cause| group.contains(cause));
+    // Ranking walks all effects of a finding, so only candidates are ranked.
+    let is_cycle = group.iter().all(is_explained);
+    group.iter().filter(|key| is_cycle || !is_explained(key)).min_by_key(|key| root_rank(key, graph)).cloned()
+}
+
+/// Sort key for root candidates. Contradicted findings come last, and the one that explains most outages comes first.
+/// Ties are broken by lowest component, time and name.
+pub(super) fn root_rank(
+    key: &FindingKey,
+    graph: &FindingGraph,
+) -> (bool, Reverse<usize>, Option<Component>, Option<MonotonicTime>, FindingKey) {
+    let component = diagnosis::find_rule(key.rule_name).map(|rule| rule.component);
+    (
+        graph.stale_contradicted_findings.contains_key(key),
+        Reverse(graph.caused_outage_count(key)),
+        component,
+        graph.get(key).copied(),
+        key.clone(),
+    )
+}
