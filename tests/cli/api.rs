@@ -14,10 +14,12 @@ const VALIDATOR_SCRIPT: &str = r"
 import json, sys
 from jsonschema import Draft202012Validator as Validator
 document, answers = json.load(open(sys.argv[1]))
+assert any(form.get('title') == 'from a newer version'
+           for schema in document['components']['schemas'].values() for form in schema.get('anyOf', []))
 for name, schema in document['components']['schemas'].items():
     Validator.check_schema(schema)
     if 'anyOf' in schema:
-        schema['anyOf'] = [form for form in schema['anyOf'] if form.get('title') != 'of a later version']
+        schema['anyOf'] = [form for form in schema['anyOf'] if form.get('title') != 'from a newer version']
     for form in schema.get('anyOf', [schema]):
         if 'properties' in form and 'allOf' not in form and name != 'JournalBody':
             form['additionalProperties'] = False
