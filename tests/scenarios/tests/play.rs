@@ -59,3 +59,11 @@ fn an_error_names_the_file_and_the_line() {
     assert_eq!((code, output.as_str()), (2, ""));
     assert!(errors.contains("my case.txt: line 6: "), "{errors}");
 }
+
+#[test]
+fn an_oversized_file_is_rejected_instead_of_truncated() {
+    let padding = "# a comment\n".repeat(100_000);
+    let (code, output, errors) = run_scenario_file(&format!("{HUNG_API_SERVER_SCENARIO}{padding}> run 1m\n"));
+    assert_eq!((code, output.as_str()), (2, ""));
+    assert!(errors.contains("my case.txt: the file is larger than 1 MiB"), "{errors}");
+}

@@ -28,6 +28,9 @@ fn run_scenario(file: &Path) -> Result<(), String> {
     let file_error = |error: &dyn std::fmt::Display| format!("{}: {error}", file.display());
     let bytes =
         defib_system::input_file::read_with_size_limit(file, MAX_FILE_BYTES).map_err(|error| file_error(&error))?;
+    if bytes.len() as u64 > MAX_FILE_BYTES {
+        return Err(file_error(&"the file is larger than 1 MiB"));
+    }
     let text = String::from_utf8(bytes).map_err(|error| file_error(&error))?;
     let lines =
         defib_scenarios::play_to_transcript(text.trim_start_matches('\u{feff}')).map_err(|error| file_error(&error))?;
