@@ -199,21 +199,21 @@ async fn run_loop(
     let settings = engine_settings_from_config::engine_settings(&config, playbooks.clone());
     let is_daemon = web_server.is_some();
     let is_daemon_with_journal = is_daemon && no_journal_reason.is_none();
-    let journal_restored =
-        self_monitor::wait_until_journal_usable(no_journal_reason.as_ref().map(|_| config.journal_dir.clone()), clock);
+    let unusable_journal_dir = no_journal_reason.as_ref().map(|_| config.journal_dir.clone());
+    let mut journal_restored = std::pin::pin!(self_monitor::wait_until_journal_usable(unusable_journal_dir, clock));
     let start_record = build_start_record(&config, &settings, &startup, no_journal_reason.clone());
     let (events, mut incoming) = mpsc::channel(EVENT_QUEUE_CAPACITY);
     let journal = startup.journal.map(Arc::new).map_err(|error| format_error_chain(&error));
     let weak_journal = journal.as_ref().map(Arc::downgrade).unwrap_or_default();
     let saved = startup.pauses_and_limits.saved_state_at(clock.now()).clone();
     let daemon_inputs = DaemonInputs {
-        records_for_replay: true,
         clock,
         settings: &settings,
         hub_settings: status_hub_settings(&config, &settings, no_journal_reason.clone()),
         constraints: startup.pauses_and_limits,
         journal,
         journal_dir: &config.journal_dir,
+        records_for_replay: true,
         dashboard_listener: web_server,
         printer_tx: spawn_printer_thread(print)?,
         start_record,
@@ -241,7 +241,6 @@ async fn run_loop(
     } else {
         None
     };
-    tokio::pin!(journal_restored);
     let inputs = LoopInputs {
         signals: &mut signals,
         reloads: &mut spawn_reload_task(&status_hub, &config_manager, is_daemon),

@@ -252,7 +252,7 @@ impl ProbeFailure {
     }
 
     /// Whether the process certainly does not run: its port is closed.
-    pub fn proves_process_down(&self) -> bool {
+    pub fn is_port_closed(&self) -> bool {
         matches!(self, ProbeFailure::ConnectionRefused)
     }
 

@@ -133,9 +133,7 @@ fn record_body(record: &JournalRecord, cluster: &str, uptime: Option<&BootRelati
             run_end_body(run_id, *outcome, text, unresolved_findings.as_ref())
         }
         JournalRecord::ClusterChanged(changed) => RecordBody::ClusterChange(changed.into()),
-        JournalRecord::PostStepRegression(regression) => {
-            RecordBody::PostStepRegression(regression_body(regression, cluster))
-        }
+        JournalRecord::PostStepRegression(details) => RecordBody::PostStepRegression(regression_body(details, cluster)),
         JournalRecord::OperatorCommand { operator, command } => {
             RecordBody::OperatorCommand(command_body(operator, command, uptime))
         }

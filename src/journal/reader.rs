@@ -18,7 +18,7 @@ use super::daily_cluster_uptime::{self, DailyClusterAvailability};
 use super::error::JournalError;
 use super::high_water_mark::HighWaterMarkFile;
 use super::row::{self, INTENT_READ_COLUMNS, RECORD_READ_COLUMNS, RecordRow, StepIntentRow};
-use super::state_transfer_on_rename::{CurrentOrFormerNode, machine_table};
+use super::state_transfer_on_rename::{KnownNode, machine_table};
 use super::{JOURNAL_FILE, schema};
 
 /// Maximum rows per page, even if the caller asks for more.
@@ -259,7 +259,7 @@ impl JournalReader {
     ///
     /// # Errors
     /// Fails if SQLite does.
-    pub fn known_machines(&self) -> Result<Vec<CurrentOrFormerNode>, JournalError> {
+    pub fn known_machines(&self) -> Result<Vec<KnownNode>, JournalError> {
         if self.version < schema::FIRST_VERSION_WITH_MACHINE_TABLE {
             return Ok(Vec::new());
         }

@@ -15,7 +15,7 @@ use serde_json::Value;
 use super::checksum;
 use super::daily_cluster_uptime::DailyClusterAvailability;
 use super::record_body::RecordBody;
-use super::state_transfer_on_rename::CurrentOrFormerNode;
+use super::state_transfer_on_rename::KnownNode;
 
 /// The newest version of a record's body that this build reads; versions count from 1.
 pub const RECORD_VERSION: u32 = 1;
@@ -147,7 +147,7 @@ pub struct WriteBatch {
     pub outcomes: Vec<StepOutcomeRow>,
     pub records: Vec<UnsavedRecord>,
     /// The machines monitored from this time on (Unix milliseconds). The journal records any renames that it detects.
-    pub timestamp_and_configured_nodes: Option<(i64, Vec<CurrentOrFormerNode>)>,
+    pub timestamp_and_configured_nodes: Option<(i64, Vec<KnownNode>)>,
     /// Monitored and outage minutes to add to each day's totals.
     pub cluster_availability_increments: Vec<DailyClusterAvailability>,
 }

@@ -13,7 +13,7 @@ use rusqlite::{Connection, Row};
 use super::reader::UnreadableRows;
 use super::record_body::{ApiRouteRecordBody, RecordBody};
 use super::row::{self, INTENT_READ_COLUMNS, RECORD_READ_COLUMNS, StepIntentRow, UnsavedRecord};
-use super::state_transfer_on_rename::{self, CurrentOrFormerNode};
+use super::state_transfer_on_rename::{self, KnownNode};
 
 /// The row limit of each query. Does not apply to rows that restrict later actions.
 const MAX_ROWS: u32 = 10_000;
@@ -46,7 +46,7 @@ pub struct JournalStartupState {
     /// The newest route of each cluster.
     pub latest_api_routes: BTreeMap<String, ApiRouteRecordBody>,
     /// The nodes that are or were monitored.
-    pub known_machines: Vec<CurrentOrFormerNode>,
+    pub known_machines: Vec<KnownNode>,
     /// Every regression, command and rename record, and the newest 10,000 other rows that show which incidents are open
     /// and how far escalations have progressed. Oldest first.
     pub records_to_replay: Vec<UnsavedRecord>,

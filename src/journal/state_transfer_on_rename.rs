@@ -36,7 +36,7 @@ const MAX_ABSENT_NODES: usize = 5_000;
 
 /// A node that is or was monitored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct CurrentOrFormerNode {
+pub struct KnownNode {
     pub cluster: String,
     /// Empty if an older journal names only the cluster.
     pub node_name: String,
@@ -154,46 +154,38 @@ impl ClusterRenameMapping {
     }
 }
 
-impl CurrentOrFormerNode {
-    fn has_same_address(&self, other: &CurrentOrFormerNode) -> bool {
+impl KnownNode {
+    fn has_same_address(&self, other: &KnownNode) -> bool {
         self.apiserver_address.is_some() && self.apiserver_address == other.apiserver_address
     }
 
     /// Whether this is the same node as `other`, given that their clusters are the same.
-    fn is_same_node(&self, other: &CurrentOrFormerNode) -> bool {
+    fn is_same_node(&self, other: &KnownNode) -> bool {
         self.node_name == other.node_name || self.has_same_address(other)
     }
 }
 
-type MachinesByCluster<'a> = BTreeMap<&'a str, Vec<&'a CurrentOrFormerNode>>;
+type MachinesByCluster<'a> = BTreeMap<&'a str, Vec<&'a KnownNode>>;
 
 /// Finds the successors of the `known` machines among those that are `configured` now. Also returns the new list of
 /// known machines. For `highest_run_number`, see [`RenamesRecordBody::highest_playbook_run_number`].
 pub fn detect_renames(
-    known: &[CurrentOrFormerNode],
-    configured: &[CurrentOrFormerNode],
+    known: &[KnownNode],
+    configured: &[KnownNode],
     highest_run_number: u64,
-) -> (RenamesRecordBody, Vec<CurrentOrFormerNode>) {
+) -> (RenamesRecordBody, Vec<KnownNode>) {
     let before = group_by_cluster(known);
     let after = group_by_cluster(configured);
     let cluster_by_address: BTreeMap<&String, &str> = configured
         .iter()
         .filter_map(|machine| Some((machine.apiserver_address.as_ref()?, &*machine.cluster)))
         .collect();
-    let certain_successors_of = |(name, nodes): (&&str, &Vec<&CurrentOrFormerNode>)| -> BTreeSet<&str> {
-        let by_address =
-            nodes.iter().filter_map(|machine| cluster_by_address.get(machine.apiserver_address.as_ref()?).copied());
-        by_address.chain(after.get_key_value(*name).map(|(name, _)| *name)).collect()
-    };
-    let certain_by_cluster: Vec<BTreeSet<&str>> = before.iter().map(certain_successors_of).collect();
+    let certain_by_cluster = certain_successors_by_cluster(&before, &after, &cluster_by_address);
     let was_configured =
         |name: &str| before.get(name).is_some_and(|nodes| nodes.iter().any(|machine| machine.is_in_current_config));
     let added: Vec<&str> = after.keys().copied().filter(|name| !known.is_empty() && !was_configured(name)).collect();
-    let added_without_predecessor: Vec<&str> = added
-        .iter()
-        .copied()
-        .filter(|new_cluster| !certain_by_cluster.iter().any(|names| names.contains(new_cluster)))
-        .collect();
+    let mut added_without_predecessor = added.clone();
+    added_without_predecessor.retain(|name| !certain_by_cluster.iter().any(|successors| successors.contains(name)));
     let nodes_of = |name: &str| after.get(name).into_iter().flatten().copied();
     let matcher = ClusterMatcher::new(&before, &after, &added_without_predecessor);
 
@@ -211,15 +203,12 @@ pub fn detect_renames(
         } else {
             Vec::new()
         };
-        let is_still_present = |earlier: &CurrentOrFormerNode| {
-            certain_successors
-                .iter()
-                .flat_map(|new_cluster| nodes_of(new_cluster))
-                .any(|current| earlier.is_same_node(current))
+        let is_still_present = |earlier: &KnownNode| {
+            certain_successors.iter().flat_map(|name| nodes_of(name)).any(|current| earlier.is_same_node(current))
         };
         let successor_in = |new_cluster: &str| {
             let is_certain = certain_successors.contains(new_cluster);
-            let is_confirmed = |earlier: &CurrentOrFormerNode| is_certain && is_still_present(earlier);
+            let is_confirmed = |earlier: &KnownNode| is_certain && is_still_present(earlier);
             ClusterRenameMapping {
                 old_cluster: old_cluster.to_owned(),
                 new_cluster: new_cluster.to_owned(),
@@ -236,7 +225,7 @@ pub fn detect_renames(
             certain_successors.get(old_cluster).or(certain_successors.first()).copied().unwrap_or(old_cluster);
         let gone = nodes.iter().filter(|earlier| earlier.apiserver_address.is_some() && !is_still_present(earlier));
         absent.extend(gone.map(|earlier| {
-            (earlier.is_in_current_config, CurrentOrFormerNode { cluster: cluster.to_owned(), ..(*earlier).clone() })
+            (earlier.is_in_current_config, KnownNode { cluster: cluster.to_owned(), ..(*earlier).clone() })
         }));
     }
     let removed = before.keys().filter(|name| was_configured(name) && !after.contains_key(*name));
@@ -253,21 +242,21 @@ pub fn detect_renames(
 /// Returns the names of each earlier node's successors in cluster `new_cluster`. `is_confirmed` says whether a node is
 /// known to be in that cluster now.
 fn node_successors(
-    earlier_nodes: &[&CurrentOrFormerNode],
+    earlier_nodes: &[&KnownNode],
     new_cluster: &str,
     before: &MachinesByCluster<'_>,
     after: &MachinesByCluster<'_>,
-    is_confirmed: impl Fn(&CurrentOrFormerNode) -> bool,
+    is_confirmed: impl Fn(&KnownNode) -> bool,
 ) -> BTreeMap<String, Vec<String>> {
     let current_nodes = || after.get(new_cluster).into_iter().flatten().copied();
-    let is_new = |current: &&CurrentOrFormerNode| {
+    let is_new = |current: &&KnownNode| {
         !earlier_nodes
             .iter()
             .copied()
             .chain(machines_in(before, new_cluster))
             .any(|earlier| earlier.is_same_node(current))
     };
-    let added_nodes: Vec<&CurrentOrFormerNode> = current_nodes().filter(is_new).collect();
+    let added_nodes: Vec<&KnownNode> = current_nodes().filter(is_new).collect();
     let named = earlier_nodes.iter().filter(|earlier| !earlier.node_name.is_empty());
     named
         .map(|earlier| {
@@ -277,20 +266,17 @@ fn node_successors(
 }
 
 /// Limits the absent nodes to [`MAX_ABSENT_NODES`]. Nodes whose flag is set were removed just now and are evicted last.
-fn absent_nodes_to_keep(mut absent: Vec<(bool, CurrentOrFormerNode)>) -> impl Iterator<Item = CurrentOrFormerNode> {
+fn absent_nodes_to_keep(mut absent: Vec<(bool, KnownNode)>) -> impl Iterator<Item = KnownNode> {
     absent.sort_by_key(|(was_just_removed, _)| !was_just_removed);
-    absent
-        .into_iter()
-        .take(MAX_ABSENT_NODES)
-        .map(|(_, machine)| CurrentOrFormerNode { is_in_current_config: false, ..machine })
+    absent.into_iter().take(MAX_ABSENT_NODES).map(|(_, machine)| KnownNode { is_in_current_config: false, ..machine })
 }
 
 /// Fills in identities. A node without a host name keeps the one known for its address, or else for its name. It gets
 /// the UUIDs known for either.
 fn with_host_names_and_uuids<'a>(
-    known: &'a [CurrentOrFormerNode],
-    configured: &'a [CurrentOrFormerNode],
-) -> impl Iterator<Item = CurrentOrFormerNode> {
+    known: &'a [KnownNode],
+    configured: &'a [KnownNode],
+) -> impl Iterator<Item = KnownNode> {
     let identified =
         || known.iter().filter(|earlier| earlier.host_name.is_some() || !earlier.firmware_uuids.is_empty());
     let by_address: BTreeMap<_, _> = identified().map(|earlier| (&earlier.apiserver_address, earlier)).collect();
@@ -299,7 +285,7 @@ fn with_host_names_and_uuids<'a>(
     configured.iter().map(move |current| {
         let same_address = by_address.get(&current.apiserver_address).copied();
         let same_name = by_name.get(&(&current.cluster, &current.node_name)).copied();
-        let mut merged = CurrentOrFormerNode { firmware_uuids: Vec::new(), ..current.clone() };
+        let mut merged = KnownNode { firmware_uuids: Vec::new(), ..current.clone() };
         for earlier in [same_address, same_name].into_iter().flatten() {
             if merged.host_name.is_none() {
                 merged.host_name.clone_from(&earlier.host_name);
@@ -315,9 +301,9 @@ fn with_host_names_and_uuids<'a>(
 /// Returns the names under which an earlier node counts among `nodes`, of which some are `added_nodes`.
 /// `is_still_present` is set if any cluster certainly contains the node.
 fn successor_names<'a>(
-    earlier: &CurrentOrFormerNode,
-    nodes: impl Iterator<Item = &'a CurrentOrFormerNode>,
-    added_nodes: &[&CurrentOrFormerNode],
+    earlier: &KnownNode,
+    nodes: impl Iterator<Item = &'a KnownNode>,
+    added_nodes: &[&KnownNode],
     is_still_present: bool,
 ) -> Vec<String> {
     let same: Vec<String> =
@@ -332,11 +318,27 @@ fn successor_names<'a>(
     names
 }
 
-fn machines_in<'a>(clusters: &MachinesByCluster<'a>, name: &str) -> impl Iterator<Item = &'a CurrentOrFormerNode> {
+fn machines_in<'a>(clusters: &MachinesByCluster<'a>, name: &str) -> impl Iterator<Item = &'a KnownNode> {
     clusters.get(name).into_iter().flatten().copied()
 }
 
-fn group_by_cluster(machines: &[CurrentOrFormerNode]) -> MachinesByCluster<'_> {
+/// Returns, for each cluster of `before` in order, the configured clusters that have its name or one of its addresses.
+fn certain_successors_by_cluster<'a>(
+    before: &MachinesByCluster<'_>,
+    after: &MachinesByCluster<'a>,
+    cluster_by_address: &BTreeMap<&String, &'a str>,
+) -> Vec<BTreeSet<&'a str>> {
+    let mut successors = Vec::new();
+    for (name, nodes) in before {
+        let by_address =
+            nodes.iter().filter_map(|node| cluster_by_address.get(node.apiserver_address.as_ref()?).copied());
+        let by_name = after.get_key_value(*name).map(|(name, _)| *name);
+        successors.push(by_address.chain(by_name).collect());
+    }
+    successors
+}
+
+fn group_by_cluster(machines: &[KnownNode]) -> MachinesByCluster<'_> {
     let mut clusters = MachinesByCluster::new();
     for machine in machines {
         clusters.entry(&machine.cluster).or_default().push(machine);

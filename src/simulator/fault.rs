@@ -49,13 +49,13 @@ pub enum FaultKind {
     /// A machine reboots.
     Reboot,
     /// A machine gets a tenth of the CPU that it needs.
-    ThrottleNodeCpu,
+    ThrottleCpu,
     /// A machine's hypervisor is overcommitted: its etcd misses every heartbeat.
     CpuStealDelaysEtcdHeartbeats,
     /// A machine has 3 GiB: the kernel kills its API server repeatedly.
     ApiserverOomKillLoop,
     /// Almost all of a machine's memory is in use.
-    MemoryNearlyFull,
+    LowMemory,
     /// A machine's clock is wrong by ten seconds.
     ClockSkew,
     /// defib cannot reach a healthy node.
@@ -135,10 +135,10 @@ pub const NON_HYPERVISOR_FAULTS: [(FaultKind, &str); 31] = [
     (FaultKind::HangUserspace, "hang-machine"),
     (FaultKind::PowerOff, "power-off"),
     (FaultKind::Reboot, "reboot"),
-    (FaultKind::ThrottleNodeCpu, "starve"),
+    (FaultKind::ThrottleCpu, "starve"),
     (FaultKind::CpuStealDelaysEtcdHeartbeats, "overcommit"),
     (FaultKind::ApiserverOomKillLoop, "small-machine"),
-    (FaultKind::MemoryNearlyFull, "short-memory"),
+    (FaultKind::LowMemory, "short-memory"),
     (FaultKind::ClockSkew, "wrong-clock"),
     (FaultKind::NodeUnreachableFromDefib, "hide-node"),
     (FaultKind::IsolateDefib, "isolate"),
@@ -235,14 +235,14 @@ impl FaultKind {
             FaultKind::HangUserspace => "all processes on the node hang; only the kernel responds",
             FaultKind::PowerOff => "the node is powered off",
             FaultKind::Reboot => "the node reboots",
-            FaultKind::ThrottleNodeCpu => "the node gets only 10% of the CPU time it needs",
+            FaultKind::ThrottleCpu => "the node gets only 10% of the CPU time it needs",
             FaultKind::CpuStealDelaysEtcdHeartbeats => {
                 "the hypervisor is overcommitted, so etcd misses every heartbeat"
             }
             FaultKind::ApiserverOomKillLoop => {
                 "the node has only 3 GiB of memory, so the API server is repeatedly OOM-killed"
             }
-            FaultKind::MemoryNearlyFull => "the node is almost out of memory",
+            FaultKind::LowMemory => "the node is almost out of memory",
             FaultKind::ClockSkew => "the node's clock is off by ten seconds",
             FaultKind::NodeUnreachableFromDefib => "the node is healthy but unreachable from defib",
             FaultKind::IsolateDefib => "defib loses all network connectivity",
@@ -467,10 +467,10 @@ fn set_machine_fault(node: &mut SimulatedNode, kind: FaultKind, active: bool, no
         FaultKind::PowerOff if node.machine_state == MachineState::Off => node.reboot(now),
         // A machine that is off stays off until it is switched on.
         FaultKind::Reboot if active && node.machine_state != MachineState::Off => node.reboot(now),
-        FaultKind::ThrottleNodeCpu => node.faults.is_cpu_starved = active,
+        FaultKind::ThrottleCpu => node.faults.is_cpu_starved = active,
         FaultKind::CpuStealDelaysEtcdHeartbeats => node.faults.is_host_overcommitted = active,
         FaultKind::ApiserverOomKillLoop => node.set_memory_undersized(active, now),
-        FaultKind::MemoryNearlyFull => node.faults.low_memory = active,
+        FaultKind::LowMemory => node.faults.low_memory = active,
         FaultKind::ClockSkew => node.faults.clock_offset_ms = if active { 10_000 } else { 0 },
         FaultKind::HangVipAgent if active && node.vip_agent.is_running() => node.vip_agent = ProcessState::Hung,
         FaultKind::HangVipAgent if !active && node.vip_agent == ProcessState::Hung => node.vip_agent = running,

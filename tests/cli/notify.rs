@@ -286,7 +286,7 @@ fn a_receiver_that_hangs_delays_nobody_and_its_address_is_in_no_log() {
 }
 
 #[test]
-fn an_address_can_be_a_credential_that_systemd_hands_over() {
+fn receiver_url_can_be_a_systemd_credential() {
     let mock_receiver = MockReceiver::with_status(200);
     let env = env_with_receivers(&mock_receiver, &[("ntfy", "/topic")]);
     env.replace_in_config("url-file: ntfy", "url-file: $CREDENTIALS_DIRECTORY/ntfy");

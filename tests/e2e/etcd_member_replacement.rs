@@ -157,8 +157,11 @@ pub(crate) fn replaces_corrupt_member(e2e: &E2eContext) {
         .map(|call| (call.argument, call.caller_roles, call.grpc_status))
         .collect();
     assert_eq!(calls, [("EPHEMERAL".to_owned(), "os:admin".to_owned(), "OK".to_owned())]);
-    let evidence =
-        std::fs::read_dir(second_config.journal_dir.join("evidence")).unwrap().flatten().map(|entry| entry.path());
+    assert_snapshot_has_original_value(&second_config);
+}
+
+fn assert_snapshot_has_original_value(config: &TestConfig) {
+    let evidence = std::fs::read_dir(config.journal_dir.join("evidence")).unwrap().flatten().map(|entry| entry.path());
     let snapshots: Vec<PathBuf> =
         evidence.filter(|path| path.extension().is_some_and(|extension| extension == "db")).collect();
     let [snapshot] = snapshots.as_slice() else { panic!("{snapshots:?}") };

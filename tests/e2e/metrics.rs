@@ -184,7 +184,7 @@ pub(crate) fn detects_slow_disk(e2e: &E2eContext) {
 }
 
 pub(crate) fn detects_cpu_steal(e2e: &E2eContext) {
-    let fault = LabFault::ThrottleNodeCpu(LabNode::Cp3);
+    let fault = LabFault::ThrottleCpu(LabNode::Cp3);
     e2e.run_on_defib_host(async || {
         let before = machine_metrics(e2e, LabNode::Cp3).await.cpu_times;
         e2e.lab.inject_fault(fault).unwrap();

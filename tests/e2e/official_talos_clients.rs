@@ -48,9 +48,10 @@ fn assert_calls(e2e: &E2eContext, talos_context: &str, node: LabNode, calls: &[E
     let responses = call_talos(e2e, talos_context, node, &requests);
     let mut failures = Vec::new();
     for ((_, _, request, code, text), response) in calls.iter().zip(&responses) {
+        let messages_with_unknown_protobuf_fields = &response["unknown"];
         let matches = response["code"] == *code
             && response["message"].as_str().is_some_and(|message| message.contains(text))
-            && response["unknown"] == json!([])
+            && *messages_with_unknown_protobuf_fields == json!([])
             && response.get("unreadable").is_none();
         if !matches {
             failures.push(format!("{request}: expected {code} {text:?}, got {response}"));

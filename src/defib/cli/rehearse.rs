@@ -155,10 +155,7 @@ pub(super) fn main(args: &RehearseArgs, config_file: &Path) -> CliExit {
     }
     let name = &args.scenario;
     let Some(scenario) = scenario::find_scenario(name) else {
-        let names: Vec<String> = scenario::all_scenarios().into_iter().map(|scenario| scenario.name).collect();
-        let hint = did_you_mean(name, names.iter().map(String::as_str));
-        let hint = hint.unwrap_or_else(|| "run `defib rehearse --list` to see all scenarios".to_owned());
-        print_error(&format!("defib: scenario {name} not found; {hint}"));
+        print_unknown_scenario_error(name);
         return CliExit::UsageError;
     };
     let playbooks = match playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, args.playbooks.as_deref()) {
@@ -220,6 +217,13 @@ pub(super) fn main(args: &RehearseArgs, config_file: &Path) -> CliExit {
         scenario,
     };
     run_rehearsal(args, &rehearsal, &dir)
+}
+
+fn print_unknown_scenario_error(name: &str) {
+    let names: Vec<String> = scenario::all_scenarios().into_iter().map(|scenario| scenario.name).collect();
+    let hint = did_you_mean(name, names.iter().map(String::as_str));
+    let hint = hint.unwrap_or_else(|| "run `defib rehearse --list` to see all scenarios".to_owned());
+    print_error(&format!("defib: scenario {name} not found; {hint}"));
 }
 
 /// Returns virtual seconds per real second. `None` means as fast as possible.

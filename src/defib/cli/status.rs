@@ -428,7 +428,7 @@ mod tests {
         );
         rows.remove(0);
         let text = rendered(&rows, Platform::Talos);
-        assert!(text.starts_with("✗ OUTAGE prod") && text.contains("is unreachable through the VIP"), "{text}");
+        assert!(text.starts_with("✗ OUTAGE prod") && text.contains("is unreachable at the VIP"), "{text}");
     }
 
     #[test]

@@ -16,7 +16,7 @@ use defib_engine::interface::record::JournalBatch;
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::observation::ClusterId;
 use defib_engine::time::ClockReading;
-use defib_journal::state_transfer_on_rename::{ClusterRenameMapping, CurrentOrFormerNode, RenamesRecordBody};
+use defib_journal::state_transfer_on_rename::{ClusterRenameMapping, KnownNode, RenamesRecordBody};
 use defib_journal::{RecordBody, WriteBatch, engine_output_to_rows, restore, state_transfer_on_rename};
 
 pub use self::host_names::map_host_names_to_nodes;
@@ -29,7 +29,7 @@ pub(super) struct PauseAndLimitStore {
     saved: SavedState,
     /// The reference time of the ages in `saved`.
     ages_computed_at: ClockReading,
-    known_machines: Vec<CurrentOrFormerNode>,
+    known_machines: Vec<KnownNode>,
     /// Whether `known_machines` has a host name or UUID that the journal lacks.
     has_unsaved_machine_identities: bool,
     /// When the current iteration of the engine's main loop began.
@@ -38,11 +38,7 @@ pub(super) struct PauseAndLimitStore {
 
 impl PauseAndLimitStore {
     /// Starts from the state restored from the journal.
-    pub(super) fn new(
-        mut saved: SavedState,
-        known_machines: Vec<CurrentOrFormerNode>,
-        now: ClockReading,
-    ) -> PauseAndLimitStore {
+    pub(super) fn new(mut saved: SavedState, known_machines: Vec<KnownNode>, now: ClockReading) -> PauseAndLimitStore {
         // Compute the ages once, so that later wall clock changes do not affect them.
         for (age, at) in restore::ages_with_timestamps_mut(&mut saved) {
             age.get_or_insert_with(|| now.wall.duration_since(at));
@@ -79,7 +75,7 @@ impl PauseAndLimitStore {
 
     /// Switches to the machines of this configuration. Returns the detected renames and the journal batch.
     pub(super) fn apply_config(&mut self, config: &Config, now: ClockReading) -> (RenamesRecordBody, WriteBatch) {
-        let configured: Vec<CurrentOrFormerNode> = config.clusters.iter().flat_map(configured_machines).collect();
+        let configured: Vec<KnownNode> = config.clusters.iter().flat_map(configured_machines).collect();
         let (renames, known_machines) =
             state_transfer_on_rename::detect_renames(&self.known_machines, &configured, self.last_run_number());
         self.known_machines = known_machines;
@@ -114,7 +110,7 @@ impl PauseAndLimitStore {
 
     /// Returns the Unix time in milliseconds and the configured machines, if any has reported a host name or UUID that
     /// is not yet journaled.
-    pub(super) fn take_unsaved_node_identities(&mut self) -> Option<(i64, Vec<CurrentOrFormerNode>)> {
+    pub(super) fn take_unsaved_node_identities(&mut self) -> Option<(i64, Vec<KnownNode>)> {
         if !self.has_unsaved_machine_identities {
             return None;
         }
@@ -122,18 +118,18 @@ impl PauseAndLimitStore {
         Some(self.timestamp_and_configured_machines(self.iteration_started_at))
     }
 
-    fn timestamp_and_configured_machines(&self, now: ClockReading) -> (i64, Vec<CurrentOrFormerNode>) {
+    fn timestamp_and_configured_machines(&self, now: ClockReading) -> (i64, Vec<KnownNode>) {
         (now.wall.0, self.known_machines.iter().filter(|machine| machine.is_in_current_config).cloned().collect())
     }
 }
 
-fn configured_machines(cluster: &ClusterConfig) -> impl Iterator<Item = CurrentOrFormerNode> {
-    let machine = |node: &NodeConfig| CurrentOrFormerNode {
+fn configured_machines(cluster: &ClusterConfig) -> impl Iterator<Item = KnownNode> {
+    let machine = |node: &NodeConfig| KnownNode {
         cluster: cluster.name.clone(),
         node_name: node.name.clone(),
         apiserver_address: Some(SocketAddr::new(node.address, cluster.ports.apiserver).to_string()),
         is_in_current_config: true,
-        ..CurrentOrFormerNode::default()
+        ..KnownNode::default()
     };
     cluster.nodes.iter().map(machine)
 }

@@ -255,27 +255,7 @@ impl<Backend: ClusterBackend> EngineIo for DaemonEngineIo<Backend> {
             recorder.record_batch(&batch);
         }
         metrics::count_finished_runs(&batch);
-        for record in &batch.records {
-            // Notifications are sent elsewhere. These lines are for operators who only read the log.
-            match record {
-                JournalRecord::RunEnded {
-                    run_id: run,
-                    outcome: RunOutcome::Failed | RunOutcome::FindingRecurred,
-                    text,
-                    ..
-                } => {
-                    tracing::error!(cluster = batch.cluster, run, "{text}; operator action is required");
-                }
-                JournalRecord::PostStepRegression(regression) => {
-                    tracing::error!(
-                        cluster = batch.cluster,
-                        run = regression.run_id,
-                        "{regression}; operator action is required"
-                    );
-                }
-                _ => {}
-            }
-        }
+        log_failed_repairs(&batch);
         for intent in &batch.step_intents {
             let entry = StepAwaitingOutcome {
                 cluster: intent.cluster.clone(),
@@ -368,6 +348,30 @@ impl<Backend: ClusterBackend> EngineIo for DaemonEngineIo<Backend> {
 
     fn reply_to_command(&mut self, request_id: u64, reply: CommandReply) {
         self.pending_replies.send_reply(request_id, reply);
+    }
+}
+
+/// Notifications are sent elsewhere. These lines are for operators who only read the log.
+fn log_failed_repairs(batch: &JournalBatch) {
+    for record in &batch.records {
+        match record {
+            JournalRecord::RunEnded {
+                run_id: run,
+                outcome: RunOutcome::Failed | RunOutcome::FindingRecurred,
+                text,
+                ..
+            } => {
+                tracing::error!(cluster = batch.cluster, run, "{text}; operator action is required");
+            }
+            JournalRecord::PostStepRegression(regression) => {
+                tracing::error!(
+                    cluster = batch.cluster,
+                    run = regression.run_id,
+                    "{regression}; operator action is required"
+                );
+            }
+            _ => {}
+        }
     }
 }
 

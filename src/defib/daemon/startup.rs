@@ -2,7 +2,7 @@
 
 use defib_config::Config;
 use defib_engine::interface::saved_state::SavedState;
-use defib_journal::state_transfer_on_rename::{CurrentOrFormerNode, RenamesRecordBody};
+use defib_journal::state_transfer_on_rename::{KnownNode, RenamesRecordBody};
 use defib_journal::{Journal, JournalError, JournalReader, OpenedJournal, WriteBatch, heartbeat, restore};
 use defib_system::clock;
 use defib_system::clock::Clock;
@@ -48,7 +48,7 @@ impl DaemonStartupState {
     fn new(
         journal: Result<Journal, JournalError>,
         saved: SavedState,
-        previously_monitored_nodes: Vec<CurrentOrFormerNode>,
+        previously_monitored_nodes: Vec<KnownNode>,
         config: &Config,
         clock: Clock,
     ) -> DaemonStartupState {

@@ -46,7 +46,7 @@ impl EscalationTracker {
     }
 
     /// Treats all failures as restored, as after a restart of defib, because the observations were discarded.
-    pub(crate) fn mark_failures_unconfirmed(&mut self) {
+    pub(crate) fn keep_failures_until_probed_again(&mut self) {
         self.unconfirmed_restored_failures.append(&mut self.open_findings_by_failed_playbook);
     }
 

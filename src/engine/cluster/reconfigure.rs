@@ -76,7 +76,7 @@ impl ClusterEngine {
                 self.past_runs.circuit_breaker.unacknowledged_regression().cloned(),
             );
             self.incidents.forget_observations();
-            self.past_runs.escalations.mark_failures_unconfirmed();
+            self.past_runs.escalations.keep_failures_until_probed_again();
             self.status = ClusterStatus::default();
         }
         self.observation_state

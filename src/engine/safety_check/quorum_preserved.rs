@@ -124,7 +124,7 @@ fn check_single_cluster(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
 fn prove_member_stopped(ctx: &SafetyCheckContext<'_>, serving: usize) -> Result<Option<ReasonMessage>, Blocker> {
     let view = &ctx.view;
     let status = view.lookup_node_probe(ctx.target_node, ProbeKind::EtcdStatus);
-    if status.failure().is_some_and(|failure| failure.proves_process_down()) {
+    if status.failure().is_some_and(|failure| failure.is_port_closed()) {
         let etcd = view.node_probe_data::<NodeServices>(ctx.target_node).ok().and_then(NodeServices::etcd);
         if etcd.is_some_and(|etcd| !etcd.is_running()) {
             return Ok(Some(reason!("etcd on {node} is already down", node = ctx.target_node)));

@@ -21,7 +21,7 @@ pub(crate) struct MemberLiveness {
     /// The send time of the first request for which the member accepted the connection but did not respond.
     pub(crate) unresponsive_since: Option<MonotonicTime>,
     /// The send time of the first request to which not even the member's machine responded.
-    pub(crate) unreachable_since: Option<MonotonicTime>,
+    pub(crate) machine_unreachable_since: Option<MonotonicTime>,
     /// Since when reads through the member have succeeded without interruption.
     pub(crate) serving_since: Option<MonotonicTime>,
     /// A read through the member has succeeded at this address.
@@ -52,17 +52,15 @@ impl MemberLivenessTracker {
                 let handshake_ok = *failure == ProbeFailure::Timeout(TimeoutStage::Response)
                     && observation.access_route == ProbeAccessRoute::NodeAddress;
                 state.has_current_process_responded = handshake_ok
-                    || state.has_current_process_responded
-                        && failure.proves_machine_up()
-                        && !failure.proves_process_down();
+                    || state.has_current_process_responded && failure.proves_machine_up() && !failure.is_port_closed();
                 state.unresponsive_since = since(failure.is_process_unresponsive(), state.unresponsive_since);
-                state.unreachable_since = since(!failure.proves_machine_up(), state.unreachable_since);
+                state.machine_unreachable_since = since(!failure.proves_machine_up(), state.machine_unreachable_since);
             }
             (ProbeKind::EtcdStatus, outcome) => {
                 *state = MemberLiveness {
                     has_current_process_responded: matches!(outcome, ProbeOutcome::Healthy(_)),
                     unresponsive_since: None,
-                    unreachable_since: None,
+                    machine_unreachable_since: None,
                     has_ever_accepted_connection: state.has_ever_accepted_connection || outcome.has_responded(),
                     ..*state
                 };

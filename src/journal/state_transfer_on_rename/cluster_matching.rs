@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{CurrentOrFormerNode, MachinesByCluster};
+use super::{KnownNode, MachinesByCluster};
 
 /// The clusters before and after a change of the configuration.
 pub(super) struct ClusterMatcher<'a> {
@@ -52,7 +52,7 @@ impl<'a> ClusterMatcher<'a> {
         &self,
         cluster_by_address: &BTreeMap<&String, &'a str>,
     ) -> BTreeMap<String, String> {
-        let new_name = |(&old_cluster, nodes): (&&'a str, &Vec<&CurrentOrFormerNode>)| {
+        let new_name = |(&old_cluster, nodes): (&&'a str, &Vec<&KnownNode>)| {
             let names: BTreeSet<&str> = if self.lacks_addresses(old_cluster) {
                 self.possible_successors(old_cluster)
                     .into_iter()

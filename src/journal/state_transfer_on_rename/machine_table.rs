@@ -3,19 +3,19 @@
 
 use rusqlite::{Connection, params};
 
-use super::{CurrentOrFormerNode, RenamesRecordBody, detect_renames, detect_renames_by_uuid, numeric_suffix};
+use super::{KnownNode, RenamesRecordBody, detect_renames, detect_renames_by_uuid, numeric_suffix};
 use crate::row::column_text;
 
 const COLUMNS: &str = "cluster, node, address, watched, host_name, uuids";
 
 /// The known machines, in the order in which they were written. A reader may find the table without its last column.
-pub(crate) fn load_machines(connection: &Connection) -> rusqlite::Result<Vec<CurrentOrFormerNode>> {
+pub(crate) fn load_machines(connection: &Connection) -> rusqlite::Result<Vec<KnownNode>> {
     let mut statement = connection.prepare("SELECT * FROM machine ORDER BY rowid")?;
     let from_row = |row: &rusqlite::Row<'_>| {
         let apiserver_address = column_text(row, 2).ok();
         let host_name = column_text(row, 4).ok();
         let firmware_uuids = column_text(row, 5).unwrap_or_default().split_whitespace().map(str::to_owned).collect();
-        Ok(CurrentOrFormerNode {
+        Ok(KnownNode {
             cluster: column_text(row, 0)?,
             node_name: column_text(row, 1)?,
             apiserver_address,
@@ -32,7 +32,7 @@ pub(crate) fn load_machines(connection: &Connection) -> rusqlite::Result<Vec<Cur
 /// next one.
 pub(crate) fn save_nodes_and_detect_renames(
     connection: &Connection,
-    configured: &[CurrentOrFormerNode],
+    configured: &[KnownNode],
 ) -> rusqlite::Result<Vec<RenamesRecordBody>> {
     let before = load_machines(connection)?;
     // The number of the latest playbook run is filled in below, once the table is known to have changed.

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ClusterRenameMapping, CurrentOrFormerNode, RenamesRecordBody};
+use super::{ClusterRenameMapping, KnownNode, RenamesRecordBody};
 
 /// The maximum number of UUIDs kept per node. Includes those of earlier machines, which may return under another name.
 const MAX_UUIDS: usize = 4;
@@ -17,7 +17,7 @@ const PLACEHOLDER_UUIDS: [&str; 3] = [
     "03000200-0400-0500-0006-000700080009",
 ];
 
-impl CurrentOrFormerNode {
+impl KnownNode {
     /// Whether `uuid` is valid and the node has not reported it yet.
     pub fn is_new_uuid(&self, uuid: &str) -> bool {
         let is_uuid = uuid.len() == 36 && uuid.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
@@ -35,7 +35,7 @@ impl CurrentOrFormerNode {
 /// Records this UUID for `known_nodes[index]`. The node becomes the *successor* of every other node that had the UUID:
 /// it inherits their rate limit usage, and its cluster inherits the pauses of their clusters.
 pub fn detect_renames_by_uuid(
-    known_nodes: &mut [CurrentOrFormerNode],
+    known_nodes: &mut [KnownNode],
     index: usize,
     uuid: &str,
     highest_playbook_run_number: u64,
@@ -47,7 +47,7 @@ pub fn detect_renames_by_uuid(
     machine.add_uuid(uuid);
     let new_cluster = machine.cluster.clone();
     let new_node_name = machine.node_name.clone();
-    let had_uuid = |earlier: &CurrentOrFormerNode| {
+    let had_uuid = |earlier: &KnownNode| {
         earlier.firmware_uuids.iter().any(|known_uuid| known_uuid == uuid)
             && (&earlier.cluster, &earlier.node_name) != (&new_cluster, &new_node_name)
     };

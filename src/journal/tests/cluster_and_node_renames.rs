@@ -4,7 +4,7 @@ use defib_engine::interface::saved_state::SavedState;
 
 use super::*;
 use crate::DailyClusterAvailability;
-use crate::state_transfer_on_rename::CurrentOrFormerNode;
+use crate::state_transfer_on_rename::KnownNode;
 
 /// A journal and the process that has it open.
 struct JournalFixture {
@@ -33,7 +33,7 @@ impl JournalFixture {
             let spec = parts.next().unwrap();
             let firmware_uuids = parts.map(|end| format!("00000000-0000-0000-0000-{end:0>12}")).collect();
             let [cluster, node, address] = spec.split(['/', '@']).collect::<Vec<_>>()[..] else { panic!("{spec}") };
-            CurrentOrFormerNode {
+            KnownNode {
                 cluster: cluster.to_owned(),
                 node_name: node.to_owned(),
                 apiserver_address: Some(address.to_owned()),
@@ -301,7 +301,7 @@ fn a_host_name_stays_with_the_address_or_else_with_the_name() {
         let mut fixture = JournalFixture::new("a/x@1");
         fixture.restart();
         let known = fixture.opened.as_ref().unwrap().startup_state.known_machines[0].clone();
-        let named = CurrentOrFormerNode { host_name: Some("talos-7f1".to_owned()), ..known };
+        let named = KnownNode { host_name: Some("talos-7f1".to_owned()), ..known };
         fixture
             .write(WriteBatch { timestamp_and_configured_nodes: Some((NOW.0, vec![named])), ..WriteBatch::default() })
             .configure(new_config);

@@ -292,11 +292,8 @@ impl ClusterNotificationState {
     ) -> NotificationBody {
         let previous = self.previous_in_thread(at);
         let incident = state.incidents.iter().find(|incident| Some(&incident.root_cause) == state.root_cause.as_ref());
-        let outage_id = match (previous, incident) {
-            (Some(notice), _) => notice.outage_id.clone(),
-            (None, Some(incident)) => incident.incident.clone(),
-            (None, None) => "unknown".to_owned(),
-        };
+        let incident_id = incident.map_or("unknown", |incident| incident.incident.as_str());
+        let outage_id = previous.map_or(incident_id, |notice| notice.outage_id.as_str()).to_owned();
         let outage_started_at_ms =
             previous.map(|notice| notice.outage_started_at_ms).or(state.headline.since_ms).unwrap_or(wall.0);
         let outage = state.headline.recent_outage.as_ref();
@@ -332,13 +329,10 @@ impl ClusterNotificationState {
         let (title_prefix, key_prefix) =
             if state.simulated { ("REHEARSAL ", state.daemon_instance_id.as_str()) } else { ("", "") };
         let renamed_from = self.unresolved_notification().and_then(|open| open.renamed_from.clone());
+        let original_name = renamed_from.as_ref().unwrap_or(&state.cluster);
         let new_ack_token = || acknowledge::new_ack_token(wall.0, &status);
         NotificationBody {
-            idempotency_key: format!(
-                "{key_prefix}{}/{outage_id}/{}",
-                renamed_from.as_ref().unwrap_or(&state.cluster),
-                wall.0
-            ),
+            idempotency_key: format!("{key_prefix}{original_name}/{outage_id}/{}", wall.0),
             event,
             cluster: state.cluster.clone(),
             renamed_from,
@@ -373,9 +367,9 @@ impl ClusterNotificationState {
         }
         if notice.is_recovery_or_test() {
             self.recovery_summary.forget_cause();
-            self.recovery_summary.forget_actions(MonotonicMs::MAX);
+            self.recovery_summary.forget_actions_before(MonotonicMs::MAX);
         } else if opens_thread {
-            self.recovery_summary.forget_actions(at - MAX_ACTION_UPDATE_AGE);
+            self.recovery_summary.forget_actions_before(at - MAX_ACTION_UPDATE_AGE);
         }
         self.deteriorations += u32::from(
             opens_thread || matches!(notice.event, NotificationEvent::Outage | NotificationEvent::HealthUnknown),

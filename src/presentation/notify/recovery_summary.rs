@@ -70,7 +70,7 @@ impl RecoverySummary {
     }
 
     /// Forgets the actions up to `until`, which belong to an earlier outage.
-    pub(super) fn forget_actions(&mut self, until: MonotonicMs) {
+    pub(super) fn forget_actions_before(&mut self, until: MonotonicMs) {
         for run in &mut self.runs {
             run.acted_at.take_if(|at| *at <= until);
         }

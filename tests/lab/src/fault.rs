@@ -45,7 +45,7 @@ pub enum LabFault {
     /// A whole node is suspended and disconnected.
     FreezeAndDisconnect(LabNode),
     /// A node has a small fraction of a CPU.
-    ThrottleNodeCpu(LabNode),
+    ThrottleCpu(LabNode),
     /// A node's etcd is limited to a few writes per second.
     SlowDisk(LabNode),
     /// The clock that a node's machined reports is skewed by this many ms.
@@ -109,7 +109,7 @@ pub enum LabFaultKind {
     /// `freeze`
     FreezeAndDisconnect,
     /// `starve`
-    ThrottleNodeCpu,
+    ThrottleCpu,
     /// `slow-disk`
     SlowDisk,
     /// `clock=MS`, or `clock`
@@ -139,7 +139,7 @@ impl LabFaultKind {
             (Self::Kill(component), Some(node)) => Some(LabFault::Kill(node, component)),
             (Self::Hang(component), Some(node)) => Some(LabFault::Hang(node, component)),
             (Self::FreezeAndDisconnect, Some(node)) => Some(LabFault::FreezeAndDisconnect(node)),
-            (Self::ThrottleNodeCpu, Some(node)) => Some(LabFault::ThrottleNodeCpu(node)),
+            (Self::ThrottleCpu, Some(node)) => Some(LabFault::ThrottleCpu(node)),
             (Self::SlowDisk, Some(node)) => Some(LabFault::SlowDisk(node)),
             (Self::SkewClock(skew_ms), Some(node)) => Some(LabFault::SkewClock(node, skew_ms)),
             (Self::CloseTalosPort, Some(node)) => Some(LabFault::CloseTalosPort(node)),
@@ -157,7 +157,7 @@ impl FromStr for LabFaultKind {
         match text {
             "freeze" => Some(Self::FreezeAndDisconnect),
             "hang" => Some(Self::Hang(None)),
-            "starve" => Some(Self::ThrottleNodeCpu),
+            "starve" => Some(Self::ThrottleCpu),
             "slow-disk" => Some(Self::SlowDisk),
             "clock" => Some(Self::SkewClock(DEFAULT_CLOCK_SKEW_MS)),
             "no-talos" => Some(Self::CloseTalosPort),
@@ -188,7 +188,7 @@ impl fmt::Display for LabFault {
             Self::Hang(node, Some(component)) => write!(f, "hang-{component} {node}"),
             Self::Hang(node, None) => write!(f, "hang {node}"),
             Self::FreezeAndDisconnect(node) => write!(f, "freeze {node}"),
-            Self::ThrottleNodeCpu(node) => write!(f, "starve {node}"),
+            Self::ThrottleCpu(node) => write!(f, "starve {node}"),
             Self::SlowDisk(node) => write!(f, "slow-disk {node}"),
             Self::SkewClock(node, skew_ms) => write!(f, "clock={skew_ms} {node}"),
             Self::CloseTalosPort(node) => write!(f, "no-talos {node}"),
@@ -220,7 +220,7 @@ pub(crate) fn inject_fault(fault: LabFault, lab: &Lab) -> Result<(), FaultError>
             network::set_link_up(layout, LabNamespace::Node(node), false)?;
             Ok(cgroups.freeze(&node_cgroup(node, None))?)
         }
-        LabFault::ThrottleNodeCpu(node) => {
+        LabFault::ThrottleCpu(node) => {
             Ok(cgroup_limits::set_cpu_quota(cgroups, &node_cgroup(node, None), Some(STARVED_NODE_CPU_PERCENT))?)
         }
         LabFault::SlowDisk(node) => {
@@ -272,7 +272,7 @@ pub(crate) fn remove_fault(fault: LabFault, lab: &Lab) -> Result<(), FaultError>
             cgroups.thaw(&node_cgroup(node, None))?;
             Ok(network::set_link_up(layout, LabNamespace::Node(node), true)?)
         }
-        LabFault::ThrottleNodeCpu(node) => Ok(cgroup_limits::set_cpu_quota(cgroups, &node_cgroup(node, None), None)?),
+        LabFault::ThrottleCpu(node) => Ok(cgroup_limits::set_cpu_quota(cgroups, &node_cgroup(node, None), None)?),
         LabFault::SlowDisk(node) => {
             let etcd = node_cgroup(node, Some(LabComponent::Etcd));
             // An in-memory lab was never throttled.
@@ -302,7 +302,7 @@ pub(crate) fn active_faults(layout: &LabLayout, cgroups: &CgroupHierarchies) -> 
     let mut faults = Vec::new();
     for node in layout.nodes() {
         if cgroup_limits::has_cpu_quota(cgroups, &node_cgroup(node, None)) {
-            faults.push(LabFault::ThrottleNodeCpu(node));
+            faults.push(LabFault::ThrottleCpu(node));
         }
         if cgroup_limits::has_write_iops_limit(cgroups, &node_cgroup(node, Some(LabComponent::Etcd))) {
             faults.push(LabFault::SlowDisk(node));

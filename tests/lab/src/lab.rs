@@ -384,7 +384,7 @@ impl Lab {
             // Removing `FreezeAndDisconnect` also resumes hung components, because it thaws the whole node.
             for fault in [
                 LabFault::FreezeAndDisconnect(node),
-                LabFault::ThrottleNodeCpu(node),
+                LabFault::ThrottleCpu(node),
                 LabFault::SlowDisk(node),
                 LabFault::SkewClock(node, 0),
                 LabFault::CloseTalosPort(node),

@@ -119,7 +119,7 @@ impl ProxmoxVmHandle {
         let is_endpoint = host.is_some_and(|host| self.driver.client.has_endpoint_on_host(host));
         match error {
             ProbeError::ServerFailed(failure)
-                if failure.proves_process_down() || !failure.proves_machine_up() && !is_endpoint =>
+                if failure.is_port_closed() || !failure.proves_machine_up() && !is_endpoint =>
             {
                 unknown_state_error(format!("no endpoint of {} is responding ({failure})", self.driver.name))
             }

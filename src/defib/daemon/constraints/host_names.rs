@@ -9,7 +9,7 @@
 use defib_config::Config;
 use defib_engine::interface::event::EngineEvent;
 use defib_engine::observation::{MachineIdentity, Observation, ProbeData, ProbeOutcome, ProbeTarget};
-use defib_journal::state_transfer_on_rename::CurrentOrFormerNode;
+use defib_journal::state_transfer_on_rename::KnownNode;
 use defib_journal::{JournalReader, state_transfer_on_rename};
 
 use super::{PauseAndLimitStore, configured_machines};
@@ -20,7 +20,7 @@ impl PauseAndLimitStore {
         let EngineEvent::ProbeCompleted(observation) = event else { return };
         let Some(index) = apply_node_name(&mut self.known_machines, observation) else { return };
         self.has_unsaved_machine_identities = true;
-        if let Some(CurrentOrFormerNode { cluster, node_name: node, host_name: Some(host_name), .. }) =
+        if let Some(KnownNode { cluster, node_name: node, host_name: Some(host_name), .. }) =
             self.known_machines.get(index)
             && !(MachineIdentity { host_name: host_name.clone(), ..MachineIdentity::default() })
                 .has_hostname_of_node(node)
@@ -34,7 +34,7 @@ impl PauseAndLimitStore {
 
     /// Returns the host name that a node's machine first reported.
     pub(in crate::daemon) fn first_reported_host_name(&self, cluster: &str, node: &str) -> Option<&str> {
-        let is_target = |machine: &&CurrentOrFormerNode| {
+        let is_target = |machine: &&KnownNode| {
             machine.is_in_current_config && machine.cluster == cluster && machine.node_name == node
         };
         self.known_machines.iter().find(is_target)?.host_name.as_deref()
@@ -46,7 +46,7 @@ impl PauseAndLimitStore {
 pub fn map_host_names_to_nodes(config: &Config, observations: &[Observation]) -> Vec<Observation> {
     let known_machines =
         JournalReader::open(&config.journal_dir).and_then(|reader| reader.known_machines()).unwrap_or_default();
-    let configured_nodes: Vec<CurrentOrFormerNode> = config.clusters.iter().flat_map(configured_machines).collect();
+    let configured_nodes: Vec<KnownNode> = config.clusters.iter().flat_map(configured_machines).collect();
     let highest_run_number = 0;
     let (_, mut known_machines) =
         state_transfer_on_rename::detect_renames(&known_machines, &configured_nodes, highest_run_number);
@@ -58,7 +58,7 @@ pub fn map_host_names_to_nodes(config: &Config, observations: &[Observation]) ->
 }
 
 /// Replaces the reported host name with the node name. Returns the node's index if its host name is new.
-fn apply_node_name(known_machines: &mut [CurrentOrFormerNode], observation: &mut Observation) -> Option<usize> {
+fn apply_node_name(known_machines: &mut [KnownNode], observation: &mut Observation) -> Option<usize> {
     let Observation {
         target: ProbeTarget::Node(cluster, node),
         outcome: ProbeOutcome::Healthy(ProbeData::MachineIdentity(identity)),
@@ -67,7 +67,7 @@ fn apply_node_name(known_machines: &mut [CurrentOrFormerNode], observation: &mut
     else {
         return None;
     };
-    let in_cluster = |entry: &CurrentOrFormerNode| entry.is_in_current_config && entry.cluster == *cluster;
+    let in_cluster = |entry: &KnownNode| entry.is_in_current_config && entry.cluster == *cluster;
     let is_new_name = pin_and_replace_host_name(
         known_machines.iter_mut().filter(|entry| in_cluster(entry)).collect(),
         node,
@@ -81,16 +81,12 @@ fn apply_node_name(known_machines: &mut [CurrentOrFormerNode], observation: &mut
 
 /// Finds the node that `identity` belongs to and replaces its host name with the node name. Returns true if this stored
 /// a new host name for `node`, at whose address the identity was reported.
-fn pin_and_replace_host_name(
-    mut nodes: Vec<&mut CurrentOrFormerNode>,
-    node: &str,
-    identity: &mut MachineIdentity,
-) -> bool {
+fn pin_and_replace_host_name(mut nodes: Vec<&mut KnownNode>, node: &str, identity: &mut MachineIdentity) -> bool {
     if identity.host_name.is_empty() || !identity.certificate_matches_host_name() {
         return false;
     }
     let has_reported =
-        |entry: &CurrentOrFormerNode| entry.host_name.as_ref().is_some_and(|name| identity.has_hostname_of_node(name));
+        |entry: &KnownNode| entry.host_name.as_ref().is_some_and(|name| identity.has_hostname_of_node(name));
     // The configuration comes first: an operator accepts another machine by giving the node its host name.
     let index_by_node_name = nodes.iter().position(|entry| identity.has_hostname_of_node(&entry.node_name));
     let known_index = index_by_node_name.or_else(|| nodes.iter().position(|entry| has_reported(entry)));
@@ -141,7 +137,7 @@ mod tests {
         assert_eq!(map_host_names_to_nodes(&config, &observe("talos-000")), observe("cp1"), "a daemon would accept it");
         assert!(!config.journal_dir.exists());
 
-        let with_host_name = |machine| CurrentOrFormerNode { host_name: Some("talos-7f1".to_owned()), ..machine };
+        let with_host_name = |machine| KnownNode { host_name: Some("talos-7f1".to_owned()), ..machine };
         let watched = Some((0, configured_machines(&config.clusters[0]).map(with_host_name).collect()));
         let journal = Journal::open(&config.journal_dir, UnixMs(0)).unwrap().journal;
         journal.append(WriteBatch { timestamp_and_configured_nodes: watched, ..WriteBatch::default() }, drop);
@@ -152,8 +148,7 @@ mod tests {
 
     #[test]
     fn first_host_name_is_pinned() {
-        let mut nodes = ["cp1", "cp2"]
-            .map(|node| CurrentOrFormerNode { node_name: node.to_owned(), ..CurrentOrFormerNode::default() });
+        let mut nodes = ["cp1", "cp2"].map(|node| KnownNode { node_name: node.to_owned(), ..KnownNode::default() });
         for (node_name, host_name, certificate, expected_name, expect_new_name) in [
             ("cp1", "cp2", "", "cp2", false),
             ("cp1", "talos-7f1", "talos-000", "talos-7f1", false),

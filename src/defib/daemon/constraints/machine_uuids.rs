@@ -11,7 +11,7 @@ use defib_engine::interface::event::EngineEvent;
 use defib_engine::observation::{ClusterId, Observation, ProbeData, ProbeOutcome, ProbeTarget, UnknownStateCause};
 use defib_engine::time::ClockReading;
 use defib_journal::state_transfer_on_rename;
-use defib_journal::state_transfer_on_rename::CurrentOrFormerNode;
+use defib_journal::state_transfer_on_rename::KnownNode;
 
 use crate::daemon::ClusterBackend;
 use crate::daemon::engine_ports::DaemonEngineIo;
@@ -33,7 +33,7 @@ impl<Backend: ClusterBackend> EngineDriver<DaemonEngineIo<Backend>> {
         let Some(uuid) = machine_uuid(outcome, node) else { return };
         let has_active_run = self.cluster_status(cluster).is_some_and(|status| status.active_run.is_some());
         let pauses_and_limits = &mut self.io.pauses_and_limits;
-        let is_new_uuid = |machine: &CurrentOrFormerNode| {
+        let is_new_uuid = |machine: &KnownNode| {
             machine.is_in_current_config
                 && machine.cluster == *cluster
                 && machine.node_name == *node

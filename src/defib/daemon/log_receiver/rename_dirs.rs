@@ -60,7 +60,7 @@ fn move_merging(from: &Path, to: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use defib_journal::state_transfer_on_rename::{CurrentOrFormerNode, detect_renames};
+    use defib_journal::state_transfer_on_rename::{KnownNode, detect_renames};
 
     use super::*;
 
@@ -75,12 +75,12 @@ mod tests {
             fs::create_dir_all(path(from).parent().unwrap()).unwrap();
             fs::write(path(from), from).unwrap();
         }
-        let machine = |[cluster, node, address]: [&str; 3]| CurrentOrFormerNode {
+        let machine = |[cluster, node, address]: [&str; 3]| KnownNode {
             cluster: cluster.to_owned(),
             node_name: node.to_owned(),
             apiserver_address: Some(address.to_owned()),
             is_in_current_config: true,
-            ..CurrentOrFormerNode::default()
+            ..KnownNode::default()
         };
         let before = [["a", "x", "1"], ["b", "y", "2"]];
         let after = [["b", "z", "1"], ["a", "y", "2"]];

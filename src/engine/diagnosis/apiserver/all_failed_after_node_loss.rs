@@ -48,11 +48,11 @@ const ELECTION_TIME: Duration = Duration::from_secs(10);
 /// Returns since when neither the node's etcd nor its API server has responded.
 fn lost_since(view: &ClusterView<'_>, node: &NodeName) -> Option<MonotonicTime> {
     let lookup = view.lookup_node_probe(node, ProbeKind::Apiserver);
-    if lookup.failure()?.proves_process_down() {
+    if lookup.failure()?.is_port_closed() {
         return None;
     }
     let liveness = view.observations.etcd_member_liveness.get(node);
-    liveness.unreachable_since.or(liveness.unresponsive_since)
+    liveness.machine_unreachable_since.or(liveness.unresponsive_since)
 }
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
@@ -61,7 +61,8 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
         return RuleVerdict::ConditionAbsent;
     };
     let failed_after = |failure: &ApiserverFailure| {
-        // A failure in the same second shares a cause with that machine. Only the etcd check fails that soon.
+        // A server that failed at the same time as the machine shares its cause, and does not count. A failed etcd
+        // check is the exception, because it follows the loss of a member immediately.
         let tolerance = if failure.failed_etcd_check() { ELECTION_TIME } else { Duration::ZERO };
         let follows = |at: MonotonicTime| since < at + tolerance && at <= since + CASCADE_WINDOW;
         failure.last_ready_at.is_some_and(|at| follows(at) && view.now.duration_since(at) >= ELECTION_TIME)

@@ -45,7 +45,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     let is_running = view.is_apiserver_running(node);
     let details = describe_exit_cause(view, node);
     let verdict = match lookup.failure() {
-        Some(failure) if failure.proves_process_down() => RuleVerdict::raised(match is_running {
+        Some(failure) if failure.is_port_closed() => RuleVerdict::raised(match is_running {
             Some(false) => format!("no container is running and the port is closed{details}"),
             _ => format!("the port is closed{}", describe_last_failed_checks(view, node)),
         }),

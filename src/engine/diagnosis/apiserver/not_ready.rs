@@ -57,7 +57,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
         }
         Ok(status) => RuleVerdict::raised(format!("/readyz is failing ({})", status.failing_checks.join(", ")))
             .mark_evidence_names_cause_if(reports_cause_besides_cpu_memory(view, node)),
-        Err(UnknownVerdictReason::TargetFailed { failure, .. }) if failure.proves_process_down() => {
+        Err(UnknownVerdictReason::TargetFailed { failure, .. }) if failure.is_port_closed() => {
             RuleVerdict::ConditionAbsent
         }
         Err(reason) => RuleVerdict::Unknown(reason),

@@ -58,10 +58,10 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     }
     match lookup.failure() {
         // A restarting member replays its log before it listens.
-        Some(failure) if failure.proves_process_down() && finding_was_open => {
+        Some(failure) if failure.is_port_closed() && finding_was_open => {
             RuleVerdict::raised("the etcd port is still closed".to_owned())
         }
-        Some(failure) if failure.proves_process_down() => RuleVerdict::Unknown(port_refused_reason(view, node)),
+        Some(failure) if failure.is_port_closed() => RuleVerdict::Unknown(port_refused_reason(view, node)),
         // A process that is just dying resets its connections. If the member was down before, it still is.
         Some(ProbeFailure::ConnectionReset) if finding_was_open => {
             RuleVerdict::raised("etcd is resetting connections".to_owned())

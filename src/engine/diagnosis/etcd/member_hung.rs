@@ -52,7 +52,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
         Some(failure) if failure.is_process_unresponsive() => {
             RuleVerdict::raised(format!("the port accepts connections, but requests hang ({failure})"))
         }
-        Some(failure) if failure.proves_process_down() => RuleVerdict::ConditionAbsent,
+        Some(failure) if failure.is_port_closed() => RuleVerdict::ConditionAbsent,
         None if lookup.probe_data().is_some() => RuleVerdict::ConditionAbsent,
         _ => RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::EtcdStatus)),
     }

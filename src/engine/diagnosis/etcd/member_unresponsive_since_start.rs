@@ -47,7 +47,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
     match lookup.failure() {
         Some(failure)
             if failure.is_process_unresponsive()
-                || failure.proves_process_down()
+                || failure.is_port_closed()
                 || proof_etcd_is_not_running(view, node).is_some() =>
         {
             RuleVerdict::ConditionAbsent

@@ -47,7 +47,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
 pub(crate) fn unresponsive_vip_holder<'a>(view: &ClusterView<'a>) -> Option<(&'a NodeName, MonotonicTime)> {
     // `sample_windows` is the recent probe history. The TLS certificate at the VIP identifies its holder.
     let holder = view.observations.sample_windows.last_vip_holder_by_certificate()?;
-    let since = view.observations.etcd_member_liveness.get(holder).unreachable_since?;
+    let since = view.observations.etcd_member_liveness.get(holder).machine_unreachable_since?;
     let is_unreachable = |lookup: ProbeLookup<'_>| lookup.failure().is_some_and(|failure| !failure.proves_machine_up());
     let vip = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
     let apiserver = view.lookup_node_probe(holder, ProbeKind::Apiserver);

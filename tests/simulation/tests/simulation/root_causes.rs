@@ -40,12 +40,12 @@ fn expected_findings(kind: FaultKind) -> &'static [&'static str] {
         FaultKind::FreezeKernel | FaultKind::PowerOff | FaultKind::NodeUnreachableFromDefib => &["machine-unreachable"],
         FaultKind::HangUserspace | FaultKind::GuestBusyLoop => &["machine-frozen"],
         FaultKind::Reboot => &["machine-unreachable", "machine-rebooted"],
-        FaultKind::ThrottleNodeCpu
+        FaultKind::ThrottleCpu
         | FaultKind::CpuStealDelaysEtcdHeartbeats
         | FaultKind::BusyHostSlowsVm
         | FaultKind::BusyHostStallsVm => &["host-starved"],
         FaultKind::ApiserverOomKillLoop => &["machine-memory-short", "apiserver-oom-killed"],
-        FaultKind::MemoryNearlyFull => &["machine-memory-short"],
+        FaultKind::LowMemory => &["machine-memory-short"],
         FaultKind::ClockSkew => &["clock-skewed"],
         FaultKind::IsolateDefib => &["observer-isolated"],
         FaultKind::PartitionPeers | FaultKind::CloseEtcdPeerPort => &["etcd-member-cut-off"],

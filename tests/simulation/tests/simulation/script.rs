@@ -562,7 +562,7 @@ fn add_misleading_faults(rng: &mut SplitMix64, node_count: u64, at_s: u64, event
         }
         2 => inject(FaultKind::BlackholeApiserver, 0, duration_secs),
         _ => {
-            inject(FaultKind::MemoryNearlyFull, rng.next_in_range(10, 60), duration_secs);
+            inject(FaultKind::LowMemory, rng.next_in_range(10, 60), duration_secs);
             for peer in (1..=node_count).filter(|number| *number != target) {
                 inject_on(peer, FaultKind::HangApiserver, 0, duration_secs);
             }
@@ -576,7 +576,7 @@ fn add_last_node_standing(rng: &mut SplitMix64, node_count: u64, at_s: u64, even
     const OUTAGE_KINDS: [FaultKind; 4] =
         [FaultKind::ApiserverCannotStart, FaultKind::HangApiserver, FaultKind::StopKubelet, FaultKind::EtcdCannotStart];
     const UNSTABLE_KINDS: [FaultKind; 6] = [
-        FaultKind::MemoryNearlyFull,
+        FaultKind::LowMemory,
         FaultKind::ApiserverOomKillLoop,
         FaultKind::BlackholeApiserver,
         FaultKind::OtherNodesUnreachableFromDefib,
@@ -596,7 +596,7 @@ fn add_last_node_standing(rng: &mut SplitMix64, node_count: u64, at_s: u64, even
     }
     inject(rng, survivor, &UNSTABLE_KINDS);
     if rng.chance_one_in(2) {
-        inject(rng, survivor, &[FaultKind::StopKubelet, FaultKind::MemoryNearlyFull, FaultKind::HangApiserver]);
+        inject(rng, survivor, &[FaultKind::StopKubelet, FaultKind::LowMemory, FaultKind::HangApiserver]);
     }
     at_s + duration_secs + rng.next_in_range(0, 100)
 }

@@ -110,9 +110,7 @@ fn recovery_bound(kind: FaultKind) -> (RepairedBy, u64) {
         FaultKind::BlackholeApiserver | FaultKind::FreezeKernel | FaultKind::HangUserspace => (External, 60),
         // These take nothing down. move-leader exists for a slow leader, but the members elect another themselves.
         // Disks, hosts and machines need an operator.
-        FaultKind::SlowDisk | FaultKind::ThrottleNodeCpu | FaultKind::MemoryNearlyFull | FaultKind::ClockSkew => {
-            (External, 15)
-        }
+        FaultKind::SlowDisk | FaultKind::ThrottleCpu | FaultKind::LowMemory | FaultKind::ClockSkew => (External, 15),
         // These only impair defib's ability to observe or act.
         FaultKind::NodeUnreachableFromDefib
         | FaultKind::IsolateDefib
