@@ -32,7 +32,7 @@ pub(crate) enum CaseKind {
     Exclusive,
     /// Destructive, and the lab must be on a disk.
     NeedsDisk,
-    /// Destructive, on real Talos nodes.
+    /// Destructive and exclusive, on real Talos nodes. Beside other labs, they can be starved of CPU and lose quorum.
     NeedsTalos,
     /// Destructive, with two workers.
     NeedsWorkers,
@@ -123,7 +123,8 @@ impl LabPool {
 
     /// Runs a case on a free lab, which is healed first unless it is healthy. Prints the result immediately.
     pub(crate) fn run_case(&self, case: &'static str, kind: CaseKind) -> Result<(), Failed> {
-        let exclusive = (kind == CaseKind::Exclusive).then(|| self.exclusive.write().unwrap());
+        let exclusive =
+            matches!(kind, CaseKind::Exclusive | CaseKind::NeedsTalos).then(|| self.exclusive.write().unwrap());
         let _shared = exclusive.is_none().then(|| self.exclusive.read().unwrap());
         let mut lab = self.take(kind.lab_kind());
         let started = Instant::now();

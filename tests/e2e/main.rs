@@ -69,7 +69,7 @@ const READ_ONLY: &[TestCase] = &[
     ("daemon::rejects_second_instance", daemon::rejects_second_instance),
 ];
 
-/// Waits for minutes with little CPU use, so it runs while real Talos boots, which needs a lot.
+/// Waits for minutes with little CPU use, so it starts early.
 const MOSTLY_IDLE: &[TestCase] = &[("drill::apiserver_crash_loop_back_off", drill::apiserver_crash_loop_back_off)];
 
 /// The lab is healed before each. The order only saves time: the longest come first, and the manual reboot comes late,
