@@ -474,6 +474,8 @@ impl ApiServerConnection {
     ) -> Result<ApiServerResponse, ProbeError> {
         self.in_flight.store(true, Ordering::Relaxed);
         let exchange = async {
+            // hyper rejects a request until its connection task has finished with the previous response.
+            self.sender.ready().await.map_err(|error| classify_hyper_error(&error))?;
             let response = self.sender.send_request(request).await.map_err(|error| classify_hyper_error(&error))?;
             let status = response.status().as_u16();
             let retry_after = parse_retry_after(response.headers());

@@ -179,6 +179,7 @@ impl PersistentConnection {
         mut on_chunk: impl FnMut(&[u8]),
     ) -> Result<(), LabHttpsError> {
         let request = build_request(self.address, Method::GET, path, Vec::new())?;
+        self.sender.ready().await.map_err(|error| exchange_error(self.address, error))?;
         let mut response =
             self.sender.send_request(request).await.map_err(|error| exchange_error(self.address, error))?;
         while let Some(frame) = response.frame().await {
@@ -211,6 +212,7 @@ async fn send_and_collect(
     request: Request<Full<Bytes>>,
     max_bytes: usize,
 ) -> Result<LabHttpsResponse, LabHttpsError> {
+    sender.ready().await.map_err(|error| exchange_error(address, error))?;
     let response = sender.send_request(request).await.map_err(|error| exchange_error(address, error))?;
     let status = response.status().as_u16();
     let body = Limited::new(response.into_body(), max_bytes);
