@@ -351,7 +351,7 @@ pub(crate) fn is_component_running(component: LabComponent, node: LabNode, cgrou
     !processes_of(component, node, cgroups).is_empty()
 }
 
-fn processes_of(component: LabComponent, node: LabNode, cgroups: &CgroupHierarchies) -> Vec<i32> {
+pub(crate) fn processes_of(component: LabComponent, node: LabNode, cgroups: &CgroupHierarchies) -> Vec<i32> {
     let component_with_cgroup = if has_cgroup(component) { Some(component) } else { None };
     let mut pids = cgroups.process_ids(&node_cgroup(node, component_with_cgroup));
     pids.retain(|pid| process::command_name(*pid).is_some_and(|comm| matches_comm(component, &comm)));

@@ -251,8 +251,8 @@ impl<'a> RoundRunner<'a> {
             .unwrap_or(LabNode::Cp1);
         // Golden-ratio steps are evenly distributed for any number of rounds.
         let disconnect_delay_ms = match disconnect_kind {
-            // These rounds only show something if the other client's restart is really cut off.
-            ClientDisconnectKind::OtherClientKilled | ClientDisconnectKind::OtherKilledAfterLostRequest => 500,
+            // The other client is killed as soon as Talos stops the kubelet, and the delay is measured.
+            ClientDisconnectKind::OtherClientKilled | ClientDisconnectKind::OtherKilledAfterLostRequest => 0,
             _ => number * 618 * DISCONNECT_DELAY_RANGE_MS / 1_000 % DISCONNECT_DELAY_RANGE_MS,
         };
         let round = ClientDisconnectRound {
@@ -401,13 +401,7 @@ impl<'a> RoundRunner<'a> {
         } else {
             self.inject_fault()?;
         }
-        let recovering = other_client.spawn_recover(context, self.node)?;
-        let journaled_at = other_client.await_restart_journaled()?;
-        self.disconnect_after_delay(journaled_at, || {
-            recovering.signal(Signal::SIGKILL);
-            Ok(())
-        })?;
-        drop(recovering);
+        self.kill_during_restart(&other_client)?;
         let stopped = poll_until("the kubelet to be left stopped", Duration::from_secs(15), || {
             (!context.is_kubelet_running(self.node)).then_some(())
         });
@@ -428,6 +422,24 @@ impl<'a> RoundRunner<'a> {
         self.await_stable_kubelet(restarted_at);
         drop(restarted);
         Ok(())
+    }
+
+    /// Lets `client` restart the frozen kubelet, and kills `client` while Talos waits for the kubelet to exit.
+    fn kill_during_restart(&mut self, client: &DefibInstance) -> Result<(), DrillError> {
+        let context = self.context;
+        let recovering = client.spawn_recover(context, self.node)?;
+        let journaled_at = client.await_restart_journaled()?;
+        poll_until("Talos to stop the kubelet", RESTART_JOURNALED_TIMEOUT, || {
+            context.is_frozen_kubelet_stopping(self.node).then_some(())
+        })?;
+        recovering.signal(Signal::SIGKILL);
+        self.round.disconnect_delay_ms = now_ms().saturating_sub(journaled_at);
+        // If the kubelet exits before Talos notices the disconnect, Talos starts the kubelet again. Talos logs a call
+        // when the call ends.
+        poll_until("Talos to cancel the restart", RESTART_JOURNALED_TIMEOUT, || {
+            context.mutating_calls_since(self.started_at).ok()?.into_iter().find(|call| call.rpc == "ServiceRestart")
+        })?;
+        context.signal_kubelet(self.node, Signal::SIGCONT)
     }
 
     /// Checks that the round made at most one restart call, one start call and no other mutating call.

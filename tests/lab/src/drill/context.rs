@@ -286,6 +286,11 @@ impl<'a> DrillContext<'a> {
         self.lab.is_component_running(node, LabComponent::Kubelet)
     }
 
+    /// Returns whether Talos has begun to stop a kubelet that is frozen by SIGSTOP.
+    pub(super) fn is_frozen_kubelet_stopping(&self, node: LabNode) -> bool {
+        self.lab.is_signal_pending(node, LabComponent::Kubelet, Signal::SIGTERM)
+    }
+
     /// Kills every connection from the defib host to Talos, like a firewall that loses its state table, and then takes
     /// the network down. Otherwise a waiting caller would still get its response afterwards.
     pub(super) fn cut_talos_connections(&self) -> Result<(), DrillError> {
