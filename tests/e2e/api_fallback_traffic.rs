@@ -26,18 +26,22 @@ pub(crate) fn works_through_api_fallback(e2e: &E2eContext) {
     e2e.run_on_defib_host(async || {
         let fixtures = TrafficFixture::create(e2e.lab.layout(), LabNode::Cp1.api_server_address()).await.unwrap();
         let mut client_groups = Vec::new();
+        let mut event_number = 0;
         for address in [SocketAddr::from(API_FALLBACK_ADDRESS), LabNode::Cp1.api_server_address()] {
-            client_groups.push(ListWatchClientPool::connect(&fixtures, address).await.unwrap());
-        }
-        let (_, metrics) = http_get("http://127.0.0.1:9870/metrics").await.unwrap();
-        let open_connections_line =
-            metrics.lines().find(|line| line.starts_with("defib_lifeline_connections{")).unwrap();
-        assert!(open_connections_line.ends_with(&format!(" {POOL_CONNECTION_COUNT}")), "{open_connections_line}");
-
-        for pass in 0..PASSES_PER_ROUTE {
-            for (route, clients) in client_groups.iter_mut().enumerate() {
+            // An API server closes a connection that is idle for 90 s, so no client connects before its turn.
+            let mut clients = ListWatchClientPool::connect(&fixtures, address).await.unwrap();
+            if address == SocketAddr::from(API_FALLBACK_ADDRESS) {
+                let (_, metrics) = http_get("http://127.0.0.1:9870/metrics").await.unwrap();
+                let open_connections_line =
+                    metrics.lines().find(|line| line.starts_with("defib_lifeline_connections{")).unwrap();
+                assert!(
+                    open_connections_line.ends_with(&format!(" {POOL_CONNECTION_COUNT}")),
+                    "{open_connections_line}"
+                );
+            }
+            for _ in 0..PASSES_PER_ROUTE {
                 // The event is sent while the list responses saturate the route.
-                let event_number = 2 * pass + route + 1;
+                event_number += 1;
                 let (emitted, listed) = tokio::join!(
                     fixtures.create_watch_marker_object(event_number),
                     clients.list_on_all_connections(&fixtures)
@@ -47,9 +51,10 @@ pub(crate) fn works_through_api_fallback(e2e: &E2eContext) {
                 assert_eq!((stats.response_count, stats.wrong_response_count), (POOL_CONNECTION_COUNT, 0), "{stats:?}");
                 assert!(stats.body_bytes > 200_000_000, "{stats:?}");
             }
+            client_groups.push(clients);
         }
         for clients in &client_groups {
-            clients.wait_for_watch_marker(2 * PASSES_PER_ROUTE).await.unwrap();
+            clients.wait_for_watch_marker(event_number).await.unwrap();
             assert_eq!(clients.broken_watch_count(), 0);
         }
         fixtures.delete_all().await.unwrap();

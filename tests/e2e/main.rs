@@ -102,7 +102,6 @@ const DESTRUCTIVE: &[TestCase] = &[
     ("fault_detection::detects_exit_and_hang", fault_detection::detects_exit_and_hang),
     ("operator_commands::recover_pause_and_resume", operator_commands::recover_pause_and_resume),
     ("dashboard::works_in_browser", dashboard::works_in_browser),
-    ("api_fallback_traffic::works_through_api_fallback", api_fallback_traffic::works_through_api_fallback),
     ("defib_host_isolation::reports_own_isolation", defib_host_isolation::reports_own_isolation),
     ("playbooks::restarts_container_via_rpc", playbooks::restarts_container_via_rpc),
     ("playbooks::restarts_hung_apiserver", playbooks::restarts_hung_apiserver),
@@ -117,6 +116,7 @@ const DESTRUCTIVE: &[TestCase] = &[
 
 /// Cases that are timed to the second or saturate the CPUs. No other case runs at the same time.
 const EXCLUSIVE: &[TestCase] = &[
+    ("api_fallback_traffic::works_through_api_fallback", api_fallback_traffic::works_through_api_fallback),
     ("drill::vip_lost", drill::vip_lost),
     ("drill::cpu_starved_by_host", drill::cpu_starved_by_host),
     ("drill::cpu_starvation_and_frozen_machine", drill::cpu_starvation_and_frozen_machine),
