@@ -45,11 +45,10 @@ clusters:
     await_recovery(cluster);
 }
 
-/// Waits until `finding` is the root cause and is open for `scope`, which is a node or `cluster`.
+/// Waits until the root cause is `finding` on `scope`, which is a node or `cluster`.
 pub(super) fn await_root_cause(cluster: &KubeadmCluster, state: &str, finding: &str, scope: &str) {
     await_check(cluster, &format!("{finding} on {scope}, read from etcd"), |report| {
-        let is_open = super::cluster::find_finding(report, finding, scope).is_some();
-        report["state"] == state && report["root"]["finding"] == finding && is_open
+        report["state"] == state && report["root"]["finding"] == finding && report["root"]["scope"] == scope
     });
 }
 

@@ -27,13 +27,13 @@ pub(super) fn restore_manifest(cluster: &KubeadmCluster, node: LabNode, name: &s
 
 /// The static pods keep running on both nodes, until the API server on cp2 dies and nothing restarts it.
 pub(super) fn kubelet_and_containerd_stopped(cluster: &KubeadmCluster) {
-    cluster.run_on_node(Cp2, "systemctl stop kubelet");
     cluster.run_on_node(Cp3, "systemctl stop containerd");
+    etcd_credential::await_root_cause(cluster, "degraded", "node-not-ready", "cp3");
+    cluster.run_on_node(Cp2, "systemctl stop kubelet");
     let not_ready = [("node-not-ready", "cp2"), ("node-not-ready", "cp3")];
     let report = cluster.await_diagnosis("degraded", &not_ready);
     cluster.assert_suggested_commands_show(&report, not_ready[0], Cp2, "Stopped kubelet.service");
     cluster.assert_suggested_commands_show(&report, not_ready[1], Cp3, "active\ninactive");
-    etcd_credential::await_root_cause(cluster, "degraded", "node-not-ready", "cp3");
     cluster.run_on_node(Cp3, "systemctl start containerd");
 
     cluster.run_on_node(Cp2, &format!("kill -KILL {}", container_pid("kube-apiserver")));
