@@ -251,7 +251,7 @@ fn check_crash_at_any_write(seed: u64, offset_seed: u64, stride: u64) -> Result<
         "SEED={seed}: killed {} times, at one in {stride} of {writes} writes from {from}; {:?}",
         total.defib_kill_count, total.action_counts
     );
-    let killed = total.defib_kill_count > 0 && total.defib_kill_count >= writes / CRASH_STRIDE * 2;
+    let killed = total.defib_kill_count > 0 && total.defib_kill_count >= writes / stride * 2;
     let acted = !baseline.action_counts.is_empty()
         && baseline.action_counts.keys().all(|action| total.action_counts.contains_key(action));
     if killed && acted && total.has_passed() { Ok(()) } else { Err("see above".into()) }
