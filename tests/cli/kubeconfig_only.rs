@@ -37,7 +37,7 @@ fn assert_endpoint_only(cluster: &FakeCluster, explanation: &str) {
 fn a_healthy_cluster_needs_only_a_kubeconfig_and_leaves_only_a_cache_file() {
     let cluster = FakeCluster::start();
     let (code, stdout, stderr) = cluster.run_defib(&["check"]);
-    assert!(code == 0 && stdout.starts_with("✓ HEALTHY prod") && stdout.contains("NEXT defib init "), "{stdout}");
+    assert!(code == 0 && stdout.starts_with("✓ HEALTHY (prod") && stdout.contains("NEXT defib init "), "{stdout}");
     let found = format!("kubeadm, 3 control plane nodes, stacked etcd, VIP 127.0.0.100:{}", cluster.port);
     assert_eq!(stderr, format!("defib: using context admin@prod ({found})"));
     let (code, stdout, _) = cluster.run_defib(&["audit"]);
@@ -121,7 +121,7 @@ fn a_first_run_during_an_outage_suggests_a_node_flag_that_works() {
     let mut cluster = FakeCluster::start();
     cluster.stop_apiservers(&[VIP_LAST_OCTET, NODE_LAST_OCTETS[0]]);
     let (code, stdout, _) = cluster.run_defib(&["check", "--context", "my lab"]);
-    assert!(code == 1 && stdout.starts_with("✗ OUTAGE my-lab"), "{stdout}");
+    assert!(code == 1 && stdout.starts_with("✗ OUTAGE (my-lab"), "{stdout}");
     assert!(stdout.contains("`defib --context 'my lab' check --node ADDRESS`"), "{stdout}");
     assert!(stdout.contains("why not visible behind the API endpoint (the port is closed)"), "{stdout}");
     let node = format!("{}:{}", loopback(NODE_LAST_OCTETS[1]), cluster.port);

@@ -235,7 +235,7 @@ fn kept_rehearsal_serves_like_a_daemon_and_is_marked_as_simulated() {
 #[test]
 fn status_looks_the_same_with_and_without_a_daemon() {
     // A node stays frozen, and a cluster is healthy again.
-    for (scenario, headline) in [("back-off", "▼ DEGRADED model"), ("vip-lost", "✓ HEALTHY model")] {
+    for (scenario, headline) in [("back-off", "▼ DEGRADED (model"), ("vip-lost", "✓ HEALTHY (model")] {
         let dir = tempfile::tempdir().unwrap();
         let mut command = isolated_defib_command();
         command.args(["rehearse", scenario, "--speed", "max", "--keep", "--journal"]).arg(dir.path().join("kept"));
@@ -334,7 +334,7 @@ fn assert_fits_on_terminal(arguments: &[&str], commands: &[&str]) {
         let (code, stdout, stderr) = exit_code_stdout_stderr(output.unwrap());
         assert_eq!(code, expected, "{command}: {stdout}{stderr}");
         assert!(fits(&stdout) && stdout.lines().count() <= max_lines, "{command}: {stdout}");
-        assert!(stdout.contains("✗ OUTAGE model for ") && stdout.contains("  why     "), "{command}: {stdout}");
+        assert!(stdout.contains("✗ OUTAGE (model, ") && stdout.contains("  why     "), "{command}: {stdout}");
     }
 }
 

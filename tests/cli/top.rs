@@ -104,7 +104,7 @@ fn top_follows_a_daemon_restart_and_restores_the_terminal() {
     let mut pty = Pty::open(&env, "");
     pty.await_text("defib is not running");
     let daemon = env.start_daemon();
-    pty.await_text("✗ OUTAGE  prod for ");
+    pty.await_text("✗ OUTAGE  prod (");
     wait_until("the keys are in the last row", || pty.rows()[23].ends_with("q quit"));
     let tty = read_file(&env.path_in_temp_dir("tty"));
     assert!(Command::new("stty").args(["-F", tty.trim(), "cols", "120", "rows", "40"]).status().unwrap().success());

@@ -30,7 +30,7 @@ fn watch_prints_a_line_per_change_until_the_pipe_closes() {
 fn timed_out_wait_exits_with_the_code_of_its_last_check() {
     let env = CliTestEnv::with_outage();
     let (code, stdout, stderr) = env.run_defib(&["check", "--wait", "healthy", "--timeout", "1s"]);
-    assert_eq!((code, stdout.matches("✗ OUTAGE prod").count()), (1, 1), "{stdout}");
+    assert_eq!((code, stdout.matches("✗ OUTAGE (prod").count()), (1, 1), "{stdout}");
     assert!(stderr.contains("prod did not reach the requested state within 1s"), "{stderr}");
     assert_eq!(env.run_defib(&["check", "--timeout", "1s"]).0, 2);
 }

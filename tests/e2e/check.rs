@@ -19,7 +19,7 @@ pub(crate) fn reports_healthy_cluster(e2e: &E2eContext) {
 
     let text = String::from_utf8(e2e.run_defib(&config, &["check"]).stdout).unwrap();
     let first = text.lines().next().unwrap();
-    assert!(first.starts_with("✓ HEALTHY lab") || first.starts_with("! AT RISK lab"), "{text}");
+    assert!(first.starts_with("✓ HEALTHY (lab") || first.starts_with("! AT RISK (lab"), "{text}");
     assert!(text.lines().count() <= 30 && text.lines().all(|line| line.chars().count() <= 80), "{text}");
 }
 

@@ -47,7 +47,7 @@ pub(crate) fn assert_stays_healthy(
     assert_eq!((code, &report["state"]), (0, &"well".into()), "{report:#}");
     let text = || String::from_utf8(e2e.run_defib(config, &["check"]).stdout).unwrap();
     let text = retry_while_slow(text, |text| text.starts_with("! AT RISK") && text.contains("slow"));
-    assert!(text.starts_with("✓ HEALTHY lab"), "{text}");
+    assert!(text.starts_with("✓ HEALTHY (lab"), "{text}");
     for (row_label, cell) in expected_rows {
         let line = text.lines().find(|line| line.starts_with(row_label)).unwrap_or_else(|| panic!("{text}"));
         assert_eq!(line.matches(cell).count(), LabNode::CONTROL_PLANES.len(), "{text}");

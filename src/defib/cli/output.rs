@@ -91,17 +91,17 @@ fn colorize(line: &str) -> String {
         "?" => Some(36),
         _ => None,
     };
-    // The duration in a headline such as `✗ OUTAGE prod for 12s: …`.
+    // The duration in a headline such as `✗ OUTAGE (prod, 12s): …`. A time of day is not highlighted.
     let is_headline = line.split(' ').next().and_then(color_code).is_some();
-    let duration = line.split(' ').take(6).skip_while(|word| *word != "for").nth(1);
-    let duration = duration.filter(|word| is_headline && word.ends_with(':'));
+    let duration = line.split(' ').take(5).skip_while(|word| !(word.starts_with('(') && word.ends_with(','))).nth(1);
+    let duration = duration.filter(|word| is_headline && word.ends_with("):") && !word.ends_with("Z):"));
     let mut in_prefix = true;
     let words = line.split(' ').map(|word| {
         let is_heading = in_prefix && word.len() > 2 && word.chars().all(|letter| letter.is_ascii_uppercase());
         in_prefix &= is_heading || word.is_empty() || color_code(word).is_some();
         match color_code(word) {
             Some(code) => format!("\x1b[1;{code}m{word}\x1b[0m"),
-            None if Some(word) == duration => format!("\x1b[1;7m{}\x1b[0m:", word.trim_end_matches(':')),
+            None if Some(word) == duration => format!("\x1b[1;7m{}\x1b[0m):", word.trim_end_matches("):")),
             None if is_heading => format!("\x1b[1m{word}\x1b[0m"),
             None => word.to_owned(),
         }
@@ -146,7 +146,10 @@ mod tests {
     #[test]
     fn colors_status_symbols_but_not_punctuation() {
         assert_eq!(colorize("  ✗ vip-lost why? no!"), "  \x1b[1;31m✗\x1b[0m vip-lost why? no!");
-        assert!(colorize("! AT RISK prod for 1m04s: At risk: x").ends_with(" for \x1b[1;7m1m04s\x1b[0m: At risk: x"));
+        assert!(
+            colorize("! AT RISK (prod, 1m04s): At risk: x").ends_with(" (prod, \x1b[1;7m1m04s\x1b[0m): At risk: x")
+        );
+        assert!(colorize("✓ HEALTHY (prod, 00:10:36Z): x").ends_with(" (prod, 00:10:36Z): x"));
         assert_eq!(colorize("NEXT  the API"), "\x1b[1mNEXT\x1b[0m  the API");
     }
 }

@@ -370,7 +370,7 @@ mod tests {
         RecordRow::from_columns(at_ms, at_ms, "prod", kind, body)
     }
 
-    const NOTHING_OPEN: &str = "? UNKNOWN prod at 00:00:00Z: the journal has no open findings";
+    const NOTHING_OPEN: &str = "? UNKNOWN (prod, 00:00:00Z): the journal has no open findings";
 
     fn journaled_states(history: &JournalHistory, cluster: MonitoredClusterInfo) -> Vec<ClusterStateJson> {
         let checks_own_connectivity = false;
@@ -428,7 +428,7 @@ mod tests {
         );
         rows.remove(0);
         let text = rendered(&rows, Platform::Talos);
-        assert!(text.starts_with("✗ OUTAGE prod") && text.contains("is unreachable at the VIP"), "{text}");
+        assert!(text.starts_with("✗ OUTAGE (prod") && text.contains("is unreachable at the VIP"), "{text}");
     }
 
     #[test]

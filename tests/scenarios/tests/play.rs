@@ -21,7 +21,7 @@ fn run_scenario_file(text: &str) -> (i32, String, String) {
 fn prints_full_sentences_screens_and_actions() {
     let (code, output, errors) = run_scenario_file(HUNG_API_SERVER_SCENARIO);
     assert_eq!((code, errors.as_str()), (0, ""));
-    assert!(output.contains("> screen\n| ✓ HEALTHY prod"), "{output}");
+    assert!(output.contains("> screen\n| ✓ HEALTHY (prod"), "{output}");
     assert!(output.contains(" finding  apiserver-hung cp2: "), "{output}");
     assert_eq!(output.matches("\n| Automatic repairs are enabled (act mode)").count(), 2, "{output}");
     assert!(output.ends_with("\n| For details, run `defib explain`.\nACTS [\"restart-apiserver cp2\"]\n"), "{output}");

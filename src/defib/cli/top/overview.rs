@@ -103,10 +103,7 @@ impl ClusterRenderer<'_> {
                 BOLD_REVERSED_STYLE.patch(health_level_style(level)),
             ),
             styled_line(format!(" {}", self.cluster_state.cluster), BOLD),
-            styled_line(
-                duration.map(|duration| format!(" for {}", format_seconds(duration))).unwrap_or_default(),
-                BOLD,
-            ),
+            styled_line(duration.map(|duration| format!(" ({})", format_seconds(duration))).unwrap_or_default(), BOLD),
         ]);
         let sentence = wrap_paragraph(
             &substitute_cli_invocation(sentence, self.command_prefix),

@@ -143,7 +143,7 @@ fn outage_fits_80_by_24_with_steps_below_the_cause() {
                  you  1. Stop the scrub: zpool scrub -p tank.\n      \
                  2. Then defib -c x recover.\n";
     let top =
-        ["live 00:01:40Z", "✗ OUTAGE  prod for 1m04s", "▀█  ▄ █▀█ █ █\n", "Nothing can be written.", "Running pods"];
+        ["live 00:01:40Z", "✗ OUTAGE  prod (1m04s)", "▀█  ▄ █▀█ █ █\n", "Nothing can be written.", "Running pods"];
     let rest = [steps, "cp1 rebooted", "Ann", "wiki.example", "about to run", "■■□□ restart-kubelet cp1: 1 of 2 in 1h"];
     let nodes =
         ["machine", "etcd", "apiserver", "fsync p99", "/readyz", "cp1", "▼ hung", "▇ 900ms", "▁ 2.0ms", "·     ?"];

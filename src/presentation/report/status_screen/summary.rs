@@ -10,18 +10,18 @@ use crate::report::TERMINAL_COLUMNS;
 const MAX_CONSEQUENCES: usize = 3;
 
 impl ClusterStateJson {
-    /// Returns the headline, such as `✗ OUTAGE prod for 48s: the Kubernetes API is down`, which has only the first
+    /// Returns the headline, such as `✗ OUTAGE (prod, 48s): the Kubernetes API is down`, which has only the first
     /// sentence of the summary. If that does not fit on one line, its second half is returned separately, with a label.
     pub(super) fn status_line(&self) -> (String, Option<(&'static str, &str)>) {
         let (level, title, sentences) = self.headline.level_title_and_sentence();
         let when = if self.source == ClusterStateSource::OneShotCheck {
             String::new()
         } else if let Some(since_ms) = self.headline.since_ms {
-            format!(" for {}", self.elapsed_since(since_ms))
+            format!(", {}", self.elapsed_since(since_ms))
         } else {
-            format!(" at {}", wall_clock::format_utc_time_of_day(self.evaluated_at_ms))
+            format!(", {}", wall_clock::format_utc_time_of_day(self.evaluated_at_ms))
         };
-        let prefix = format!("{} {} {}{when}", level.symbol(), title.to_uppercase(), self.cluster);
+        let prefix = format!("{} {} ({}{when})", level.symbol(), title.to_uppercase(), self.cluster);
         let line = |sentence: &str| format!("{prefix}: {}", self.uncapitalize(sentence));
         let Some(parts) = self.headline.displayed_sentence_and_notes() else {
             return (line(sentences.trim_end_matches('.')), None);
@@ -32,7 +32,7 @@ impl ClusterStateJson {
             // Keep the risk, and drop the statement that the API is up.
             (Some(problem), _) if is_long && level == HealthLevel::Risk => (line(problem), None),
             (Some(problem), _) if is_long => (line(&parts.statement), Some(("problem", problem))),
-            (_, Some(reason)) if is_long => (line(&parts.statement), Some(("reason", reason))),
+            (_, Some(reason)) if is_long => (line(&parts.statement), Some(("because", reason))),
             _ => (line(&parts.full_sentence), None),
         }
     }

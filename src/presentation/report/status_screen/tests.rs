@@ -258,7 +258,7 @@ fn risk_precedes_advice_and_neither_is_an_outage() {
         ..unevaluated_finding("etcd-slow-disk", "cp1", "needs two scrapes")
     }];
     let text = screen(&report);
-    assert!(text.starts_with("! AT RISK prod: "));
+    assert!(text.starts_with("! AT RISK (prod): "));
     assert!(!text.contains('✗'), "{text}");
     let position = |needle: &str| text.find(needle).unwrap_or_else(|| panic!("{needle}: {text}"));
     assert!(position("[host-starved]") < position("[etcd-fragmented]"), "{text}");
@@ -333,7 +333,7 @@ fn state_from_an_older_version_is_shown_whole() {
     let mut state = all_nodes_down_report(&["cp1"]).state;
     (state.headline.headline_text_parts, state.headline.cause_text_parts) = (None, None);
     state.headline.state_description = "It is down. Wait.".to_owned();
-    assert_eq!(state.status_line(), ("✗ OUTAGE prod: it is down. Wait".to_owned(), None));
+    assert_eq!(state.status_line(), ("✗ OUTAGE (prod): it is down. Wait".to_owned(), None));
     assert_eq!(state.cause_texts_longest_first()[1], [state.headline.cause_description.clone().unwrap()]);
 }
 
