@@ -66,7 +66,7 @@ fn replay_reproduces_the_recording_and_reports_differences() {
     );
     let blocker = &report["differs"]["now"]["held"][0];
     assert_eq!(blocker["check"], "when", "{report:#}");
-    assert!(blocker["text"].as_str().unwrap().contains("of the required 10m"), "{blocker}");
+    assert!(blocker["text"].as_str().unwrap().contains("must persist for 10m"), "{blocker}");
 
     let (code, report) = replay(file, &["--mode", "observe"]);
     assert_eq!((code, &report["differs"]["now"]["held"][0]["check"]), (1, &Value::from("authority")), "{report:#}");
@@ -109,7 +109,7 @@ fn earlier_action_is_reported_with_its_recorded_blocker() {
         .filter(|blocker| blocker.len() == 1)
         .and_then(|blocker| blocker[0].as_object());
     let [text, unblock_condition] = ["text", "lifts"].map(|key| blocker.unwrap()[key].as_str().unwrap());
-    assert!(text.starts_with("apiserver-hung has lasted ") && text.ends_with("s of the required 30s"), "{text}");
+    assert!(text.starts_with("apiserver-hung must persist for 30s (") && text.ends_with("s so far)"), "{text}");
     assert_eq!(blocker.unwrap()["check"], "when");
     let blocker = format!("recorded blocked when: {text}; {unblock_condition} replayed ");
     let (_, text, _) = run_defib(&[&["replay", &file.display().to_string()], &short_wait_args[..]].concat());

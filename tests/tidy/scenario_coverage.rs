@@ -19,17 +19,17 @@ pub(crate) struct RequiredOutput {
 
 /// The line endings with which the engine describes each unblock condition.
 const UNBLOCK_PHRASES: [(&str, &str); 11] = [
-    ("at a time", "; for another "),
+    ("at a time", "; unblocks in "),
     ("when a finding clears", " is resolved"),
-    ("when a probe responds", "; until a new probe result is available"),
-    ("when a run ends", "; until that run finishes"),
-    ("when the journal is writable", "; until the journal is writable"),
-    ("only by an operator", "; until an operator intervenes"),
-    ("by an approval", "; until an operator runs `defib approve`"),
-    ("by an acknowledgement", "; until an operator runs `defib ack`"),
-    ("with the node", "; until this condition changes"),
+    ("when a probe responds", "; waiting for a new probe result"),
+    ("when a run ends", "; waiting for that run to finish"),
+    ("when the journal is writable", "; unblocks when the journal is writable"),
+    ("only by an operator", "; requires operator action"),
+    ("by an approval", "; waiting for `defib approve`"),
+    ("by an acknowledgement", "; waiting for `defib ack`"),
+    ("with the node", "; unblocks when this changes"),
     ("on another node", "; not applicable to this node"),
-    ("when the playbook is allowed", "; until the playbook is allowed"),
+    ("when the playbook is allowed", "; requires operator opt-in"),
 ];
 
 /// Blockers of manual-only playbooks appear only in a command's reply. These are the indents of its playbook lines and

@@ -264,7 +264,7 @@ impl ClusterEngine {
             return None;
         }
         let reason = reason!(
-            "{finding} has lasted {open} of the required {asked}",
+            "{finding} must persist for {asked} ({open} so far)",
             finding = name,
             open = open_for,
             asked = required

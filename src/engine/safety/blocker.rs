@@ -87,26 +87,26 @@ pub enum UnblockCondition {
 }
 
 impl UnblockCondition {
-    /// Describes the condition as of `now`.
+    /// Describes the condition as of `now`, as a clause that follows the blocker's reason after a semicolon.
     pub fn describe(&self, now: MonotonicTime) -> String {
         match self {
-            UnblockCondition::AtTime(time) => format!("for another {}", HumanDuration(time.duration_since(now))),
-            UnblockCondition::WhenFindingResolves(finding) => format!("until {finding} is resolved"),
-            UnblockCondition::ProbeReturnsResult(_) => "until a new probe result is available".to_owned(),
+            UnblockCondition::AtTime(time) => format!("unblocks in {}", HumanDuration(time.duration_since(now))),
+            UnblockCondition::WhenFindingResolves(finding) => format!("unblocks when {finding} is resolved"),
+            UnblockCondition::ProbeReturnsResult(_) => "waiting for a new probe result".to_owned(),
             UnblockCondition::ProbeConfigured(kind) => match kind.enabling_config_keys() {
-                Some(keys) => format!("until the configuration includes {keys}"),
+                Some(keys) => format!("requires {keys} in the configuration"),
                 None => "not supported in this version".to_owned(),
             },
-            UnblockCondition::RunEnds => "until that run finishes".to_owned(),
-            UnblockCondition::JournalWritable => "until the journal is writable".to_owned(),
+            UnblockCondition::RunEnds => "waiting for that run to finish".to_owned(),
+            UnblockCondition::JournalWritable => "unblocks when the journal is writable".to_owned(),
             UnblockCondition::OperatorIntervention | UnblockCondition::ObserveModeDisabled => {
-                "until an operator intervenes".to_owned()
+                "requires operator action".to_owned()
             }
-            UnblockCondition::OperatorApproval => "until an operator runs `defib approve`".to_owned(),
-            UnblockCondition::OperatorAck => "until an operator runs `defib ack`".to_owned(),
-            UnblockCondition::TargetNodeStateChange => "until this condition changes".to_owned(),
+            UnblockCondition::OperatorApproval => "waiting for `defib approve`".to_owned(),
+            UnblockCondition::OperatorAck => "waiting for `defib ack`".to_owned(),
+            UnblockCondition::TargetNodeStateChange => "unblocks when this changes".to_owned(),
             UnblockCondition::NotApplicableToNode => "not applicable to this node".to_owned(),
-            UnblockCondition::PlaybookAllowed => "until the playbook is allowed".to_owned(),
+            UnblockCondition::PlaybookAllowed => "requires operator opt-in".to_owned(),
         }
     }
 }

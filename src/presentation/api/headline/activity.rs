@@ -197,7 +197,7 @@ fn describe_plan_closest_to_running(plans: &[PlaybookDecisionJson]) -> ActivityA
                     "will run {label} in {} if the problem persists.",
                     HumanDuration(Duration::from_millis(remaining_ms))
                 ),
-                _ => format!("is waiting {} before it runs {label}.", blocker.unblock_text),
+                _ => format!("is waiting to run {label} ({}).", blocker.unblock_text),
             };
             (wait, skip_wait_hint)
         }
