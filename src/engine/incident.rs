@@ -668,7 +668,7 @@ mod tests {
             assert_eq!(harness.advance(80, &[]), ["I-1 closed: resolved after 20s"]);
         }
         harness.advance(20, &both);
-        assert_eq!(harness.advance(500, &both[..1]), ["I-1 open: resolved machine-memory-short on cp1"]);
+        assert_eq!(harness.advance(500, &both[..1]), ["I-1 open: machine-memory-short on cp1 no longer detected"]);
         assert_eq!(harness.roots(), ["machine-memory-short cp1"]);
         // It has not returned for long, so the finding that is still open is the root.
         let revised = "I-1 open: root cause changed from machine-memory-short on cp1 to apiserver-down on cp1";

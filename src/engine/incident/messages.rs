@@ -100,10 +100,11 @@ pub(super) fn describe_changes(previous: &Incident, current: &Incident) -> Strin
     let detected =
         join_keys(current.open_findings.difference(&previous.open_findings).filter(|key| **key != current.root_cause));
     let resolved = join_keys(previous.open_findings.difference(&current.open_findings));
-    for (label, keys) in [("detected", detected), ("resolved", resolved)] {
-        if !keys.is_empty() {
-            parts.push(format!("{label} {keys}"));
-        }
+    if !detected.is_empty() {
+        parts.push(format!("detected {detected}"));
+    }
+    if !resolved.is_empty() {
+        parts.push(format!("{resolved} no longer detected"));
     }
     parts.join("; ")
 }

@@ -121,6 +121,11 @@ pub(super) fn describe_step(step: &StepOutcomeBody) -> String {
         Some(StepIntentOutcome::CancelledBeforeStart) => "was canceled",
         None => &step.outcome_name,
     };
+    // A single word, such as "resumed", only repeats the action.
+    let is_single_word = step.text.chars().all(|letter| letter.is_ascii_lowercase());
+    if is_single_word && matches!(step.outcome(), Some(StepIntentOutcome::Done)) {
+        return format!("{} {outcome}", step.action);
+    }
     format!("{} {outcome}: {}", step.action, step.text)
 }
 
@@ -154,7 +159,7 @@ fn describe_start(start: &ProcessStartBody) -> String {
             describe_allowed(allowed, &start.simulation_tested_playbooks)
         ));
     }
-    for (value, label) in [(&start.journal_dir, "Journal in"), (&start.dashboard_address, "Listening on")] {
+    for (value, label) in [(&start.journal_dir, "Journal directory:"), (&start.dashboard_address, "Listening on")] {
         if let Some(value) = value {
             text.push_str(&format!(". {label} {value}"));
         }
@@ -266,7 +271,7 @@ mod tests {
             "journal": "journal", "listen": "127.0.0.1:9870",
         });
         let expected = "defib 0.1.0 is monitoring cluster prod (3 nodes, no vip) in act mode. Allowed playbooks: \
-            restart-kubelet. Journal in journal. Listening on 127.0.0.1:9870";
+            restart-kubelet. Journal directory: journal. Listening on 127.0.0.1:9870";
         let start = |body: &Value| render("start", body);
         assert_eq!(start(&body), expected);
         assert_eq!(start(&json!({"version": "0.1.0", "mode": "observe"})), "defib 0.1.0 is monitoring in observe mode");

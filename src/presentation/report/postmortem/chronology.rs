@@ -82,7 +82,7 @@ impl PostmortemBuilder<'_> {
                 RecordBody::ProcessStart(start) => {
                     lines.push(statement_at_row(format!("defib {} started in {} mode", start.version, start.mode)))
                 }
-                RecordBody::ProcessExit(stop) => lines.push(statement_at_row(format!("defib stopped: {}", stop.text))),
+                RecordBody::ProcessExit(stop) => lines.push(statement_at_row(format!("defib {}", stop.text))),
                 _ => timeline.apply_stored_row(row),
             }
             lines.extend(timeline.drain_finished_entries(UnixMs(row.at_ms)).into_iter().map(to_statement));
