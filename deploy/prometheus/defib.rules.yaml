@@ -959,7 +959,7 @@ groups:
             On kubeadm:
             As a workaround, connect directly to a control plane node: `kubectl -s https://ADDRESS:6443 get nodes`.
             Check each control plane node to find which one holds the VIP: `ip address | grep -F ' VIP/'`.
-            If no node holds the VIP, check the logs of the program that moves it. For keepalived, run `journalctl -u keepalived -n 50`. For kube-vip, run `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-vip$')`.
+            If no node holds the VIP, check the logs of the VIP manager. For keepalived, run `journalctl -u keepalived -n 50`. For kube-vip, run `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-vip$')`.
           runbook_url: http://127.0.0.1:9870/findings#vip-lost
 
       - alert: ControlPlaneVipRefuses

@@ -157,7 +157,8 @@ fn evidence_line(state: &ClusterStateJson) -> Option<NotificationLine> {
     let title = cause.title.iter().filter(|_| cause.title != root_cause_title(state));
     let mut facts: Vec<String> =
         title.chain(&cause.evidence).chain(&cause.notes).map(|fact| to_sentence(fact)).collect();
-    facts.first_mut()?.insert_str(0, "Evidence: ");
+    let label = if facts.len() > cause.notes.len() { "Evidence: " } else { "Note: " };
+    facts.first_mut()?.insert_str(0, label);
     Some(defanged_line(NotificationLineKind::Evidence, &facts))
 }
 

@@ -384,8 +384,7 @@ impl RehearsalVerdict {
                 (Some(baseline), Some(ratio)) if ratio >= MIN_SIGNIFICANT_SPEEDUP => {
                     format!("without defib, it took {baseline} ({ratio:.1} times as long)")
                 }
-                (Some(_), Some(_)) => "defib made no difference".to_owned(),
-                (Some(baseline), None) => format!("without defib, it took {baseline}"),
+                (Some(baseline), _) => format!("without defib, it took {baseline}"),
             };
             rows.push(("API", format!("{with_defib}; {ratio}")));
         }
@@ -396,7 +395,7 @@ impl RehearsalVerdict {
             return rows;
         }
         let baseline = match self.downtime_ms.abs_diff(self.downtime_without_defib_ms) {
-            0 => "defib made no difference".to_owned(),
+            0 => "the same without defib".to_owned(),
             _ => format!("{} without defib", format_seconds(self.downtime_without_defib_ms)),
         };
         rows.push(("downtime", format!("{} in total at the VIP; {baseline}", format_seconds(self.downtime_ms))));

@@ -21,7 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     kubeadm_steps_override: &[
         BYPASS_VIP_STEP,
         FIND_VIP_HOLDER_STEP,
-        "If no node holds the VIP, check the logs of the program that moves it. For keepalived, run `journalctl -u \
+        "If no node holds the VIP, check the logs of the VIP manager. For keepalived, run `journalctl -u \
          keepalived -n 50`. For kube-vip, run `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-vip$')`.",
     ],
     component: Component::Vip,

@@ -20,10 +20,14 @@ pub(super) fn describe_state(
     level: HealthLevel,
     status: &ClusterStatus,
 ) -> HeadlineTextParts {
+    let names_flapping_nodes = level == HealthLevel::Degraded && !flapping_nodes(status).is_empty();
     let instability_note = if status.recent_outage_count > 1 {
         Some(format!("There were {} recent outages.", status.recent_outage_count))
-    } else if level != HealthLevel::Risk && !status.currently_clear_flapping_findings.is_empty() {
-        Some("There were intermittent failures recently.".to_owned())
+    } else if level != HealthLevel::Risk
+        && !names_flapping_nodes
+        && !status.currently_clear_flapping_findings.is_empty()
+    {
+        Some("Some checks are failing intermittently.".to_owned())
     } else {
         None
     };
