@@ -168,10 +168,10 @@ enum CliCommand {
     Report(report::ReportArgs),
     /// List the logs and probe recordings saved for an incident
     Evidence(evidence::EvidenceArgs),
-    /// Show the logs that nodes have sent to defib
+    /// Show logs forwarded from nodes
     ///
-    /// This command requires `logs` in the configuration, but not a running daemon. Senders are not authenticated, so
-    /// any host on the network can send log lines.
+    /// Requires log forwarding (`logs` in defib.yaml). Works even if the daemon is not running. Log forwarding is
+    /// unauthenticated, so any host on the network can spoof log lines.
     Logs(logs::LogsArgs),
     /// List, show and validate playbooks
     Playbook(playbook::PlaybookArgs),

@@ -30,7 +30,7 @@ const MAX_UNKNOWN_SENDERS: usize = 32;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-                  # List the senders and when each last sent a line\n  \
+                  # List log sources and when each was last seen\n  \
                   defib logs\n\n  \
                   # Search the last ten minutes of a node's logs\n  \
                   defib logs cp1 --since 10m --grep oom\n\n  \
@@ -40,22 +40,22 @@ const MAX_UNKNOWN_SENDERS: usize = 32;
                   2  usage error, or node not found\n  \
                   4  no logs were received from the node, or the logs cannot be read")]
 pub(super) struct LogsArgs {
-    /// Node name or sender address (omit to list all senders)
+    /// Node name or source IP address (omit to list all log sources)
     #[arg(value_name = "NODE")]
     node: Option<String>,
     /// Limit to this cluster
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
-    /// Only show lines newer than this duration, such as 10m
+    /// Only show lines newer than a relative duration, such as 10m
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, requires = "node")]
     since: Option<Duration>,
     /// Only show lines that contain this text (case-insensitive)
     #[arg(long, value_name = "TEXT", requires = "node")]
     grep: Option<String>,
-    /// Stream new lines; without --since, start one minute ago
+    /// Stream the logs (--since defaults to 1m)
     #[arg(short, long, requires = "node")]
     follow: bool,
-    /// Output format; for a node, json prints one object per line
+    /// Output format; with NODE, json prints one document per log line
     #[arg(short, long, value_enum, default_value_t)]
     output: OutputFormat,
 }
