@@ -208,6 +208,8 @@ fn describe_mode(mode: &str, states: &[ClusterStateJson]) -> String {
     };
     let status = if mode == "observe" {
         "are disabled"
+    } else if !states.is_empty() && states.iter().all(ClusterStateJson::lacks_node_access) {
+        "need Talos API access"
     } else if states.iter().all(|state| state.allowed_playbooks.is_empty()) {
         "need an allowed playbook"
     } else if states.iter().all(is_suspended) {

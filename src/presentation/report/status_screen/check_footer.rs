@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use defib_engine::finding::StackLayer;
 use defib_engine::observation::{ProbeConfigPrerequisite, ProbeKind};
 use defib_system::wall_clock;
 
@@ -92,6 +93,12 @@ impl ClusterStateJson {
                 && faults().any(|unknown| missing_credential_key(unknown) == Some(key))
         };
         describe_missing_access(is_missing).map(str::to_owned)
+    }
+
+    /// Returns whether defib has neither a Talos credential nor a hypervisor, so that no repair can run.
+    pub fn lacks_node_access(&self) -> bool {
+        self.unevaluated_findings.iter().any(|unknown| missing_credential_key(unknown) == Some("talos"))
+            && !self.per_node_stack_layers().contains(&StackLayer::Host)
     }
 }
 
