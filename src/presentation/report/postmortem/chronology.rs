@@ -92,11 +92,19 @@ impl PostmortemBuilder<'_> {
         lines
     }
 
+    /// Whether `row` belongs to another incident, whose root cause is not among this incident's findings.
+    fn names_unrelated_root_cause(&self, row: &RecordRow) -> bool {
+        let RecordBody::Incident(record) = &row.body else { return false };
+        let Some(root) = record.root_finding.as_deref() else { return false };
+        record.incident != self.input.incident && self.findings.keys().all(|key| key.rule_name != root)
+    }
+
     /// Lists the events from the first finding until the incident and all of its runs have ended.
     pub(super) fn timeline(&self, periods: &[ClusterStatePeriod], outages: &[OutageSpan]) -> Vec<ReportStatement> {
         let until_ms = self.report_end_ms();
         let is_in_incident = |row: &&RecordRow| row.at_ms <= until_ms || row.body.run_id().is_some();
         let during = self.input.rows.iter().filter(|row| row.at_ms >= self.incident_began_at_ms).filter(is_in_incident);
+        let during = during.filter(|row| !self.names_unrelated_root_cause(row));
         let earlier = || self.input.rows.iter().take_while(|row| row.at_ms < self.incident_began_at_ms);
         let open: BTreeSet<i64> = self.findings_open_at_start().values().map(|raised| raised.journal_row_seq).collect();
         let mut lines = self.timeline_statements(earlier().filter(|row| open.contains(&row.seq)), during);

@@ -317,3 +317,24 @@ fn lists_changes_and_marks_suspects() {
         "{postmortem:#?}"
     );
 }
+
+#[test]
+fn timeline_omits_the_root_cause_of_a_concurrent_incident() {
+    let findings = ["vm-hung", "machine-frozen"].map(|name| json!({"finding": name, "scope": "cp1"}));
+    let other_incident = json!({
+        "incident": "I-2", "state": "open", "root": "vm-hung", "root_scope": "cp1", "findings": findings, "text": "x"
+    });
+    let rows = [
+        finding_row(1, 100, "vip-lost", "cluster", "raised"),
+        finding_row(2, 101, "vm-hung", "cp1", "raised"),
+        finding_row(3, 101, "machine-frozen", "cp1", "raised"),
+        incident_row(4, 105, &[("vip-lost", "cluster")]),
+        row(5, 106, "incident", other_incident),
+        finding_row(6, 120, "vip-lost", "cluster", "cleared"),
+        incident_row(7, 120, &[]),
+    ];
+    let postmortem = postmortem_from_rows(&rows, &[]).unwrap();
+    assert!(joined_text(&postmortem.summary).contains("Root cause: not identified"), "{postmortem:#?}");
+    let timeline = joined_text(&postmortem.timeline);
+    assert!(timeline.contains("the QEMU process for cp1") && !timeline.contains("root cause"), "{timeline}");
+}
