@@ -264,7 +264,7 @@ impl ClusterEngine {
             return None;
         }
         let reason = reason!(
-            "{finding} must persist for {asked} ({open} so far)",
+            "{finding} must persist for {asked} (currently {open})",
             finding = name,
             open = open_for,
             asked = required
