@@ -27,7 +27,7 @@ use crate::readiness::{self, LabReadyError};
 use crate::system::cgroup::{CgroupError, CgroupHierarchies};
 use crate::system::mount::{self, MountError};
 use crate::system::network::{self, LabNetworkError};
-use crate::system::process::{ProcessError, find_in_path, is_executable, is_signal_pending, spawn_detached};
+use crate::system::process::{ProcessError, find_in_path, is_executable, spawn_detached};
 use crate::talos::TalosLabError;
 use crate::teardown::{self, HostStateBeforeLab, TeardownError};
 use crate::{node_power, workers};
@@ -367,11 +367,6 @@ impl Lab {
     /// Returns whether any process of a component runs on a node.
     pub fn is_component_running(&self, node: LabNode, component: LabComponent) -> bool {
         fault::is_component_running(component, node, &self.cgroups)
-    }
-
-    /// Returns whether a component was sent `signal` and has not handled it yet.
-    pub(crate) fn is_signal_pending(&self, node: LabNode, component: LabComponent, signal: Signal) -> bool {
-        fault::processes_of(component, node, &self.cgroups).into_iter().any(|pid| is_signal_pending(pid, signal))
     }
 
     /// Removes all faults, restarts every kubelet (so that no back-off is left), and waits until the lab serves. A node

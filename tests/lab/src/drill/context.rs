@@ -288,7 +288,8 @@ impl<'a> DrillContext<'a> {
 
     /// Returns whether Talos has begun to stop a kubelet that is frozen by SIGSTOP.
     pub(super) fn is_frozen_kubelet_stopping(&self, node: LabNode) -> bool {
-        self.lab.is_signal_pending(node, LabComponent::Kubelet, Signal::SIGTERM)
+        let pids = crate::fault::processes_of(LabComponent::Kubelet, node, self.lab.cgroups());
+        pids.into_iter().any(|pid| crate::system::process::is_signal_pending(pid, Signal::SIGTERM))
     }
 
     /// Kills every connection from the defib host to Talos, like a firewall that loses its state table, and then takes
