@@ -405,8 +405,8 @@ impl ClusterEngine {
     fn next_wake_time(&self, unblock_at: Option<MonotonicTime>, now: MonotonicTime) -> MonotonicTime {
         let debounce_deadlines = self
             .tracked_findings
-            .values()
-            .map(|tracked| tracked.debouncer.next_transition_at(self.debounce_timing(tracked.rule)));
+            .detected()
+            .map(|(_, tracked)| tracked.debouncer.next_transition_at(self.debounce_timing(tracked.rule)));
         let other_deadlines = [
             self.observation_state.probe_bursts.next_probe_round_at(),
             self.incidents.next_record_due_at(),
@@ -490,7 +490,7 @@ impl ClusterEngine {
         let mut vip_lost = false;
         let mut lost_nodes = BTreeSet::new();
         for (key, tracked) in
-            self.tracked_findings.iter().filter(|(_, tracked)| tracked.debouncer.open_since().is_some())
+            self.tracked_findings.detected().filter(|(_, tracked)| tracked.debouncer.open_since().is_some())
         {
             vip_lost |= tracked.rule.has_tag(RuleTag::MakesDefibBypassVip);
             if tracked.rule.severity.is_failure()

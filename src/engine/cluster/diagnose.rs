@@ -81,7 +81,7 @@ impl ClusterEngine {
         let now = poll.now;
         let first_new_record = poll.journal_batch.records.len();
         let mut tracker = std::mem::take(&mut self.tracked_findings);
-        for (key, tracked) in tracker.iter_mut_lowest_layer_first() {
+        tracker.update_all(|key, tracked| {
             let rule = tracked.rule;
             let finding_was_open = tracked.debouncer.open_since().is_some();
             let verdict = evaluate_rule(&self.cluster_view(poll), rule, &key.subject, finding_was_open);
@@ -107,7 +107,7 @@ impl ClusterEngine {
             if let Some(record) = tracked.apply_verdict(key, (verdict, forwarded_log_evidence), timing, now) {
                 poll.journal_batch.records.push(record);
             }
-        }
+        });
         poll.journal_batch.records.extend(tracker.open_warnings_that_explain_failures(now));
         self.tracked_findings = tracker;
         for index in first_new_record..poll.journal_batch.records.len() {
@@ -129,16 +129,17 @@ impl ClusterEngine {
                 *template_vars = values;
             }
         }
-        let is_pending_outage = |tracked: &TrackedFinding| {
+        let is_pending_outage = |(_, tracked): (&FindingKey, &TrackedFinding)| {
             tracked.rule.severity.is_failure() && tracked.debouncer.pending_since().is_some()
         };
-        self.poll_schedule.can_defer_minor_observations = !self.tracked_findings.values().any(is_pending_outage);
+        self.poll_schedule.can_defer_minor_observations = !self.tracked_findings.detected().any(is_pending_outage);
     }
 
     /// Collects the open findings and groups them into incidents.
     pub(super) fn collect_open_findings(&mut self, poll: &PollContext) -> FindingGraph {
-        let open_entries =
-            || self.tracked_findings.iter().filter_map(|(key, tracked)| Some((key, tracked, tracked.open_since()?)));
+        let open_entries = || {
+            self.tracked_findings.detected().filter_map(|(key, tracked)| Some((key, tracked, tracked.open_since()?)))
+        };
         let causal_nodes: Vec<CausalGraphNode<'_>> =
             open_entries().map(|(key, tracked, _)| tracked.causal_node(key)).collect();
         let open = FindingGraph::new(
@@ -163,11 +164,7 @@ impl ClusterEngine {
             failed_etcd_check: &failed_etcd_check,
         };
         let open = open.with_causal_links(&causal_nodes, topology);
-        for (key, tracked) in
-            self.tracked_findings.iter_mut_lowest_layer_first().filter(|(_, tracked)| tracked.open_since().is_some())
-        {
-            tracked.causes_since_opening.extend(open.causes(key).iter().cloned());
-        }
+        self.tracked_findings.record_causes(&open);
         let active_run = match &self.run_state.active_run {
             Some(run) if run.has_started_risky_step() => {
                 Some(RiskyStepAwaitingVerification { run_id: &run.id, suspect_since: run.preflight_requested_at })
@@ -202,7 +199,7 @@ impl ClusterEngine {
                 explained_by,
             })
         };
-        self.tracked_findings.iter().filter_map(finding).collect()
+        self.tracked_findings.detected().filter_map(finding).collect()
     }
 
     /// Returns the nodes that share this root cause, if they are a majority, it began on them together, and nothing

@@ -59,7 +59,7 @@ impl ClusterEngine {
         };
         let restart_completions = self.interrupted_restart_playbooks(now);
         let open_findings: Vec<_> =
-            self.tracked_findings.iter().filter(|(_, tracked)| tracked.debouncer.open_since().is_some()).collect();
+            self.tracked_findings.detected().filter(|(_, tracked)| tracked.debouncer.open_since().is_some()).collect();
         for playbook in restart_completions.iter().chain(self.action_policy.playbooks.iter()) {
             if playbook.is_manual_only() && !is_running(playbook) {
                 continue;

@@ -31,7 +31,7 @@ impl ClusterEngine {
         let is_quorum_lost = |(key, tracked): (&FindingKey, &TrackedFinding)| {
             key.rule_name == diagnosis::ETCD_QUORUM_LOST_FINDING && tracked.debouncer.open_since().is_some()
         };
-        let quorum_lost = self.tracked_findings.iter().any(is_quorum_lost);
+        let quorum_lost = self.tracked_findings.detected().any(is_quorum_lost);
         let status = ClusterStatus {
             evaluated_at: now,
             topology: ControlPlaneTopology {
@@ -48,10 +48,10 @@ impl ClusterEngine {
             open_incidents: self.incidents.open_incidents(),
             recent_outage_count: self.incidents.recent_outage_count(poll.now.monotonic),
             latest_outage: None,
-            pending_findings: self.tracked_findings.keys_where(TrackedFinding::is_pending).collect(),
+            pending_findings: self.tracked_findings.detected_keys_where(TrackedFinding::is_pending).collect(),
             findings_from_unauthenticated_logs: self
                 .tracked_findings
-                .keys_where(TrackedFinding::has_only_unauthenticated_evidence)
+                .detected_keys_where(TrackedFinding::has_only_unauthenticated_evidence)
                 .collect(),
             playbook_decisions: evaluations
                 .into_iter()

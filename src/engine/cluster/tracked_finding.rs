@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::diagnosis::{self, DiagnosisRule, RuleTag};
 use crate::finding::{CausalLinkModifiers, Evidence, FindingKey, RuleVerdict, Severity};
-use crate::incident::CausalGraphNode;
+use crate::incident::{CausalGraphNode, FindingGraph};
 use crate::interface::record::JournalRecord;
 use crate::reason::UnknownVerdictReason;
 use crate::time::debounce::{DebounceSignal, DebounceTiming, DebounceTransition, Debouncer};
@@ -173,6 +173,14 @@ impl TrackedFinding {
         self.debouncer.open_since().or(self.debouncer.pending_since()).is_some() || self.last_unknown_reason.is_some()
     }
 
+    /// Whether the finding is raised, pending or open, or has closed before and may count as recurring.
+    fn is_detected(&self) -> bool {
+        self.is_raised
+            || self.debouncer.pending_since().is_some()
+            || self.open_since().is_some()
+            || !self.recurrences.is_empty()
+    }
+
     /// Whether the finding is flapping and currently absent.
     pub(crate) fn is_flapping_and_absent(&self) -> bool {
         self.open_since().is_some() && !self.is_open_ignoring_flapping() && !self.may_be_active()
@@ -311,6 +319,8 @@ pub(crate) struct FindingTable {
     entries: Vec<(FindingKey, TrackedFinding)>,
     /// Indices into `entries`, sorted by key.
     by_key: Vec<usize>,
+    /// The part of `by_key` for [`FindingTable::detected`]. A poll scans it a dozen times.
+    detected_by_key: Vec<usize>,
 }
 
 impl FindingTable {
@@ -319,7 +329,15 @@ impl FindingTable {
         let mut by_key: Vec<(FindingKey, usize)> =
             entries.iter().enumerate().map(|(index, (key, _))| (key.clone(), index)).collect();
         by_key.sort();
-        FindingTable { entries, by_key: by_key.into_iter().map(|(_, index)| index).collect() }
+        let by_key = by_key.into_iter().map(|(_, index)| index).collect();
+        let mut table = FindingTable { entries, by_key, detected_by_key: Vec::new() };
+        table.index_detected();
+        table
+    }
+
+    fn index_detected(&mut self) {
+        self.detected_by_key.clear();
+        self.detected_by_key.extend(self.by_key.iter().filter(|&&index| self.entries[index].1.is_detected()));
     }
 
     pub(crate) fn into_entries(self) -> impl Iterator<Item = (FindingKey, TrackedFinding)> {
@@ -339,6 +357,11 @@ impl FindingTable {
         self.by_key.iter().filter_map(|&index| self.entries.get(index)).map(|(key, tracked)| (key, tracked))
     }
 
+    /// Iterates in key order over the few findings that are raised, pending or open, or may count as recurring.
+    pub(crate) fn detected(&self) -> impl Iterator<Item = (&FindingKey, &TrackedFinding)> {
+        self.detected_by_key.iter().filter_map(|&index| self.entries.get(index)).map(|(key, tracked)| (key, tracked))
+    }
+
     /// Opens pending warnings immediately if something that they explain has failed. The machine may stop responding
     /// before their debounce time is over.
     pub(crate) fn open_warnings_that_explain_failures(&mut self, now: ClockReading) -> Vec<JournalRecord> {
@@ -349,12 +372,14 @@ impl FindingTable {
         };
         let explains = |(key, tracked): &(FindingKey, TrackedFinding)| {
             let mut failed =
-                self.entries.iter().filter(|(_, failure)| failure.is_raised && failure.rule.severity.is_failure());
+                self.detected().filter(|(_, failure)| failure.is_raised && failure.rule.severity.is_failure());
             is_pending_risk(tracked)
                 && failed.any(|(effect, failure)| tracked.causal_node(key).can_explain(&failure.causal_node(effect)))
         };
-        let due: Vec<usize> =
-            (0..self.entries.len()).filter(|&index| self.entries.get(index).is_some_and(explains)).collect();
+        let mut due = self.detected_by_key.clone();
+        due.retain(|&index| self.entries.get(index).is_some_and(explains));
+        // The journal lists the lowest layer first.
+        due.sort_unstable();
         let mut records = Vec::new();
         for index in due {
             let (key, tracked) = &mut self.entries[index];
@@ -376,11 +401,13 @@ impl FindingTable {
         let is_observed =
             |tracked: &TrackedFinding| tracked.is_open_ignoring_flapping() && tracked.last_unknown_reason.is_none();
         let mut contradicted = Vec::new();
-        for (key, tracked) in self.iter() {
+        for (key, tracked) in self.detected() {
             let Some(last) = tracked.last_seen_if_stale() else { continue };
             let is_warning = !tracked.rule.severity.is_failure();
             let same_rule = || {
-                self.entries.iter().filter(|(peer, _)| peer.rule_name == key.rule_name && peer.subject != key.subject)
+                self.entries
+                    .iter()
+                    .filter(|(peer, other)| std::ptr::eq(other.rule, tracked.rule) && peer.subject != key.subject)
             };
             let closed_since = |peer: &TrackedFinding| {
                 !peer.is_open_ignoring_flapping()
@@ -392,9 +419,9 @@ impl FindingTable {
                 is_warning && fault.open_since() <= Some(last.monotonic + WARNING_BEFORE_FAULT_WINDOW)
             };
             let masks = |(peer, fault): &&(FindingKey, TrackedFinding)| {
-                peer.subject == key.subject
+                is_observed(fault)
+                    && peer.subject == key.subject
                     && peer != key
-                    && is_observed(fault)
                     && is_lower_fault(fault)
                     && !directly_follows_warning(fault)
             };
@@ -408,18 +435,29 @@ impl FindingTable {
         contradicted.into_iter()
     }
 
-    /// Returns the keys of the entries that match `condition`, in key order.
-    pub(crate) fn keys_where(&self, condition: fn(&TrackedFinding) -> bool) -> impl Iterator<Item = FindingKey> {
-        self.iter().filter(move |(_, tracked)| condition(tracked)).map(|(key, _)| key.clone())
+    /// Returns the keys of the detected findings that match `condition`, in key order.
+    pub(crate) fn detected_keys_where(
+        &self,
+        condition: fn(&TrackedFinding) -> bool,
+    ) -> impl Iterator<Item = FindingKey> {
+        self.detected().filter(move |(_, tracked)| condition(tracked)).map(|(key, _)| key.clone())
     }
 
-    /// Iterates in unspecified order.
-    pub(crate) fn values(&self) -> impl Iterator<Item = &TrackedFinding> {
-        self.entries.iter().map(|(_, tracked)| tracked)
+    /// Calls `update` for every entry, from the lowest layer up.
+    pub(crate) fn update_all(&mut self, mut update: impl FnMut(&FindingKey, &mut TrackedFinding)) {
+        for (key, tracked) in &mut self.entries {
+            update(key, tracked);
+        }
+        self.index_detected();
     }
 
-    /// Iterates from the lowest layer up.
-    pub(crate) fn iter_mut_lowest_layer_first(&mut self) -> impl Iterator<Item = (&FindingKey, &mut TrackedFinding)> {
-        self.entries.iter_mut().map(|(key, tracked)| (&*key, tracked))
+    /// Adds the current causes of each open finding to its `causes_since_opening`.
+    pub(crate) fn record_causes(&mut self, graph: &FindingGraph) {
+        for &index in &self.detected_by_key {
+            let (key, tracked) = &mut self.entries[index];
+            if tracked.open_since().is_some() {
+                tracked.causes_since_opening.extend(graph.causes(key).iter().cloned());
+            }
+        }
     }
 }

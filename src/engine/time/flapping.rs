@@ -82,6 +82,10 @@ const RECURRENCE_WINDOW: Duration = Duration::from_secs(30 * 60);
 pub(crate) struct RecurrenceTracker(VecDeque<MonotonicTime>);
 
 impl RecurrenceTracker {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(crate) fn record_close(&mut self, now: MonotonicTime) {
         if self.0.len() >= MAX_HISTORY {
             self.0.pop_front();
