@@ -8,6 +8,7 @@
 
 mod budget;
 mod cpu_share;
+mod disruptions;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -492,13 +493,6 @@ impl ActionLedger {
             (Some(youngest), Some(oldest)) => *oldest - *youngest <= INEFFECTIVE_RUN_WINDOW,
             _ => false,
         })
-    }
-
-    /// The ages of the runs that interrupted a machine, or may have.
-    pub(crate) fn disruptive_run_ages(&self, now: ClockReading) -> impl Iterator<Item = Duration> {
-        let disruptive =
-            self.entries.iter().filter(|entry| entry.reservation.risk_level >= ActionRiskLevel::InterruptsMachine);
-        run_ages_within(disruptive, MAX_RATE_LIMIT_WINDOW, now).into_iter()
     }
 
     /// Every window of a playbook's limits in a cluster: the cluster's first, then each node's.

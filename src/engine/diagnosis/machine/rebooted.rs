@@ -1,7 +1,7 @@
 //! A machine that rebooted without any request that defib observed: a panic, a watchdog, or a power loss.
 //!
 //! A reboot counts as requested if the node reported another stage or stopped etcd, if an operator stopped the VM, or
-//! if defib acted.
+//! if defib rebooted that node.
 
 use std::time::Duration;
 
@@ -55,8 +55,10 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
         booted_at.duration_since(*at) <= PLANNED_SHUTDOWN_WINDOW
             && view.observations.sample_windows.boot_count_since(node, *at) <= 1
     };
-    let rebooted_by_defib =
-        view.action_ledger.disruptive_run_ages(view.clock_reading()).any(|age| age <= boot_age + MAX_REBOOT_TIME);
+    let rebooted_by_defib = view
+        .action_ledger
+        .last_disruption_age(node, view.clock_reading())
+        .is_some_and(|age| age <= boot_age + MAX_REBOOT_TIME);
     if rebooted_by_defib || view.observations.intentional_shutdowns.get(node).is_some_and(explains_boot) {
         return RuleVerdict::ConditionAbsent;
     }
