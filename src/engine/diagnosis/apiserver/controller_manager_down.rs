@@ -115,13 +115,17 @@ fn assess_lease(view: &ClusterView<'_>, name: &str, finding_was_open: bool) -> O
     })
 }
 
-/// Evaluates a running container by its lease, once every API server has been ready for a lease duration.
+/// Evaluates a running container by its lease, once every API server has been ready for a lease duration. Without a
+/// Kubernetes credential, readiness is unknown and a running API server container must suffice.
 fn assess_running_container_by_lease(
     view: &ClusterView<'_>,
     name: &str,
     finding_was_open: bool,
 ) -> Option<RuleVerdict> {
     let is_ready_long_enough = |node| {
+        if !view.settings.enabled_probes.contains(&ProbeKind::Apiserver) {
+            return view.is_apiserver_running(node) == Some(true);
+        }
         view.observations
             .sample_windows
             .apiserver_ready_since(node)
