@@ -17,7 +17,7 @@ use defib_formats::sanitize::format_error_chain;
 use defib_presentation::plural::pluralize;
 use defib_presentation::status_hub::StatusHub;
 use defib_system::clock::Clock;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, MutexGuard};
 use tokio::task::JoinSet;
 
 const DUE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -66,7 +66,9 @@ async fn run_schedule(
         let result = match listing {
             Ok(existing) if !is_due(&existing, clock.now().wall) => continue,
             Ok(_) => {
-                let _guard = snapshot_lock.lock().await;
+                let Some(_guard) = lock_if_healthy(&snapshot_lock, &hub, snapshot_dir.cluster_name()).await else {
+                    continue;
+                };
                 take_snapshot(
                     &snapshot_dir,
                     &clients.etcd_member_clients(snapshot_dir.cluster_name()),
@@ -90,6 +92,12 @@ async fn run_schedule(
             }
         }
     }
+}
+
+/// Waits for the snapshots of other clusters. Returns `None` if an outage or a run has begun in the meantime.
+async fn lock_if_healthy<'a>(lock: &'a Mutex<()>, hub: &StatusHub, cluster: &str) -> Option<MutexGuard<'a, ()>> {
+    let guard = lock.lock().await;
+    has_no_failure_or_run(hub, cluster).then_some(guard)
 }
 
 /// Returns whether the cluster has no outage and no active run. False until its first status.
@@ -149,9 +157,36 @@ async fn run_blocking<T: Send + 'static>(
 
 #[cfg(test)]
 mod tests {
+    use std::task::{Context, Waker};
+
+    use defib_engine::interface::status::{ClusterStatus, RunStatus};
     use defib_engine::observation::SnapshotInfo;
+    use defib_presentation::status_hub::StatusHubSettings;
 
     use super::*;
+
+    #[tokio::test]
+    async fn queued_snapshot_is_skipped_if_a_repair_has_started() {
+        let (hub, _commands) = StatusHub::new(Clock::start(), StatusHubSettings::default());
+        hub.publish_status("prod", &ClusterStatus::default());
+        let lock = Mutex::new(());
+        let running_snapshot = lock_if_healthy(&lock, &hub, "prod").await.unwrap();
+        let mut queued_snapshot = std::pin::pin!(lock_if_healthy(&lock, &hub, "prod"));
+        assert!(queued_snapshot.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+
+        let run = RunStatus {
+            id: "R-1".to_owned(),
+            playbook: "restart-kubelet".to_owned(),
+            node: "cp1".to_owned(),
+            phase_description: "is running",
+            effect_description: None,
+            starts_at: None,
+            modifies_node: true,
+        };
+        hub.publish_status("prod", &ClusterStatus { active_run: Some(run), ..ClusterStatus::default() });
+        drop(running_snapshot);
+        assert!(queued_snapshot.await.is_none());
+    }
 
     #[test]
     fn snapshot_is_due_when_missing_or_as_old_as_the_interval() {
