@@ -45,7 +45,7 @@ impl WorkersJson {
         })
     }
 
-    /// Formats a summary such as `6 of 6 Ready` or `no heartbeat from w1, w2. Recovered: w3`.
+    /// Formats a summary such as `6 monitored, none failing` or `no heartbeat from w1, w2. Recovered: w3`.
     pub fn summary_line(&self) -> String {
         let list = |names: &[String]| match names.get(..MAX_LISTED_NAMES) {
             Some(first) if names.len() > MAX_LISTED_NAMES => format!("{} and more", first.join(", ")),
@@ -54,7 +54,7 @@ impl WorkersJson {
         let lost = &self.lost_workers;
         let recovered = &self.recovered_workers;
         let summary = if lost.is_empty() {
-            format!("{} of {} Ready", self.reporting_count, self.total)
+            format!("{} monitored, none failing", self.total)
         } else if lost.len() <= MAX_LISTED_NAMES {
             format!("no heartbeat from {}", list(lost))
         } else {

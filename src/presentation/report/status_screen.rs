@@ -71,7 +71,7 @@ impl ClusterStateJson {
             page.push_with_hanging_indent(&with_label("note", note, invocation), TEXT_COLUMN);
         }
         if let Some(affected) = &self.headline.impact {
-            page.push_with_hanging_indent(&with_label("affects", affected, invocation), TEXT_COLUMN);
+            page.push_with_hanging_indent(&with_label("impact", affected, invocation), TEXT_COLUMN);
         }
         let labeled = |paragraphs: &Vec<String>| {
             let labels = std::iter::once("why").chain(std::iter::repeat(""));

@@ -137,7 +137,7 @@ impl ClusterRenderer<'_> {
             ..
         } = &self.cluster_state.headline;
         let mut lines = Vec::new();
-        lines.extend(impact.iter().flat_map(|text| self.labeled_text("affects", text)));
+        lines.extend(impact.iter().flat_map(|text| self.labeled_text("impact", text)));
         for (index, text) in cause.iter().enumerate() {
             lines.extend(self.labeled_text(if index == 0 { "why" } else { "" }, text));
         }

@@ -11,7 +11,7 @@ use defib_system::wall_clock;
 use crate::api::health_level::{self, HealthLevel};
 
 /// The text used if defib cannot evaluate the cluster.
-pub(crate) const UNKNOWN_IMPACT_TEXT: &str = "possibly API clients and workloads (not confirmed).";
+pub(crate) const UNKNOWN_IMPACT_TEXT: &str = "unknown.";
 
 /// The findings about workers, the worst first, and what happens to the pods there.
 const WORKER_IMPACTS: [(&str, &str); 3] = [

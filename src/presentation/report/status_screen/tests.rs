@@ -193,11 +193,11 @@ fn next_steps_displace_node_table() {
         let labels = lines[1..].iter().map(|line| line.get(..10).unwrap_or("").trim());
         Vec::from_iter(labels.filter(|label| !label.is_empty() && !label.contains('…'))).join(", ")
     };
-    let all_steps = "affects, why, you  1., 2., 3., 4., 5., 6., defib";
+    let all_steps = "impact, why, you  1., 2., 3., 4., 5., 6., defib";
     for (height, expected) in [
         (22, format!("{all_steps}, changed, owner, runbook")),
         (19, format!("{all_steps}, owner, runbook")),
-        (18, "affects, why, you  1., 2., 3., 4., defib, owner, runbook".to_owned()),
+        (18, "impact, why, you  1., 2., 3., 4., defib, owner, runbook".to_owned()),
     ] {
         let lines = render_status_screen(&state, &[], "defib", height);
         assert!(labels(&lines).starts_with(&expected) && lines.len() <= height, "{height}: {lines:#?}");
