@@ -87,7 +87,7 @@ impl FaultOnset<'_> {
     }
 }
 
-/// Summarizes the hour before `since_ms`: `12m before the problem (suspect): new Helm release a/b; 2 other changes`.
+/// Summarizes the hour before `since_ms`: `12m before the problem (possible trigger): new Helm release a/b`.
 /// Returns `None` if nothing is wrong or no change is known.
 pub(crate) fn summarize_changes(
     status: &ClusterStatus,
@@ -103,7 +103,7 @@ pub(crate) fn summarize_changes(
     let preceding_changes: Vec<&ClusterChange> =
         status.recent_changes.iter().filter(|change| change.may_have_occurred_in_hour_before(began_at)).collect();
     let top_change = fault.most_relevant_change(&preceding_changes, |change| *change)?;
-    let suspect = if fault.may_be_caused_by(top_change) { " (suspect)" } else { "" };
+    let suspect = if fault.may_be_caused_by(top_change) { " (possible trigger)" } else { "" };
     let others = match preceding_changes.len() - 1 {
         0 => String::new(),
         1 => "; 1 other change".to_owned(),
@@ -150,7 +150,7 @@ mod tests {
         ];
         assert_eq!(
             summary_for("apiserver-oom-killed", &changes).unwrap(),
-            "12m before the problem (suspect): workloads; 1 other change"
+            "12m before the problem (possible trigger): workloads; 1 other change"
         );
         assert_eq!(summary_for("vm-stopped", &changes).unwrap(), "30s before the problem: version; 1 other change");
         assert_eq!(summary_for("observer-isolated", &changes[..1]).unwrap(), "12m before the problem: workloads");
@@ -162,7 +162,10 @@ mod tests {
         let later = change(ClusterChangeKind::DefibAction, None, 1, 1);
         assert_eq!(summary_for("apiserver-down", &[old, later]), None);
         let upgrade = change(ClusterChangeKind::SoftwareVersion, Some("cp1"), -2, 200);
-        assert_eq!(summary_for("apiserver-down", &[upgrade]).unwrap(), "at about the same time (suspect): version");
+        assert_eq!(
+            summary_for("apiserver-down", &[upgrade]).unwrap(),
+            "at about the same time (possible trigger): version"
+        );
         let status = ClusterStatus {
             recent_changes: [change(ClusterChangeKind::DefibAction, None, -1, -1)].into(),
             ..ClusterStatus::default()

@@ -38,12 +38,12 @@ const OPTIONAL_CREDENTIALS: [(ProbeConfigPrerequisite, MissingCredential); 3] = 
 pub fn describe_missing_access(is_missing: impl Fn(&str) -> bool) -> Option<&'static str> {
     Some(match (is_missing("kubernetes"), is_missing("etcd"), is_missing("talos")) {
         (false, false, false) => return None,
-        (false, false, true) => "Node access (Talos only) adds service states, logs and repairs.",
-        (false, true, false) => "An `etcd` credential adds direct quorum checks, disk metrics and snapshots.",
-        (false, true, true) => "An `etcd` credential adds quorum checks; node access (Talos only) adds logs.",
-        (true, false, false) => "A `kubernetes` credential adds API server readiness checks.",
-        (true, false, true) => "A `kubernetes` credential adds API checks; node access (Talos only), logs.",
-        (true, true, _) => "`kubernetes` and `etcd` credentials add readiness and direct quorum checks.",
+        (false, false, true) => "Service checks, node logs and repairs require Talos API access.",
+        (false, true, false) => "Direct quorum checks, disk metrics and snapshots need an `etcd` credential.",
+        (false, true, true) => "Direct quorum checks need an `etcd` credential. Logs need Talos API access.",
+        (true, false, false) => "API server readiness checks need a `kubernetes` credential.",
+        (true, false, true) => "Readiness checks need a `kubernetes` credential. Logs need Talos API access.",
+        (true, true, _) => "Readiness and direct quorum checks need `kubernetes` and `etcd` credentials.",
     })
 }
 

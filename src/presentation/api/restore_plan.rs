@@ -87,14 +87,12 @@ pub(crate) fn build_restore_plan(
 
 fn describe_first_step(plan: &etcd_restore_plan::EtcdRestorePlan) -> String {
     let nodes = match (plan.voters_short_of_quorum, plan.unresponsive_nodes.len()) {
-        (missing, unresponsive) if missing > unresponsive => {
-            "the voting members that are missing from defib.yaml".to_owned()
-        }
+        (missing, unresponsive) if missing > unresponsive => "the voting members not listed in defib.yaml".to_owned(),
         (missing, unresponsive) if missing == unresponsive => plan.unresponsive_nodes.join(" and "),
-        (1, _) => format!("{} (one is enough)", plan.unresponsive_nodes.join(" or ")),
+        (1, _) => format!("either {}", plan.unresponsive_nodes.join(" or ")),
         (missing, _) => format!("any {missing} of {}", plan.unresponsive_nodes.join(", ")),
     };
-    format!("Bring back {nodes}. Quorum then returns without data loss.")
+    format!("To regain quorum without data loss, bring {nodes} back online.")
 }
 
 fn talos_commands(
@@ -279,7 +277,9 @@ mod tests {
         ];
         assert_eq!(commands, expected);
         assert!(
-            from_member.step_before_restore.starts_with("Bring back cp2 or cp3 (one is enough)."),
+            from_member
+                .step_before_restore
+                .starts_with("To regain quorum without data loss, bring either cp2 or cp3 back online."),
             "{}",
             from_member.step_before_restore
         );

@@ -327,7 +327,7 @@ impl ClusterNotificationState {
         let status = format!("{}{suffix}", text::title_status(level));
         // Replaying a rehearsal gives the same times and incidents, so the key must include the daemon's instance ID.
         let (title_prefix, key_prefix) =
-            if state.simulated { ("REHEARSAL ", state.daemon_instance_id.as_str()) } else { ("", "") };
+            if state.simulated { ("REHEARSAL for cluster ", state.daemon_instance_id.as_str()) } else { ("", "") };
         let renamed_from = self.unresolved_notification().and_then(|open| open.renamed_from.clone());
         let original_name = renamed_from.as_ref().unwrap_or(&state.cluster);
         let new_ack_token = || acknowledge::new_ack_token(wall.0, &status);

@@ -90,7 +90,7 @@ impl RecoverySummary {
         let fix = if let Some(runs) = self.describe_runs(verified) {
             format!("Resolution: defib fixed the problem by running {runs}.")
         } else if let Some(runs) = self.describe_runs(|run| run.outcome.is_none()) {
-            format!("Resolution: defib ran {runs} and is still checking that the fix holds.")
+            format!("Resolution: defib ran {runs} and is still verifying the fix.")
         } else if let Some(runs) = self.describe_runs(|_| true) {
             format!("Resolution: unknown. defib ran {runs}, but could not verify a fix.")
         } else {

@@ -19,6 +19,7 @@ use crate::api::{
     CauseConfidence, ClusterStateJson, HealthLevel, RECOVER_SUGGESTION_PREFIX, SIMULATION_NOTICE,
     is_symptom_only_finding,
 };
+use crate::report::journal_record_line::describe_action;
 use crate::report::{finding_title, journal_record_line};
 
 /// The limit for accumulated lines, before `length_limit` selects among them.
@@ -176,6 +177,7 @@ fn step_line(step: &str) -> String {
 pub(super) fn action_update_line(body: &RecordBody) -> Option<NotificationLine> {
     let text = match body {
         RecordBody::StepOutcome(outcome) => {
+            // Omits the target's response, because Talos responds `stopped` to a container restart.
             let action = format!("{} (run {}).", describe_action(&outcome.action), outcome.run_id);
             return Some(if outcome.outcome() == Some(StepIntentOutcome::Done) {
                 defanged_line(NotificationLineKind::CompletedAction, &[format!("Action: defib {action}")])
@@ -192,27 +194,6 @@ pub(super) fn action_update_line(body: &RecordBody) -> Option<NotificationLine> 
         _ => format!("Stopped: {}", journal_record_line::render_record_line(body)?.text),
     };
     Some(defanged_line(NotificationLineKind::Failure, &[text]))
-}
-
-/// Describes a journaled action in the past tense. Omits the target's response, because Talos responds `stopped` to a
-/// container restart.
-fn describe_action(action: &str) -> String {
-    match action.split(' ').collect::<Vec<_>>().as_slice() {
-        ["restart-service", "kubelet", "on", node] => format!("restarted the kubelet on {node}"),
-        ["start-service", "kubelet", "on", node] => format!("started the kubelet on {node}"),
-        ["restart-service" | "restart-container", name, "on", node] => format!("restarted {name} on {node}"),
-        ["start-service", name, "on", node] => format!("started {name} on {node}"),
-        ["reclaim-space", .., node] => format!("reclaimed space in etcd on {node}"),
-        ["move-leader", "to", leader, ..] => format!("transferred etcd leadership to {leader}"),
-        ["move-leader", .., node] => format!("transferred etcd leadership away from {node}"),
-        ["replace-member", .., node] => format!("replaced the etcd member on {node}"),
-        ["reboot-node", .., node] => format!("rebooted {node}"),
-        ["start-vm", .., node] => format!("started {node}'s VM"),
-        ["resume-vm", .., node] => format!("resumed {node}'s VM"),
-        ["reset-vm", .., node] => format!("reset {node}'s VM"),
-        ["prioritise-vm", .., node] => format!("raised the CPU priority of {node}'s VM"),
-        _ => format!("performed {action}"),
-    }
 }
 
 /// Defangs URLs and mentions, so that no client turns them into links or pings. `root@ops1` is unchanged.

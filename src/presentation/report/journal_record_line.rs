@@ -111,22 +111,60 @@ fn describe_finding(record: &FindingBody) -> String {
     }
 }
 
-/// `restart-service kubelet on cp1 failed: connection refused`.
+/// Splits a journaled action, such as `reboot-node default on cp1`, into a verb, its past tense and its object.
+fn action_words(action: &str) -> (&'static str, &'static str, String) {
+    match action.split(' ').collect::<Vec<_>>().as_slice() {
+        ["collect-evidence", "on", node] => ("collect", "collected", format!("logs from {node}")),
+        ["restart-service", "kubelet", "on", node] => ("restart", "restarted", format!("the kubelet on {node}")),
+        ["start-service", "kubelet", "on", node] => ("start", "started", format!("the kubelet on {node}")),
+        ["restart-service" | "restart-container", name, "on", node] => {
+            ("restart", "restarted", format!("{name} on {node}"))
+        }
+        ["start-service", name, "on", node] => ("start", "started", format!("{name} on {node}")),
+        ["reclaim-space", .., node] => ("reclaim", "reclaimed", format!("space in etcd on {node}")),
+        ["move-leader", "to", leader, ..] => ("transfer", "transferred", format!("etcd leadership to {leader}")),
+        ["move-leader", .., node] => ("transfer", "transferred", format!("etcd leadership away from {node}")),
+        ["replace-member", .., node] => ("replace", "replaced", format!("the etcd member on {node}")),
+        ["reboot-node", mode, "on", node] if *mode != "default" => {
+            ("reboot", "rebooted", format!("{node} in {mode} mode"))
+        }
+        ["reboot-node", .., node] => ("reboot", "rebooted", (*node).to_owned()),
+        ["start-vm", .., node] => ("start", "started", format!("{node}'s VM")),
+        ["resume-vm", .., node] => ("resume", "resumed", format!("{node}'s VM")),
+        ["reset-vm", .., node] => ("reset", "reset", format!("{node}'s VM")),
+        ["prioritise-vm", .., node] => ("raise", "raised", format!("the CPU priority of {node}'s VM")),
+        _ => ("perform", "performed", action.to_owned()),
+    }
+}
+
+/// Describes a journaled action in the past tense: `restarted the kubelet on cp1`.
+pub fn describe_action(action: &str) -> String {
+    let (_, past_tense, object) = action_words(action);
+    format!("{past_tense} {object}")
+}
+
+/// Describes a step's action and outcome, without a subject: `failed to restart the kubelet on cp1`.
+pub(crate) fn describe_step_outcome(step: &StepOutcomeBody) -> String {
+    let (verb, past_tense, object) = action_words(&step.action);
+    match step.outcome() {
+        Some(StepIntentOutcome::Done) => format!("{past_tense} {object}"),
+        Some(StepIntentOutcome::Failed) => format!("failed to {verb} {object}"),
+        Some(StepIntentOutcome::Refused) => format!("could not {verb} {object} (request rejected)"),
+        Some(StepIntentOutcome::Unknown) => format!("tried to {verb} {object} (result unknown)"),
+        Some(StepIntentOutcome::CancelledBeforeStart) => format!("did not {verb} {object} (canceled)"),
+        None => format!("tried to {verb} {object} ({})", step.outcome_name),
+    }
+}
+
+/// `failed to restart the kubelet on cp1: connection refused`.
 pub(super) fn describe_step(step: &StepOutcomeBody) -> String {
-    let outcome = match step.outcome() {
-        Some(StepIntentOutcome::Done) => "completed",
-        Some(StepIntentOutcome::Failed) => "failed",
-        Some(StepIntentOutcome::Refused) => "was rejected",
-        Some(StepIntentOutcome::Unknown) => "has an unknown result",
-        Some(StepIntentOutcome::CancelledBeforeStart) => "was canceled",
-        None => &step.outcome_name,
-    };
+    let outcome = describe_step_outcome(step);
     // A single word, such as "resumed", only repeats the action.
     let is_single_word = step.text.chars().all(|letter| letter.is_ascii_lowercase());
     if is_single_word && matches!(step.outcome(), Some(StepIntentOutcome::Done)) {
-        return format!("{} {outcome}", step.action);
+        return outcome;
     }
-    format!("{} {outcome}: {}", step.action, step.text)
+    format!("{outcome}: {}", step.text)
 }
 
 /// Returns a run's outcome as a predicate, or its stored name if this version does not know it.

@@ -6,6 +6,7 @@ use defib_journal::{RecordBody, RecordRow, StepIntentOutcome};
 
 use crate::api::HealthLevel;
 use crate::journal_replay::JournalHistory;
+use crate::report::journal_record_line;
 
 /// The record kinds that the chart is built from.
 pub(super) const LAYER_HISTORY_RECORD_KINDS: [&str; 4] = ["layers", "start", "stop", "outcome"];
@@ -102,7 +103,7 @@ pub(super) fn layer_health_periods(
 pub(super) fn action_markers(rows: &[RecordRow], from_ms: i64) -> Vec<(i64, String)> {
     let to_marker = |row: &RecordRow| match &row.body {
         RecordBody::StepOutcome(outcome) if outcome.outcome() != Some(StepIntentOutcome::CancelledBeforeStart) => {
-            Some((row.at_ms, format!("{} {}", outcome.action, outcome.outcome_name)))
+            Some((row.at_ms, journal_record_line::describe_step_outcome(outcome)))
         }
         _ => None,
     };
@@ -168,8 +169,12 @@ mod tests {
 
     #[test]
     fn withdrawn_actions_are_not_listed() {
-        let outcome = |at, result| row(at, "outcome", json!({"action": "restart-service kubelet", "outcome": result}));
+        let outcome =
+            |at, result| row(at, "outcome", json!({"action": "restart-service kubelet on cp1", "outcome": result}));
         let rows = [outcome(30, "withdrawn"), outcome(20, "unknown"), outcome(1, "done")];
-        assert_eq!(action_markers(&rows, 10), [(20, "restart-service kubelet unknown".to_owned())]);
+        assert_eq!(
+            action_markers(&rows, 10),
+            [(20, "tried to restart the kubelet on cp1 (result unknown)".to_owned())]
+        );
     }
 }

@@ -72,7 +72,8 @@ fn describe_unpaused_activity(context: ClusterWithOperatingMode<'_>, status: &Cl
     }
     if status.playbook_decisions.is_empty() {
         let has_only_advice = status.findings.iter().all(|finding| finding.severity == Severity::Advice);
-        let text = if has_only_advice { "is monitoring the cluster." } else { "has no playbook for this problem." };
+        let text =
+            if has_only_advice { "is monitoring the cluster." } else { "has no automatic repair for this problem." };
         return (text.to_owned(), None);
     }
     describe_plans(context.mode, status)
@@ -174,7 +175,7 @@ fn describe_proposal(status: &ClusterStatus, plans: &[PlaybookDecisionJson]) -> 
 fn describe_plan_closest_to_running(plans: &[PlaybookDecisionJson]) -> ActivityAndNote {
     let Some((plan, blocker)) = first_applicable_plan(plans) else {
         let hint = "`defib explain --all` lists all playbooks.";
-        return ("has no playbook enabled for this problem.".to_owned(), Some(hint.to_owned()));
+        return ("has no automatic repair enabled for this problem.".to_owned(), Some(hint.to_owned()));
     };
     let needs_only_wait_or_permission = plan.blockers.iter().all(|blocker| {
         [TRIGGER_FINDING_CHECK_NAME, OPERATOR_PERMISSION_CHECK_NAME].contains(&blocker.safety_check_name.as_str())
@@ -197,7 +198,7 @@ fn describe_plan_closest_to_running(plans: &[PlaybookDecisionJson]) -> ActivityA
                     "will run {label} in {} if the problem persists.",
                     HumanDuration(Duration::from_millis(remaining_ms))
                 ),
-                _ => format!("is waiting to run {label} ({}).", blocker.unblock_text),
+                _ => format!("cannot run {label} yet ({}).", blocker.unblock_text),
             };
             (wait, skip_wait_hint)
         }

@@ -232,7 +232,8 @@ fn how_to_check(unknown: &UnevaluableRule, rule: &DiagnosisRule, distribution: O
         {
             match distribution {
                 Some(Platform::Talos) => format!("add `talos` to defib.yaml so that defib can check {component}"),
-                _ => format!("log in to an affected node. defib cannot inspect {component} without node access"),
+                _ if rule.component == Component::Machine => "log in to an affected node and check its logs".to_owned(),
+                _ => format!("log in to an affected node and check {component}"),
             }
         }
         // A check from a kubeconfig has no defib.yaml.

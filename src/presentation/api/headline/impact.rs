@@ -1,4 +1,4 @@
-//! Names what is affected, to follow the label `affects` or `Impact:`. Affected applications come first.
+//! Describes what fails, to follow the label `impact` or `Impact:`. Affected applications come first.
 
 use std::collections::BTreeSet;
 
@@ -15,9 +15,9 @@ pub(crate) const UNKNOWN_IMPACT_TEXT: &str = "unknown.";
 
 /// The findings about workers, the worst first, and what happens to the pods there.
 const WORKER_IMPACTS: [(&str, &str); 3] = [
-    ("nodes-lost", "pods on the unreachable workers, which receive no traffic"),
-    ("workers-memory-short", "pods on workers that are out of memory"),
-    ("nodes-flapping", "pods on the flapping nodes, which intermittently lose traffic"),
+    ("nodes-lost", "pods on the unreachable workers receive no traffic"),
+    ("workers-memory-short", "pods on workers that are out of memory may be evicted or OOM-killed"),
+    ("nodes-flapping", "pods on the flapping nodes intermittently lose traffic"),
 ];
 
 /// Returns `None` if the cluster is healthy.
@@ -33,10 +33,10 @@ pub(super) fn describe_impact(level: HealthLevel, status: &ClusterStatus) -> Opt
         .collect();
     Some(match (pod_impact(status, &active_rules), control_plane_impact(status, &active_rules)) {
         (None, None) => {
-            format!("nothing right now. Workloads and kubectl are working normally.{}", describe_ended_outage(status))
+            format!("none right now. Workloads and kubectl are working normally.{}", describe_ended_outage(status))
         }
         (None, Some(failure)) => format!("{failure}. Existing pods keep running."),
-        (Some(pods), None) => format!("{pods}. Other pods and kubectl are working normally."),
+        (Some(pods), None) => format!("{pods}. Other pods and kubectl are working."),
         (Some(pods), Some(failure)) => format!("{pods}; {failure}."),
     })
 }
@@ -60,7 +60,7 @@ fn has_impact(active_rules: &[&DiagnosisRule], wanted: OutageImpact) -> bool {
 /// Describes the affected applications, or returns `None` if running pods are unaffected.
 fn pod_impact(status: &ClusterStatus, active_rules: &[&DiagnosisRule]) -> Option<String> {
     if has_impact(active_rules, OutageImpact::NodesNotReady) {
-        return Some("pods on the NotReady nodes, which receive no traffic".to_owned());
+        return Some("pods on the NotReady nodes receive no traffic".to_owned());
     }
     // A flapping worker finding still means that pods are affected.
     let workers =
@@ -78,7 +78,7 @@ fn pod_impact(status: &ClusterStatus, active_rules: &[&DiagnosisRule]) -> Option
     if nodes.is_empty() || control_plane_impact(status, active_rules).is_some() {
         return None;
     }
-    Some(format!("any pods on {}", Vec::from_iter(nodes).join(" or ")))
+    Some(format!("pods on {} may be affected", Vec::from_iter(nodes).join(" or ")))
 }
 
 /// Names what the control plane's faults affect, or returns `None` if it fully works.
@@ -101,23 +101,23 @@ fn control_plane_impact(status: &ClusterStatus, active_rules: &[&DiagnosisRule])
         .iter()
         .any(|rule| rule.component == Component::Apiserver && rule.failure_mode == diagnosis::FailureMode::Slow);
     Some(if no_api || no_quorum || no_vip && writes_or_controllers_down {
-        "API clients and pod scheduling"
+        "API requests and pod scheduling fail"
     } else if has(OutageImpact::NoEtcdWrites) {
-        "all API writes, scheduling and pod replacement"
+        "all API writes, scheduling and pod replacement fail"
     } else if no_vip {
-        "clients that use the VIP (kubectl, possibly kubelets)"
+        "requests through the VIP fail (kubectl, possibly kubelets)"
     } else if has(OutageImpact::NoControllers) {
-        "rollouts, scaling and pod replacement, but not kubectl"
+        "rollouts, scaling and pod replacement are stalled, but kubectl works"
     } else if has(OutageImpact::NoScheduling) {
-        "new pods (stuck in Pending), but not kubectl"
+        "new pods stay Pending, but kubectl works"
     } else if has(OutageImpact::NodesNotReady) {
         "the API is up"
     } else if status.recent_outage_count > 1 || flapping.any(|rule| fails_requests(rule.severity)) {
-        "rollouts and kubectl, which may fail intermittently"
+        "rollouts and kubectl may fail intermittently"
     } else if active_rules.iter().any(|rule| rule.has_tag(RuleTag::MakesDefibBypassVip)) {
-        "access to the VIP from defib's host and possibly from other clients"
+        "the VIP is unreachable from defib's host and possibly from other clients"
     } else if has_slow_apiserver {
-        "rollouts and kubectl, which may be slow"
+        "rollouts and kubectl may be slow"
     } else {
         return None;
     })

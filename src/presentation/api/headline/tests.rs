@@ -163,35 +163,32 @@ fn headline_of(status: &ClusterStatus) -> ClusterHeadline {
 
 #[test]
 fn impact_text_matches_open_findings() {
-    let nothing_works = "API clients and pod scheduling. Existing pods keep running.";
+    let nothing_works = "API requests and pod scheduling fail. Existing pods keep running.";
     let all_apiservers_down = ["apiserver-down cp1", "apiserver-hung cp2", "machine-unreachable cp3"];
     for (finding_specs, expected) in [
         (&all_apiservers_down[..], nothing_works),
         (&["certificate-expired"], nothing_works),
         (&["etcd-quorum-lost"], nothing_works),
         (&["etcd-no-space", "vip-lost"], nothing_works),
-        (&["etcd-no-space"], "all API writes, scheduling and pod replacement."),
-        (&["vip-lost"], "clients that use the VIP (kubectl, possibly kubelets). Existing pods keep running."),
-        (&["node-leases-stopped"], "pods on the NotReady nodes, which receive no traffic; the API is up."),
-        (&["vip-lost", "node-leases-stopped"], "receive no traffic; clients that use the VIP"),
+        (&["etcd-no-space"], "all API writes, scheduling and pod replacement fail."),
+        (&["vip-lost"], "requests through the VIP fail (kubectl, possibly kubelets). Existing pods keep running."),
+        (&["node-leases-stopped"], "pods on the NotReady nodes receive no traffic; the API is up."),
+        (&["vip-lost", "node-leases-stopped"], "receive no traffic; requests through the VIP fail"),
         (
             &["controller-manager-down"],
-            "rollouts, scaling and pod replacement, but not kubectl. Existing pods keep running.",
+            "rollouts, scaling and pod replacement are stalled, but kubectl works. Existing pods keep running.",
         ),
-        (&["scheduler-down"], "new pods (stuck in Pending), but not kubectl. Existing pods keep running."),
-        (
-            &["nodes-lost"],
-            "pods on the unreachable workers, which receive no traffic. Other pods and kubectl are working normally.",
-        ),
+        (&["scheduler-down"], "new pods stay Pending, but kubectl works. Existing pods keep running."),
+        (&["nodes-lost"], "pods on the unreachable workers receive no traffic. Other pods and kubectl are working."),
         (
             &["scheduler-down", "nodes-lost"],
-            "pods on the unreachable workers, which receive no traffic; new pods (stuck in Pending)",
+            "pods on the unreachable workers receive no traffic; new pods stay Pending",
         ),
-        (&["machine-unreachable cp2"], "any pods on cp2. Other pods and kubectl are working normally."),
-        (&["apiserver-down cp1"], "nothing right now. Workloads and kubectl are working normally."),
-        (&["etcd-near-quota cp1"], "nothing right now. Workloads and kubectl are working normally."),
+        (&["machine-unreachable cp2"], "pods on cp2 may be affected. Other pods and kubectl are working."),
+        (&["apiserver-down cp1"], "none right now. Workloads and kubectl are working normally."),
+        (&["etcd-near-quota cp1"], "none right now. Workloads and kubectl are working normally."),
         (&["apiserver-slow cp1"], "may be slow"),
-        (&["vip-hidden"], "access to the VIP from defib's host"),
+        (&["vip-hidden"], "the VIP is unreachable from defib's host"),
     ] {
         let impact = headline_of(&incident_status(finding_specs)).impact.unwrap();
         let reassurances = [". Other pods and kubectl are", ". Existing pods keep", ". Workloads and kubectl are"]
@@ -210,7 +207,7 @@ fn impact_text_matches_open_findings() {
     };
     assert_eq!(
         headline_of(&flapping).impact.unwrap(),
-        "rollouts and kubectl, which may fail intermittently. Existing pods keep running."
+        "rollouts and kubectl may fail intermittently. Existing pods keep running."
     );
 }
 

@@ -123,7 +123,7 @@ fn recovery_names_the_root_cause_and_the_fix() {
     let cause = finding_title("kubelet-down", &["cp1"]);
     for (result, resolution) in [
         (Some("recovered"), "defib fixed the problem by running restart-kubelet on cp1."),
-        (None, "defib ran restart-kubelet on cp1 and is still checking that the fix holds."),
+        (None, "defib ran restart-kubelet on cp1 and is still verifying the fix."),
         (Some("failed"), "unknown. defib ran restart-kubelet on cp1, but could not verify a fix."),
     ] {
         let mut fixture = ThreadFixture::new();

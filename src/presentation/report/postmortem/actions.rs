@@ -82,7 +82,7 @@ impl IncidentRun<'_> {
             ..statement_citing_journal_rows(text, [row.seq])
         };
         for (row, step) in self.history.step_outcomes.iter().filter(|(_, step)| !step.is_log_collection_step()) {
-            lines.push(nested(describe_step(step), row));
+            lines.push(nested(format!("defib {}", describe_step(step)), row));
         }
         lines.push(match &self.history.result {
             Some((row, run)) => match run.outcome() {

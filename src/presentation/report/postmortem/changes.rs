@@ -8,6 +8,7 @@ use super::{PostmortemBuilder, node_name, statement_citing_journal_rows};
 use crate::api::ReportStatement;
 use crate::changes_before_fault::FaultOnset;
 use crate::plural::pluralize;
+use crate::report::journal_record_line::describe_step_outcome;
 
 /// Maximum number of changes listed individually for the hour before.
 const MAX_LISTED_CHANGES: usize = 20;
@@ -25,7 +26,7 @@ fn change_from_row(row: &RecordRow) -> Option<ClusterChange> {
                 && matches!(record.outcome(), Some(StepIntentOutcome::Done | StepIntentOutcome::Unknown)) =>
         {
             let at = UnixMs(row.at_ms);
-            let description = format!("defib ran {}", record.action);
+            let description = format!("defib {}", describe_step_outcome(record));
             Some(ClusterChange {
                 kind: ClusterChangeKind::DefibAction,
                 node: None,

@@ -295,7 +295,7 @@ fn lists_changes_and_marks_suspects() {
     ];
     let postmortem = postmortem_from_rows(&rows, &[]).unwrap();
     let before = [
-        "Possible trigger: defib ran restart-service kubelet on cp3.",
+        "Possible trigger: defib restarted the kubelet on cp3.",
         "Possible trigger: new Helm release a/b (sometime after 02:33:40).",
         "cp2 got one.",
         "Possible trigger: new namespace late (sometime after 02:46:00).",

@@ -153,7 +153,7 @@ fn statement_list(class: &str, statements: &[ReportStatement]) -> Markup {
         ul class={ "statements " (class) } {
             @for statement in statements {
                 @let depth = statement.indent_level.min(MAX_INDENT_DEPTH);
-                li class={ "depth-" (depth) } title={ "Journal records: " (rows(statement)) } {
+                li class={ "depth-" (depth) } title={ "Journal entries: " (rows(statement)) } {
                     @if let Some(at_ms) = statement.at_ms { (components::render_time(at_ms)) " " }
                     @let starts_sentence = statement.indent_level == 0 && statement.at_ms.is_none();
                     @let text = &statement.text;

@@ -186,7 +186,9 @@ impl RecoveryPage<'_> {
                             p {
                                 (components::render_inline_code(&reason))
                                 (components::render_inline_code(&self.unblock_sentence(&blocker.unblock_condition)))
-                                " " span.quiet { "(safety check " code { (blocker.check_name) } ")" }
+                                @if blocker.check_name != blocker::TRIGGER_FINDING_CHECK_NAME {
+                                    " " span.quiet { "(safety check: " code { (blocker.check_name) } ")" }
+                                }
                             }
                         }
                     }
@@ -200,11 +202,7 @@ impl RecoveryPage<'_> {
         let text = condition.describe(self.engine_time);
         match condition {
             UnblockCondition::TargetNodeStateChange | UnblockCondition::ProbeReturnsResult(_) => String::new(),
-            UnblockCondition::NotApplicableToNode => format!(" {}", components::to_sentence(&text)),
-            UnblockCondition::ProbeConfigured(probe) if probe.enabling_config_keys().is_none() => {
-                format!(" {}", components::to_sentence(&text))
-            }
-            _ => format!(" Blocked {text}."),
+            _ => format!(" {}", components::to_sentence(&text)),
         }
     }
 

@@ -180,7 +180,8 @@ fn sample_journal_rows() -> Vec<RecordRow> {
             9,
             60,
             "outcome",
-            json!({"run": "R-1", "step": "s", "action": "restart-service kubelet", "outcome": "done", "text": "Talos took it"}),
+            json!({"run": "R-1", "step": "s", "action": "restart-service kubelet on cp1", "outcome": "done",
+                   "text": "Talos took it"}),
         ),
         row(
             10,
@@ -311,7 +312,7 @@ fn an_outage_names_its_root_since_when_and_why_nothing_is_done() {
             render_cluster_page(&ClusterPageContext { history_window: HistoryWindow::FifteenMinutes, ..ctx })
         });
     assert!(page.contains("etcd: outage for 2m40s, unknown for 10s, healthy for 9m15s, not monitored for 2m55s"));
-    assert!(page.contains("03:13:07Z restart-service kubelet done"));
+    assert!(page.contains("03:13:07Z restarted the kubelet on cp1"));
 }
 
 #[test]
