@@ -79,7 +79,7 @@ impl fmt::Display for UnknownVerdictReason {
                 let limit = HumanDuration(probe.max_age());
                 write!(
                     f,
-                    "defib last checked {} {} ago, and results expire after {limit}",
+                    "the last check of {} is too old ({} ago, limit {limit})",
                     probe.probed_subject_text(),
                     HumanDuration(*age)
                 )

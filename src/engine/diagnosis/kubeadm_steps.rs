@@ -10,9 +10,9 @@ pub(super) const SET_UP_ETCDCTL_STEP: &str = "On a control plane node, as root, 
     /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key \
     /etc/kubernetes/pki/etcd/server.key \"$@\"; }`.";
 pub(super) const READ_ETCD_LOG_STEP: &str = "Check the etcd logs on {node}, as root: `crictl logs --tail 50 $(crictl \
-    ps -l -q --name '^etcd$')`. \"ID cannot be empty\" means that there is no container.";
+    ps -l -q --name '^etcd$')`. If you get \"ID cannot be empty\", there is no container.";
 pub(super) const READ_APISERVER_LOG_STEP: &str = "Check the API server logs on {node}, as root: `crictl logs --tail 50 \
-    $(crictl ps -l -q --name '^kube-apiserver$')`. \"ID cannot be empty\" means that there is no container.";
+    $(crictl ps -l -q --name '^kube-apiserver$')`. If you get \"ID cannot be empty\", there is no container.";
 pub(super) const READ_KUBELET_LOG_STEP: &str = "If there is no container or the logs show no cause, check that the \
     kubelet and containerd are running: `systemctl is-active kubelet containerd`. Then check their logs: `journalctl \
     -u kubelet -u containerd -n 100 --no-pager`.";

@@ -87,7 +87,7 @@ pub(super) fn describe_changes(previous: &Incident, current: &Incident) -> Strin
                 }
                 IncidentState::Open => "no repair is in progress",
                 IncidentState::PlaybookExhausted => {
-                    "defib attempts no further repairs until an operator acknowledges the incident; run `defib \
+                    "defib will not try another repair until an operator acknowledges the incident; run `defib \
                      explain` for details"
                 }
                 IncidentState::ResolutionUnknown => RESOLUTION_UNKNOWN_MESSAGE,

@@ -253,7 +253,7 @@ probes! {
     }
     /// The hostname, certificate and etcd member ID at the node's address, over a new connection.
     MachineIdentity {
-        subject_text: "the node identity",
+        subject_text: "the hostname",
         name: "talos.identity", scope: ProbeScope::Node, access_route: ProbeAccessRoute::TalosApi,
         config_prerequisite: ProbeConfigPrerequisite::TalosCredential,
         interval: ms(10_000), timeout: ms(3_000), empty_probe_data: || ProbeData::MachineIdentity(Default::default()),

@@ -29,7 +29,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     match others.find(|node| ctx.view.is_apiserver_ready(node)) {
         Some(other) => Ok(reason!("the API server on {other} is ready", other)),
         None => {
-            let reason = reason!("no API server outside {node} is known to be ready", node = ctx.target_node);
+            let reason = reason!("no API server other than {node}'s is known to be ready", node = ctx.target_node);
             CHECK.fail_with_blocker(reason, ctx.unblock_condition_for_probe(PROBE))
         }
     }

@@ -29,7 +29,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     CHECK.fail_with_blocker(
         reason!(
-            "defib first saw the current API server manifest {age} ago and waits {asked} after a change",
+            "the current API server manifest was first seen {age} ago and must be unchanged for {asked}",
             age,
             asked = ctx.check_duration_argument
         ),

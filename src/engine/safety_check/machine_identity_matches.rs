@@ -82,7 +82,11 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         }
         Err(cause) => {
             return CHECK.fail_with_blocker(
-                reason!("the identity of {patient} is unconfirmed ({why})", patient = target_node, why = cause),
+                reason!(
+                    "defib cannot verify that it is talking to {patient} ({why})",
+                    patient = target_node,
+                    why = cause
+                ),
                 UnblockCondition::ProbeReturnsResult(PROBE),
             );
         }

@@ -5,8 +5,8 @@ use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "no-harm",
-    description: "no etcd member and no API availability was lost during a repair or in the five minutes after it. \
-                  After such a loss, defib stops all repairs in the cluster until an operator acknowledges it \
+    description: "neither an etcd member nor the API went down during a repair or in the five minutes after it. If \
+        that happens, defib stops all repairs in the cluster until an operator acknowledges it \
                   (`defib ack`)",
     takes_duration_argument: false,
     required_probes: no_required_probes,

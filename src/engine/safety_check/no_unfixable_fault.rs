@@ -43,7 +43,7 @@ use crate::state::view::{DISK_ERROR_TTL, UnexpectedVipServer};
 
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "curable",
-    description: "defib has found no fault that this repair cannot fix. Examples are a pod error reported by the \
+    description: "no known fault rules out this repair. Such faults include a pod error reported by the \
                   kubelet, an API server crash that would recur, an API server that cannot connect to a healthy \
                   etcd, CPU starvation of the API server or etcd, disk errors, an etcd that is still starting or \
                   rejects writes, a Proxmox cluster without quorum, the same fault on several nodes within one \
@@ -90,7 +90,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     check_etcd_started(ctx)?;
     correlated_faults::check_no_correlated_faults(ctx)?;
     check_logs_readable(ctx)?;
-    Ok(reason!("defib has found no fault that this repair cannot fix"))
+    Ok(reason!("no known fault rules out this repair"))
 }
 
 /// Whether the playbook repairs a fault of the API server or its pod.
@@ -122,8 +122,8 @@ fn check_static_pods_written(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker
         return Ok(());
     };
     let reason = reason!(
-        "Talos on {node} cannot write the static pod manifests ({said}). This repair would not fix that error, last \
-         seen {ago} ago",
+        "Talos on {node} cannot write the static pod manifests ({said}). Talos logged this {ago} ago, and this repair \
+         would not help",
         node,
         ago,
         said = failure.log_line
@@ -140,7 +140,7 @@ fn check_pod_can_run(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let message = &problem.message;
     CHECK.fail_with_blocker(
         reason!(
-            "the kubelet on {node} {what} ({said}). This was logged {ago} ago, and the repair would not change it",
+            "the kubelet on {node} {what} ({said}). The kubelet logged this {ago} ago, and this repair would not help",
             node = ctx.target_node,
             what = description,
             ago,
@@ -249,8 +249,8 @@ fn check_etcd_access(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     match ctx.view.observations.etcd_access_failures.last_failure_age(node, ctx.view.now) {
         Some(ago) => CHECK.fail_with_blocker(
             reason!(
-                "the API server on {node} could not connect to etcd {ago} ago, although etcd was healthy. This \
-                 repair would not fix that. Check the API server's etcd client certificate and port 2379",
+                "the API server on {node} could not connect to etcd {ago} ago, although etcd was healthy. This repair \
+                 would not help. Check the API server's etcd client certificate and port 2379",
                 node,
                 ago
             ),
@@ -287,7 +287,7 @@ fn check_kubelets_can_write(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker>
     CHECK.fail_with_blocker(
         reason!(
             "{stopped} of {moved} nodes have not renewed their leases for {still_for}, although an API server is \
-             ready. This repair would not fix that. Check the kubelet certificates and the API server address that \
+             ready. This repair would not help. Check the kubelet certificates and the API server address that \
              the kubelets use",
             stopped = leases.stale_lease_count,
             moved = leases.renewing_or_stale_lease_count,
@@ -327,7 +327,7 @@ fn check_etcd_started(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let stops_etcd = ctx.playbook_disruption().stops_etcd && !ctx.playbook.is_manual_only();
     if (stops_etcd || targets_apiserver_pod(ctx)) && voter_state::is_member_starting(&ctx.view, node) {
         let reason =
-            reason!("etcd on {node} is still starting or waiting for a leader. This repair would not fix that", node);
+            reason!("etcd on {node} is still starting or waiting for a leader. This repair would not help", node);
         return CHECK.fail_with_blocker(
             reason,
             UnblockCondition::WhenFindingResolves(member_unresponsive_since_start::RULE.name),
@@ -418,7 +418,7 @@ fn check_no_vip_conflict(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
         Some(UnexpectedVipServer { is_cluster_node, description }) => {
             let hint = if is_cluster_node { "" } else { ". Find out which host is using the VIP" };
             CHECK.fail_with_blocker(
-                reason!("{is}. This repair would not fix that{way_out}", is = description, way_out = hint),
+                reason!("{is}. This repair would not help{way_out}", is = description, way_out = hint),
                 ctx.unblock_condition_for_probe(ProbeKind::Vip),
             )
         }

@@ -70,7 +70,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     // CPU-starved members lose quorum, and more CPU time restores it.
     if ctx.playbook.only_raises_cpu_weight() {
-        return Ok(reason!("this repair only gives the VM more CPU time and stops no etcd member"));
+        return Ok(reason!("this repair only gives the VM more CPU time and does not stop etcd"));
     }
     check_single_cluster(ctx)?;
     let view = &ctx.view;
@@ -85,7 +85,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     if !ctx.playbook_disruption().stops_etcd {
         return Ok(reason!(
-            "{serving} of {configured} voting members are serving reads, and this repair stops none of them",
+            "{serving} of {configured} voting members are serving reads, and this repair does not stop any",
             serving,
             configured
         ));

@@ -95,7 +95,8 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         };
     }
     if is_working_leader(ctx) {
-        let reason = reason!("{patient} is the working etcd leader and must not be disrupted", patient = target_node);
+        let reason =
+            reason!("{patient} is the active etcd leader, which defib does not disrupt", patient = target_node);
         return CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange);
     }
     let mut verdicts = vec![probe_verdict(ctx), talos_verdict(ctx), etcd_peer_verdict(ctx)];
@@ -215,7 +216,7 @@ fn talos_verdict(ctx: &SafetyCheckContext<'_>) -> SourceVerdict {
     if view.is_apiserver_running(target_node) == Some(false) {
         return Ok(reason!("Talos reports the API server container as stopped"));
     }
-    Err(reason!("Talos reports no fault"))
+    Err(reason!("Talos reports no problem"))
 }
 
 fn etcd_peer_verdict(ctx: &SafetyCheckContext<'_>) -> SourceVerdict {
@@ -230,7 +231,7 @@ fn etcd_peer_verdict(ctx: &SafetyCheckContext<'_>) -> SourceVerdict {
     }
     if let Some(not_serving) = peers().find(|peer| !view.etcd_serves_linearizable_reads(peer)) {
         return Err(reason!(
-            "the other etcd members are inconclusive while {silent} is also failing",
+            "the other etcd members cannot confirm the failure because {silent} is also failing",
             silent = not_serving
         ));
     }

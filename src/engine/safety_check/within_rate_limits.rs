@@ -23,7 +23,7 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if !ctx.is_journal_available {
         let reason =
-            reason!("defib cannot write to its journal, so it starts no repairs. Check the disk on defib's host");
+            reason!("defib cannot write to its journal, so it will not start repairs. Check the disk on defib's host");
         return CHECK.fail_with_blocker(reason, UnblockCondition::JournalWritable);
     }
     if ctx.playbook.is_read_only() {

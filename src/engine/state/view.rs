@@ -20,7 +20,7 @@ use crate::observation::{
     MachineMetrics, NodeName, Observation, OomKill, PodContainer, PodStartFailure, ProbeData, ProbeKind, ProbeOutcome,
     ProbeTarget, SnapshotStatus, VirtualMachine, VmState, WorkerPool, is_apiserver_running,
 };
-use crate::reason::{UnknownVerdictReason, reason};
+use crate::reason::{UnknownVerdictReason, join_with_and, reason};
 use crate::safety::action_ledger::{ActionLedger, RateLimitWindowUsage};
 use crate::safety::rate_limit::DisruptiveRepairLimits;
 pub use crate::state::probe_lookup::ProbeLookup;
@@ -167,8 +167,8 @@ impl<'a> ClusterView<'a> {
         self.node_probe_data::<ApiserverStatus>(node).is_ok_and(|server| server.is_ready)
     }
 
-    /// Describes the members that an alarm names and the nodes that report it: `cp3 (reported by cp1, cp2)`. `None` if
-    /// no node reports it. Every member reports the alarms of all members.
+    /// Describes the members that an alarm names: `cp3 (reported by cp1 and cp2)`. Omits the reporters if they are
+    /// those members or all nodes. `None` if no node reports it. Every member reports the alarms of all members.
     pub fn describe_etcd_alarm(&self, alarm: &str) -> Option<String> {
         let mut members = BTreeSet::new();
         let mut reported_by = Vec::new();
@@ -183,8 +183,12 @@ impl<'a> ClusterView<'a> {
         if reported_by.is_empty() {
             return None;
         }
-        let members = Vec::from_iter(members).join(", ");
-        Some(format!("{members} (reported by {})", reported_by.join(", ")))
+        let members = join_with_and(&Vec::from_iter(members));
+        let reporters = join_with_and(&reported_by);
+        if reporters == members || reported_by.len() == self.nodes().len() {
+            return Some(members);
+        }
+        Some(format!("{members} (reported by {reporters})"))
     }
 
     /// The node of an etcd member, or the member's ID if its node is unknown.

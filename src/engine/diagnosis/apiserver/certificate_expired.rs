@@ -57,7 +57,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: b
         };
     }
     RuleVerdict::raised(format!(
-        "the expiry date has passed on {}",
+        "defib found expired certificates on {}",
         tls_endpoints::APISERVER.format_nodes_with_expired_cert(view)
     ))
 }

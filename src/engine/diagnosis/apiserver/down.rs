@@ -77,7 +77,7 @@ fn describe_last_failed_checks(view: &ClusterView<'_>, node: &NodeName) -> Strin
     let checks =
         view.observations.apiserver_failures.get(node).and_then(ApiserverFailure::stuck_non_etcd_readyz_checks);
     match checks {
-        Some(checks) => format!(". Before the exit, /readyz was failing ({checks})"),
+        Some(checks) => format!(". Before it exited, /readyz was failing ({checks})"),
         None => String::new(),
     }
 }

@@ -47,7 +47,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
     let lookup = view.lookup_node_probe(node, ProbeKind::Apiserver);
     match lookup.failure() {
         Some(failure) if failure.is_process_unresponsive() => {
-            RuleVerdict::raised(format!("the port accepts connections, but requests hang ({failure})"))
+            RuleVerdict::raised(format!("the port accepts connections, but there is no response ({failure})"))
                 .with_time_since_onset(MIN_HANG_AGE)
         }
         Some(failure) if failure.proves_machine_up() => RuleVerdict::ConditionAbsent,

@@ -26,14 +26,14 @@ const OOM_KILLED_REASON: &str = "OOMKilled";
 
 /// The first next step for every memory shortage.
 pub(crate) const RESIZE_VM_STEP: &str = "Give {node} more memory{memory-figures}. On {own-host}, run `qm set {vm} \
-    --memory {mib}`, then `qm reboot {vm}`. Resize one node at a time, failed nodes first. Continue when `defib \
+    --memory {mib}`, then `qm reboot {vm}`. Resize one node at a time, failed nodes first, and wait until `defib \
     check` shows `✓ ok`.";
 /// The same for a node whose memory defib cannot see.
 pub(crate) const ADD_NODE_MEMORY_STEP: &str = "Give {node} more memory. Resize one node at a time, failed nodes first.";
 /// Talos requests 512 MiB for the API server, which gave it an `oom_score_adj` of 827 in incident B.
-pub(crate) const RAISE_MEMORY_REQUEST_STEP: &str = "Next, raise the API server's memory request on {node}, which \
-    restarts it: `talosctl -n {address} patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: \
-    {request}}}}}}'`. Keep it below the limit. For Talos 1.14+, see `KubeAPIServerConfig`.";
+pub(crate) const RAISE_MEMORY_REQUEST_STEP: &str = "Raise the API server's memory request on {node} (this restarts \
+    the pod): `talosctl -n {address} patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: \
+    {request}}}}}}'`. Stay below its memory limit. For Talos 1.14+, see `KubeAPIServerConfig`.";
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-oom-killed",

@@ -57,8 +57,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
              configured"
         ),
         count => format!(
-            "defib got no response to any probe ({unanswered} sent) or from any network check address ({count} \
-             configured)"
+            "all probes went unanswered ({unanswered} sent), and no network check address responds ({count} configured)"
         ),
     })
 }

@@ -44,7 +44,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
     let expired = tls_endpoints::ETCD.nodes_with_expired_cert(view);
     if expired.len() > view.etcd_nodes().count() / 2 {
         return RuleVerdict::raised(format!(
-            "the expiry date has passed on {}",
+            "defib found expired certificates on {}",
             tls_endpoints::ETCD.format_nodes_with_expired_cert(view)
         ));
     }

@@ -38,7 +38,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     match view.describe_etcd_alarm("CORRUPT") {
-        Some(members) => RuleVerdict::raised(format!("the alarm is active for {members}")),
+        Some(members) => RuleVerdict::raised(format!("etcd raised the alarm for {members}")),
         None if view.etcd_nodes().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok()) => {
             RuleVerdict::ConditionAbsent
         }

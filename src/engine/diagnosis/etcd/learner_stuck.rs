@@ -59,7 +59,11 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
         ),
         Ok(status) if status.is_learner => {
             let lag = highest_raft_index(view).saturating_sub(status.raft_applied_index);
-            RuleVerdict::raised(format!("the learner's raft index lag is {lag}"))
+            RuleVerdict::raised(match lag {
+                0 => "the learner has caught up but has not been promoted".to_owned(),
+                1 => "the learner is 1 raft entry behind".to_owned(),
+                _ => format!("the learner is {lag} raft entries behind"),
+            })
         }
         Ok(_) => RuleVerdict::ConditionAbsent,
     }

@@ -50,7 +50,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
         }
         Some(failure) if failure.is_process_unresponsive() && lookup.is_via_talos() => assess_via_talos(view, node),
         Some(failure) if failure.is_process_unresponsive() => {
-            RuleVerdict::raised(format!("the port accepts connections, but requests hang ({failure})"))
+            RuleVerdict::raised(format!("the port accepts connections, but there is no response ({failure})"))
         }
         Some(failure) if failure.is_port_closed() => RuleVerdict::ConditionAbsent,
         None if lookup.probe_data().is_some() => RuleVerdict::ConditionAbsent,

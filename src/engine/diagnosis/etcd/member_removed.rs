@@ -17,7 +17,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   reachable, but its etcd is not responding",
     title: "{node} is no longer an etcd member",
     troubleshooting_steps: &[
-        "If a tool manages this cluster, find out why it removed the member. Then erase the old etcd data on {node} \
+        "Find out who or what removed the member, and why. Then erase the old etcd data on {node} \
          and add the member again: `defib recover --playbook replace-removed-member --node {node}`. This requires a \
          talosconfig with the os:admin role.",
     ],

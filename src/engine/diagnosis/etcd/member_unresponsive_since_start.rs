@@ -41,7 +41,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     if is_awaiting_first_response(view, node) {
-        return RuleVerdict::raised("etcd is running, but defib has seen no response since it started".to_owned());
+        return RuleVerdict::raised("etcd is running but has not responded to defib since startup".to_owned());
     }
     let lookup = view.lookup_node_probe(node, ProbeKind::EtcdStatus);
     match lookup.failure() {

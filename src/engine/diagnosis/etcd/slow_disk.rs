@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[
         "Find other workloads that use {node}'s disk (on a hypervisor, run `iostat -x 5`), or move etcd to a faster \
          disk.",
-        "Aim for a p99 WAL fsync latency below 10 ms, as etcd requires.",
+        "Keep p99 WAL fsync latency below 10 ms, as etcd recommends.",
     ],
     kubeadm_steps_override: &[],
     component: Component::EtcdWal,

@@ -53,7 +53,8 @@ fn describe_stop(vm: &VirtualMachine) -> String {
     }
     match &vm.stopped_by {
         Some(VmStopInitiator::GuestOrCrash) => {
-            ", but Proxmox has no stop task for it. The VM crashed, was killed or was shut down from the guest OS"
+            ", but the Proxmox task log shows no stop request. The VM crashed, was killed or was shut down from the \
+             guest OS"
                 .to_owned()
         }
         Some(initiator) => format!("; {initiator} stopped it"),

@@ -73,7 +73,7 @@ fn assess_halted(view: &ClusterView<'_>, node: &NodeName) -> Option<RuleVerdict>
         return None;
     }
     Some(RuleVerdict::raised(format!(
-        "the last reported Talos stage was {stage}, and all ports now refuse connections. Check the node's \
+        "Talos last reported the node as \"{stage}\", and all ports now refuse connections. Check the node's \
          console"
     )))
 }

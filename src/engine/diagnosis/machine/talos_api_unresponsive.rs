@@ -45,7 +45,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
         Some(
             failure @ (ProbeFailure::Timeout(_) | ProbeFailure::ConnectionRefused | ProbeFailure::ConnectionReset),
         ) if responds_directly(ProbeKind::Apiserver) || responds_directly(ProbeKind::EtcdStatus) => {
-            RuleVerdict::raised(format!("requests fail ({failure}), although the node is up"))
+            RuleVerdict::raised(format!("the node is up, but Talos API calls fail ({failure})"))
         }
         None if talos.has_machine_responded() => RuleVerdict::ConditionAbsent,
         _ => RuleVerdict::Unknown(talos.missing_data_reason(ProbeKind::NodeServices)),

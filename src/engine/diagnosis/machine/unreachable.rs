@@ -56,7 +56,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
         None if !failures.is_empty() => {
             let stage_note = match view.last_known_boot_stage(node) {
                 Some(BootStage::Running) | None => String::new(),
-                Some(stage) => format!("; the last reported Talos stage was {stage}"),
+                Some(stage) => format!("; Talos last reported the node as \"{stage}\""),
             };
             let is_planned = !stage_note.is_empty();
             failures.sort_unstable();

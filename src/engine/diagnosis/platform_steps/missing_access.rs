@@ -18,13 +18,13 @@ const RENEW_KUBECONFIG: &str = "defib uses the credential in your kubeconfig. Re
 pub(super) static REPLACEMENTS_WITHOUT_PROXMOX: &[StepReplacement] = &[
     (
         "`qm set {vm} --memory {mib}`",
-        "Give {node} more memory{memory-figures}. Resize one node at a time, failed nodes first. Continue when \
+        "Give {node} more memory{memory-figures}. Resize one node at a time, failed nodes first, and wait until \
          `defib check` shows `✓ ok`.",
     ),
     ("`qm set {worker-vm} --memory {mib}`", "Give {worker} more memory{memory-figures}."),
     (
         "`qm set {neighbour} --cpulimit {cores}`",
-        "If {node} is a VM on an overloaded host, throttle or migrate the busiest other VMs on that host.",
+        "If {node} is a VM on an overloaded host, throttle or migrate the noisy neighbor VMs.",
     ),
     ("(`bwlimit`)", "If a backup or a disk scrub is running on the host, throttle or reschedule it."),
     ("`{prioritise}`", "In your hypervisor, give {node} CPU priority over the workers."),
@@ -58,7 +58,7 @@ pub(super) static REPLACEMENTS_WITHOUT_TALOS_CREDENTIAL: &[StepReplacement] = &[
     ),
     (
         "`defib recover --playbook replace-removed-member",
-        "If a tool manages this cluster, find out why it removed the member. Then erase the data on {node} so that \
+        "Find out who or what removed the member, and why. Then erase the data on {node} so that \
          it rejoins: `talosctl -n {address} reset --system-labels-to-wipe EPHEMERAL --reboot --graceful=false`. If \
          etcd has a dedicated partition (Talos 1.14 and later), use `ETCD,EPHEMERAL`.",
     ),

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::action::Action;
-use crate::interface::record::JournalRecord;
+use crate::action::{Action, action_words};
+use crate::interface::record::{JournalRecord, StepOutcome};
 use crate::observation::{
     ClusterChange, ClusterChangeKind, EtcdMember, EtcdMembers, HypervisorHost, NewWorkloads, NodeName, Observation,
     ProbeData, ProbeOutcome, StartedHostTask,
@@ -254,7 +254,13 @@ fn action_change(record: &JournalRecord, now: ClockReading) -> Option<ClusterCha
     if outcome.changed_nothing() || action.starts_with(&Action::CollectDiagnostics.to_string()) {
         return None;
     }
-    Some(change_between(now.monotonic, now, ClusterChangeKind::DefibAction, None, format!("defib ran {action}")))
+    let (verb, past_tense, object) = action_words(action);
+    let description = if matches!(outcome, StepOutcome::Done(_)) {
+        format!("defib {past_tense} {object}")
+    } else {
+        format!("defib tried to {verb} {object}")
+    };
+    Some(change_between(now.monotonic, now, ClusterChangeKind::DefibAction, None, description))
 }
 
 /// A member has no name until it has started.

@@ -1,7 +1,7 @@
 //! Tests which changes are detected from sequences of probe results.
 
 use super::*;
-use crate::interface::record::{PlaybookStepId, StepOutcome};
+use crate::interface::record::PlaybookStepId;
 use crate::observation::{EtcdStatus, KernelLog, NodeServices, ProbeAccessRoute, ProbeKind, ProbeTarget};
 
 const DAY_S: u64 = 86_400;
@@ -160,14 +160,14 @@ fn tracks_own_action_without_journaling() {
     };
     let mut records = vec![
         outcome_record(format!("{} on cp1", Action::CollectDiagnostics), StepOutcome::Done(empty())),
-        outcome_record("reboot on cp1".to_owned(), StepOutcome::Refused(empty())),
-        outcome_record("reboot on cp2".to_owned(), StepOutcome::Unknown(empty())),
+        outcome_record("reboot-node default on cp1".to_owned(), StepOutcome::Refused(empty())),
+        outcome_record("reboot-node default on cp2".to_owned(), StepOutcome::Unknown(empty())),
     ];
     let mut changes = ChangeTracker::default();
     changes.sync_with_journal_records(&mut records, None, clock_at(1));
     assert_eq!(records.len(), 3);
     assert_eq!(
         Vec::from_iter(changes.history().iter().map(|change| change.description.as_str())),
-        ["defib ran reboot on cp2"]
+        ["defib tried to reboot cp2"]
     );
 }
