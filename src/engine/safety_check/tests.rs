@@ -429,7 +429,7 @@ fn unhealthy_talos_service_counts_as_an_independent_source() {
     for healthy in [Some(true), None] {
         let text = evaluate(healthy).unwrap_err().text;
         let single_source = "only one does (the etcd.status probe failed with \"request timed out\"). Other results: \
-            Talos reports no fault;";
+            Talos reports no problem;";
         assert!(text.contains(single_source), "{text}");
     }
 }
