@@ -62,10 +62,10 @@ const SLOW_READ_THRESHOLD: std::time::Duration = std::time::Duration::from_secs(
     after_help = "With only a kubeconfig:\n  \
                   defib check       Check the cluster of the current context\n  \
                   defib init        Write defib.yaml for continuous monitoring\n\nDuring an outage:\n  \
-                  defib top         Show the problem, root cause and next steps, live\n  \
+                  defib top         Show a live view of the root cause and next steps\n  \
                   defib check       Run the same diagnosis once, without a daemon\n  \
                   defib recover     Show a repair plan and run it after confirmation\n\nWithout a cluster:\n  \
-                  defib rehearse    Simulate a real outage in ten seconds\n\nUse \"defib help COMMAND\" for more \
+                  defib rehearse    Run a ten-second outage simulation\n\nUse \"defib help COMMAND\" for more \
                   information about a command.\n\nExit codes:\n  \
                   0  healthy, at risk, recovered or done\n  \
                   1  outage, or an action did not fix the problem\n  \
@@ -94,14 +94,14 @@ enum CliCommand {
     /// This command is read-only and does not require the daemon. It takes up to about 5 seconds, or a few seconds more
     /// if Proxmox rejects a token.
     ///
-    /// Without defib.yaml, or with --kubeconfig, --context or --node, defib checks the cluster that kubectl would use.
-    /// It discovers the control plane nodes, and remembers them for a later outage.
+    /// If there is no defib.yaml, or you pass --kubeconfig, --context or --node, defib uses your kubeconfig. It
+    /// discovers the control plane nodes and caches their addresses for use when the API is down.
     Check(check::CheckArgs),
     /// Check all clusters once and recommend specific improvements
     ///
     /// Like `check`, this command is read-only and works with only a kubeconfig.
     Audit(audit::AuditArgs),
-    /// Start the daemon, which monitors the clusters, keeps a journal and runs allowed repairs
+    /// Start the daemon, which monitors the clusters, records events and runs the repairs that you allow
     ///
     /// SIGTERM or Ctrl-C stops the daemon within 2 seconds. If Talos is restarting a service for defib at that moment,
     /// defib waits for the restart to finish, because Talos would otherwise leave the service stopped. A second signal
@@ -109,8 +109,8 @@ enum CliCommand {
     ///
     /// To apply configuration changes, run `defib reload` or send SIGHUP.
     ///
-    /// If defib cannot write to its journal, it reports the error and only observes. Creating a file named `pause` in
-    /// the journal directory pauses automatic repairs.
+    /// If defib cannot write to its journal, it reports the error and keeps monitoring, but runs no repairs. Creating a
+    /// file named `pause` in the journal directory pauses automatic repairs.
     ///
     /// Events go to stdout and logs go to stderr. By default, the log contains warnings and cluster state changes. Set
     /// DEFIB_LOG to `warn`, `info` or `defib=debug` to change the log level.
@@ -131,21 +131,22 @@ enum CliCommand {
     /// If the daemon is running, it performs the repair; otherwise this command does. Without a terminal, --yes or
     /// --dry-run is required.
     Recover(recover::RecoverArgs),
-    /// Explain defib's decisions, including all causes and what blocks each playbook
+    /// Show the full diagnosis and why each playbook can or cannot run
     Explain(explain::ExplainArgs),
     /// Pause automatic repairs temporarily
     Pause(daemon_commands::PauseArgs),
     /// Resume automatic repairs
     Resume(daemon_commands::ResumeArgs),
-    /// Print a dashboard login link that allows actions
+    /// Print a login link for write access to the dashboard
     Dashboard(daemon_commands::DashboardArgs),
     /// Reload the configuration of the running daemon
     ///
     /// If the file is invalid, nothing is applied; defib lists every error with its line number and keeps the
-    /// current configuration. Rate limits, pauses, safety stops and the age of each finding are preserved. Changes to
-    /// `journal`, `listen`, `logs`, `metrics`, `metrics-listen` and `names` require a restart.
+    /// current configuration. A reload does not reset rate limits, pauses or the age of findings, and repairs that need
+    /// `defib ack` stay disabled. Changes to `journal`, `listen`, `logs`, `metrics`, `metrics-listen` and `names`
+    /// require a restart.
     Reload(daemon_commands::ReloadArgs),
-    /// Re-enable repairs after a safety stop (see `explain`) or a lost journal
+    /// Re-enable repairs that defib disabled, for example after a failed repair
     Ack(daemon_commands::AckArgs),
     /// Approve a repair that defib proposed in ask mode
     Approve(daemon_commands::ApproveArgs),
@@ -156,17 +157,17 @@ enum CliCommand {
     /// This command is read-only. It queries the daemon once per second. The view fits an 80x24 terminal; larger
     /// terminals also show graphs and events.
     ///
-    /// Without defib.yaml, or with --kubeconfig, --context or --node, it needs no daemon. It then probes the cluster
-    /// that kubectl would use, and records nothing.
+    /// If there is no defib.yaml, or you pass --kubeconfig, --context or --node, defib probes the cluster directly
+    /// using your kubeconfig. No daemon is required and nothing is recorded.
     Top(top::TopArgs),
-    /// Show past findings, decisions and actions from the journal
+    /// Show past findings, decisions and actions from defib's journal
     History(history::HistoryArgs),
     /// Generate an incident report with the timeline, root cause and action items
     ///
-    /// The report is in Markdown, and each statement cites the journal rows that support it. This command is read-only
-    /// and does not require the daemon.
+    /// The report is in Markdown, and each statement cites the journal entries that support it. This command is
+    /// read-only and does not require the daemon.
     Report(report::ReportArgs),
-    /// List the logs and probe recordings saved for an incident
+    /// List the logs and probe results saved for an incident
     Evidence(evidence::EvidenceArgs),
     /// Show logs forwarded from nodes
     ///
@@ -188,7 +189,7 @@ enum CliCommand {
     /// This command reads from a single etcd member and does not change the cluster. It requires neither the daemon nor
     /// quorum, and it never leaves a partial file.
     Snapshot(snapshot::SnapshotArgs),
-    /// Simulate an outage in ten seconds, without a cluster or root access
+    /// Run a ten-second outage simulation, without a cluster or root access
     ///
     /// This command never contacts a real cluster, and every screen is marked as a simulation. With --notify, it reads
     /// only the notification receivers from defib.yaml.
@@ -196,8 +197,8 @@ enum CliCommand {
     /// Replay a recorded outage to test different playbooks or limits
     ///
     /// `defib run` saves a recording of each incident in the `recordings` directory next to the journal. This command
-    /// reads no configuration file and makes no network connections. The replay stops at the first action that differs,
-    /// because the recorded probe results no longer apply after that point.
+    /// reads no configuration file and makes no network connections. The replay stops at the first action that differs
+    /// from the recording, because the recorded probe results no longer apply after that point.
     Replay(replay::ReplayArgs),
     /// Print a shell completion script
     Completions {

@@ -247,7 +247,7 @@ impl FaultKind {
             FaultKind::NodeUnreachableFromDefib => "the node is healthy but unreachable from defib",
             FaultKind::IsolateDefib => "defib loses all network connectivity",
             FaultKind::PartitionPeers => "the node is partitioned from its peers",
-            FaultKind::HangVipAgent => "the VIP agent hangs",
+            FaultKind::HangVipAgent => "the VIP manager hangs",
             FaultKind::RejectCredentials => "the node rejects defib's credentials",
             FaultKind::MachineUpgrade => "an operator upgrades the node, which stops its services and reboots it",
             FaultKind::BlackholeApiserver => {

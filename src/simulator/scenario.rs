@@ -170,7 +170,7 @@ fn crash_loop_back_off() -> Scenario {
     Scenario {
         name: "back-off".to_owned(),
         description:
-            "etcd loses quorum for so long that the API servers are stuck in CrashLoopBackOff (based on a lab drill)"
+            "etcd loses quorum for so long that the API servers are stuck in CrashLoopBackOff (based on a lab test)"
                 .to_owned(),
         vip_provider: SimulatedVipProvider::KubeVip,
         node_count_on_first_hypervisor_host: None,
@@ -196,7 +196,7 @@ fn vip_lost() -> Scenario {
         node_count_on_first_hypervisor_host: None,
         events: vec![
             inject_at(0, kind, ALL_NODES, "kube-vip hangs on cp1, cp2 and cp3"),
-            clear_at(300, kind, ALL_NODES, "kube-vip recovers on any node where defib has not restarted it"),
+            clear_at(300, kind, ALL_NODES, "any kube-vip instances that are still hung recover"),
         ],
         recovery_start_event_index: 0,
         expected_findings: &["vip-lost"],
@@ -244,14 +244,15 @@ fn single_fault(kind: FaultKind, name: &str) -> Scenario {
     let exposing_fault = kind.fault_that_exposes_it().map(|kind| Fault { kind, node: node.to_owned() });
     let suffix =
         exposing_fault.as_ref().map_or(String::new(), |fault| format!(", and then {}", fault.kind.description()));
-    let mut injection = inject_at(0, kind, &[node], &format!("{name} on {node}: {}{suffix}", kind.description()));
+    let mut injection =
+        inject_at(0, kind, &[node], &format!("fault injected on {node}: {}{suffix}", kind.description()));
     injection.faults.extend(exposing_fault);
     Scenario {
         name: name.to_owned(),
-        description: format!("{}{suffix}. The fault is on {node}, {role}", kind.description()),
+        description: format!("{}{suffix}. The fault is injected on {node}, {role}", kind.description()),
         vip_provider: SimulatedVipProvider::KubeVip,
         node_count_on_first_hypervisor_host: if kind.is_hypervisor_fault() { Some(1) } else { None },
-        events: vec![injection, clear_at(duration_s, kind, &[node], &format!("fault {name} removed from {node}"))],
+        events: vec![injection, clear_at(duration_s, kind, &[node], &format!("fault removed from {node}"))],
         recovery_start_event_index: 0,
         expected_findings: expected_findings(kind),
         is_outage_preventable: false,

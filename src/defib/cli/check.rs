@@ -54,7 +54,7 @@ const MAX_WAIT_INTERVAL: Duration = Duration::from_secs(15);
                   defib check --wait healthy --timeout 5m && echo 'continue with the next node'\n  \
                   defib check --cluster prod --output json | jq '.[0].root'\n\nExit codes: 0 healthy or at risk, 1 \
                   outage, 2 usage error, 4 unknown, 5 degraded (or at risk with --strict). With --wait, the exit \
-                  code is 0 once the state is reached, or that of the last check after a timeout")]
+                  code is 0 once the state is reached. On timeout, the exit code reflects the last check")]
 pub(super) struct CheckArgs {
     /// Limit the output to this cluster
     #[arg(long, value_name = "NAME")]
@@ -78,7 +78,7 @@ pub(super) struct CheckArgs {
 /// What `--wait` waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum WaitCondition {
-    /// All nodes are healthy (with --strict, also no open risks)
+    /// All nodes are healthy (with --strict, the cluster must also not be at risk)
     Healthy,
     /// The cluster is available, even if degraded
     Usable,

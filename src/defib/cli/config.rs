@@ -35,7 +35,7 @@ enum ConfigSubcommand {
                       0  no problems found\n  \
                       2  problems found, or the file allows a playbook that defib will not run")]
     Check {
-        /// File to validate (default: the file that other commands use)
+        /// File to validate (default: same as --config)
         #[arg(value_name = "FILE")]
         file: Option<PathBuf>,
         /// Skip validation of certificate and key files

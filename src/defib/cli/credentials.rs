@@ -37,16 +37,16 @@ pub(super) struct CredentialsArgs {
 enum CredentialsSubcommand {
     /// Renew defib's Kubernetes certificate through the CertificateSigningRequest API
     ///
-    /// This command generates a key, and uses your kubeconfig to submit and approve a request for it. It replaces the
-    /// key and the certificate that defib.yaml names only after an API server has accepted the new ones. A running
-    /// daemon loads them within seconds; the systemd service needs a restart.
+    /// This command generates a key and uses your kubeconfig to submit and approve a CSR. It replaces the key and
+    /// certificate configured in defib.yaml only after an API server has accepted the new ones. A running daemon loads
+    /// them within seconds; the systemd service needs a restart.
     #[command(after_help = "Examples:\n  \
-                      # Use the kubeconfig that kubectl uses\n  \
+                      # Use your default kubeconfig\n  \
                       defib credentials renew\n\n  \
-                      # Select one of several clusters, and its context\n  \
+                      # Renew the certificate for a specific cluster\n  \
                       defib credentials renew --cluster prod --context admin@prod\n\nExit codes:\n  \
                       0  certificate renewed\n  \
-                      2  usage error, or the kubeconfig lacks a permission\n  \
+                      2  usage error, or insufficient RBAC permissions\n  \
                       3  the request was denied\n  \
                       4  the cluster did not provide a working certificate")]
     Renew(renew::RenewArgs),
@@ -71,8 +71,8 @@ enum CredentialsSubcommand {
     Issue(issue::IssueCredentialsArgs),
     /// Print the RBAC manifest that gives defib's Kubernetes certificate read-only access
     ///
-    /// `defib init` creates the same objects from a kubeconfig. Apply the manifest for a certificate from `defib
-    /// credentials issue`, or after an upgrade that needs more permissions.
+    /// Apply this manifest after running `defib credentials issue`, or when a new defib version needs more permissions.
+    /// `defib init` applies it for you when you set up from a kubeconfig.
     #[command(after_help = "Examples:\n  \
                       defib credentials rbac | kubectl apply -f -\n\nExit codes:\n  \
                       0  manifest printed\n  \

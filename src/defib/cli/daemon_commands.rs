@@ -31,7 +31,7 @@ use super::{
                   3  rejected\n  \
                   4  the daemon did not respond in time")]
 pub(super) struct PauseArgs {
-    /// Reason for the pause, shown wherever the pause appears
+    /// Reason for the pause, shown to other operators
     #[arg(long, value_name = "TEXT", value_parser = parse_reason)]
     reason: String,
     /// Duration of the pause, such as 30m or 2h (maximum 7 days)
@@ -52,7 +52,7 @@ pub(super) struct PauseArgs {
                   # Resume one cluster\n  \
                   defib resume --cluster prod\n\nIf defib was paused with a pause file, remove that file \
                   instead.\n\nExit codes:\n  \
-                  0  no pause from `defib pause` remains active\n  \
+                  0  resumed, or not paused by `defib pause`\n  \
                   2  usage error\n  \
                   3  rejected\n  \
                   4  the daemon did not respond in time")]
@@ -84,23 +84,23 @@ pub(super) struct ReloadArgs {
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-                  # Re-enable repairs after a safety stop\n  \
+                  # Re-enable repairs after a playbook failed on cp2\n  \
                   defib ack --playbook restart-kubelet --node cp2\n\n  \
-                  # Continue after the journal was lost (does not require the daemon)\n  \
+                  # Re-enable repairs after the journal was lost (no daemon required)\n  \
                   defib ack --journal\n\nExit codes:\n  \
                   0  acknowledged, or nothing to acknowledge\n  \
                   2  usage error\n  \
                   3  rejected\n  \
                   4  the daemon did not respond in time")]
 pub(super) struct AckArgs {
-    /// Playbook that caused the safety stop (`explain` shows the full command)
+    /// Playbook that caused defib to disable repairs (`defib explain` prints the command to run)
     #[arg(long, value_name = "NAME", required_unless_present = "journal")]
     playbook: Option<String>,
     /// Node that the playbook ran on
     #[arg(long, value_name = "NODE", required_unless_present = "journal")]
     node: Option<String>,
-    /// Continue after the journal was lost or replaced by an older copy. Pauses, safety stops and rate limit counters
-    /// that were lost with the journal no longer apply
+    /// Re-enable repairs after defib's journal was lost or restored from an older copy. defib forgets any pauses,
+    /// disabled repairs and rate limit counters in the missing entries
     #[arg(long, conflicts_with_all = ["playbook", "node", "cluster"])]
     journal: bool,
     /// Cluster name (required if multiple clusters are configured)
@@ -137,7 +137,7 @@ pub(super) struct DashboardArgs {
                   limit checks before it acts.\n\nExit codes:\n  \
                   0  the run has started\n  \
                   2  usage error\n  \
-                  3  blocked, or no longer proposed\n  \
+                  3  blocked, or no longer awaiting approval\n  \
                   4  the daemon did not respond in time")]
 pub(super) struct ApproveArgs {
     /// ID of the proposed run, such as R-3

@@ -31,20 +31,20 @@ use super::{
                   defib explain prod --playbook restart-kubelet\n\n  \
                   # Explain one node, as JSON\n  \
                   defib explain prod --node cp2 --output json\n\n  \
-                  # Show all playbooks on all nodes and what blocks them\n  \
+                  # Show why each playbook can or cannot run on each node\n  \
                   defib explain --all\n\nExit codes: 0 healthy or at risk, 1 outage, 2 usage error, 4 unknown, 5 \
                   degraded (or at risk with --strict)")]
 pub(super) struct ExplainArgs {
     /// Limit the output to this cluster
     #[arg(value_name = "CLUSTER")]
     cluster: Option<String>,
-    /// Show only this playbook, even if no open finding triggers it
+    /// Show only this playbook, even if it is not triggered
     #[arg(long, value_name = "NAME")]
     playbook: Option<String>,
-    /// Show only this node, even if it has no open findings
+    /// Show only this node, even if it has no problems
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
-    /// Show all playbooks on all nodes and what blocks them, even if no open finding triggers them
+    /// Show why each playbook can or cannot run on each node, including playbooks that are not triggered
     #[arg(long)]
     all: bool,
     /// Output format
@@ -215,7 +215,8 @@ async fn fetch_explanations(
 fn render_explanation(explanation: &ClusterExplanation, args: &ExplainArgs, command_prefix: &str) -> Vec<String> {
     let state = &explanation.state;
     let mut notices = plan_display::no_repair_and_pending_approval_notices(state);
-    if state.mode != "observe" && state.pauses.is_empty() && state.headline.health_level != HealthLevel::Healthy {
+    let may_repair = state.mode != "observe" && state.pauses.is_empty() && !state.lacks_node_access();
+    if may_repair && state.headline.health_level != HealthLevel::Healthy {
         notices.push("  note    Run `defib pause --reason \"manual restart\"` before you restart a node.".to_owned());
     }
     let mut lines = status_screen::render_explain_screen(state, &notices, command_prefix);

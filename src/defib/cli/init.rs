@@ -43,7 +43,7 @@ use super::{CliExit, build_tokio_runtime, format_error_chain, print_error, print
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-                  # Use the default talosconfig, or else the kubeconfig of kubectl\n  \
+                  # Use the default talosconfig, falling back to your kubeconfig\n  \
                   defib init\n\n  \
                   # Show what would be created with a kubeconfig\n  \
                   defib init --no-talos --kubeconfig admin.conf --dry-run\n\n  \
@@ -54,16 +54,16 @@ use super::{CliExit, build_tokio_runtime, format_error_chain, print_error, print
                   # Print the configuration instead of writing a file\n  \
                   defib init --context prod --output -\n\n\
                   Without a talosconfig, defib discovers the control plane with your kubeconfig (--kubeconfig, \
-                  KUBECONFIG or ~/.kube/config), which must be a cluster admin's. It shows a plan and asks for \
+                  KUBECONFIG or ~/.kube/config), which needs cluster-admin access. It shows a plan and asks for \
                   confirmation. Then it creates read-only RBAC objects, and obtains its own certificate through a \
                   CertificateSigningRequest. Without a terminal, --yes or --dry-run is required.\n\n\
                   With a talosconfig, defib creates nothing in the cluster and never prompts, and --node, --pki-dir, \
                   --dry-run, --yes, --days and --timeout do not apply. The VIP is taken from \
-                  the server address in the cluster's kubeconfig. Otherwise, if there is exactly one secondary \
-                  address among the nodes, that address is used. A proxy or tunnel is not a VIP. Credentials in a \
-                  kubeconfig are used only with --kubeconfig.\n\nExit codes:\n  \
+                  the server address in the cluster's kubeconfig. If that fails and defib finds exactly one secondary \
+                  IP address on the nodes, it uses that address. Proxy and tunnel addresses are ignored. Credentials \
+                  in a kubeconfig are used only with --kubeconfig.\n\nExit codes:\n  \
                   0  configuration written, or plan shown\n  \
-                  2  usage error, or the kubeconfig lacks a permission\n  \
+                  2  usage error, or insufficient RBAC permissions\n  \
                   3  canceled, or the certificate request was denied\n  \
                   4  the cluster did not provide a working certificate")]
 pub(super) struct InitArgs {
@@ -73,14 +73,14 @@ pub(super) struct InitArgs {
     /// Ignore the default talosconfig, and set up the cluster from a kubeconfig
     #[arg(long, conflicts_with_all = ["talosconfig", "endpoints", "offline"])]
     no_talos: bool,
-    /// Context of the talosconfig, or else of the kubeconfig (default: the current context)
+    /// talosconfig context to use, or kubeconfig context if there is no talosconfig (default: the current context)
     #[arg(long, value_name = "NAME")]
     context: Option<String>,
     /// Talos control plane node to query instead of the talosconfig endpoints (can be repeated)
     #[arg(short, long = "endpoint", value_name = "ADDRESS")]
     endpoints: Vec<String>,
-    /// Path to a kubeconfig. With a talosconfig, it needs a client certificate, and defib uses the context named after
-    /// the cluster, or else the current context
+    /// Path to a kubeconfig. With a talosconfig, the kubeconfig must contain a client certificate. defib then uses the
+    /// context that matches the cluster name, falling back to the current context
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
     /// Output file, or `-` for stdout

@@ -27,7 +27,7 @@ pub(super) struct KubeconfigArgs {
     /// Use this kubeconfig context instead of defib.yaml (default without defib.yaml: the current context)
     #[arg(long, value_name = "NAME")]
     pub(super) context: Option<String>,
-    /// Probe this control plane node of the kubeconfig's cluster directly, as HOST or HOST:PORT (can be repeated)
+    /// Control plane node to probe directly using your kubeconfig, as HOST or HOST:PORT (can be repeated)
     #[arg(long = "node", value_name = "ADDRESS", value_parser = NodeArgument::parse)]
     pub(super) nodes: Vec<NodeArgument>,
 }

@@ -34,7 +34,7 @@ pub(super) struct PlaybookArgs {
 
 #[derive(Debug, Subcommand)]
 enum PlaybookSubcommand {
-    /// List all playbooks with their triggers, their steps and where they are allowed
+    /// List all playbooks with their triggers and steps, and the clusters that allow them
     List {
         /// Output format
         #[arg(short, long, value_enum, default_value_t)]
@@ -47,8 +47,8 @@ enum PlaybookSubcommand {
     },
     /// Validate playbooks and show the location of each error
     ///
-    /// Each playbook is validated on its own and together with the built-in playbooks, which covers escalations and
-    /// playbooks that share a trigger.
+    /// Each playbook is validated on its own and together with the built-in playbooks, to catch errors in `on-failure`
+    /// chains and conflicting triggers.
     Lint {
         /// Playbook files or directories (default: the configured playbook directory)
         files: Vec<PathBuf>,

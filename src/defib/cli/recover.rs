@@ -53,7 +53,7 @@ const EVALUATION_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-                  # Show the plan and run it after confirmation, until the cluster is healthy\n  \
+                  # Review and confirm repairs until the cluster is healthy\n  \
                   defib recover\n\n  \
                   # Show the plan and all safety checks without changing anything\n  \
                   defib recover --dry-run\n\n  \
@@ -87,7 +87,7 @@ pub(super) struct RecoverArgs {
     /// Show the plan without changing anything
     #[arg(long, conflicts_with = "yes")]
     dry_run: bool,
-    /// Show all playbooks on all nodes and what blocks them, including playbooks that are not triggered
+    /// Show why each playbook can or cannot run on each node, including playbooks that are not triggered
     #[arg(long, requires = "dry_run", conflicts_with = "yes")]
     all: bool,
     /// Run one action without prompting
@@ -96,17 +96,17 @@ pub(super) struct RecoverArgs {
     /// With --yes, run the planned actions one at a time until the cluster is healthy
     #[arg(long = "until-well", requires = "yes")]
     until_healthy: bool,
-    /// Do not wait until the finding has been open for the playbook's `for` duration
+    /// Repair now instead of waiting to see if the problem persists (skips the playbook's `for` delay)
     #[arg(long = "waive-for")]
     skip_trigger_wait: bool,
     /// Override rate limits and cooldowns (requires typing the node name, or --confirm)
     #[arg(long = "pass-limits")]
     ignore_limits: bool,
-    /// Confirm a reboot or --pass-limits with the node name
+    /// Name of the target node, to confirm a reboot or --pass-limits without a prompt
     #[arg(long, value_name = "NODE")]
     confirm: Option<String>,
-    /// How long to wait for a blocked playbook (45s by default without a daemon) and for recovery after an action (1m
-    /// by default)
+    /// How long to wait for safety checks to pass, and then for the cluster to recover. By default, defib waits 45s for
+    /// the checks (0s if the daemon is running) and 1m for recovery
     #[arg(long, value_name = "DURATION", value_parser = super::parse_duration)]
     wait: Option<Duration>,
     /// Output format

@@ -75,7 +75,7 @@ const TEXT_INDENT: usize = 20;
                   4  the rehearsal was interrupted")]
 pub(super) struct RehearseArgs {
     /// Scenario to run, such as incident-a, incident-b, back-off or vip-lost (see --list)
-    #[arg(id = "story", value_name = "STORY", default_value = "incident-a")]
+    #[arg(id = "story", value_name = "SCENARIO", default_value = "incident-a")]
     scenario: String,
     /// List all scenarios
     #[arg(long)]
@@ -415,7 +415,7 @@ impl RehearsalPrinter {
             }
         }
         let line =
-            format!("{}  defib    {proposal} needs approval. Run this in a second terminal:", format_elapsed(at));
+            format!("{}  defib    needs approval for {proposal}. In a second terminal, run:", format_elapsed(at));
         wrap_words(&line, TEXT_INDENT, TERMINAL_COLUMNS).iter().for_each(|line| print_styled_line(line));
         print_styled_line(&format!("\n       {} approve {run}\n", self.command_prefix));
     }

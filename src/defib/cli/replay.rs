@@ -53,9 +53,9 @@ pub(super) struct ReplayArgs {
     /// Directory of additional playbooks; these override recorded playbooks with the same name
     #[arg(long, value_name = "DIR")]
     playbooks: Option<PathBuf>,
-    /// Override a setting of a playbook (for, per-node, per-cluster, cooldown, veto), a finding (its thresholds,
-    /// opens-after, closes-after) or the `disruptive` limit on taking nodes offline (per-node, per-fleet). Values use
-    /// the same syntax and validation as in the files
+    /// Override a setting. NAME is a playbook (keys: for, per-node, per-cluster, cooldown, veto), a finding (keys:
+    /// opens-after, closes-after or a threshold) or `disruptive`, the rate limit for taking nodes offline (keys:
+    /// per-node, per-fleet). Values follow the same rules as in the YAML files
     #[arg(long, value_name = "NAME.KEY=VALUE")]
     set: Vec<String>,
     /// Override the recorded mode

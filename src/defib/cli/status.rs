@@ -50,7 +50,8 @@ pub(super) struct StatusArgs {
     /// Also exit with code 5 if a cluster is at risk
     #[arg(long)]
     strict: bool,
-    /// Refresh every 2 seconds until Ctrl-C; in a pipe, print each change (one line per change for JSON)
+    /// Refresh every 2 seconds until Ctrl-C. If the output is piped, print only when the status changes (as a single
+    /// line with --output json)
     #[arg(short, long)]
     watch: bool,
 }
@@ -189,7 +190,8 @@ pub fn render_status(
     command_prefix: &str,
 ) -> Vec<String> {
     let mode = states.first().map_or(&history.mode, |state| &state.mode);
-    let pause_hint = if mode == "observe" || states.iter().all(|state| !state.pauses.is_empty()) {
+    let cannot_repair = |state: &ClusterStateJson| !state.pauses.is_empty() || state.lacks_node_access();
+    let pause_hint = if mode == "observe" || states.iter().all(cannot_repair) {
         String::new()
     } else {
         format!(" Before you restart a node, run `{command_prefix} pause --reason \"manual restart\"`.")
@@ -209,13 +211,13 @@ fn describe_mode(mode: &str, states: &[ClusterStateJson]) -> String {
     let status = if mode == "observe" {
         "are disabled"
     } else if !states.is_empty() && states.iter().all(ClusterStateJson::lacks_node_access) {
-        "need Talos API access"
+        return "Automatic repairs are unavailable without Talos API access.".to_owned();
     } else if states.iter().all(|state| state.allowed_playbooks.is_empty()) {
-        "need an allowed playbook"
+        return "Automatic repairs are disabled because no playbooks are allowed.".to_owned();
     } else if states.iter().all(is_suspended) {
         "are suspended"
     } else if mode == "ask" {
-        "need approval"
+        "require approval"
     } else {
         "are enabled"
     };

@@ -23,7 +23,7 @@ const VALIDITY_TOLERANCE: Duration = Duration::from_secs(3_600);
 
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct CertificateArgs {
-    /// Validity to request, in days; the cluster may grant less (default: 365)
+    /// Requested certificate lifetime in days; the signer may shorten it (default: 365)
     #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u32).range(1..=3650))]
     days: Option<u32>,
     /// How long to wait for the cluster to sign the certificate (default: 30s)

@@ -28,8 +28,8 @@ pub(super) struct IssueCredentialsArgs {
     /// Certificate and key of the Kubernetes CA that signs client certificates
     #[arg(long, num_args = 2, value_names = ["CERTIFICATE", "KEY"], conflicts_with = "from")]
     kubernetes: Vec<PathBuf>,
-    /// CA certificate that verifies the API servers, if it is another CA (default on k3s and RKE2: server-ca.crt next
-    /// to the client CA)
+    /// CA certificate that verifies the API servers, if different from the client CA (default on k3s and RKE2:
+    /// server-ca.crt next to the client CA)
     #[arg(long, value_name = "CERTIFICATE", requires = "kubernetes", conflicts_with = "from")]
     server_ca: Option<PathBuf>,
     /// etcd CA certificate and key
@@ -38,7 +38,7 @@ pub(super) struct IssueCredentialsArgs {
     /// Output directory (created if it does not exist)
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
-    /// Validity in days, capped at the expiry of the CA
+    /// Certificate lifetime in days, capped at the CA's expiration date
     #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=3650))]
     days: u32,
     /// Overwrite existing files

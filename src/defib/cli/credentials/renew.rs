@@ -29,7 +29,7 @@ pub(super) struct RenewArgs {
     /// Cluster in defib.yaml (required if there are several)
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
-    /// Path to the kubeconfig of a cluster admin (default: KUBECONFIG, then ~/.kube/config)
+    /// Path to an admin kubeconfig (default: KUBECONFIG, then ~/.kube/config)
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
     /// kubeconfig context to use (default: the current context)

@@ -146,22 +146,22 @@ fn outcome_from_journal(journal: &Path, cluster: &str, run: &str) -> RecoverOutc
         let text = format!("defib restarted before {run} started any action; nothing was done");
         return RecoverOutcome::blocked(text);
     };
-    let action = &intent.action;
-    let node = &intent.node;
+    let (verb, past_tense, object) =
+        defib_engine::action::action_words(&format!("{} on {}", intent.action, intent.node));
     RecoverOutcome::unknown(match intent.outcome {
         Some(StepIntentOutcome::Done) => {
             format!(
-                "defib restarted after {run} completed {action} on {node}; run `defib status` to see whether the \
+                "defib restarted after {run} {past_tense} {object}; run `defib status` to see whether the \
                  problem is fixed"
             )
         }
         Some(StepIntentOutcome::Failed | StepIntentOutcome::Refused | StepIntentOutcome::CancelledBeforeStart) => {
-            format!("defib restarted, and {run} did not complete {action} on {node}; see `defib history` for details")
+            format!("defib restarted, and {run} failed to {verb} {object}; see `defib history` for details")
         }
         Some(StepIntentOutcome::Unknown) | None => {
             format!(
-                "defib restarted while {run} was in progress. The result of {action} on {node} is unknown, so defib \
-                 assumes that it ran"
+                "defib restarted while {run} was in progress. The result of the attempt to {verb} {object} is \
+                 unknown, so defib assumes that the action ran"
             )
         }
     })
@@ -205,7 +205,7 @@ mod tests {
         };
         let (exit, result, text) = outcome_of("R-7");
         assert_eq!((exit, result), (CliExit::StateUnknown, "cannot-tell"));
-        assert!(text.contains("The result of restart-service kubelet on cp1 is unknown"), "{text}");
+        assert!(text.contains("The result of the attempt to restart the kubelet on cp1 is unknown"), "{text}");
         let (exit, result, text) = outcome_of("R-8");
         assert_eq!((exit, result), (CliExit::Blocked, "held"), "{text}");
         let outcome = StepIntentOutcome::Done;
@@ -214,6 +214,6 @@ mod tests {
         append_and_wait(&journal, WriteBatch { outcomes: vec![ended], ..WriteBatch::default() });
         let (exit, _, text) = outcome_of("R-7");
         assert_eq!(exit, CliExit::StateUnknown);
-        assert!(text.contains("R-7 completed restart-service kubelet on cp1"), "{text}");
+        assert!(text.contains("R-7 restarted the kubelet on cp1"), "{text}");
     }
 }

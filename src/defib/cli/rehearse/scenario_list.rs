@@ -89,7 +89,7 @@ pub(super) fn main(output: OutputFormat) -> CliExit {
         }
         return CliExit::Success;
     }
-    print_line("Scenarios are grouped by their impact without defib. By default, the fault is on");
+    print_line("Scenarios are grouped by their impact without defib. By default, faults target");
     print_line("cp1, the VIP holder and etcd leader. To run a scenario, use: defib rehearse NAME");
     for group in scenarios.chunk_by(|(previous, _), (next, _)| previous == next) {
         if let Some((impact, _)) = group.first() {

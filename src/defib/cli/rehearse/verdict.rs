@@ -292,7 +292,7 @@ impl RehearsalVerdict {
         if self.actions.is_empty() && self.time_to_vip_bypass_ms.is_none() {
             let reason = match (self.mode.as_str(), self.api_failed, self.api_recovery_ms) {
                 ("observe", ..) => "took no action in observe mode",
-                ("ask", ..) if self.was_run_announced => "took no action because the proposal was not approved",
+                ("ask", ..) if self.was_run_announced => "took no action because the repair was not approved",
                 (_, true, Some(_)) => "took no action because the API recovered before a playbook could run",
                 _ => "took no action",
             };
@@ -395,10 +395,13 @@ impl RehearsalVerdict {
             return rows;
         }
         let baseline = match self.downtime_ms.abs_diff(self.downtime_without_defib_ms) {
-            0 => "the same without defib".to_owned(),
+            0 => "same as without defib".to_owned(),
             _ => format!("{} without defib", format_seconds(self.downtime_without_defib_ms)),
         };
-        rows.push(("downtime", format!("{} in total at the VIP; {baseline}", format_seconds(self.downtime_ms))));
+        rows.push((
+            "downtime",
+            format!("{} in total, measured at the VIP ({baseline})", format_seconds(self.downtime_ms)),
+        ));
         rows
     }
 
@@ -409,7 +412,7 @@ impl RehearsalVerdict {
             (_, true, _) => {
                 let activity = match self.actions.len() {
                     0 if self.time_to_vip_bypass_ms.is_some() => {
-                        ". During the outage, defib showed which API server still worked".to_owned()
+                        ". During the outage, defib found a working API server".to_owned()
                     }
                     0 if self.mode == "observe" => "; defib only reported what it would do".to_owned(),
                     0 => "; defib took no action".to_owned(),
