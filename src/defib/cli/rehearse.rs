@@ -75,7 +75,7 @@ const TEXT_INDENT: usize = 20;
                   4  the rehearsal was interrupted")]
 pub(super) struct RehearseArgs {
     /// Scenario to run, such as incident-a, incident-b, back-off or vip-lost (see --list)
-    #[arg(id = "story", value_name = "SCENARIO", default_value = "incident-a")]
+    #[arg(id = "story", value_name = "STORY", default_value = "incident-a")]
     scenario: String,
     /// List all scenarios
     #[arg(long)]
