@@ -107,9 +107,13 @@ pub(super) fn etcd_data_is_removed(cluster: &KubeadmCluster) {
         cluster.assert_suggested_commands_show(&report, down, node, "Was the raft log corrupted");
 
         cluster.run_on_node(Cp2, &format!("{ETCDCTL}; etcdctl member remove {}", member_id(node)));
+        // Without etcd, the local API server blocks the kubelet for 34 s per request, and `kubeadm join` times out.
+        cluster.run_on_node(node, "mv /etc/kubernetes/manifests/kube-apiserver.yaml kube-apiserver.original");
         cluster.run_on_node(node, "rm /etc/kubernetes/manifests/etcd.yaml");
-        cluster.retry_on_node(node, "! crictl pods | grep etcd");
+        cluster.retry_on_node(node, "crictl ps -q --name '^kube-apiserver$' | xargs -r crictl stop");
+        cluster.retry_on_node(node, "! crictl pods | grep -E 'etcd|apiserver'");
         cluster.run_on_node(node, "rm -rf /var/lib/etcd/member; kubeadm join phase etcd-join --control-plane");
+        restore_manifest(cluster, node, "kube-apiserver");
         cluster.run_suggested_repair(&report, down, node, "systemctl restart kubelet");
         cluster.await_recovery();
     }
