@@ -59,10 +59,6 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             length = back_off.total_duration
         ));
     }
-    if back_off.remaining.is_zero() {
-        let reason = reason!("the restart backoff has already ended");
-        return CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange);
-    }
     CHECK.fail_with_blocker(
         reason!(
             "the kubelet is about to retry anyway ({remaining} of backoff left, threshold {asked})",

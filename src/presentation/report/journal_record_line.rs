@@ -111,41 +111,15 @@ fn describe_finding(record: &FindingBody) -> String {
     }
 }
 
-/// Splits a journaled action, such as `reboot-node default on cp1`, into a verb, its past tense and its object.
-fn action_words(action: &str) -> (&'static str, &'static str, String) {
-    match action.split(' ').collect::<Vec<_>>().as_slice() {
-        ["collect-evidence", "on", node] => ("collect", "collected", format!("logs from {node}")),
-        ["restart-service", "kubelet", "on", node] => ("restart", "restarted", format!("the kubelet on {node}")),
-        ["start-service", "kubelet", "on", node] => ("start", "started", format!("the kubelet on {node}")),
-        ["restart-service" | "restart-container", name, "on", node] => {
-            ("restart", "restarted", format!("{name} on {node}"))
-        }
-        ["start-service", name, "on", node] => ("start", "started", format!("{name} on {node}")),
-        ["reclaim-space", .., node] => ("reclaim", "reclaimed", format!("space in etcd on {node}")),
-        ["move-leader", "to", leader, ..] => ("transfer", "transferred", format!("etcd leadership to {leader}")),
-        ["move-leader", .., node] => ("transfer", "transferred", format!("etcd leadership away from {node}")),
-        ["replace-member", .., node] => ("replace", "replaced", format!("the etcd member on {node}")),
-        ["reboot-node", mode, "on", node] if *mode != "default" => {
-            ("reboot", "rebooted", format!("{node} in {mode} mode"))
-        }
-        ["reboot-node", .., node] => ("reboot", "rebooted", (*node).to_owned()),
-        ["start-vm", .., node] => ("start", "started", format!("{node}'s VM")),
-        ["resume-vm", .., node] => ("resume", "resumed", format!("{node}'s VM")),
-        ["reset-vm", .., node] => ("reset", "reset", format!("{node}'s VM")),
-        ["prioritise-vm", .., node] => ("raise", "raised", format!("the CPU priority of {node}'s VM")),
-        _ => ("perform", "performed", action.to_owned()),
-    }
-}
-
 /// Describes a journaled action in the past tense: `restarted the kubelet on cp1`.
 pub fn describe_action(action: &str) -> String {
-    let (_, past_tense, object) = action_words(action);
+    let (_, past_tense, object) = defib_engine::action::action_words(action);
     format!("{past_tense} {object}")
 }
 
 /// Describes a step's action and outcome, without a subject: `failed to restart the kubelet on cp1`.
 pub(crate) fn describe_step_outcome(step: &StepOutcomeBody) -> String {
-    let (verb, past_tense, object) = action_words(&step.action);
+    let (verb, past_tense, object) = defib_engine::action::action_words(&step.action);
     match step.outcome() {
         Some(StepIntentOutcome::Done) => format!("{past_tense} {object}"),
         Some(StepIntentOutcome::Failed) => format!("failed to {verb} {object}"),
