@@ -297,8 +297,8 @@ groups:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is low on memory'
           description: |-
             List the processes that use the most memory: `talosctl -n ADDRESS processes --sort rss`. If a process keeps growing, adding memory only buys time.
-            Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, failed nodes first. Continue when `defib check` shows `✓ ok`.
-            Next, raise the API server's memory request on NODE, which restarts it: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Keep it below the limit. For Talos 1.14+, see `KubeAPIServerConfig`.
+            Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, failed nodes first, and wait until `defib check` shows `✓ ok`.
+            Raise the API server's memory request on NODE (this restarts the pod): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Stay below its memory limit. For Talos 1.14+, see `KubeAPIServerConfig`.
           runbook_url: http://127.0.0.1:9870/findings#machine-memory-short
 
       - alert: ControlPlaneMachineDiskFull
@@ -446,7 +446,7 @@ groups:
           summary: '{{ $labels.cluster }}: etcd on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} was OOM-killed'
           description: |-
             On Talos:
-            Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, failed nodes first. Continue when `defib check` shows `✓ ok`.
+            Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, failed nodes first, and wait until `defib check` shows `✓ ok`.
             If etcd's memory usage spikes on every start, revert the last etcd configuration change (for example, to the compaction settings).
             On kubeadm:
             Give NODE more memory. Resize one node at a time, failed nodes first.
@@ -459,7 +459,7 @@ groups:
           summary: '{{ $labels.cluster }}: etcd on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} has high disk latency'
           description: |-
             Find other workloads that use NODE's disk (on a hypervisor, run `iostat -x 5`), or move etcd to a faster disk.
-            Aim for a p99 WAL fsync latency below 10 ms, as etcd requires.
+            Keep p99 WAL fsync latency below 10 ms, as etcd recommends.
           runbook_url: http://127.0.0.1:9870/findings#etcd-slow-disk
 
       - alert: ControlPlaneEtcdStarved
@@ -479,7 +479,7 @@ groups:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is no longer an etcd member'
           description: |-
             On Talos:
-            If a tool manages this cluster, find out why it removed the member. Then erase the old etcd data on NODE and add the member again: `defib recover --playbook replace-removed-member --node NODE`. This requires a talosconfig with the os:admin role.
+            Find out who or what removed the member, and why. Then erase the old etcd data on NODE and add the member again: `defib recover --playbook replace-removed-member --node NODE`. This requires a talosconfig with the os:admin role.
             On kubeadm:
             Find out why the member was removed. The etcd data on NODE is stale, and the other members do not need it.
             Replace the etcd member as described in docs/kubeadm.md.
@@ -494,7 +494,7 @@ groups:
             If etcd on NODE does not restart within a minute, check its logs: `talosctl -n ADDRESS logs etcd`.
             If the logs show no cause and the other members are healthy, reboot NODE: `talosctl -n ADDRESS reboot`.
             On kubeadm:
-            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. "ID cannot be empty" means that there is no container.
+            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. If you get "ID cannot be empty", there is no container.
             If there is no container or the logs show no cause, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`. Then check their logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
             If the pod stays in CrashLoopBackOff after you fix the cause, restart the kubelet to reset the backoff: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-down
@@ -510,7 +510,7 @@ groups:
             On kubeadm:
             Restart etcd on NODE, as root: `crictl stop --timeout 10 $(crictl ps -q --name '^etcd$')`.
             If etcd hangs again, check the disk on NODE: `df -h /var/lib/etcd` and `dmesg -T | tail`.
-            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. "ID cannot be empty" means that there is no container.
+            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. If you get "ID cannot be empty", there is no container.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-hung
 
       - alert: ControlPlaneEtcdMemberWaiting
@@ -523,7 +523,7 @@ groups:
             Check the startup progress on NODE: `talosctl -n ADDRESS logs etcd --tail 50`.
             On kubeadm:
             Wait for etcd to start; a large database can take 15 minutes to load. Do not restart NODE, or etcd will have to start over.
-            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. "ID cannot be empty" means that there is no container.
+            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. If you get "ID cannot be empty", there is no container.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-waiting
 
       - alert: ControlPlaneEtcdMemberCutOff
@@ -536,7 +536,7 @@ groups:
             If the etcd logs show "apply request took too long", the member is overloaded rather than partitioned. The logs identify the slow requests.
             On kubeadm:
             Check connectivity on port 2380 between NODE and the other members, in both directions: `nc -zvw3 OTHER 2380`.
-            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. "ID cannot be empty" means that there is no container.
+            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. If you get "ID cannot be empty", there is no container.
             If the etcd logs show "apply request took too long", the member is overloaded rather than partitioned. The logs identify the slow requests.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-cut-off
 
@@ -633,7 +633,7 @@ groups:
             On kubeadm:
             On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
             Find the learner's member ID: `etcdctl member list`. Then promote it to a voting member: `etcdctl member promote ID`.
-            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. "ID cannot be empty" means that there is no container.
+            Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`. If you get "ID cannot be empty", there is no container.
           runbook_url: http://127.0.0.1:9870/findings#etcd-learner-stuck
 
       - alert: ControlPlaneEtcdNoSpace
@@ -722,8 +722,8 @@ groups:
           summary: '{{ $labels.cluster }}: the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} was OOM-killed'
           description: |-
             On Talos:
-            Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, failed nodes first. Continue when `defib check` shows `✓ ok`.
-            Next, raise the API server's memory request on NODE, which restarts it: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Keep it below the limit. For Talos 1.14+, see `KubeAPIServerConfig`.
+            Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, failed nodes first, and wait until `defib check` shows `✓ ok`.
+            Raise the API server's memory request on NODE (this restarts the pod): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Stay below its memory limit. For Talos 1.14+, see `KubeAPIServerConfig`.
             If the API server on NODE hit its memory limit, raise the limit: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {limits: {memory: SIZE}}}}}'`. If you use a `KubeAPIServerConfig` document (Talos 1.14), set `resources` there instead.
             On kubeadm:
             Give NODE more memory. Resize one node at a time, failed nodes first.
@@ -758,7 +758,7 @@ groups:
             Find the API server's container ID on NODE: `talosctl -n ADDRESS containers -k`. Then check its logs: `talosctl -n ADDRESS logs -k ID`.
             On kubeadm:
             On NODE, check the API server's etcd client certificate (`kubeadm certs check-expiration`), its `--etcd-servers` flag and the firewall rules for the etcd client port.
-            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`. "ID cannot be empty" means that there is no container.
+            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`. If you get "ID cannot be empty", there is no container.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-cannot-use-etcd
 
       - alert: ControlPlaneApiserverCrashLooping
@@ -771,7 +771,7 @@ groups:
             If `poststarthook/rbac/bootstrap-roles` fails on every start, look for an admission webhook that intercepts Roles or ClusterRoles and whose Service has no endpoints.
             Fix the cause, then restart the kubelet on NODE to reset the backoff: `talosctl -n ADDRESS service kubelet restart`.
             On kubeadm:
-            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`. "ID cannot be empty" means that there is no container.
+            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`. If you get "ID cannot be empty", there is no container.
             Fix the cause, then restart the kubelet on NODE to reset the backoff: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-crash-looping
 
@@ -783,7 +783,7 @@ groups:
             On Talos:
             Find the API server's container ID on NODE: `talosctl -n ADDRESS containers -k`. Then check its logs: `talosctl -n ADDRESS logs -k ID`.
             On kubeadm:
-            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`. "ID cannot be empty" means that there is no container.
+            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`. If you get "ID cannot be empty", there is no container.
             If there is no container or the logs show no cause, check the services and disk space: `systemctl is-active kubelet containerd`, `df -h`. Then check the service logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
             If the pod stays in CrashLoopBackOff after you fix the cause, restart the kubelet to reset the backoff: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-down
@@ -797,7 +797,7 @@ groups:
             Check the API server logs on NODE: `talosctl -n ADDRESS logs -k kube-system/kube-apiserver-NODE:kube-apiserver`.
             Find the API server's container ID on NODE: `talosctl -n ADDRESS containers -k`. Then restart the container: `talosctl -n ADDRESS restart -k ID`.
             On kubeadm:
-            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`. "ID cannot be empty" means that there is no container.
+            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`. If you get "ID cannot be empty", there is no container.
             Restart the API server container on NODE: `crictl stop --timeout 10 $(crictl ps -q --name '^kube-apiserver$')`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-hung
 
