@@ -142,7 +142,7 @@ enum CliCommand {
     /// Reload the configuration of the running daemon
     ///
     /// If the file is invalid, nothing is applied; defib lists every error with its line number and keeps the
-    /// current configuration. A reload does not reset rate limits, pauses or the age of findings, and repairs that need
+    /// current configuration. A reload does not reset rate limits, pauses or problem start times, and repairs that need
     /// `defib ack` stay disabled. Changes to `journal`, `listen`, `logs`, `metrics`, `metrics-listen` and `names`
     /// require a restart.
     Reload(daemon_commands::ReloadArgs),

@@ -124,8 +124,7 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
     },
     ActionSpec {
         name: "restart-container",
-        description: "stops the kube-apiserver or kube-vip container through Talos, with a 10s grace period; the \
-                      kubelet then starts a new container",
+        description: "stops the container through Talos, with a 10s grace period; the kubelet then starts a new one",
         syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "container",
             allowed_values: &["kube-apiserver", "kube-vip"],

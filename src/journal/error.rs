@@ -29,8 +29,8 @@ pub enum JournalError {
     Missing(PathBuf),
     /// The journal has lost entries. Only an operator can decide whether to continue.
     #[error(
-        "journal {} {loss}, so rate limits, pauses and safety stops may be lost. Restore the correct journal, or \
-         continue without it: defib ack --journal",
+        "journal {} {loss}, so the record of rate limits, pauses and disabled repairs may be lost. Restore the \
+         correct journal, or continue without it: defib ack --journal",
         dir.display()
     )]
     DataLost { dir: PathBuf, loss: JournalLoss },

@@ -107,7 +107,7 @@ impl HighWaterMarkFile {
         let old = old.display();
         let new = dir.display();
         Some(format!(
-            "found two journals. defib uses {new}, so the pauses, rate limits and safety stops in {old} do not \
+            "found two journals. defib uses {new}, so the pauses, rate limits and disabled repairs in {old} do not \
              apply. If the unused journal is newer, stop defib and move it to {new}. Otherwise delete it"
         ))
     }

@@ -253,9 +253,7 @@ impl FaultKind {
             FaultKind::BlackholeApiserver => {
                 "a middlebox accepts defib's connections to the API server but drops the traffic"
             }
-            FaultKind::OtherNodesUnreachableFromDefib => {
-                "defib can reach only this node, although the other nodes are healthy"
-            }
+            FaultKind::OtherNodesUnreachableFromDefib => "all nodes are healthy, but defib can reach only one of them",
             FaultKind::HangDefibProbes => "defib's own etcd and API server probes hang",
             FaultKind::VmStopped => "the VM stops unexpectedly",
             FaultKind::VmStoppedByOperator => "an operator stops the VM",

@@ -51,7 +51,7 @@ fn report_summarizes_the_outage() {
         "\"The Kubernetes API is unreachable at 192.0.2.100:6443 because etcd has lost quorum\"",
         "- Root cause: cp3 is unreachable.",
         "- defib ran restart-kubelet on cp2 (the run succeeded).",
-        "- The cluster had not fully recovered when the journal ended at 00:17:15 UTC. The API is up, but",
+        "- The cluster had not fully recovered when monitoring stopped at 00:17:15 UTC. The API is up, but",
     ];
     for (scenario, summary) in [("incident-a", cpu_starvation_summary), ("back-off", back_off_summary)] {
         let journal = journal_of_simulated_outage(dir.path(), &[scenario]);

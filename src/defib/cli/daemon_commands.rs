@@ -99,8 +99,8 @@ pub(super) struct AckArgs {
     /// Node that the playbook ran on
     #[arg(long, value_name = "NODE", required_unless_present = "journal")]
     node: Option<String>,
-    /// Re-enable repairs after defib's journal was lost or restored from an older copy. defib forgets any pauses,
-    /// disabled repairs and rate limit counters in the missing entries
+    /// Re-enable repairs after defib's journal was lost or restored from an older copy. Pauses, disabled repairs
+    /// and rate limit counters that were recorded only in the lost entries are reset
     #[arg(long, conflicts_with_all = ["playbook", "node", "cluster"])]
     journal: bool,
     /// Cluster name (required if multiple clusters are configured)

@@ -126,7 +126,7 @@ impl EvidenceFile {
             EvidenceKind::PreActionLogs => "logs",
             EvidenceKind::ReceivedLogs => "received logs",
             EvidenceKind::EtcdSnapshot => "etcd snapshot",
-            EvidenceKind::FlightRecording => "flight recording",
+            EvidenceKind::FlightRecording => "recorded probe results",
         };
         let node = self.node.as_ref().map(|node| format!(", {node}")).unwrap_or_default();
         let at = wall_clock::format_utc_date_time(self.at_ms);

@@ -21,10 +21,10 @@ const NODE_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(super) struct KubeconfigArgs {
-    /// Use this kubeconfig instead of defib.yaml (default without defib.yaml: KUBECONFIG, then ~/.kube/config)
+    /// Use this kubeconfig instead of defib.yaml. If there is no defib.yaml, defaults to KUBECONFIG or ~/.kube/config
     #[arg(long, value_name = "FILE")]
     pub(super) kubeconfig: Option<PathBuf>,
-    /// Use this kubeconfig context instead of defib.yaml (default without defib.yaml: the current context)
+    /// Use this kubeconfig context instead of defib.yaml. If there is no defib.yaml, defaults to the current context
     #[arg(long, value_name = "NAME")]
     pub(super) context: Option<String>,
     /// Control plane node to probe directly using your kubeconfig, as HOST or HOST:PORT (can be repeated)

@@ -92,12 +92,14 @@ impl PauseAndLimitStore {
         state_transfer_on_rename::transfer_state_to_successors(&mut self.saved, renames);
         for ClusterRenameMapping { old_cluster, new_cluster, node_successors, .. } in &renames.successors {
             if old_cluster != new_cluster {
-                tracing::warn!("the pauses, rate limits and safety stops of {old_cluster} now apply to {new_cluster}");
+                tracing::warn!(
+                    "the pauses, rate limits and disabled repairs of {old_cluster} now apply to {new_cluster}"
+                );
             }
             for (old_name, names) in node_successors {
                 for new_name in names.iter().filter(|new_name| *new_name != old_name) {
                     tracing::warn!(
-                        "{new_cluster}: the rate limits and safety stops of {old_name} now apply to {new_name}"
+                        "{new_cluster}: the rate limits and disabled repairs of {old_name} now apply to {new_name}"
                     );
                 }
             }

@@ -322,7 +322,7 @@ impl<'a> PostmortemBuilder<'a> {
             (period.state_description.as_str(), period.cited_journal_row_numbers.as_slice())
         });
         let is_available = last.is_some_and(|period| period.level != Some(HealthLevel::Outage));
-        let when = format!("when the journal ended at {} UTC", self.format_time(self.input.journal_end_ms));
+        let when = format!("when monitoring stopped at {} UTC", self.format_time(self.input.journal_end_ms));
         let verdict = match (is_available, self.input.daemon_running) {
             (true, true) => "The cluster has not fully recovered".to_owned(),
             (true, false) => format!("The cluster had not fully recovered {when}"),

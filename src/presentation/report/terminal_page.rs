@@ -183,8 +183,8 @@ impl TerminalPage {
     /// `2 risks, 5 playbooks`; empty if everything is shown.
     fn omitted_summary(&self) -> String {
         let omitted = self.parts.iter().filter_map(|part| match part {
-            PagePart::List(TitledList { omitted: 1.., shows_omitted_count: false, plural_noun, .. }) => {
-                Some((*plural_noun).to_owned())
+            PagePart::List(TitledList { omitted: 1.., shows_omitted_count: false, plural_noun, entries, .. }) => {
+                Some(if entries.is_empty() { (*plural_noun).to_owned() } else { format!("more {plural_noun}") })
             }
             PagePart::List(TitledList { omitted: 1, plural_noun, .. }) => {
                 let (first, rest) = plural_noun.split_at(plural_noun.find(' ').unwrap_or(plural_noun.len()));

@@ -93,7 +93,7 @@ fn classify_certificate_error(error: &CertificateError) -> ProbeFailure {
         }
         CertificateError::Other(OtherError(error)) if error.is::<UnknownCaError>() => {
             let name = error.downcast_ref().map_or_else(String::new, |UnknownCaError(name)| name.clone());
-            let text = format!("the server certificate is signed by an unknown CA ({name})");
+            let text = format!("the server certificate is signed by an unknown CA (issuer {name})");
             (TlsFault::UnknownAuthority(name), text)
         }
         CertificateError::Other(OtherError(error)) if error.is::<UnpinnedCertificateError>() => {

@@ -163,7 +163,7 @@ async fn distinguishes_invalid_server_certificates() {
     let server = LoopbackServer::start_tls(TestCa::new().mtls_acceptor(LOOPBACK, CERTIFICATE_EXPIRY_YEAR), hang).await;
     assert_eq!(
         tls_error_detail(fixture.status_error(&server).await),
-        "the server certificate is signed by an unknown CA (rcgen self signed cert)"
+        "the server certificate is signed by an unknown CA (issuer rcgen self signed cert)"
     );
 }
 

@@ -61,7 +61,7 @@ impl UserImpact {
         match self {
             UserImpact::Down => "API down for minutes",
             UserImpact::Flapping => "API down intermittently",
-            UserImpact::RequestsRejected => "API up, but rejecting requests",
+            UserImpact::RequestsRejected => "API up, but requests fail",
             UserImpact::BriefOutage => "API down for seconds",
             UserImpact::Unnoticed => "API stays up",
         }

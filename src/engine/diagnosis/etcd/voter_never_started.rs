@@ -29,8 +29,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         SET_UP_ETCDCTL_STEP,
         "Start etcd at the new member's peer URL, or remove the member while etcd still has quorum: `etcdctl member \
          remove ID`.",
-        "If etcd previously had a single member, start that member once with `--force-new-cluster`. No data is lost \
-         because the new member has none.",
+        "If this was a single-member cluster, restart the original member with `--force-new-cluster`, then remove the \
+         flag. No data is lost because the new member has none.",
     ],
     component: Component::EtcdPeers,
     failure_mode: FailureMode::AlwaysRootCause,

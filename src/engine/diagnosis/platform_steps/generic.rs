@@ -95,8 +95,8 @@ pub(super) static STEPS: &[(StepTopic, &str)] = &[
     ),
     (
         StepTopic::ForceNewCluster,
-        "If etcd previously had a single member, start that member once with etcd's `force-new-cluster` option. No \
-         data is lost because the new member has none.",
+        "If this was a single-member cluster, restart the original member with etcd's `force-new-cluster` option, \
+         then remove the option. No data is lost because the new member has none.",
     ),
     (
         StepTopic::ReplaceMember,

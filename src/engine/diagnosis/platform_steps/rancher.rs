@@ -97,7 +97,7 @@ const SHARED_STEPS: &[(StepTopic, &str)] = &[
     ),
     (
         StepTopic::ForceNewCluster,
-        "If etcd previously had a single member, reset the membership on that node as described in \
+        "If this was a single-member cluster, reset the membership on the original node as described in \
          docs/k3s-rke2-k0s.md. No data is lost because the new member has none.",
     ),
     (StepTopic::ReplaceMember, "Replace the etcd member as described in docs/k3s-rke2-k0s.md."),

@@ -210,7 +210,8 @@ fn describe_plan_closest_to_running(plans: &[PlaybookDecisionJson]) -> ActivityA
                 Some(format!("Repair {node} manually, then run {ack_command}.")),
             )
         }
-        Some(blocker) => (format!("cannot run {label} because {}.", blocker.text), None),
+        // Omits the label's note about simulation, which would read as the reason.
+        Some(blocker) => (format!("cannot run {} on {} because {}.", plan.playbook, plan.node, blocker.text), None),
         None => (format!("cannot run {label} now."), None),
     }
 }

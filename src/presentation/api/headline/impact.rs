@@ -47,7 +47,7 @@ fn describe_ended_outage(status: &ClusterStatus) -> String {
         return String::new();
     };
     format!(
-        " The outage lasted {} and ended at {}.",
+        " An earlier outage lasted {} and ended at {}.",
         HumanDuration(ended_at.duration_since(started_at)),
         wall_clock::format_utc_time_of_day(ended_at.0)
     )

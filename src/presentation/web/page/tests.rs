@@ -694,7 +694,7 @@ fn activity_text_reflects_blockers() {
         "is ready to run restart-kubelet (tested only in simulation) on cp1, but it is so. To start the repair, use \
          `defib recover`."
     );
-    let blocked = "cannot run restart-kubelet (tested only in simulation) on cp1 because it is so.";
+    let blocked = "cannot run restart-kubelet on cp1 because it is so.";
     assert_eq!(activity_text(vec![blocker("quorum")]), blocked);
 }
 

@@ -48,7 +48,7 @@ pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, 
     let first_fault_at = now_ms();
     timeline.set_first_fault_time(first_fault_at);
     context.suspend_vip_agents()?;
-    log("the VIP agent hangs on every node, so no node holds the VIP; the API servers keep running");
+    log("the VIP manager hangs on every node, so no node holds the VIP; the API servers keep running");
     let journal = context.journal_path();
     poll_until("defib's finding and route", DETECTION_TIMEOUT, || {
         let journal = DrillJournal::read(&journal).ok()?;
