@@ -157,10 +157,10 @@ fn stale_data_freezes_duration_and_removes_color() {
         harness.render_buffer(80, 24).content[3 * 80..].iter().any(|cell| cell.fg != Color::Reset)
     };
     harness.now += SECOND * 2;
-    assert!(harness.render_text(80, 24).contains("for 1m06s") && has_color(&mut harness));
+    assert!(harness.render_text(80, 24).contains("(1m06s)") && has_color(&mut harness));
     harness.now += SECOND * 10;
     let screen = harness.render_text(80, 24);
-    assert_in_order(&screen, &["STALE: last updated 12s ago", "is not responding", "defib -c x check", "for 1m04s"]);
+    assert_in_order(&screen, &["STALE: last updated 12s ago", "is not responding", "defib -c x check", "(1m04s)"]);
     assert!(!screen.contains("live") && !has_color(&mut harness), "{screen}");
     harness.daemon_data.apply_response(vec![healthy("prod")], &[], harness.now);
     assert_in_order(&harness.render_text(80, 24), &["live", "✓ HEALTHY", "█············▂ 2.0ms"]);
