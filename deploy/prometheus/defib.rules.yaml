@@ -298,7 +298,7 @@ groups:
           description: |-
             List the processes that use the most memory: `talosctl -n ADDRESS processes --sort rss`. If a process keeps growing, adding memory only buys time.
             Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, failed nodes first, and wait until `defib check` shows `✓ ok`.
-            Raise the API server's memory request on NODE (this restarts the pod): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Stay below its memory limit. For Talos 1.14+, see `KubeAPIServerConfig`.
+            Raise the API server's memory request on NODE (this restarts the pod): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Keep it below the limit. For Talos 1.14+, see `KubeAPIServerConfig`.
           runbook_url: http://127.0.0.1:9870/findings#machine-memory-short
 
       - alert: ControlPlaneMachineDiskFull
@@ -575,7 +575,7 @@ groups:
             On kubeadm:
             On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
             Start etcd at the new member's peer URL, or remove the member while etcd still has quorum: `etcdctl member remove ID`.
-            If etcd previously had a single member, start that member once with `--force-new-cluster`. No data is lost because the new member has none.
+            If this was a single-member cluster, restart the original member with `--force-new-cluster`, then remove the flag. No data is lost because the new member has none.
           runbook_url: http://127.0.0.1:9870/findings#etcd-voter-never-started
 
       - alert: ControlPlaneEtcdCorrupt
@@ -723,7 +723,7 @@ groups:
           description: |-
             On Talos:
             Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, failed nodes first, and wait until `defib check` shows `✓ ok`.
-            Raise the API server's memory request on NODE (this restarts the pod): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Stay below its memory limit. For Talos 1.14+, see `KubeAPIServerConfig`.
+            Raise the API server's memory request on NODE (this restarts the pod): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Keep it below the limit. For Talos 1.14+, see `KubeAPIServerConfig`.
             If the API server on NODE hit its memory limit, raise the limit: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {limits: {memory: SIZE}}}}}'`. If you use a `KubeAPIServerConfig` document (Talos 1.14), set `resources` there instead.
             On kubeadm:
             Give NODE more memory. Resize one node at a time, failed nodes first.
