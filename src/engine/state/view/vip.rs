@@ -41,24 +41,19 @@ impl<'a> ClusterView<'a> {
 
     /// Returns the node whose API server would be responsible for a lost VIP. That is the only node with an API
     /// server, or else the last holder once another API server has been ready long enough to have taken over the VIP.
-    /// If the last holder's node does not respond, any ready API server suffices: the loss of an etcd leader briefly
-    /// interrupts the readiness of the others. `None` if it could be any node, or is unknown.
+    /// `None` if it could be any node, or is unknown.
     pub fn holder_responsible_for_lost_vip(&self) -> Option<&'a NodeName> {
         if self.apiserver_nodes().count() == 1 {
             return self.apiserver_nodes().next();
         }
-        let holder = self
-            .vip_holder_without_apiserver()
-            .or(self.observations.sample_windows.last_vip_holder_by_certificate())?;
-        let is_holder_unresponsive = self
-            .lookup_node_probe(holder, ProbeKind::Apiserver)
-            .failure()
-            .is_some_and(|failure| matches!(failure, ProbeFailure::Unreachable | ProbeFailure::Timeout(_)));
-        let could_take_over = |node: &NodeName| {
+        let ready_long_enough = |node: &NodeName| {
             let since = self.observations.sample_windows.apiserver_ready_since(node);
-            since.is_some_and(|since| is_holder_unresponsive || self.now.duration_since(since) > VIP_TAKEOVER_TIME)
+            since.is_some_and(|since| self.now.duration_since(since) > VIP_TAKEOVER_TIME)
         };
-        self.nodes().iter().any(could_take_over).then_some(holder)
+        if !self.nodes().iter().any(ready_long_enough) {
+            return None;
+        }
+        self.vip_holder_without_apiserver().or(self.observations.sample_windows.last_vip_holder_by_certificate())
     }
 
     /// Returns the node that holds a VIP at which no API server responds, as reported by Talos. Without Talos, returns
