@@ -36,7 +36,7 @@ pub(crate) enum CaseKind {
     NeedsTalos,
     /// Destructive, with two workers.
     NeedsWorkers,
-    /// The case starts a lab under the name that it is given, so none may be up.
+    /// Exclusive for the same reason. The case starts a lab under the name that it is given, so none may be up.
     StartsOwnLab,
 }
 
@@ -123,8 +123,8 @@ impl LabPool {
 
     /// Runs a case on a free lab, which is healed first unless it is healthy. Prints the result immediately.
     pub(crate) fn run_case(&self, case: &'static str, kind: CaseKind) -> Result<(), Failed> {
-        let exclusive =
-            matches!(kind, CaseKind::Exclusive | CaseKind::NeedsTalos).then(|| self.exclusive.write().unwrap());
+        let exclusive = matches!(kind, CaseKind::Exclusive | CaseKind::NeedsTalos | CaseKind::StartsOwnLab)
+            .then(|| self.exclusive.write().unwrap());
         let _shared = exclusive.is_none().then(|| self.exclusive.read().unwrap());
         let mut lab = self.take(kind.lab_kind());
         let started = Instant::now();

@@ -180,22 +180,19 @@ fn main() {
     arguments.test_threads = Some(threads);
     let labs = LabPool::new(threads);
     let trials = [
-        // First, because it is the longest.
-        (ON_TALOS, CaseKind::NeedsTalos),
         (WITH_WORKERS, CaseKind::NeedsWorkers),
         (MOSTLY_IDLE, CaseKind::Destructive),
         (READ_ONLY, CaseKind::ReadOnly),
         (DESTRUCTIVE, CaseKind::Destructive),
         // Another lab runs the last of the other cases meanwhile.
         (ON_DISK, CaseKind::NeedsDisk),
+        // Exclusive cases come last, because labs are idle while one of them waits for its turn.
         (EXCLUSIVE, CaseKind::Exclusive),
+        (ON_TALOS, CaseKind::NeedsTalos),
     ];
     let trials = trials.into_iter().flat_map(|(cases, kind)| cases.iter().map(move |(name, _)| (*name, kind)));
-    let mut trials: Vec<_> = trials.collect();
-    // After real Talos has booted, and early enough not to be the last case that runs.
-    let middle = trials.len() / 2;
-    trials.splice(middle..middle, ON_KUBEADM.iter().map(|(name, _)| (*name, CaseKind::StartsOwnLab)));
-    let trials = trials.into_iter().map(|(name, kind)| {
+    let trials = trials.chain(ON_KUBEADM.iter().map(|(name, _)| (*name, CaseKind::StartsOwnLab)));
+    let trials = trials.map(|(name, kind)| {
         let labs = labs.clone();
         Trial::test(name, move || labs.run_case(name, kind)).with_ignored_flag(is_skipped || NIGHTLY.contains(&name))
     });
