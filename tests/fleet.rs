@@ -173,6 +173,10 @@ impl FleetFixture {
         }
     }
 
+    fn has_regression(&self) -> bool {
+        self.journal_records.iter().any(|(.., record)| matches!(record, JournalRecord::PostStepRegression(_)))
+    }
+
     /// When a run in this cluster ended with this outcome.
     fn run_ended_at(&self, cluster: &str, outcome: RunOutcome) -> Option<MonotonicTime> {
         let is_match = |(_, cluster_id, record): &&(MonotonicTime, ClusterId, JournalRecord)| {
@@ -307,6 +311,31 @@ fn service_steps_in_two_clusters_run_concurrently() {
         fixture.run_ended_at(EAST, RunOutcome::Recovered).is_some()
             && fixture.run_ended_at(WEST, RunOutcome::Recovered).is_some()
     );
+}
+
+#[test]
+fn own_network_failure_after_a_repair_is_not_a_regression() {
+    for offset_ms in [0, 500, 1_000, 1_500] {
+        let mut fixture = FleetFixture::new();
+        fixture.inject(EAST, FaultKind::HangApiserver, "cp2");
+        fixture.run_for(Duration::from_millis(130_000 + offset_ms));
+        assert!(fixture.run_ended_at(EAST, RunOutcome::Recovered).is_some());
+        for isolated_s in [8, 10, 11, 30] {
+            for cluster in [EAST, WEST] {
+                fixture.inject(cluster, FaultKind::IsolateDefib, "cp1");
+            }
+            fixture.run_for(Duration::from_secs(isolated_s));
+            for cluster in [EAST, WEST] {
+                fixture.clear_fault(cluster, FaultKind::IsolateDefib, "cp1");
+            }
+            fixture.run_for(Duration::from_secs(20));
+            assert!(!fixture.has_regression(), "after {isolated_s} s of isolation at offset {offset_ms} ms");
+        }
+        // The other cluster proves that defib is connected, so this loss counts.
+        fixture.inject(EAST, FaultKind::IsolateDefib, "cp1");
+        fixture.run_for(Duration::from_secs(15));
+        assert!(fixture.has_regression());
+    }
 }
 
 #[test]

@@ -39,6 +39,8 @@ pub struct FleetEngine {
     /// toward the limits.
     removed_clusters: BTreeMap<ClusterId, ClusterEngine>,
     last_responses: LastClusterResponseTimes,
+    /// See [`CrossClusterContext::last_connected_at`].
+    last_connected_at: MonotonicTime,
     latest_network_checks: BTreeMap<String, Option<Observation>>,
     /// The recent lag of defib's own timers. Every evaluation reads it, so it never counts against a single cluster.
     timer_lag: Duration,
@@ -69,6 +71,7 @@ impl FleetEngine {
             engines: IndexedClusterEngines::new(settings.clusters.keys().map(new_cluster)),
             removed_clusters: removed_clusters.into_iter().map(|id| (id.clone(), new_cluster(id))).collect(),
             last_responses: LastClusterResponseTimes::default(),
+            last_connected_at: MonotonicTime::default(),
             latest_network_checks: settings
                 .network_check_addresses
                 .iter()
@@ -154,6 +157,9 @@ impl FleetEngine {
     pub fn handle_event(&mut self, event: EngineEvent, now: ClockReading) {
         let cluster = match &event {
             EngineEvent::ProbeCompleted(observation) => {
+                if is_network_response(observation) {
+                    self.last_connected_at = self.last_connected_at.max(observation.sent_at);
+                }
                 let Some(cluster) = observation.target.cluster() else {
                     self.record_network_check(observation);
                     return;
@@ -179,8 +185,7 @@ impl FleetEngine {
         };
         let Some(index) = self.engines.find(cluster) else { return };
         if let EngineEvent::ProbeCompleted(observation) = &event
-            && observation.outcome.has_responded()
-            && !matches!(observation.target, ProbeTarget::WholeCluster(_))
+            && is_network_response(observation)
         {
             self.last_responses.record(index, observation.finished_at);
         }
@@ -273,6 +278,7 @@ impl FleetEngine {
             failed_network_check_count: recent_checks().filter(|check| !check.outcome.has_responded()).count(),
             has_any_external_target_responded: check_responded
                 || self.last_responses.last_except(index).is_some_and(is_fresh),
+            last_connected_at: self.last_connected_at,
             timer_lag: self.timer_lag,
             has_disruptive_run_elsewhere: with_run_or_reservation()
                 .any(|(slot, cluster)| slot != Some(index) && cluster.has_disruptive_step_awaiting_verification(now)),
@@ -424,6 +430,11 @@ impl LastClusterResponseTimes {
         let (last, at) = self.last?;
         if last == cluster { self.last_other_at } else { Some(at) }
     }
+}
+
+/// Whether a target responded. A probe of a whole cluster proves nothing, because it may only read defib's own disk.
+fn is_network_response(observation: &Observation) -> bool {
+    observation.outcome.has_responded() && !matches!(observation.target, ProbeTarget::WholeCluster(_))
 }
 
 /// Collects the replies to multi-cluster commands until every cluster has replied.

@@ -48,10 +48,31 @@ struct RegressionWatch {
     exempt: ExemptVoters,
     /// `None` while the run is in progress.
     run_ended_at: Option<MonotonicTime>,
-    /// The start of a loss that the step does not cause by design.
-    unexpected_loss_since: Option<MonotonicTime>,
-    /// The start of any loss, including one by design. Used once the run has ended.
-    any_loss_since: Option<MonotonicTime>,
+    /// A loss that the step does not cause by design.
+    unexpected_loss: LossState,
+    /// Any loss, including one by design. Used once the run has ended.
+    any_loss: LossState,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum LossState {
+    Absent,
+    /// No probe that was sent since this time got a response, so defib's own network may have failed.
+    SuspectedSince(MonotonicTime),
+    ConfirmedSince(MonotonicTime),
+}
+
+impl LossState {
+    fn update(&mut self, is_lost: bool, view: &ClusterView<'_>) {
+        *self = match *self {
+            _ if !is_lost => LossState::Absent,
+            LossState::Absent => LossState::SuspectedSince(view.now),
+            LossState::SuspectedSince(since) if view.fleet.last_connected_at >= since => {
+                LossState::ConfirmedSince(view.now)
+            }
+            unchanged => unchanged,
+        };
+    }
 }
 
 /// The voters that may be down while a run is in progress.
@@ -114,8 +135,8 @@ impl CircuitBreaker {
             api_was_up: is_api_up(view) == Some(true),
             exempt,
             run_ended_at: None,
-            unexpected_loss_since: None,
-            any_loss_since: None,
+            unexpected_loss: LossState::Absent,
+            any_loss: LossState::Absent,
         });
     }
 
@@ -147,19 +168,16 @@ impl CircuitBreaker {
                 .iter()
                 .filter(|node| !is_step_target(node) && is_shut_down_on_request(view, node));
             watch.shut_down_by_others.extend(taken_down.cloned());
-            let loss_start = |since: Option<MonotonicTime>, loss: Option<RegressionKind>| {
-                if is_defib_connected && loss.is_some() { Some(since.unwrap_or(now)) } else { None }
-            };
             let unexpected_loss = watch.current_loss(view, watch.exempt);
             let any_loss = watch.current_loss(view, ExemptVoters::NoNodes);
-            watch.unexpected_loss_since = loss_start(watch.unexpected_loss_since, unexpected_loss);
-            watch.any_loss_since = loss_start(watch.any_loss_since, any_loss);
-            let (since, loss) = if watch.run_ended_at.is_some() {
-                (watch.any_loss_since, any_loss)
+            watch.unexpected_loss.update(is_defib_connected && unexpected_loss.is_some(), view);
+            watch.any_loss.update(is_defib_connected && any_loss.is_some(), view);
+            let (state, loss) = if watch.run_ended_at.is_some() {
+                (watch.any_loss, any_loss)
             } else {
-                (watch.unexpected_loss_since, unexpected_loss)
+                (watch.unexpected_loss, unexpected_loss)
             };
-            if let (Some(since), Some(loss)) = (since, loss)
+            if let (LossState::ConfirmedSince(since), Some(loss)) = (state, loss)
                 && now.duration_since(since) >= MIN_LOSS_DURATION
             {
                 let regression = PostRepairRegression { kind: loss, ..watch.regression_template.clone() };

@@ -51,6 +51,8 @@ pub struct CrossClusterContext {
     pub failed_network_check_count: usize,
     /// A network check address or a target in another cluster responded, according to a fresh observation.
     pub has_any_external_target_responded: bool,
+    /// When defib sent the newest probe that got a response, from any cluster or network check address.
+    pub last_connected_at: MonotonicTime,
     /// The recent delay of defib's own timers.
     pub timer_lag: Duration,
     /// A disruptive run is in progress in another cluster.
