@@ -168,6 +168,8 @@ enum LabCommand {
     #[command(name = "talos-images", hide = true)]
     TalosImageRegistry,
     #[command(hide = true)]
+    TalosCpuTimes,
+    #[command(hide = true)]
     TalosNode {
         #[arg(value_parser = parse_node)]
         node: LabNode,
@@ -406,6 +408,7 @@ fn run(cli: LabCli) -> Result<ExitCode, CliError> {
         LabCommand::RejoinEtcd { node } => defib_lab::rejoin_as_learner(node)?,
         LabCommand::Machined { node } => defib_lab::run_machined(node, &defib_lab::find_lab_binary()?)?,
         LabCommand::TalosImageRegistry => defib_lab::serve_registry()?,
+        LabCommand::TalosCpuTimes => defib_lab::update_talos_cpu_times()?,
         LabCommand::TalosNode { node } => match defib_lab::exec_machined(node)? {},
         LabCommand::KubeadmNode { node } => match defib_lab::exec_systemd(node)? {},
         LabCommand::VipAgent { node } => defib_lab::vip_agent::run_vip_agent(vip_agent_options(node))?,

@@ -52,6 +52,7 @@ pub use lab::{ExclusiveLabLock, Lab, LabError, LabMetadata, LabUpOptions, find_l
 pub use layout::{LabComponent, LabLayout, LabNamespace, LabNode};
 pub use machined::{MachinedError, TalosCallRecord, run_machined};
 pub use port_relay::{PortRelayError, run_port_relay};
+pub use talos::cpu_times::update_talos_cpu_times;
 pub use talos::image_registry::serve_registry;
 pub use talos::node_init::exec_machined;
 pub use talos::{ImageRegistryError, TalosLabError, TalosNodeInitError};

@@ -10,6 +10,7 @@
 //! mode cannot do (reboot, per-node memory and CPUs, a per-node kernel log, Proxmox) is tested with the simulated
 //! machined.
 
+pub(crate) mod cpu_times;
 pub(crate) mod image_registry;
 mod machine_config;
 pub(crate) mod node_init;
@@ -72,6 +73,7 @@ pub(crate) fn start_cluster(
     let layout = lab.layout();
     rootfs::build_rootfs(layout, binaries)?;
     machine_config::generate_machine_config(layout, lab.cgroups())?;
+    cpu_times::spawn_updater(lab)?;
     image_registry::spawn_registry(lab)?;
     progress("the images are served; starting three nodes of Talos");
     for node in LabNode::CONTROL_PLANES {

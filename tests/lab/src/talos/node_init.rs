@@ -80,6 +80,7 @@ fn assemble_root(
     create_dir(&root.0)?;
     root.bind_mount(&layout.talos_rootfs_dir(), "")?;
     root.mount("proc", "proc", "")?;
+    root.bind_mount(&super::cpu_times::proc_stat_file(layout), "proc/stat")?;
     root.mount("sysfs", "sys", "")?;
     root.mount_cgroups(cgroups)?;
     root.mount_devices()?;
