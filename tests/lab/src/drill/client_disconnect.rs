@@ -122,7 +122,8 @@ pub struct ClientDisconnectReport {
     pub rounds: Vec<ClientDisconnectRound>,
 }
 
-/// Runs all rounds on the running lab, or on one that it starts and stops. Passes a line for each round to `report`.
+/// Runs all rounds on the running lab, or on one that it starts and stops. Passes a line for each round to `report`,
+/// and the timeline of each round that fails.
 ///
 /// # Errors
 /// [`DrillError`] if a round could not be run.
@@ -164,9 +165,19 @@ fn run_rounds(
             READY_TIMEOUT,
             apiservers_and_vip_ready,
         )?;
-        let round = RoundRunner::new(&context, number)?.run()?;
+        let round_start = timeline.text().len();
+        let result = RoundRunner::new(&context, number)?.run();
+        if !result.as_ref().is_ok_and(|round| round.violations.is_empty()) {
+            report(timeline.text().get(round_start..).unwrap_or_default());
+        }
+        let round = result?;
         report(&format_round(&round, options.round_count));
+        let is_kubelet_stopped = round.kubelet_recovery_ms.is_none();
         rounds.push(round);
+        // The round has failed, and the next round needs a healthy cluster.
+        if is_kubelet_stopped {
+            break;
+        }
     }
     Ok(ClientDisconnectReport { has_passed: rounds.iter().all(|round| round.violations.is_empty()), rounds })
 }
