@@ -253,7 +253,7 @@ fn is_finding(finding: &Value, name: &str, scope: &str) -> bool {
     finding["finding"] == name && finding["scope"] == scope
 }
 
-fn find_finding<'a>(report: &'a Value, name: &str, scope: &str) -> Option<&'a Value> {
+pub(super) fn find_finding<'a>(report: &'a Value, name: &str, scope: &str) -> Option<&'a Value> {
     report["findings"].as_array()?.iter().find(|finding| is_finding(finding, name, scope) && finding["passing"] != true)
 }
 

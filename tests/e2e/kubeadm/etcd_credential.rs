@@ -7,7 +7,7 @@ use defib_lab::LabNode;
 use defib_lab::layout::{HAPROXY_PORT, VIP};
 use serde_json::Value;
 
-use super::cluster::KubeadmCluster;
+use super::cluster::{KubeadmCluster, find_finding};
 
 const WITH_ETCD_CONFIG: &str = "with-etcd.yaml";
 const WITHOUT_ETCD_CONFIG: &str = "without-etcd.yaml";
@@ -45,10 +45,19 @@ clusters:
     await_recovery(cluster);
 }
 
-/// Waits until the root cause is `finding` on `scope`, which is a node or `cluster`.
+/// Waits until `finding` is open on `scope`, which is a node or `cluster`, and is the root cause.
 pub(super) fn await_root_cause(cluster: &KubeadmCluster, state: &str, finding: &str, scope: &str) {
     await_check(cluster, &format!("{finding} on {scope}, read from etcd"), |report| {
-        report["state"] == state && report["root"]["finding"] == finding && report["root"]["scope"] == scope
+        report["state"] == state
+            && report["root"]["finding"] == finding
+            && report["root"]["scope"] == scope
+            && find_finding(report, finding, scope).is_some()
+    });
+}
+
+pub(super) fn await_finding(cluster: &KubeadmCluster, finding: &str, scope: &str) {
+    await_check(cluster, &format!("{finding} on {scope}, read from etcd"), |report| {
+        find_finding(report, finding, scope).is_some()
     });
 }
 
