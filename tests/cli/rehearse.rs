@@ -260,8 +260,8 @@ fn status_looks_the_same_with_and_without_a_daemon() {
         let from_daemon = cluster_lines(&with_daemon);
         let omitted = from_journal.split_off(from_daemon.len().min(from_journal.len()));
         assert_eq!(from_daemon, from_journal, "\n{with_daemon}\n{without_daemon}");
-        let notes_omission = with_daemon.contains("not shown: checks that could not run")
-            || with_daemon.contains("not shown: more checks that could not run");
+        let more = if from_daemon.iter().any(|line| line.starts_with("? ")) { "more " } else { "" };
+        let notes_omission = with_daemon.contains(&format!("not shown: {more}checks that could not run"));
         assert!(
             omitted.iter().all(|line| notes_omission && line.starts_with("? ")),
             "\n{with_daemon}\n{without_daemon}"
