@@ -91,10 +91,9 @@ pub(crate) fn cpu_starvation_and_frozen_machine(_: &E2eContext) {
 }
 
 /// The outage of 2025-04: the kernel kills an API server and a worker's kubelet, nodes flap, and more memory ends it.
-pub(crate) fn oom_outage(_: &E2eContext) {
-    // This drill starts a lab with workers, beside the one that is up.
-    let lab = format!("{}b", std::env::var(LAB_NAME_VAR).unwrap_or_default());
-    let (verdict, log) = run_for_verdict(drill_command("incident-b").env(LAB_NAME_VAR, &lab));
+pub(crate) fn oom_outage() {
+    let lab = std::env::var(LAB_NAME_VAR).unwrap_or_default();
+    let (verdict, log) = run_drill("incident-b", &[]);
     assert!(verdict["ok"] == true, "{verdict:#}\n{log}");
     assert_eq!((&verdict["actions"], &verdict["violations"]), (&serde_json::json!([]), &serde_json::json!([])));
     let memory = &verdict["memory"];
@@ -114,17 +113,9 @@ pub(crate) fn vip_lost(_: &E2eContext) {
 
 /// Runs a drill, and returns its verdict and its log.
 fn run_drill(name: &str, extra_args: &[&str]) -> (serde_json::Value, String) {
-    run_for_verdict(drill_command(name).args(extra_args))
-}
-
-fn drill_command(name: &str) -> Command {
     let mut command = Command::new(defib_lab::find_lab_binary().unwrap());
     command.args(["drill", name, "--output", "json", "--defib", env!("CARGO_BIN_EXE_defib")]);
-    command
-}
-
-fn run_for_verdict(drill: &mut Command) -> (serde_json::Value, String) {
-    let output = drill.output().unwrap();
+    let output = command.args(extra_args).output().unwrap();
     let log = String::from_utf8_lossy(&output.stderr).into_owned();
     let verdict: serde_json::Value = serde_json::from_slice(&output.stdout)
         .unwrap_or_else(|error| panic!("{error}: {}\n{log}", String::from_utf8_lossy(&output.stdout)));

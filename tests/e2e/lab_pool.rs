@@ -34,13 +34,17 @@ pub(crate) enum CaseKind {
     NeedsDisk,
     /// Destructive and exclusive, on real Talos nodes. Beside other labs, they can be starved of CPU and lose quorum.
     NeedsTalos,
-    /// Destructive, with two workers.
+    /// Destructive and exclusive, with two workers. The case saturates a CPU.
     NeedsWorkers,
-    /// Exclusive for the same reason. The case starts a lab under the name that it is given, so none may be up.
+    /// Exclusive. The case starts a lab under the name that it is given, so none may be up.
     StartsOwnLab,
 }
 
 impl CaseKind {
+    fn is_exclusive(self) -> bool {
+        !matches!(self, CaseKind::ReadOnly | CaseKind::Destructive | CaseKind::NeedsDisk)
+    }
+
     fn lab_kind(self) -> LabKind {
         match self {
             CaseKind::NeedsDisk => LabKind::OnDisk,
@@ -123,8 +127,7 @@ impl LabPool {
 
     /// Runs a case on a free lab, which is healed first unless it is healthy. Prints the result immediately.
     pub(crate) fn run_case(&self, case: &'static str, kind: CaseKind) -> Result<(), Failed> {
-        let exclusive = matches!(kind, CaseKind::Exclusive | CaseKind::NeedsTalos | CaseKind::StartsOwnLab)
-            .then(|| self.exclusive.write().unwrap());
+        let exclusive = kind.is_exclusive().then(|| self.exclusive.write().unwrap());
         let _shared = exclusive.is_none().then(|| self.exclusive.read().unwrap());
         let mut lab = self.take(kind.lab_kind());
         let started = Instant::now();

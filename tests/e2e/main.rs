@@ -1,4 +1,4 @@
-//! End-to-end tests of defib against a control plane of real components. Three labs serve all tests. Each is started
+//! End-to-end tests of defib against a control plane of real components. The tests share a few labs. Each starts
 //! before its first test, healed after each destructive one, and taken down after the last. No test depends on another.
 //!
 //! `make test-lab` runs these tests. They need root: without it they are skipped, or fail if `CI` is set.
@@ -120,7 +120,6 @@ const EXCLUSIVE: &[TestCase] = &[
     ("drill::vip_lost", drill::vip_lost),
     ("drill::cpu_starved_by_host", drill::cpu_starved_by_host),
     ("drill::cpu_starvation_and_frozen_machine", drill::cpu_starvation_and_frozen_machine),
-    ("drill::oom_outage", drill::oom_outage),
     ("defib_cpu_starvation::raises_no_false_findings", defib_cpu_starvation::raises_no_false_findings),
 ];
 
@@ -148,8 +147,9 @@ const ON_TALOS: &[TestCase] = &[
     ("talos::run_long_outage_tests", talos::run_long_outage_tests),
 ];
 
-/// Each starts and removes its own kubeadm cluster, and compares the host before and after.
-const ON_KUBEADM: &[(&str, fn())] = &[
+/// Each starts and removes its own cluster, and checks that nothing is left on the host.
+const STARTS_OWN_LAB: &[(&str, fn())] = &[
+    ("drill::oom_outage", drill::oom_outage),
     ("kubeadm::sets_up_and_diagnoses", kubeadm::sets_up_and_diagnoses),
     ("kubeadm::diagnoses_slow_node_faults", kubeadm::diagnoses_slow_node_faults),
     ("kubeadm::diagnoses_etcd_and_certificate_faults", kubeadm::diagnoses_etcd_and_certificate_faults),
@@ -159,28 +159,30 @@ const ON_KUBEADM: &[(&str, fn())] = &[
 /// Names the case that this process runs on the lab in `DEFIB_LAB`. If unset, the process runs all cases in child
 /// processes.
 const CASE_NAME_VAR: &str = "E2E_CASE";
-/// Cases mostly wait for a cluster, so this many labs run one each.
-const LAB_COUNT: usize = 3;
+/// Each lab runs one case at a time. There is at most one lab per core, because starved labs have real outages.
+const MAX_LABS: usize = 3;
 
 fn main() {
     rustls::crypto::ring::default_provider().install_default().expect("no provider is installed yet");
     let cases =
         || [READ_ONLY, ON_TALOS, MOSTLY_IDLE, DESTRUCTIVE, EXCLUSIVE, ON_DISK, WITH_WORKERS].into_iter().flatten();
     if let Ok(wanted) = std::env::var(CASE_NAME_VAR) {
-        if let Some((_, case)) = ON_KUBEADM.iter().find(|(name, _)| *name == wanted) {
+        if let Some((_, case)) = STARTS_OWN_LAB.iter().find(|(name, _)| *name == wanted) {
             return case();
         }
         let (_, case) = cases().find(|(name, _)| *name == wanted).expect("the case exists");
-        return case(&E2eContext { lab: Lab::attach().expect("its lab is up") });
+        let lab = Lab::attach().expect("its lab is up");
+        lab.join_cgroup().expect("the lab has a cgroup");
+        return case(&E2eContext { lab });
     }
     let mut arguments = Arguments::from_args();
     let is_skipped = !arguments.list && !defib_harness::has_root_or_skip();
-    let max_labs = if defib_harness::are_timing_assertions_enabled() { 1 } else { LAB_COUNT };
-    let threads = arguments.test_threads.unwrap_or(LAB_COUNT).clamp(1, max_labs);
+    let max_labs = if defib_harness::are_timing_assertions_enabled() { 1 } else { MAX_LABS };
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let threads = arguments.test_threads.unwrap_or(cores).clamp(1, max_labs);
     arguments.test_threads = Some(threads);
     let labs = LabPool::new(threads);
     let trials = [
-        (WITH_WORKERS, CaseKind::NeedsWorkers),
         (MOSTLY_IDLE, CaseKind::Destructive),
         (READ_ONLY, CaseKind::ReadOnly),
         (DESTRUCTIVE, CaseKind::Destructive),
@@ -188,10 +190,11 @@ fn main() {
         (ON_DISK, CaseKind::NeedsDisk),
         // Exclusive cases come last, because labs are idle while one of them waits for its turn.
         (EXCLUSIVE, CaseKind::Exclusive),
+        (WITH_WORKERS, CaseKind::NeedsWorkers),
         (ON_TALOS, CaseKind::NeedsTalos),
     ];
     let trials = trials.into_iter().flat_map(|(cases, kind)| cases.iter().map(move |(name, _)| (*name, kind)));
-    let trials = trials.chain(ON_KUBEADM.iter().map(|(name, _)| (*name, CaseKind::StartsOwnLab)));
+    let trials = trials.chain(STARTS_OWN_LAB.iter().map(|(name, _)| (*name, CaseKind::StartsOwnLab)));
     let trials = trials.map(|(name, kind)| {
         let labs = labs.clone();
         Trial::test(name, move || labs.run_case(name, kind)).with_ignored_flag(is_skipped || NIGHTLY.contains(&name))

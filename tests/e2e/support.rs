@@ -169,8 +169,13 @@ impl Drop for DaemonProcess {
 /// Polls until the condition is true, and panics at the timeout. Timeouts are generous, for busy machines.
 pub(crate) fn wait_until(description: &str, timeout: Duration, mut condition: impl FnMut() -> bool) {
     let started = Instant::now();
-    while !condition() {
+    loop {
+        let poll_started = Instant::now();
+        if condition() {
+            return;
+        }
         assert!(started.elapsed() < timeout, "not within {} s: {description}", timeout.as_secs());
-        std::thread::sleep(Duration::from_millis(100));
+        // An expensive condition is polled less often, so that polling does not starve the cluster.
+        std::thread::sleep((poll_started.elapsed() * 5).clamp(Duration::from_millis(100), Duration::from_secs(1)));
     }
 }

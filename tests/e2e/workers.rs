@@ -146,6 +146,8 @@ pub(crate) fn reports_starved_and_killed_workers(e2e: &E2eContext) {
         "worker1 (VM 201 on pve1) is stopped, worker2 (VM 202 on pve1) is stopped; no stop was requested in Proxmox";
     wait_until("both VMs are reported as stopped", TIMEOUT, || evidence_of("workers-vm-ended") == expected);
     wait_until("the shared host is named", TIMEOUT, || evidence_of("nodes-lost").contains("These workers run on pve1"));
+    // The noisy neighbors may have starved the control plane, too, and `status` lists its steps first.
+    wait_until("the control plane has enough CPU time", TIMEOUT, || evidence_of("host-starved").is_empty());
     let screen = String::from_utf8(e2e.run_defib(&config, &["status"]).stdout).unwrap();
     assert!(screen.contains("qm start 201"), "{screen}");
     assert_eq!(daemon.journaled_action_count(), 0);

@@ -7,6 +7,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use crate::kubeadm::{self, KubeadmLabError};
+use crate::lab::Lab;
 use crate::layout::{LabComponent, LabLayout, LabNamespace, lab_name, node_cgroup};
 use crate::system::cgroup::{CgroupError, CgroupHierarchies};
 use crate::system::cgroup_limits;
@@ -62,6 +63,16 @@ pub fn exec_at_target(target: ExecTarget, program: &str, arguments: &[String]) -
     };
     let source = command.args(arguments).exec();
     ExecError::Run { program: program.to_owned(), source }
+}
+
+impl Lab {
+    /// Gives this process the CPU priority of the lab. Otherwise a busy lab delays the test that times its faults.
+    /// The lab's teardown kills this process.
+    pub fn join_cgroup(&self) -> Result<(), ExecError> {
+        let cgroup_path = format!("{}/tests", lab_name());
+        self.cgroups().create(&cgroup_path)?;
+        Ok(self.cgroups().move_current_process(&cgroup_path)?)
+    }
 }
 
 pub(crate) fn join_namespace_and_cgroup(target: ExecTarget) -> Result<(), ExecError> {
