@@ -1,6 +1,6 @@
 //! Opens the TCP connection to a receiver: directly, or through the proxy that `HTTPS_PROXY` names.
 //!
-//! Only receivers use the proxy. Probes must reach a cluster directly, and have shorter timeouts meant for a LAN.
+//! Probes use [`defib_transport::proxy`] instead, which has kubectl's rules and shorter timeouts meant for a LAN.
 
 use std::future::ready;
 use std::io::{self, ErrorKind};
