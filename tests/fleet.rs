@@ -339,6 +339,19 @@ fn own_network_failure_after_a_repair_is_not_a_regression() {
 }
 
 #[test]
+fn brief_loss_before_own_network_failure_is_not_a_regression() {
+    let mut fixture = FleetFixture::new();
+    fixture.inject(EAST, FaultKind::HangApiserver, "cp2");
+    fixture.run_for(Duration::from_secs(130));
+    assert!(fixture.run_ended_at(EAST, RunOutcome::Recovered).is_some());
+    fixture.inject(EAST, FaultKind::IsolateDefib, "cp1");
+    fixture.run_for(Duration::from_secs(6));
+    fixture.inject(WEST, FaultKind::IsolateDefib, "cp1");
+    fixture.run_for(Duration::from_secs(60));
+    assert!(!fixture.has_regression());
+}
+
+#[test]
 fn two_faults_open_two_incidents_in_their_cluster_only() {
     let mut fixture = FleetFixture::new();
     fixture.inject(EAST, FaultKind::StopKubelet, "cp1");

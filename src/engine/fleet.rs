@@ -25,7 +25,7 @@ use crate::interface::event::{DefibProcessHealth, EngineEvent, PollOutput};
 use crate::interface::saved_state::SavedState;
 use crate::interface::settings::ClusterSettings;
 use crate::interface::status::ClusterStatus;
-use crate::observation::{ClusterId, Observation, ProbeKind, ProbeTarget};
+use crate::observation::{ClusterId, Observation, ProbeFailure, ProbeKind, ProbeOutcome, ProbeTarget, TimeoutStage};
 use crate::playbook::Playbook;
 use crate::safety::action_ledger::{ActionLedger, RateLimitWindowUsage};
 use crate::safety::rate_limit::DisruptiveRepairLimits;
@@ -157,7 +157,9 @@ impl FleetEngine {
     pub fn handle_event(&mut self, event: EngineEvent, now: ClockReading) {
         let cluster = match &event {
             EngineEvent::ProbeCompleted(observation) => {
-                if is_network_response(observation) {
+                // A request on an open connection also times out if defib's own network has failed.
+                let response_timeout = ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response));
+                if is_network_response(observation) && observation.outcome != response_timeout {
                     self.last_connected_at = self.last_connected_at.max(observation.sent_at);
                 }
                 let Some(cluster) = observation.target.cluster() else {

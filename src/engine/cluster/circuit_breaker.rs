@@ -23,6 +23,7 @@ use crate::time::MonotonicTime;
 const REGRESSION_WATCH_PERIOD: Duration = Duration::from_secs(5 * 60);
 
 /// A loss must last this long: an election takes up to 1.3 s, and reads time out after 2.5 s and repeat every 2 s.
+/// defib must be connected at the start and at the end of this time.
 const MIN_LOSS_DURATION: Duration = Duration::from_secs(10);
 
 /// The runs that are monitored for a regression, and the regression found.
@@ -178,7 +179,7 @@ impl CircuitBreaker {
                 (watch.unexpected_loss, unexpected_loss)
             };
             if let (LossState::ConfirmedSince(since), Some(loss)) = (state, loss)
-                && now.duration_since(since) >= MIN_LOSS_DURATION
+                && view.fleet.last_connected_at.duration_since(since) >= MIN_LOSS_DURATION
             {
                 let regression = PostRepairRegression { kind: loss, ..watch.regression_template.clone() };
                 self.watches.clear();
