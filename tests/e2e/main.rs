@@ -1,4 +1,4 @@
-//! End-to-end tests of defib against a control plane of real components. The tests share a few labs. Each starts
+//! End-to-end tests of defib against a control plane of real components. The tests share a few labs. Each is started
 //! before its first test, healed after each destructive one, and taken down after the last. No test depends on another.
 //!
 //! `make test-lab` runs these tests. They need root: without it they are skipped, or fail if `CI` is set.
@@ -159,7 +159,7 @@ const STARTS_OWN_LAB: &[(&str, fn())] = &[
 /// Names the case that this process runs on the lab in `DEFIB_LAB`. If unset, the process runs all cases in child
 /// processes.
 const CASE_NAME_VAR: &str = "E2E_CASE";
-/// Each lab runs one case at a time. There is at most one lab per core, because starved labs have real outages.
+/// Each lab runs one case at a time. The default is one lab per core, because starved labs have real outages.
 const MAX_LABS: usize = 3;
 
 fn main() {

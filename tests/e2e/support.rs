@@ -10,6 +10,7 @@ use defib_lab::{Lab, LabNode};
 
 /// The binary under test.
 pub(crate) const DEFIB_BIN: &str = env!("CARGO_BIN_EXE_defib");
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone)]
 pub(crate) struct E2eContext {
@@ -167,7 +168,17 @@ impl Drop for DaemonProcess {
 }
 
 /// Polls until the condition is true, and panics at the timeout. Timeouts are generous, for busy machines.
-pub(crate) fn wait_until(description: &str, timeout: Duration, mut condition: impl FnMut() -> bool) {
+/// An expensive condition is polled less often, so that polling does not starve the cluster.
+pub(crate) fn wait_until(description: &str, timeout: Duration, condition: impl FnMut() -> bool) {
+    poll_until(description, timeout, Duration::from_secs(1), condition);
+}
+
+/// Like [`wait_until`], for a condition that also repeats a fault and must therefore run often.
+pub(crate) fn inject_until(description: &str, timeout: Duration, condition: impl FnMut() -> bool) {
+    poll_until(description, timeout, MIN_POLL_INTERVAL, condition);
+}
+
+fn poll_until(description: &str, timeout: Duration, max_interval: Duration, mut condition: impl FnMut() -> bool) {
     let started = Instant::now();
     loop {
         let poll_started = Instant::now();
@@ -175,7 +186,6 @@ pub(crate) fn wait_until(description: &str, timeout: Duration, mut condition: im
             return;
         }
         assert!(started.elapsed() < timeout, "not within {} s: {description}", timeout.as_secs());
-        // An expensive condition is polled less often, so that polling does not starve the cluster.
-        std::thread::sleep((poll_started.elapsed() * 5).clamp(Duration::from_millis(100), Duration::from_secs(1)));
+        std::thread::sleep((poll_started.elapsed() * 5).clamp(MIN_POLL_INTERVAL, max_interval));
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use defib_lab::{LabComponent, LabFault, LabNode, status};
 
 use crate::healthy_cluster::assert_stays_healthy;
-use crate::support::{DaemonProcess, E2eContext, TestConfig, wait_until};
+use crate::support::{DaemonProcess, E2eContext, TestConfig, inject_until, wait_until};
 use crate::{playbooks, printed_commands, talos_client};
 
 /// The time for the VIP to move, or for the API server to come back by itself, on a busy machine.
@@ -125,7 +125,7 @@ fn check_vip_leaves_dead_apiserver(e2e: &E2eContext) {
     let mut daemon = e2e.spawn_daemon(&config);
     wait_until("the daemon has started", TIMEOUT, || daemon.has_started());
     let initial_holder = vip_holder(e2e).expect("a node holds the VIP");
-    wait_until("the VIP has left the node whose API server is crash-looping", TIMEOUT, || {
+    inject_until("the VIP has left the node whose API server is crash-looping", TIMEOUT, || {
         // Kill the API server as soon as it runs. Between two starts there is none to kill.
         if vip_holder(e2e) == Some(initial_holder) {
             let _ = e2e.lab.inject_fault(LabFault::Kill(initial_holder, LabComponent::KubeApiserver));
@@ -184,7 +184,7 @@ pub(crate) fn run_long_outage_tests(e2e: &E2eContext) {
 /// Every API server is killed at each start. Then a restart of a kubelet brings one back, and the VIP is elsewhere.
 fn drill_all_in_back_off(e2e: &E2eContext, config: &TestConfig, daemon: &DaemonProcess) {
     assert!(e2e.run_defib(config, &["pause", "--reason", "drill"]).status.success());
-    wait_until("every API server has a backoff of minutes", TIMEOUT * 2, || {
+    inject_until("every API server has a backoff of minutes", TIMEOUT * 2, || {
         let is_backing_off = |node| {
             // Between two starts there is no API server to kill.
             let _ = e2e.lab.inject_fault(LabFault::Kill(node, LabComponent::KubeApiserver));

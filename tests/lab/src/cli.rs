@@ -393,12 +393,8 @@ fn run(cli: LabCli) -> Result<ExitCode, CliError> {
         LabCommand::ClientDisconnect(args) => return run_client_disconnect(args, json),
         LabCommand::Exec { component, detach, namespace, command_line } => {
             let (program, arguments) = command_line.split_first().ok_or("no command given")?;
-            return Err(defib_lab::exec_at_target(
-                ExecTarget { namespace, component, detaches_from_terminal: detach },
-                program,
-                arguments,
-            )
-            .into());
+            let target = ExecTarget { namespace, component, detaches_from_terminal: detach };
+            return Err(defib_lab::exec_at_target(target, program, arguments).into());
         }
         LabCommand::Relay { port } => defib_lab::run_port_relay(port)?,
         LabCommand::Proxmox(args) => serve_standalone_proxmox(args, json)?,

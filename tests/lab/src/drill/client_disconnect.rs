@@ -122,8 +122,8 @@ pub struct ClientDisconnectReport {
     pub rounds: Vec<ClientDisconnectRound>,
 }
 
-/// Runs all rounds on the running lab, or on one that it starts and stops. Passes a line for each round to `report`,
-/// and the timeline of each round that fails.
+/// Runs the rounds on the running lab, or on one that it starts and stops. Passes a line for each round to `report`,
+/// and the timeline of each round that fails. Stops after a round that leaves a kubelet stopped.
 ///
 /// # Errors
 /// [`DrillError`] if a round could not be run.
