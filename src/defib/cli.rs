@@ -410,10 +410,11 @@ fn run_with_config_and_warnings(file: &Path, command: impl FnOnce(Config, Vec<Pl
 
 /// Wraps and prints lines. Continuation lines are indented.
 fn print_wrapped_lines(lines: impl Iterator<Item = String>) {
-    for line in lines {
-        let indent = line.len() - line.trim_start().len() + 4;
-        wrap_words(&line, indent, TERMINAL_COLUMNS).iter().for_each(|line| print_styled_line(line));
-    }
+    lines.flat_map(|line| wrap_with_hanging_indent(&line)).for_each(|line| print_styled_line(&line));
+}
+
+fn wrap_with_hanging_indent(line: &str) -> Vec<String> {
+    wrap_words(line, line.len() - line.trim_start().len() + 4, TERMINAL_COLUMNS)
 }
 
 /// Returns the command line that invokes defib with the same configuration.

@@ -12,7 +12,7 @@ use std::sync::Mutex;
 
 use serde_json::Value;
 
-use super::{ChildGuard, DEFIB_BIN, exit_code_stdout_stderr, isolated_defib_command};
+use super::{ChildGuard, DEFIB_BIN, exit_code_stdout_stderr, isolated_defib_command, wait_until};
 use crate::collapse_whitespace;
 
 /// Runs a rehearsal at maximum speed, and returns the exit code and the JSON output.
@@ -300,13 +300,33 @@ fn an_outage_fits_on_a_terminal() {
     assert_fits_on_terminal(&["vip-lost"], &["status", "recover", "explain"]);
 }
 
+#[test]
+fn explain_omits_recommendations_to_fit_during_an_outage() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut command = isolated_defib_command();
+    command.args(["rehearse", "incident-a", "--mode", "observe", "--speed", "5", "--journal"]).arg(dir.path());
+    let _daemon = ChildGuard(command.stdin(Stdio::null()).stdout(Stdio::null()).spawn().unwrap());
+    let explain = |flags: &[&str]| {
+        let output = isolated_defib_command().arg("explain").args(flags).current_dir(dir.path()).output();
+        exit_code_stdout_stderr(output.unwrap()).1
+    };
+    wait_until("the rehearsal has written its configuration", || dir.path().join("defib.yaml").exists());
+    wait_until("a recommendation is omitted", || {
+        let screen = explain(&[]);
+        assert!(screen.lines().count() <= 100, "{screen}");
+        screen.contains("(use --all)") && screen.contains("[vip-lost]") && !screen.contains("[voters-share-host]")
+    });
+    let screen = explain(&["--all"]);
+    assert!(screen.contains("[voters-share-host]") && !screen.contains("not shown"), "{screen}");
+}
+
 fn assert_fits_on_terminal(arguments: &[&str], commands: &[&str]) {
     let dir = tempfile::tempdir().unwrap();
     let journal = dir.path().join("rehearsed");
     let mut child = isolated_defib_command()
         .arg("rehearse")
         .args(arguments)
-        .args(["--speed", "30", "--journal"])
+        .args(["--speed", "10", "--journal"])
         .arg(&journal)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())

@@ -21,6 +21,7 @@ use super::recover::plan_display::{self, PlanFilter};
 use super::{
     CliExit, OutputFormat, build_tokio_runtime, check, defib_command_prefix, print_error, print_json,
     print_wrapped_lines, reject_simulation_journal, require_configured_cluster, require_configured_node,
+    wrap_with_hanging_indent,
 };
 
 #[derive(Debug, clap::Args)]
@@ -44,7 +45,7 @@ pub(super) struct ExplainArgs {
     /// Show only this node, even if it has no problems
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
-    /// Show why each playbook can or cannot run on each node, including playbooks that are not triggered
+    /// Show all risks and recommendations, and why each playbook can or cannot run on each node
     #[arg(long)]
     all: bool,
     /// Output format
@@ -63,6 +64,8 @@ impl ExplainArgs {
 
 /// Above this number, allowed playbooks are counted instead of listed.
 const MAX_LISTED_PLAYBOOKS: usize = 4;
+/// During an outage, risks and recommendations are shown only if they fit in this many lines per cluster.
+const MAX_OUTAGE_LINES: usize = 100;
 
 #[derive(serde::Serialize)]
 struct ClusterExplanation {
@@ -219,9 +222,18 @@ fn render_explanation(explanation: &ClusterExplanation, args: &ExplainArgs, comm
     if may_repair && state.headline.health_level != HealthLevel::Healthy {
         notices.push("  note    Run `defib pause --reason \"manual restart\"` before you restart a node.".to_owned());
     }
-    let mut lines = status_screen::render_explain_screen(state, &notices, command_prefix);
-    lines.push(String::new());
-    lines.extend(render_decisions(state, args));
+    let playbook_lines = render_playbooks(explanation, args);
+    let max_lines = if state.headline.health_level == HealthLevel::Outage && !args.all {
+        MAX_OUTAGE_LINES.saturating_sub(playbook_lines.iter().map(|line| wrap_with_hanging_indent(line).len()).sum())
+    } else {
+        usize::MAX
+    };
+    [status_screen::render_explain_screen(state, &notices, command_prefix, max_lines), playbook_lines].concat()
+}
+
+fn render_playbooks(explanation: &ClusterExplanation, args: &ExplainArgs) -> Vec<String> {
+    let mut lines = vec![String::new()];
+    lines.extend(render_decisions(&explanation.state, args));
     // One playbook or one node is shown with every check.
     if !args.all && args.has_filter() {
         lines.extend(explanation.plans.iter().flat_map(plan_display::render_plan));

@@ -414,8 +414,14 @@ pub fn render_status_screen(
     page.into_lines()
 }
 
-/// Renders the `explain` screen: like `status`, but with every finding and no line limit.
-pub fn render_explain_screen(state: &ClusterStateJson, notices: &[String], invocation: &str) -> Vec<String> {
+/// Renders the `explain` screen: like `status`, but with every finding. Only risks outside the causal chain and
+/// recommendations are omitted to fit `max_lines`.
+pub fn render_explain_screen(
+    state: &ClusterStateJson,
+    notices: &[String],
+    invocation: &str,
+    max_lines: usize,
+) -> Vec<String> {
     let mut page = TerminalPage::new(usize::MAX);
     state.push_header(invocation, &mut page);
     push_notices(notices, invocation, &mut page);
@@ -427,8 +433,13 @@ pub fn render_explain_screen(state: &ClusterStateJson, notices: &[String], invoc
         state.push_layer_table(&mut page);
     }
     page.push_list(state.unchecked_list());
-    state.risks_and_advice(invocation).into_iter().for_each(|list| page.push_list(list));
-    page.into_lines()
+    let mut lines = page.into_lines();
+    // The omission note needs one line.
+    let mut rest = TerminalPage::new(max_lines.saturating_sub(lines.len()).max(1));
+    state.risks_and_advice(invocation).into_iter().for_each(|list| rest.push_list(list));
+    rest.push_omission_note(" (use --all)");
+    lines.extend(rest.into_lines());
+    lines
 }
 
 /// Renders only the header, for `recover`, with the daemon's `notices`. `omit_activity` omits what defib is doing.

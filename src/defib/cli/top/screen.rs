@@ -339,6 +339,7 @@ fn findings_view(renderer: &ClusterRenderer<'_>) -> Vec<StyledLine> {
         renderer.cluster_state,
         &no_repair_and_pending_approval_notices(renderer.cluster_state),
         renderer.command_prefix,
+        usize::MAX,
     )
     .iter()
     .map(style_line)
