@@ -44,7 +44,10 @@ impl CausalGraphNode<'_> {
 
     /// Like [`Self::can_explain`], wherever the two findings are.
     fn can_explain_on_any_node(&self, effect: &CausalGraphNode<'_>) -> bool {
-        let is_earlier = self.onset_at <= effect.onset_at.later_by(DETECTION_LAG)
+        // Timeouts follow their cause at once, often before an average shows the cause. An exit takes longer.
+        let is_immediate = matches!(effect.rule.failure_mode, FailureMode::Unresponsive | FailureMode::Slow);
+        let uncertainty = if is_immediate { self.rule.onset_uncertainty() } else { Duration::ZERO };
+        let is_earlier = self.onset_at <= effect.onset_at.later_by(DETECTION_LAG + uncertainty)
             && !effect.causal_link_modifiers.evidence_names_cause;
         !self.causal_link_modifiers.is_too_minor_for_cause
             && causal_map::causal_link(self.rule, effect.rule).is_some_and(|link| match link {

@@ -40,7 +40,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Cpu,
     failure_mode: FailureMode::Slow,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("{node} are starved of CPU by the hypervisor")],
+    tags: &[
+        RuleTag::PluralTitle("{node} are starved of CPU by the hypervisor"),
+        RuleTag::OnsetUncertainty(ONSET_UNCERTAINTY),
+    ],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics, ProbeKind::HypervisorVm, ProbeKind::HypervisorHost],
     debounce_timing: DebounceTiming::open_after_ms(5_000).close_after_ms(15_000),
@@ -99,6 +102,10 @@ pub(crate) static CPU_PRESSURE_CLEAR_THRESHOLD: Threshold = Threshold {
 
 /// The host averages CPU pressure over this window.
 const PRESSURE_WINDOW: Duration = Duration::from_secs(10);
+
+/// The interval between two samples (10 s), plus the time that a starved machine's average needs beyond
+/// [`PRESSURE_WINDOW`] to reach the threshold.
+const ONSET_UNCERTAINTY: Duration = Duration::from_secs(15);
 
 /// How much CPU time a machine lacks, in percent of time.
 #[derive(Clone, Copy, Debug, PartialEq)]

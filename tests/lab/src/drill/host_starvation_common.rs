@@ -11,7 +11,7 @@ use super::DrillError;
 use super::clock::{UnixMs, now_ms, poll_until};
 use super::context::{DrillContext, DrillVmState};
 use super::crash_loop_back_off::start_defib_on_healthy_cluster;
-use super::journal::{DrillJournal, DrillJournalRecord};
+use super::journal::{DrillIncident, DrillJournal, DrillJournalRecord};
 use super::timeline::TimelineSource;
 use super::verdict::{self, DrillEvaluationInput, DrillVerdict, MutatingCall};
 use crate::layout::LabNode;
@@ -115,12 +115,6 @@ pub(super) fn evaluate_starvation_drill(input: &DrillEvaluationInput) -> DrillVe
     let mut verdict = verdict::evaluate_drill(input);
     let was_defib_running = input.expected_actions.is_some();
     if was_defib_running {
-        // On a fast machine, defib repairs before the VIP's lease expires.
-        // The journal gets an incident up to five seconds late, which may be after the repair.
-        let until = input.fault_ended_at.max(input.first_fault_at + DETECTION_LIMIT_MS + 1);
-        let during_starvation =
-            || verdict::longest_reported_root_cause(&input.journal, ROOT_CAUSE, input.first_fault_at, until);
-        verdict.root_cause = verdict.root_cause.or_else(during_starvation);
         verdict.violations.extend(check_root_cause(&input.journal, input.first_fault_at).err());
         for (_, record) in &input.journal.records {
             if let DrillJournalRecord::PlaybookRunEnded(run) = record
@@ -134,14 +128,29 @@ pub(super) fn evaluate_starvation_drill(input: &DrillEvaluationInput) -> DrillVe
     verdict
 }
 
+/// Returns the first incident record since `from` that names the starvation as its root cause.
+fn first_identification(journal: &DrillJournal, from: UnixMs) -> Option<(UnixMs, &DrillIncident)> {
+    journal.records.iter().find_map(|(at, record)| match record {
+        DrillJournalRecord::Incident(incident) if *at >= from && incident.root_cause.as_deref() == Some(ROOT_CAUSE) => {
+            Some((*at, incident))
+        }
+        _ => None,
+    })
+}
+
+/// Returns the root cause that the incident had for most of the time between the identification of the starvation and
+/// its end.
+pub(super) fn root_cause_during_starvation(input: &DrillEvaluationInput) -> Option<String> {
+    let (identified_at, first) = first_identification(&input.journal, input.first_fault_at)?;
+    // The journal gets an incident up to five seconds late, which may be after the repair.
+    let until = input.fault_ended_at.max(identified_at + 1);
+    let is_same_incident = |incident: &DrillIncident| incident.incident_id == first.incident_id;
+    verdict::longest_reported_root_cause(&input.journal, is_same_incident, identified_at, until)
+}
+
 /// Checks that the cause became the root of an incident soon after `from`. The error describes the violation.
 fn check_root_cause(journal: &DrillJournal, from: UnixMs) -> Result<(), String> {
-    let is_root = |record: &DrillJournalRecord| {
-        let DrillJournalRecord::Incident(incident) = record else { return false };
-        incident.root_cause.as_deref() == Some(ROOT_CAUSE)
-    };
-    let first = journal.records.iter().find(|(at, record)| *at >= from && is_root(record));
-    match first.map(|(at, _)| at - from) {
+    match first_identification(journal, from).map(|(at, _)| at - from) {
         Some(ms) if ms <= DETECTION_LIMIT_MS => Ok(()),
         Some(ms) => Err(format!("{ROOT_CAUSE} was named as the root after {ms} ms (limit {DETECTION_LIMIT_MS} ms)")),
         None => Err(format!("{ROOT_CAUSE} was never named as the root")),
@@ -150,7 +159,7 @@ fn check_root_cause(journal: &DrillJournal, from: UnixMs) -> Result<(), String> 
 
 #[cfg(test)]
 mod tests {
-    use super::super::journal::{DrillFindingRef, DrillIncident, PlaybookRunRecord};
+    use super::super::journal::{DrillFindingRef, PlaybookRunRecord};
     use super::*;
 
     const DEFAULT_GUEST: DrillVmState = DrillVmState { cpu_share: Some(100), boot_count: 1 };
@@ -182,7 +191,7 @@ mod tests {
                 (1_000 + detected_after_ms, DrillJournalRecord::Incident(incident)),
                 (60_000, DrillJournalRecord::PlaybookRunEnded(run)),
             ];
-            let input = DrillEvaluationInput {
+            let mut input = DrillEvaluationInput {
                 drill_name: "host-starved",
                 expected_actions: Some(&[]),
                 min_recovery_without_defib_ms: 0,
@@ -193,10 +202,18 @@ mod tests {
                 mutating_calls: Vec::new(),
                 journal: DrillJournal { records, ..DrillJournal::default() },
             };
-            evaluate_starvation_drill(&input)
+            assert_eq!(root_cause_during_starvation(&input).as_deref(), Some(ROOT_CAUSE));
+            let verdict = evaluate_starvation_drill(&input);
+            let revised = DrillIncident {
+                incident_id: "I-1".into(),
+                root_cause: Some("etcd-member-hung".into()),
+                ..DrillIncident::default()
+            };
+            input.journal.records.insert(1, (2_000 + detected_after_ms, DrillJournalRecord::Incident(revised)));
+            assert_eq!(root_cause_during_starvation(&input).as_deref(), Some("etcd-member-hung"));
+            verdict
         };
         assert!(verdict_for(30_000, "recovered").has_passed);
-        assert_eq!(verdict_for(1, "recovered").root_cause.as_deref(), Some(ROOT_CAUSE), "the VIP was never lost");
         assert_eq!(verdict_for(30_001, "told").violations.len(), 1);
         assert_eq!(verdict_for(1, "failed").violations, ["the run R-1 ended as failed"]);
     }

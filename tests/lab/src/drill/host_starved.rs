@@ -57,7 +57,7 @@ pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, 
     let mut mutating_calls =
         host_starvation_common::infer_actions_from_vm_states(&initial_vm_states, &context.vm_states()?, fault_ended_at);
     mutating_calls.extend(context.mutating_calls_since(started_at)?);
-    Ok(host_starvation_common::evaluate_starvation_drill(&DrillEvaluationInput {
+    let input = DrillEvaluationInput {
         drill_name: NAME,
         expected_actions: context.is_defib_enabled().then_some(&EXPECTED_ACTIONS),
         min_recovery_without_defib_ms: 0,
@@ -67,5 +67,9 @@ pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, 
         vip_restored_at,
         mutating_calls,
         journal: context.read_journal_or_empty()?,
-    }))
+    };
+    Ok(DrillVerdict {
+        root_cause: host_starvation_common::root_cause_during_starvation(&input),
+        ..host_starvation_common::evaluate_starvation_drill(&input)
+    })
 }

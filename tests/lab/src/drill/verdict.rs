@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::clock::UnixMs;
-use super::journal::{DrillJournal, DrillJournalRecord, RaisedOrCleared};
+use super::journal::{DrillIncident, DrillJournal, DrillJournalRecord, RaisedOrCleared};
 use super::oom_outage::OomDrillVerdict;
 
 /// The finding that identifies the drill's incident.
@@ -98,8 +98,8 @@ pub struct DrillVerdict {
     #[serde(rename = "ok")]
     pub has_passed: bool,
     /// The root cause of the incident that contained `vip-lost`, for most of the time from the end of the fault
-    /// until service was restored: findings take a moment to close, and a repair removes causes. If defib relieved a
-    /// starved host before the VIP was lost, the root cause during the starvation.
+    /// until service was restored: findings take a moment to close, and a repair removes causes. In `host-starved`,
+    /// the root cause during the starvation.
     #[serde(rename = "root")]
     pub root_cause: Option<String>,
     /// From the first fault to the first finding raised.
@@ -215,7 +215,7 @@ pub(super) fn evaluate_drill(input: &DrillEvaluationInput) -> DrillVerdict {
         has_passed: violations.is_empty() && input.api_ready_at.is_some() && input.vip_restored_at.is_some(),
         root_cause: longest_reported_root_cause(
             &input.journal,
-            VIP_LOST_FINDING,
+            |incident| incident.findings.iter().any(|finding| finding.finding_name == VIP_LOST_FINDING),
             input.fault_ended_at,
             input.vip_restored_at.unwrap_or(UnixMs::MAX),
         ),
@@ -311,20 +311,16 @@ pub(super) fn first_finding_raised_at(journal: &DrillJournal, from: UnixMs) -> O
     journal.records.iter().find(|(at, record)| *at >= from && raised(record)).map(|(at, _)| *at)
 }
 
-/// Returns the root cause that the incident containing `finding_name` had for most of this period, or the last one
+/// Returns the root cause that the selected incident had for most of this period, or the last one
 /// if none falls into it. A root cause that was named earlier counts from the start of the period.
 pub(super) fn longest_reported_root_cause(
     journal: &DrillJournal,
-    finding_name: &str,
+    is_selected: impl Fn(&DrillIncident) -> bool,
     from: UnixMs,
     until: UnixMs,
 ) -> Option<String> {
     let root_of = |record: &DrillJournalRecord| match record {
-        DrillJournalRecord::Incident(incident)
-            if incident.findings.iter().any(|member| member.finding_name == finding_name) =>
-        {
-            incident.root_cause.clone()
-        }
+        DrillJournalRecord::Incident(incident) if is_selected(incident) => incident.root_cause.clone(),
         _ => None,
     };
     let roots = journal.records.iter().filter(|(at, _)| *at < until);
