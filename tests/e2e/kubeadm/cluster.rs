@@ -86,11 +86,7 @@ impl KubeadmCluster {
 
     /// Repeats a shell command on a node until it succeeds.
     pub(super) fn retry_on_node(&self, node: LabNode, line: &str) {
-        wait_until(&format!("{node}# {line}"), TIMEOUT, || {
-            let succeeded = self.node_shell(node, line).status.success();
-            std::thread::sleep(if succeeded { Duration::ZERO } else { POLL_INTERVAL });
-            succeeded
-        });
+        wait_until(&format!("{node}# {line}"), TIMEOUT, || self.node_shell(node, line).status.success());
     }
 
     /// Returns a command for the defib host that sees none of the developer's environment.
@@ -249,7 +245,7 @@ fn check_exit_code(report: &Value) -> i32 {
     }
 }
 
-fn is_finding(finding: &Value, name: &str, scope: &str) -> bool {
+pub(super) fn is_finding(finding: &Value, name: &str, scope: &str) -> bool {
     finding["finding"] == name && finding["scope"] == scope
 }
 

@@ -7,7 +7,7 @@ use defib_lab::LabNode;
 use defib_lab::layout::{HAPROXY_PORT, VIP};
 use serde_json::Value;
 
-use super::cluster::{KubeadmCluster, find_finding};
+use super::cluster::{KubeadmCluster, find_finding, is_finding};
 
 const WITH_ETCD_CONFIG: &str = "with-etcd.yaml";
 const WITHOUT_ETCD_CONFIG: &str = "without-etcd.yaml";
@@ -49,8 +49,7 @@ clusters:
 pub(super) fn await_root_cause(cluster: &KubeadmCluster, state: &str, finding: &str, scope: &str) {
     await_check(cluster, &format!("{finding} on {scope}, read from etcd"), |report| {
         report["state"] == state
-            && report["root"]["finding"] == finding
-            && report["root"]["scope"] == scope
+            && is_finding(&report["root"], finding, scope)
             && find_finding(report, finding, scope).is_some()
     });
 }
