@@ -25,7 +25,7 @@ use crate::interface::event::{DefibProcessHealth, EngineEvent, PollOutput};
 use crate::interface::saved_state::SavedState;
 use crate::interface::settings::ClusterSettings;
 use crate::interface::status::ClusterStatus;
-use crate::observation::{ClusterId, Observation, ProbeFailure, ProbeKind, ProbeOutcome, ProbeTarget, TimeoutStage};
+use crate::observation::{ClusterId, Observation, ProbeKind, ProbeTarget};
 use crate::playbook::Playbook;
 use crate::safety::action_ledger::{ActionLedger, RateLimitWindowUsage};
 use crate::safety::rate_limit::DisruptiveRepairLimits;
@@ -157,9 +157,7 @@ impl FleetEngine {
     pub fn handle_event(&mut self, event: EngineEvent, now: ClockReading) {
         let cluster = match &event {
             EngineEvent::ProbeCompleted(observation) => {
-                // A request on an open connection also times out if defib's own network has failed.
-                let response_timeout = ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response));
-                if is_network_response(observation) && observation.outcome != response_timeout {
+                if is_network_response(observation) {
                     self.last_connected_at = self.last_connected_at.max(observation.sent_at);
                 }
                 let Some(cluster) = observation.target.cluster() else {
@@ -436,7 +434,7 @@ impl LastClusterResponseTimes {
 
 /// Whether a target responded. A probe of a whole cluster proves nothing, because it may only read defib's own disk.
 fn is_network_response(observation: &Observation) -> bool {
-    observation.outcome.has_responded() && !matches!(observation.target, ProbeTarget::WholeCluster(_))
+    observation.outcome.proves_connectivity() && !matches!(observation.target, ProbeTarget::WholeCluster(_))
 }
 
 /// Collects the replies to multi-cluster commands until every cluster has replied.

@@ -145,6 +145,11 @@ pub enum ProbeOutcome {
 }
 
 impl ProbeOutcome {
+    /// Whether defib's own network worked. A request on an open connection also times out if that network has failed.
+    pub(crate) fn proves_connectivity(&self) -> bool {
+        self.has_responded() && *self != ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response))
+    }
+
     /// Whether anything at the target responded, at least its kernel.
     pub fn has_responded(&self) -> bool {
         match self {

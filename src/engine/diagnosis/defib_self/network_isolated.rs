@@ -32,7 +32,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    if view.fleet.has_any_external_target_responded || count_recent_probe_responses(view) > 0 {
+    // Response timeouts count here, because frozen nodes cause them too.
+    let may_be_connected = recent_observations(view).any(|observation| observation.outcome.has_responded());
+    if view.fleet.has_any_external_target_responded || may_be_connected {
         return RuleVerdict::ConditionAbsent;
     }
     let is_local_failure = |observation: &&Observation| {
@@ -83,5 +85,5 @@ fn recent_observations<'a>(view: &ClusterView<'a>) -> impl Iterator<Item = &'a O
 
 /// Returns how many recent network probes got a response.
 pub(crate) fn count_recent_probe_responses(view: &ClusterView<'_>) -> usize {
-    recent_observations(view).filter(|observation| observation.outcome.has_responded()).count()
+    recent_observations(view).filter(|observation| observation.outcome.proves_connectivity()).count()
 }
