@@ -130,7 +130,7 @@ policy: build-tools ## check formatting and dependency licenses and sources; tak
 
 lint: build-tools ## run clippy and shellcheck, with warnings as errors
 	@if [ -n "$${CI:-}" ]; then deploy/setup.sh lint; fi
-	@if command -v shellcheck > /dev/null; then shellcheck .ci/run deploy/*.sh; else echo "skipped: needs shellcheck"; fi
+	@if command -v shellcheck > /dev/null; then shellcheck .ci/run deploy/*.sh deploy/node/*.sh; else echo "skipped: needs shellcheck"; fi
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 
 lab-up: build ## start the lab and leave it running

@@ -1,0 +1,129 @@
+#!/bin/sh
+# The only command that defib's SSH keys can run on a node. sshd starts it through sudo, with the key's role.
+#
+# A request is 64 bytes on stdin: "TAG VERB [NAME]", padded with spaces. NAME must be in one of the lists below.
+# The response is the line "TAG begin", the output, and the line "TAG end STATUS".
+set -uf
+export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/var/lib/rancher/rke2/bin
+export LC_ALL=C
+role=${1:-reader}
+
+IDLE_SECONDS=120
+RESTARTABLE_UNITS='kubelet.service k3s.service rke2-server.service containerd.service
+  haproxy.service keepalived.service'
+UNITS="$RESTARTABLE_UNITS crio.service etcd.service"
+RESTARTABLE_PODS='kube-apiserver kube-vip'
+PODS='etcd kube-apiserver kube-controller-manager kube-scheduler'
+MANIFESTS=/etc/kubernetes/manifests
+RKE2=/var/lib/rancher/rke2/agent
+[ ! -f $RKE2/etc/crictl.yaml ] || export CRI_CONFIG_FILE=$RKE2/etc/crictl.yaml
+
+# Statuses, as in sysexits.h.
+INVALID=64 UNAVAILABLE=69 FORBIDDEN=77
+
+fail() { echo "$2"; return "$1"; }
+limited() { timeout -k 1 2 "$@"; }
+requires() { command -v "$1" > /dev/null || fail $UNAVAILABLE "$1 is not installed"; }
+print_time() { date '+time=%s.%N %z'; }
+print_uptime() { read -r uptime _ < /proc/uptime && echo "uptime=$uptime"; }
+
+is_listed() {
+  for item in $2; do [ "$1" != "$item" ] || return 0; done
+  fail $INVALID "expected one of: $2"
+}
+
+# Prints "process=NAME" for each process whose name matches. Command lines are not read: they may contain secrets.
+find_processes() {
+  for name in $(set +f; grep -shxE "$1" /proc/[0-9]*/comm); do echo "process=$name"; done
+}
+
+# Prints curl's exit code under the given key.
+check_health() {
+  key=$1; shift
+  curl --disable --silent --fail --noproxy '*' --max-time 0.8 "$@" > /dev/null 2>&1
+  echo "$key=$?"
+}
+
+# shellcheck disable=SC2086,SC2012 # The lists are split into words, and the kubelet names the log files.
+read_state() {
+  case $1 in
+    version)
+      [ -d /run/systemd/system ] || fail $UNAVAILABLE "systemd is not running" || return
+      printf 'protocol=1\nrole=%s\nhostname=%s\n' "$role" "$(uname -n)" ;;
+    identity)
+      printf 'hostname=%s\nuuid=%s\n' "$(uname -n)" "$(cat /sys/class/dmi/id/product_uuid 2> /dev/null)"
+      limited ip -o address show scope global || true ;;
+    services)
+      print_uptime
+      find_processes etcd
+      [ ! -e $MANIFESTS/etcd.yaml ] && [ ! -e $RKE2/pod-manifests/etcd.yaml ] || echo manifest=etcd
+      check_health kubelet_health http://127.0.0.1:10248/healthz
+      check_health containerd_health --unix-socket /run/containerd/containerd.sock http://localhost/
+      echo
+      limited systemctl show $UNITS -p Id,LoadState,UnitFileState,ConditionResult,ActiveState,SubState,Result \
+        -p NRestarts,ExecMainStatus,ExecMainStartTimestampMonotonic ;;
+    maintenance)
+      echo "system=$(limited systemctl is-system-running)"
+      find_processes 'kubeadm|etcdutl|apt|apt-get|dpkg|dnf|dnf5|yum|rpm|zypper|pacman'
+      # Ansible and unattended upgrades run the package manager as a library.
+      limited lslocks -u -o PATH | grep -qE '/dpkg/lock|/\.rpm\.lock' && echo process=package-manager
+      [ -d $MANIFESTS ] || return 0
+      for pod in $PODS; do
+        [ -e "$MANIFESTS/$pod.yaml" ] || limited systemctl -q is-enabled "$pod" || echo "missing=$pod"
+      done
+      limited find $MANIFESTS/ -maxdepth 1 -mmin -5 -exec echo changed=yes ';' ;;
+    metrics)
+      print_time
+      grep -hE '^(Mem|cpu |btime |procs_|[0-9])' /proc/meminfo /proc/stat /proc/loadavg
+      limited df -Pk /var /var/log /var/lib/etcd /var/lib/kubelet /var/lib/containerd /var/lib/rancher || true ;;
+    containers)
+      requires crictl && limited crictl ps -a --label io.kubernetes.pod.namespace=kube-system -o json ;;
+    last-container)
+      is_listed "$2" "$PODS" && requires crictl && id=$(find_container "$2" --latest) &&
+        limited crictl inspect -o go-template --template '{{.status.state}}={{.status.exitCode}}' "$id" ;;
+    pod-log)
+      # Works without the container runtime.
+      is_listed "$2" "$PODS" && print_time &&
+        file=$(set +f; ls -t /var/log/pods/kube-system_"$2"-*/"$2"/*.log | head -n 1) && limited tail -n 200 "$file" ;;
+    unit-log) is_listed "$2" "$UNITS" && print_time && limited journalctl -q -b -u "$2" -n 800 -o cat ;;
+    rke2-kubelet-log) print_time && limited tail -n 800 $RKE2/logs/kubelet.log ;;
+    # The ring buffer is readable even if the disk with the journal has failed.
+    kernel-log) print_time && print_uptime && log=$(limited dmesg -k) && printf '%s\n' "$log" | tail -n 5000 ;;
+    *) fail $INVALID "unknown verb" ;;
+  esac
+}
+
+find_container() {
+  limited crictl ps -q --label io.kubernetes.pod.namespace=kube-system --name "^$1\$" "$2" | grep -m 1 .
+}
+
+# systemd completes a job even if the connection breaks.
+change_state() {
+  [ "$role" = operator ] || fail $FORBIDDEN "this key is read-only" || return
+  case $1 in
+    start | restart)
+      is_listed "$2" "$RESTARTABLE_UNITS" || return
+      [ "$(limited systemctl show "$2" -p LoadState)" = LoadState=loaded ] ||
+        fail $UNAVAILABLE "$2 is not loaded" || return
+      [ "$2" != containerd.service ] || [ "$(limited systemctl show "$2" -p KillMode)" = KillMode=process ] ||
+        fail $UNAVAILABLE "$2 lacks KillMode=process, so a restart would stop its containers" || return
+      limited systemctl reset-failed "$2"
+      limited systemctl "$1" --no-block "$2" ;;
+    stop-container)
+      is_listed "$2" "$RESTARTABLE_PODS" && requires crictl || return
+      id=$(find_container "$2" --state=running) || fail $UNAVAILABLE "$2 is not running" || return
+      timeout 25 crictl --timeout 10s stop --timeout 10 "$id" ;;
+    reboot) limited systemctl reboot --no-block ;;
+  esac
+}
+
+while request=$(timeout $IDLE_SECONDS head -c 64) && [ ${#request} = 64 ]; do
+  # shellcheck disable=SC2086 # Splits the request into words. Globbing is disabled.
+  set -- $request '' '' ''
+  printf '\n%s begin\n' "$1"
+  case $2 in
+    start | restart | stop-container | reboot) change_state "$2" "$3" ;;
+    *) read_state "$2" "$3" ;;
+  esac < /dev/null 2>&1
+  printf '\n%s end %s\n' "$1" $?
+done
