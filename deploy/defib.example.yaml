@@ -271,7 +271,19 @@ clusters:
   - name: edge
     nodes: [{ name: edge1, address: 192.0.2.11 }]
     hypervisor: homelab
-    talos: { talosconfig: talosconfig, context: edge }
+    distribution: kubeadm
+    # Example: access to kubeadm, k3s and RKE2 nodes, written by `defib node install`. Default: none.
+    ssh:
+      # The host keys of the nodes. defib accepts no other host key.
+      known-hosts: ssh/edge-known-hosts
+      # The private key for read-only requests.
+      reader-key: ssh/edge-reader
+      # The private key for repairs. Default: none, so defib cannot change the nodes.
+      operator-key: ssh/edge-operator
+      # An OpenSSH client configuration, for example with ProxyJump. Default: none.
+      config: ssh/config
+      # The SSH port of the nodes.
+      port: 22
     kubernetes:
       # A kubeconfig with a client certificate, as an alternative to PEM files. Tokens and exec plugins are not
       # supported.

@@ -74,7 +74,7 @@ shared_files() {
   install -d "$documents"
   cp -r README.md CONTRIBUTING.md SECURITY.md CHANGELOG.md LICENSE docs playbooks "$documents"
   # Keep the paths that the documentation links to.
-  find deploy \( -name '*.yaml' -o -name '*.json' \) ! -name '*.test.yaml' -exec cp --parents {} "$documents" \;
+  find deploy \( -name '*.yaml' -o -name '*.json' -o -name defib-node.sh \) ! -name '*.test.yaml' -exec cp --parents {} "$documents" \;
   licences > "$documents/copyright"
 }
 
@@ -122,7 +122,7 @@ Architecture: $machine
 Maintainer: The defib developers <defib@localhost>
 Installed-Size: $(du -sk "$root/usr" | cut -f 1)
 Depends: systemd (>= 250)
-Recommends: ca-certificates
+Recommends: ca-certificates, openssh-client
 Section: admin
 Priority: optional
 Description: defibrillator for Kubernetes control planes

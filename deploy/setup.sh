@@ -51,7 +51,7 @@ case $purpose in
   install)
     packages=(systemd-container debootstrap podman runc qemu-user-static curl python3) ;;
   kubeadm)
-    packages=(mmdebstrap debian-archive-keyring) ;;
+    packages=(mmdebstrap debian-archive-keyring openssh-client) ;;
   judges)
     packages=(prometheus prometheus-alertmanager python3-jsonschema python3-yaml python3-pip
       systemd netcat-openbsd iputils-ping tcpdump sysstat procps haproxy) ;;

@@ -7,7 +7,8 @@
 # or the container runtime (siderolabs/talos issues 10511 and 10980). In some
 # reports only a reboot fixed it, so this playbook escalates to reboot-wedged.
 #
-# Why it is safe: on Talos, etcd is not a static pod, so no etcd member is
+# Why it is safe: on k3s and RKE2, the restart counts as stopping etcd, so the
+# other members must have quorum. On Talos and kubeadm, no etcd member is
 # affected. Running containers are not affected, except that some kubelet
 # versions terminate pods that use devices (Kubernetes issues 124345, 133382 and
 # 138446). The API server on this node is already down. The playbook does not

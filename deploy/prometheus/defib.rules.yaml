@@ -246,7 +246,11 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} rebooted repeatedly in the last hour'
           description: |-
+            On Talos:
             Check the kernel log: `talosctl -n ADDRESS dmesg`. Also check the node's power supply and hypervisor.
+            On kubeadm:
+            Check the kernel log on NODE: `journalctl -k -n 200 --no-pager`.
+            Check the node's power supply and hypervisor.
           runbook_url: http://127.0.0.1:9870/findings#machine-flapping
 
       - alert: ControlPlaneMachineUnreachable
@@ -296,9 +300,13 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is low on memory'
           description: |-
+            On Talos:
             List the processes that use the most memory: `talosctl -n ADDRESS processes --sort rss`. If a process keeps growing, adding memory only buys time.
             Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, failed nodes first, and wait until `defib check` shows `✓ ok`.
             Raise the API server's memory request on NODE (this restarts the pod): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Keep it below the limit. For Talos 1.14+, see `KubeAPIServerConfig`.
+            On kubeadm:
+            List the processes that use the most memory: `ps -eo rss,comm --sort -rss | head` on NODE. If a process keeps growing, adding memory only buys time.
+            Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, failed nodes first, and wait until `defib check` shows `✓ ok`.
           runbook_url: http://127.0.0.1:9870/findings#machine-memory-short
 
       - alert: ControlPlaneMachineDiskFull
@@ -306,7 +314,11 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: a disk on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is full'
           description: |-
+            On Talos:
             Check disk usage: `talosctl -n ADDRESS usage /var --depth 2`.
+            Free up space now, or expand the disk.
+            On kubeadm:
+            Check disk usage on NODE: `df -h`.
             Free up space now, or expand the disk.
           runbook_url: http://127.0.0.1:9870/findings#machine-disk-full
 
@@ -315,7 +327,11 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} has disk errors'
           description: |-
+            On Talos:
             Check the kernel log: `talosctl -n ADDRESS dmesg`.
+            Take an etcd snapshot now: `defib snapshot`. Then replace the disk.
+            On kubeadm:
+            Check the kernel log on NODE: `journalctl -k -n 200 --no-pager`.
             Take an etcd snapshot now: `defib snapshot`. Then replace the disk.
           runbook_url: http://127.0.0.1:9870/findings#disk-failing
 
@@ -324,7 +340,11 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the kernel on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} reports hung tasks or CPU lockups'
           description: |-
+            On Talos:
             Check the kernel log for stack traces: `talosctl -n ADDRESS dmesg`.
+            Check the node's disk and the load on its host.
+            On kubeadm:
+            Check the kernel log on NODE: `journalctl -k -n 200 --no-pager`.
             Check the node's disk and the load on its host.
           runbook_url: http://127.0.0.1:9870/findings#kernel-stalled
 
@@ -333,7 +353,11 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: a NIC on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is hanging'
           description: |-
+            On Talos:
             Find the affected NIC in the kernel log: `talosctl -n ADDRESS dmesg`.
+            Disable offloading (TSO, GSO) and power saving on the NIC, or use a different NIC.
+            On kubeadm:
+            Check the kernel log on NODE: `journalctl -k -n 200 --no-pager`.
             Disable offloading (TSO, GSO) and power saving on the NIC, or use a different NIC.
           runbook_url: http://127.0.0.1:9870/findings#network-card-hangs
 
@@ -342,8 +366,11 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the conntrack table on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is full'
           description: |-
+            On Talos:
             Check the number of conntrack entries: `talosctl -n ADDRESS read /proc/sys/net/netfilter/nf_conntrack_count`.
             Stop the workload that is opening the connections, or raise `net.netfilter.nf_conntrack_max` under `machine.sysctls`.
+            On kubeadm:
+            Stop the workload that is opening the connections, or raise the sysctl `net.netfilter.nf_conntrack_max`.
           runbook_url: http://127.0.0.1:9870/findings#conntrack-full
 
       - alert: ControlPlaneLargePacketsLost
@@ -360,7 +387,11 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the clock source on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is unstable'
           description: |-
+            On Talos:
             Check the clock: `talosctl -n ADDRESS time`.
+            Check whether the hypervisor paused or migrated the VM.
+            On kubeadm:
+            Check time synchronization on NODE: `timedatectl`.
             Check whether the hypervisor paused or migrated the VM.
           runbook_url: http://127.0.0.1:9870/findings#clock-source-unstable
 
@@ -369,7 +400,11 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the clock on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is out of sync'
           description: |-
+            On Talos:
             Compare the node's clock with its NTP server: `talosctl -n ADDRESS time`.
+            If all nodes have the same offset, check their NTP server and the clock on defib's host: `date`.
+            On kubeadm:
+            Check time synchronization on NODE: `timedatectl`.
             If all nodes have the same offset, check their NTP server and the clock on defib's host: `date`.
           runbook_url: http://127.0.0.1:9870/findings#clock-skewed
 
@@ -378,8 +413,12 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the container runtime on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is unhealthy'
           description: |-
+            On Talos:
             Check the logs of the failing service: `talosctl -n ADDRESS logs cri` or `talosctl -n ADDRESS logs containerd`.
             If the runtime does not recover, reboot the node: `talosctl -n ADDRESS reboot`.
+            On kubeadm:
+            Check the kubelet and containerd logs on NODE: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
+            Unless NODE is under maintenance, restart the runtime: `systemctl restart containerd`.
           runbook_url: http://127.0.0.1:9870/findings#runtime-unhealthy
 
       - alert: ControlPlaneKubeletLeftStopped
@@ -395,8 +434,12 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the kubelet on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is not running'
           description: |-
+            On Talos:
             Check the service status: `talosctl -n ADDRESS service kubelet`. If the kubelet was running earlier, check its logs: `talosctl -n ADDRESS logs kubelet`.
             Unless the node is being upgraded or rebooted, start the kubelet: `talosctl -n ADDRESS service kubelet start`.
+            On kubeadm:
+            Check the kubelet and containerd logs on NODE: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
+            Fix any cause that the logs show. Unless NODE is under maintenance, restart the kubelet: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#kubelet-down
 
       - alert: ControlPlaneStaticPodsNotWritten
@@ -413,8 +456,12 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the kubelet on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is running but not starting the API server'
           description: |-
+            On Talos:
             Check the kubelet logs: `talosctl -n ADDRESS logs kubelet`.
             Restart the kubelet: `talosctl -n ADDRESS service kubelet restart`.
+            On kubeadm:
+            Check the kubelet and containerd logs on NODE: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
+            Fix any cause that the logs show. Unless NODE is under maintenance, restart the kubelet: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#kubelet-wedged
 
       - alert: ControlPlaneKubeletUnhealthy
@@ -422,8 +469,12 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the kubelet on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is failing its health check'
           description: |-
+            On Talos:
             Check the kubelet logs: `talosctl -n ADDRESS logs kubelet`.
             If the logs show no cause, restart the kubelet: `talosctl -n ADDRESS service kubelet restart`.
+            On kubeadm:
+            Check the kubelet and containerd logs on NODE: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
+            Fix any cause that the logs show. Unless NODE is under maintenance, restart the kubelet: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#kubelet-unhealthy
 
       - alert: ControlPlaneNodeNotReady
@@ -439,6 +490,24 @@ groups:
             Check the kubelet and containerd logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
             If both are running, check the node conditions: `kubectl describe node NODE`.
           runbook_url: http://127.0.0.1:9870/findings#node-not-ready
+
+      - alert: ControlPlaneHaproxyDown
+        expr: defib:incident{root="haproxy-down"}
+        annotations:
+          summary: '{{ $labels.cluster }}: HAProxy on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is not running'
+          description: |-
+            Check the logs on NODE: `journalctl -u haproxy -n 50 --no-pager`.
+            Unless NODE is under maintenance, start the service: `systemctl start haproxy`. If the node does not need the service, disable it.
+          runbook_url: http://127.0.0.1:9870/findings#haproxy-down
+
+      - alert: ControlPlaneKeepalivedDown
+        expr: defib:incident{root="keepalived-down"}
+        annotations:
+          summary: '{{ $labels.cluster }}: keepalived on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is not running'
+          description: |-
+            Check the logs on NODE: `journalctl -u keepalived -n 50 --no-pager`.
+            Unless NODE is under maintenance, start the service: `systemctl start keepalived`. If the node does not need the service, disable it.
+          runbook_url: http://127.0.0.1:9870/findings#keepalived-down
 
       - alert: ControlPlaneEtcdOomKilled
         expr: defib:incident{root="etcd-oom-killed"}
@@ -744,8 +813,12 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the API server port on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is in use by another process'
           description: |-
+            On Talos:
             Find the process that is listening on NODE: `talosctl -n ADDRESS netstat -lp`.
             If the process is an old API server, find its container ID on NODE: `talosctl -n ADDRESS containers -k`. Then terminate the container: `talosctl -n ADDRESS restart -k ID`.
+            On kubeadm:
+            Find the process that is listening on NODE, as root: `ss -ltnp`.
+            If the process is an old API server, terminate it.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-port-taken
 
       - alert: ControlPlaneApiserverCannotUseEtcd

@@ -64,8 +64,9 @@ impl StepExecutor {
     /// Starts a step and returns at once.
     pub fn spawn_step(&self, step: StepExecutionPermit) {
         let executor = self.clone();
-        let call_guard =
-            self.pending_calls.register_step(&step, self.clients.node_address(step.cluster(), step.node()));
+        let address = self.clients.node_address(step.cluster(), step.node());
+        let talos = self.clients.talos_client(step.cluster(), step.node());
+        let call_guard = talos.and_then(|_| self.pending_calls.register_step(&step, address));
         tokio::spawn(async move {
             let outcome = executor.execute(&step).await;
             let event = EngineEvent::StepEnded { cluster: step.cluster().clone(), step_id: step.id().clone(), outcome };
@@ -86,7 +87,7 @@ impl StepExecutor {
             return Err(StepOutcome::CancelledBeforeStart("the deadline for starting the step had passed".to_owned()));
         }
         let send_before = self.clock.to_instant(step.start_deadline());
-        let no_driver = || StepOutcome::Failed(format!("no Talos API is configured for {}", step.node()));
+        let no_driver = || StepOutcome::Failed(format!("no node access is configured for {}", step.node()));
         let driver = self.clients.node_driver(step.cluster(), step.node()).ok_or_else(no_driver);
         let request =
             |operation| NodeOperationRequest { operation, send_before, timeout: step.action().configured_timeout() };

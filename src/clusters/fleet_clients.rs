@@ -23,6 +23,7 @@ use crate::client::metrics_scrape::EtcdMetricsClient;
 use crate::client::talos::{ConfigFileCredential, TalosClient};
 use crate::hypervisor::{self, HypervisorDriver, VmHandle};
 use crate::node_driver::NodeDriver;
+use crate::node_driver::ssh::SshDriver;
 
 /// Capacity of the disconnect queue. Further disconnects are dropped, and the next scheduled probe detects the problem.
 const DISCONNECT_QUEUE_LEN: usize = 64;
@@ -215,6 +216,7 @@ impl ClusterClients {
             )
         };
         let talos = self.talos_credential.as_ref().map(talos);
+        let ssh = || SshDriver::new(cluster, node).map(|ssh| Arc::new(ssh) as Arc<dyn NodeDriver>);
         let runs_etcd = cluster.runs_etcd(node);
         NodeClients {
             apiserver: self.kubernetes_credential.as_ref().filter(|_| node.runs_apiserver()).map(apiserver),
@@ -223,7 +225,7 @@ impl ClusterClients {
                 let credential = if metrics.uses_tls { self.etcd_credential.clone() } else { None };
                 Arc::new(EtcdMetricsClient::new(address_at(metrics.port), credential))
             }),
-            node_driver: talos.clone().map(|talos| talos as Arc<dyn NodeDriver>),
+            node_driver: talos.clone().map(|talos| talos as Arc<dyn NodeDriver>).or_else(ssh),
             talos,
             vm: None,
         }

@@ -3,7 +3,7 @@
 //! This crate makes no decisions, and does not depend on the journal or the user interfaces.
 //!
 //! The *API fallback* is a proxy to the ready API servers, for use while the VIP is down. The *fleet* is all monitored
-//! clusters. A *node driver* observes and changes a node through its own API.
+//! clusters. A *node driver* observes and changes a node through Talos or SSH.
 
 pub mod action_execution;
 pub mod api_fallback;

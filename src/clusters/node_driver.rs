@@ -1,8 +1,10 @@
-//! The interface through which defib observes and changes a node, whatever its platform. Talos is the only driver.
+//! The interface through which defib observes and changes a node, whatever its platform.
 //!
 //! A driver translates its platform's terms into the engine's neutral types. Watches and erasing a member are specific
 //! to Talos, and use its client directly.
 
+mod kernel_log;
+pub mod ssh;
 pub(crate) mod talos;
 
 use std::fmt::Debug;
@@ -10,12 +12,17 @@ use std::time::{Duration, Instant};
 
 use defib_engine::action::{RebootMode, RestartableContainer, RestartableService};
 use defib_engine::interface::record::StepOutcome;
-use defib_engine::observation::{ProbeKind, ProbeOutcome};
+use defib_engine::observation::{ProbeAccessRoute, ProbeKind, ProbeOutcome};
 
 use crate::hypervisor::DriverFuture;
 
 /// One control-plane node.
 pub trait NodeDriver: Debug + Send + Sync {
+    fn access_route(&self) -> ProbeAccessRoute;
+
+    /// Accepts this host name for the node, in addition to the node's name in the configuration.
+    fn accept_hostname(&self, hostname: Option<&str>);
+
     /// Runs one probe. With `bypass_cache`, no cached response is used.
     fn probe(&self, kind: ProbeKind, bypass_cache: bool, timeout: Duration) -> DriverFuture<'_, ProbeOutcome>;
 
@@ -30,7 +37,7 @@ pub trait NodeDriver: Debug + Send + Sync {
 #[derive(Clone, Copy, Debug)]
 pub struct NodeOperationRequest {
     pub operation: NodeOperation,
-    /// The request must not be sent after this time, when the engine's permit expires.
+    /// The request must not be sent after this time, when the engine's permit expires. SSH adds time for a login.
     pub send_before: Instant,
     pub timeout: Duration,
 }

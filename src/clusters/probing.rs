@@ -13,6 +13,7 @@ mod apiserver_startup;
 mod control_plane_objects;
 pub mod protocol_probes;
 pub mod scheduler;
+mod ssh_result_cache;
 mod watch_cache;
 mod workers;
 
@@ -46,6 +47,7 @@ use tokio::sync::{Mutex, mpsc};
 use self::adaptive_timeout::{AdaptiveTimeout, ProbeTimeouts};
 use self::apiserver_startup::ApiServerStartupTracker;
 use self::control_plane_objects::ControlPlaneObjectsProbe;
+use self::ssh_result_cache::SshResultCache;
 use self::watch_cache::TalosWatchCache;
 use self::workers::WorkersProbe;
 pub use self::workers::worker_addresses;
@@ -73,6 +75,7 @@ pub struct ClusterObserver {
     probes: BTreeMap<(ProbeTarget, ProbeKind), ProbeSlot>,
     /// The watches of the nodes that have the Talos API.
     talos_watch_caches: BTreeMap<ProbeTarget, TalosWatchCache>,
+    ssh_results: SshResultCache,
     /// The workers of each cluster, by cluster name.
     workers_probes: BTreeMap<String, Arc<WorkersProbe>>,
     /// The probes that read the control plane's objects from the API, by cluster name.
@@ -95,7 +98,7 @@ struct ProbeSlot {
 
 #[derive(Debug)]
 enum ProbeClient {
-    /// The API of the node's operating system (Talos).
+    /// The node's operating system, through Talos or SSH.
     Node(Arc<dyn NodeDriver>),
     Etcd(Arc<EtcdMemberClient>),
     Apiserver(Arc<ApiServerClient>),
@@ -153,13 +156,9 @@ impl ClusterObserver {
         }
         for cluster in clients.clusters() {
             for (target, spec, client) in build_cluster_clients(cluster) {
-                let is_via_talos = matches!(client, ProbeClient::Node(_));
-                add(
-                    target,
-                    spec.kind,
-                    if is_via_talos { ProbeAccessRoute::TalosApi } else { spec.access_route },
-                    client,
-                );
+                let route =
+                    if let ProbeClient::Node(driver) = &client { driver.access_route() } else { spec.access_route };
+                add(target, spec.kind, route, client);
             }
         }
         let (watch_change_tx, watch_change_rx) = mpsc::channel(MAX_PENDING_WATCH_CHANGES);
@@ -184,6 +183,7 @@ impl ClusterObserver {
         ClusterObserver {
             probes,
             talos_watch_caches,
+            ssh_results: SshResultCache::default(),
             workers_probes,
             objects_probes,
             watch_change_rx: Mutex::new(watch_change_rx),
@@ -222,10 +222,11 @@ impl ClusterObserver {
     }
 
     /// Runs a scheduled probe. No caller waits for the result, so a hypervisor's recent VM list or a cached
-    /// Talos response is enough.
+    /// response of the node is enough.
     pub async fn probe_scheduled(&self, target: &ProbeTarget, kind: ProbeKind) -> Observation {
         let watch = self.talos_watch_caches.get(target);
-        let observation = match watch.and_then(|watch| watch.cached_observation(kind)) {
+        let ssh_result = || self.ssh_results.get(target, kind, self.clock.monotonic_now());
+        let observation = match watch.and_then(|watch| watch.cached_observation(kind)).or_else(ssh_result) {
             Some(cached) => cached,
             None => self.run_probe(target, kind, false).await,
         };
@@ -263,6 +264,9 @@ impl ClusterObserver {
             }
             // If a QEMU hangs, its host reports that after 3 s, even if earlier answers were faster.
             (ProbeClient::Hypervisor(_), kind) => ProbeTimeouts::from_total(kind.timeout()),
+            _ if probe.access_route == ProbeAccessRoute::Ssh => {
+                ProbeTimeouts::from_total(probe.lock_timeout().next_ssh_timeout(kind))
+            }
             _ => probe.lock_timeout().next_timeouts(kind),
         };
         let outcome = timeout_clock::timeout(
@@ -283,6 +287,7 @@ impl ClusterObserver {
         if let Some(watch) = self.talos_watch_caches.get(target) {
             watch.record_observation(&observation);
         }
+        self.ssh_results.record(&observation);
         if let Some(workers) = target.cluster().and_then(|cluster| self.workers_probes.get(cluster)) {
             workers.record_control_plane_health(&observation);
         }
@@ -326,16 +331,16 @@ fn kubeconfig_route(cluster: &ClusterClients) -> Option<Arc<KubeconfigRoute>> {
 fn build_client(cluster: &ClusterClients, target: &ProbeTarget, spec: &ProbeSpec) -> Option<ProbeClient> {
     let node = target.node().and_then(|node| cluster.nodes.get(node));
     let config = &cluster.config;
-    let talos = || Some(ProbeClient::Node(Arc::clone(node?.node_driver.as_ref()?)));
+    let node_driver = || Some(ProbeClient::Node(Arc::clone(node?.node_driver.as_ref()?)));
     let etcd = || Some(ProbeClient::Etcd(Arc::clone(node?.etcd_member.as_ref()?)));
     match spec.config_prerequisite {
-        ProbeConfigPrerequisite::TalosCredential => talos(),
+        ProbeConfigPrerequisite::NodeAccess => node_driver(),
         ProbeConfigPrerequisite::EtcdCredential if spec.kind == ProbeKind::NewWorkloads => {
             let members = cluster.nodes.values().filter_map(|node| node.etcd_member.clone()).collect();
             Some(ProbeClient::Workloads(Box::new(WorkloadTracker::new(members))))
         }
         ProbeConfigPrerequisite::EtcdCredential => etcd(),
-        ProbeConfigPrerequisite::EtcdOrTalosCredential => etcd().or_else(talos),
+        ProbeConfigPrerequisite::EtcdOrTalosCredential => etcd().or_else(|| node?.talos.as_ref().and(node_driver())),
         ProbeConfigPrerequisite::KubernetesOrEtcdCredential => Some(ProbeClient::Workers(WorkersProbe::new(cluster))),
         ProbeConfigPrerequisite::KubernetesWithoutTalos => {
             Some(ProbeClient::ControlPlaneObjects(Arc::new(ControlPlaneObjectsProbe::new(cluster))))

@@ -109,6 +109,7 @@ pub(super) fn parse_cluster(
             etcd_metrics: parse_etcd_metrics(reader, &map, etcd_credential.is_some(), ports.etcd),
             etcd_credential,
             talos_credential: parse_talos(reader, &map, base_dir),
+            ssh: super::ssh::parse_ssh(reader, &map, base_dir),
             hypervisor: named_hypervisor.and_then(|(_, hypervisor)| hypervisor),
             allowed_playbooks: playbook_names(allowed),
             allowed_simulation_only_playbooks: playbook_names(simulation_only),

@@ -52,7 +52,7 @@ impl ClusterConfig {
             ProbeConfigPrerequisite::KubernetesWithoutTalos => {
                 self.kubernetes_credential.is_some() && self.talos_credential.is_none()
             }
-            ProbeConfigPrerequisite::TalosCredential => self.talos_credential.is_some(),
+            ProbeConfigPrerequisite::NodeAccess => self.talos_credential.is_some() || self.ssh.is_some(),
             ProbeConfigPrerequisite::EtcdCredential => self.etcd_credential.is_some(),
             ProbeConfigPrerequisite::EtcdOrTalosCredential => {
                 self.etcd_credential.is_some() || self.talos_credential.is_some()

@@ -325,7 +325,8 @@ pub(super) const CLUSTER_KEYS: &[ConfigKeySpec] = &[
         "the etcd metrics endpoint on each node, such as `https://:2379`, `https://:2383` (Talos 1.14 and later), \
          `http://:2381` or `off`. Default: `https` on the etcd port if `etcd` is set",
     ),
-    optional("talos", Map(TALOS_CREDENTIAL_KEYS), "the credential for the Talos API. Without it, defib only observes"),
+    optional("talos", Map(TALOS_CREDENTIAL_KEYS), "the credential for the Talos API. Repairs require `talos` or `ssh`"),
+    optional("ssh", Map(SSH_KEYS), "access to kubeadm, k3s and RKE2 nodes, written by `defib node install`"),
     optional(
         "hypervisor",
         Name,
@@ -422,6 +423,14 @@ pub(super) const PEM_CREDENTIAL_KEYS: &[ConfigKeySpec] = &[
 pub(super) const TALOS_CREDENTIAL_KEYS: &[ConfigKeySpec] = &[
     required("talosconfig", Text, "a talosconfig created with `talosctl config new`"),
     optional("context", Text, "the talosconfig context. Default: the current context"),
+];
+
+pub(super) const SSH_KEYS: &[ConfigKeySpec] = &[
+    required("known-hosts", Text, "the host keys of the nodes. defib accepts no other host key"),
+    required("reader-key", Text, "the private key for read-only requests"),
+    optional("operator-key", Text, "the private key for repairs. Without it, defib cannot change the nodes"),
+    optional("config", Text, "an OpenSSH client configuration, for example with `ProxyJump`. Default: none"),
+    optional("port", PORT, "the SSH port of the nodes. Default: 22"),
 ];
 
 pub(super) const CLUSTER_API_KEYS: &[ConfigKeySpec] = &[

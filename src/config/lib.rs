@@ -20,6 +20,7 @@ mod parse;
 pub mod playbook;
 mod schema;
 mod snapshots;
+mod ssh;
 mod thresholds;
 mod time_zone;
 mod topology;
@@ -54,6 +55,7 @@ pub use parse::{
 };
 pub use schema::config_schema;
 pub use snapshots::SnapshotSchedule;
+pub use ssh::{DEFAULT_SSH_PORT, SshConfig};
 pub use thresholds::override_threshold;
 pub use vip::{VipAddress, VipConfig};
 
@@ -113,8 +115,10 @@ pub struct ClusterConfig {
     pub etcd_credential: Option<PemFilePaths>,
     /// Where etcd serves its metrics. If `None`, defib does not scrape them.
     pub etcd_metrics: Option<EtcdMetricsConfig>,
-    /// The credential to probe the machines and act on them. If `None`, defib does neither.
+    /// The credential to probe Talos nodes and act on them.
     pub talos_credential: Option<TalosCredential>,
+    /// The same for kubeadm, k3s and RKE2 nodes.
+    pub ssh: Option<SshConfig>,
     /// The hypervisor of the nodes' VMs. If `None`, defib does not probe it.
     pub hypervisor: Option<HypervisorConfig>,
     /// The playbooks that may run here in modes `ask` and `act`, and that were tested on real components.

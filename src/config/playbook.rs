@@ -31,6 +31,9 @@ pub use schema::playbook_schema;
 pub const BUILTIN_PLAYBOOKS: &[(&str, &str)] = &[
     ("start-kubelet", include_str!("../../playbooks/start-kubelet.yaml")),
     ("unwedge-kubelet", include_str!("../../playbooks/unwedge-kubelet.yaml")),
+    ("restart-containerd", include_str!("../../playbooks/restart-containerd.yaml")),
+    ("start-haproxy", include_str!("../../playbooks/start-haproxy.yaml")),
+    ("start-keepalived", include_str!("../../playbooks/start-keepalived.yaml")),
     ("restart-kubelet", include_str!("../../playbooks/restart-kubelet.yaml")),
     ("restart-apiserver", include_str!("../../playbooks/restart-apiserver.yaml")),
     ("release-vip", include_str!("../../playbooks/release-vip.yaml")),

@@ -220,7 +220,7 @@ clusters:
             "16:12: missing required key `talosconfig`",
             "17:5: missing required key `nodes`",
             "18:5: expected a map for a cluster; valid keys are name, owner, runbook, distribution, datastore, vip, \
-             vip-provider, arm, arm-unproven, maintenance, ports, nodes, kubernetes, etcd, etcd-metrics, talos, \
+             vip-provider, arm, arm-unproven, maintenance, ports, nodes, kubernetes, etcd, etcd-metrics, talos, ssh, \
              hypervisor, cluster-api, snapshots, lifeline, thresholds",
         ]
     );

@@ -137,6 +137,10 @@ pub(super) fn check_topology(reader: &YamlReader<'_>, map: &YamlMap<'_>, cluster
     if cluster.distribution == Some(Platform::Talos) && cluster.datastore == Some(Datastore::Sql) {
         report("datastore", "`datastore: sql` cannot be used with `distribution: talos`, which runs etcd".to_owned());
     }
+    // The safety checks depend on what a restart stops, so the distribution is never guessed.
+    if cluster.distribution.and_then(Platform::kubelet_unit).is_none() {
+        report("ssh", "`ssh` requires `distribution` to be kubeadm, k3s or rke2".to_owned());
+    }
     let is_stacked = cluster.topology().is_stacked();
     for (key, playbooks) in
         [("arm", &cluster.allowed_playbooks), ("arm-unproven", &cluster.allowed_simulation_only_playbooks)]

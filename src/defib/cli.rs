@@ -3,6 +3,7 @@
 mod audit;
 mod check;
 mod config;
+mod confirmation;
 mod credentials;
 mod daemon_client;
 mod daemon_commands;
@@ -17,6 +18,7 @@ mod init;
 mod invocation;
 mod kubeconfig_args;
 mod logs;
+mod node;
 mod notify;
 mod output;
 mod playbook;
@@ -184,6 +186,8 @@ enum CliCommand {
     Init(init::InitArgs),
     /// Create and renew defib's certificates and Proxmox API tokens
     Credentials(credentials::CredentialsArgs),
+    /// Set up or remove SSH access to kubeadm, k3s and RKE2 nodes
+    Node(node::NodeArgs),
     /// Save an etcd snapshot to a file and verify its hash
     ///
     /// This command reads from a single etcd member and does not change the cluster. It requires neither the daemon nor
@@ -278,6 +282,7 @@ fn dispatch_with_config_file(command: CliCommand, file: &Path) -> CliExit {
         CliCommand::Playbook(args) => playbook::main(&args, file),
         CliCommand::Init(args) => init::main(&args),
         CliCommand::Credentials(args) => credentials::main(&args, file),
+        CliCommand::Node(args) => run_with_config(file, |config, _| node::main(&args, &config)),
         CliCommand::Rehearse(args) => rehearse::main(&args, file),
         CliCommand::Replay(args) => replay::main(&args),
         CliCommand::Run => run_with_config(file, run::main),

@@ -68,6 +68,11 @@ pub fn check_referenced_files(config: &Config) -> Vec<ConfigFileProblem> {
     problems.extend(config.notification_receivers.iter().flat_map(|receiver| receiver_warnings(config, receiver)));
     problems.extend(config.hypervisors.iter().flat_map(|hypervisor| check_hypervisor(config, hypervisor)));
     for cluster in &config.clusters {
+        for (key, path) in cluster.ssh.iter().flat_map(defib_config::SshConfig::files) {
+            if let Err(error) = defib_system::input_file::readable_path(path) {
+                problems.push(to_problem(cluster, &format!("SSH {key}"), path, &error));
+            }
+        }
         for (purpose, path, error) in check_credentials(cluster) {
             let is_warning = is_validity_error(&error);
             let cluster_with_repairs_disabled = if is_warning { None } else { Some(cluster.name.clone()) };

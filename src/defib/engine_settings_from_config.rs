@@ -80,6 +80,7 @@ pub fn engine_settings(config: &Config, playbooks: Vec<Playbook>) -> FleetSettin
         topology: cluster.topology(),
         nodes: cluster.nodes.iter().map(|node| node.name.clone()).collect(),
         enabled_probes: cluster.enabled_probes().map(|spec| spec.kind).collect(),
+        ssh_access: cluster.ssh.as_ref().map(defib_config::SshConfig::access_level),
         allowed_playbooks: allowed_playbooks(cluster, &playbooks).map(|playbook| playbook.name.clone()).collect(),
         disallowed_playbook_reasons: disallowed_playbook_reasons(cluster, &playbooks).collect(),
         maintenance_windows: cluster.maintenance_windows.clone(),
@@ -106,6 +107,10 @@ enum NotAllowedReason<'a> {
     Superseded(&'a Playbook),
     /// `arm` lists only playbooks that were tested on real components. `arm-unproven` may list any playbook.
     TestedOnlyInSimulation,
+    /// It is listed in `arm`, and was tested on real components of another platform only.
+    UntestedOnPlatform,
+    /// It changes a node over SSH, and no key may do that.
+    NoSshOperatorKey,
 }
 
 /// Returns the playbooks that a cluster lists, each with the reason if it does not run automatically.
@@ -139,6 +144,15 @@ fn not_allowed_reason<'a>(
         && cluster.allowed_playbooks.contains(&candidate.name)
     {
         return Some(NotAllowedReason::TestedOnlyInSimulation);
+    }
+    let Some(ssh) = &cluster.ssh else { return candidate.requires_ssh().then_some(NotAllowedReason::NoSshOperatorKey) };
+    if !candidate.test_evidence.over_ssh(cluster.platform()).is_lab_tested_or_read_only()
+        && cluster.allowed_playbooks.contains(&candidate.name)
+    {
+        return Some(NotAllowedReason::UntestedOnPlatform);
+    }
+    if candidate.steps.iter().any(|step| step.required_node_access() > Some(ssh.access_level())) {
+        return Some(NotAllowedReason::NoSshOperatorKey);
     }
     None
 }
@@ -188,6 +202,13 @@ fn disallowed_playbook_reasons<'a>(
                     .to_owned()
             }
             NotAllowedReason::Superseded(custom) => format!("it is superseded by your playbook {}", custom.name),
+            NotAllowedReason::NoSshOperatorKey => {
+                "it requires an SSH key for repairs (see `defib node install --operator`)".to_owned()
+            }
+            NotAllowedReason::UntestedOnPlatform => format!(
+                "it has not been tested on {}; to allow it, move it from `arm` to `arm-unproven`",
+                cluster.platform().display_name()
+            ),
             NotAllowedReason::TestedOnlyInSimulation => {
                 format!("{test_evidence}; to allow it, move it from `arm` to `arm-unproven`")
             }
@@ -221,11 +242,19 @@ fn allowlist_correction(cluster: &ClusterConfig, playbooks: &[Playbook]) -> Opti
     let mut arm_unproven = Vec::new();
     let mut needs_correction = false;
     for (Playbook { name, .. }, not_allowed) in listed_playbooks(cluster, playbooks) {
-        needs_correction |=
-            matches!(not_allowed, Some(NotAllowedReason::Superseded(_) | NotAllowedReason::TestedOnlyInSimulation));
+        needs_correction |= matches!(
+            not_allowed,
+            Some(
+                NotAllowedReason::Superseded(_)
+                    | NotAllowedReason::TestedOnlyInSimulation
+                    | NotAllowedReason::UntestedOnPlatform
+            )
+        );
         match not_allowed {
             Some(NotAllowedReason::Superseded(_)) => {}
-            None | Some(NotAllowedReason::NoVmWriteToken) if cluster.allowed_playbooks.contains(name) => {
+            None | Some(NotAllowedReason::NoVmWriteToken | NotAllowedReason::NoSshOperatorKey)
+                if cluster.allowed_playbooks.contains(name) =>
+            {
                 arm.push(name.as_str())
             }
             _ => arm_unproven.push(name.as_str()),
@@ -254,6 +283,7 @@ pub(crate) fn to_monitored_cluster_info(cluster: &ClusterConfig, has_other_clust
         vip: cluster.vip.as_ref().map(ToString::to_string),
         environment: ClusterEnvironment {
             has_talos_credential: cluster.talos_credential.is_some(),
+            uses_ssh: cluster.ssh.is_some(),
             uses_kubectl_credential: matches!(cluster.kubernetes_credential, Some(KubernetesCredential::Kubectl(_))),
             has_proxmox: cluster.hypervisor.is_some(),
             ..ClusterEnvironment::new(cluster.platform(), &cluster.topology())

@@ -102,10 +102,10 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
     },
     ActionSpec {
         name: "restart-service",
-        description: "restarts a Talos service, or starts it if it is stopped",
+        description: "restarts a service, or starts it if it is stopped. Services other than `kubelet` require SSH",
         syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "service",
-            allowed_values: &["kubelet"],
+            allowed_values: &["kubelet", "containerd", "haproxy", "keepalived"],
             build_action: |value, timeout| {
                 Some(Action::RestartService { service: RestartableService::from_name(value)?, timeout })
             },
@@ -113,10 +113,10 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
     },
     ActionSpec {
         name: "start-service",
-        description: "starts a stopped Talos service; has no effect on a running service",
+        description: "starts a stopped service; has no effect on a running service",
         syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "service",
-            allowed_values: &["kubelet"],
+            allowed_values: &["kubelet", "containerd", "haproxy", "keepalived"],
             build_action: |value, timeout| {
                 Some(Action::StartService { service: RestartableService::from_name(value)?, timeout })
             },
@@ -124,7 +124,7 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
     },
     ActionSpec {
         name: "restart-container",
-        description: "stops the container through Talos, with a 10s grace period; the kubelet then starts a new one",
+        description: "stops the container with a 10s grace period; the kubelet then starts a new one",
         syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "container",
             allowed_values: &["kube-apiserver", "kube-vip"],
@@ -163,7 +163,7 @@ pub static ACTION_SPECS: &[ActionSpec] = &[
     },
     ActionSpec {
         name: "reboot-node",
-        description: "reboots the node through Talos and verifies that its boot time changed",
+        description: "reboots the node and verifies that its boot time changed",
         syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "mode",
             allowed_values: &["default", "powercycle"],
@@ -274,23 +274,35 @@ impl VmOperation {
     }
 }
 
-/// The services that Talos restarts over its API.
+/// The services that a step may start or restart. Talos has only the kubelet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestartableService {
+    /// On k3s and RKE2, the service that starts the kubelet.
     Kubelet,
+    Containerd,
+    Haproxy,
+    Keepalived,
 }
 
 impl RestartableService {
-    pub const ALL: [RestartableService; 1] = [RestartableService::Kubelet];
+    pub const ALL: [RestartableService; 4] = [
+        RestartableService::Kubelet,
+        RestartableService::Containerd,
+        RestartableService::Haproxy,
+        RestartableService::Keepalived,
+    ];
 
     fn from_name(value: &str) -> Option<RestartableService> {
-        RestartableService::ALL.into_iter().find(|service| service.talos_service_id() == value)
+        RestartableService::ALL.into_iter().find(|service| service.name() == value)
     }
 
-    /// Returns the Talos service ID.
-    pub fn talos_service_id(self) -> &'static str {
+    /// Returns the name used in playbooks. The kubelet's is also its Talos service ID.
+    pub fn name(self) -> &'static str {
         match self {
             RestartableService::Kubelet => "kubelet",
+            RestartableService::Containerd => "containerd",
+            RestartableService::Haproxy => "haproxy",
+            RestartableService::Keepalived => "keepalived",
         }
     }
 }
@@ -394,6 +406,14 @@ impl Action {
             Action::OperateVm { operation: VmOperation::Start, .. } => Some("This starts the VM."),
             Action::OperateVm { operation: VmOperation::Resume, .. } => Some("This resumes the VM."),
             Action::RebootNode { .. } => Some("This reboots the node."),
+            _ => None,
+        }
+    }
+
+    /// Returns the service that the action starts or restarts.
+    pub fn service(&self) -> Option<RestartableService> {
+        match self {
+            Action::RestartService { service, .. } | Action::StartService { service, .. } => Some(*service),
             _ => None,
         }
     }
@@ -504,8 +524,8 @@ impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Action::CollectDiagnostics => f.write_str("collect-evidence"),
-            Action::RestartService { service, .. } => write!(f, "restart-service {}", service.talos_service_id()),
-            Action::StartService { service, .. } => write!(f, "start-service {}", service.talos_service_id()),
+            Action::RestartService { service, .. } => write!(f, "restart-service {}", service.name()),
+            Action::StartService { service, .. } => write!(f, "start-service {}", service.name()),
             Action::RestartContainer { container, .. } => write!(f, "restart-container {}", container.name()),
             Action::ReclaimEtcdSpace { .. } => f.write_str("reclaim-space etcd"),
             Action::MoveEtcdLeader { new_leader: None, .. } => f.write_str("move-leader"),

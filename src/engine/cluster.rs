@@ -96,7 +96,7 @@ pub(crate) struct ClusterEngine {
     status: ClusterStatus,
 }
 
-/// What defib may do. The same for all clusters.
+/// What defib may do.
 struct ActionPolicy {
     mode: OperatingMode,
     /// One-shot mode: no debouncing and no actions.
@@ -186,6 +186,7 @@ impl ClusterEngine {
         let tracked = reconfigure::possible_findings(&restored.settings)
             .into_iter()
             .map(|(key, rule)| (key, TrackedFinding::new(rule)));
+        let playbooks = reconfigure::available_playbooks(&restored.settings, &restored.playbooks);
         ClusterEngine {
             tracked_findings: FindingTable::new(tracked.collect()),
             route_selector: RouteSelector::from_saved_route(&restored.api_route, &restored.settings.nodes),
@@ -195,7 +196,7 @@ impl ClusterEngine {
                 mode: restored.mode,
                 is_one_shot_check: restored.is_one_shot_check,
                 guards: restored.guards,
-                playbooks: restored.playbooks,
+                playbooks,
             },
             observation_state: ObservationState::default(),
             incidents: IncidentTracker::restore(restored.last_incident_number, restored.open_incidents),

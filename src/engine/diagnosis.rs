@@ -14,6 +14,7 @@ pub mod memory;
 pub(crate) mod placeholders;
 mod platform_steps;
 mod rule;
+mod service_evidence;
 #[cfg(test)]
 mod title_tests;
 pub(crate) mod tls_endpoints;
@@ -72,6 +73,7 @@ pub static ALL_RULES: &[&DiagnosisRule] = &[
     &machine::rebooted::RULE,
     &machine::talos_api_unresponsive::RULE,
     &machine::talos_certificate_expiring::RULE,
+    &machine::ssh_failing::RULE,
     &machine::memory_short::RULE,
     &machine::disk_space_low::RULE,
     &machine::disk_full::RULE,
@@ -90,6 +92,8 @@ pub static ALL_RULES: &[&DiagnosisRule] = &[
     &machine::kubelet_unhealthy::RULE,
     &machine::node_not_ready::RULE,
     &apiserver::static_pod_failing::RULE,
+    &machine::endpoint_service_down::HAPROXY_RULE,
+    &machine::endpoint_service_down::KEEPALIVED_RULE,
     &machine::watchdog_off::RULE,
     &machine::crash_loop_backoff_uncapped::RULE,
     &machine::logs_not_shipped::RULE,

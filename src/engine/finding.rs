@@ -182,10 +182,14 @@ pub struct Evidence {
 pub struct CausalLinkModifiers {
     /// The finding is too minor to explain another.
     pub is_too_minor_for_cause: bool,
+    /// The onset is estimated from a sampled average, so the condition may have begun this much earlier.
+    pub onset_uncertainty: Duration,
     /// The finding names its own reason, so no warning explains it.
     pub evidence_names_cause: bool,
     /// The finding is a fault of the etcd leader, which handles every write, so it affects etcd's clients on all nodes.
     pub is_etcd_leader_fault: bool,
+    /// The failed service starts etcd on this node, so it explains why etcd is not running.
+    pub starts_etcd: bool,
 }
 
 impl RuleVerdict {
@@ -221,6 +225,11 @@ impl RuleVerdict {
         self.map_evidence(|evidence| evidence.causal_link_modifiers.is_too_minor_for_cause = condition)
     }
 
+    /// See [`CausalLinkModifiers::onset_uncertainty`].
+    pub fn with_onset_uncertainty(self, uncertainty: Duration) -> RuleVerdict {
+        self.map_evidence(|evidence| evidence.causal_link_modifiers.onset_uncertainty = uncertainty)
+    }
+
     /// See [`CausalLinkModifiers::evidence_names_cause`].
     pub fn mark_evidence_names_cause_if(self, condition: bool) -> RuleVerdict {
         self.map_evidence(|evidence| evidence.causal_link_modifiers.evidence_names_cause = condition)
@@ -229,6 +238,11 @@ impl RuleVerdict {
     /// See [`CausalLinkModifiers::is_etcd_leader_fault`].
     pub fn mark_etcd_leader_fault_if(self, condition: bool) -> RuleVerdict {
         self.map_evidence(|evidence| evidence.causal_link_modifiers.is_etcd_leader_fault = condition)
+    }
+
+    /// See [`CausalLinkModifiers::starts_etcd`].
+    pub fn mark_starts_etcd_if(self, condition: bool) -> RuleVerdict {
+        self.map_evidence(|evidence| evidence.causal_link_modifiers.starts_etcd = condition)
     }
 
     fn map_evidence(mut self, change: impl FnOnce(&mut Evidence)) -> RuleVerdict {

@@ -108,7 +108,7 @@ impl FleetEngine {
                 ClusterEngine::new(restore_cluster_state(id, settings, &playbooks, saved, saved_at))
             });
             let reset_observations_at = if is_added || readdressed.contains(id) { Some(now.monotonic) } else { None };
-            cluster.reconfigure(config.clone(), settings.mode, Arc::clone(&playbooks), reset_observations_at);
+            cluster.reconfigure(config.clone(), settings.mode, &playbooks, reset_observations_at);
             if is_added {
                 let health = DefibProcessHealth {
                     timer_lag: self.timer_lag,
@@ -119,7 +119,7 @@ impl FleetEngine {
             configured.push(cluster);
         }
         for (id, mut cluster) in previous {
-            cluster.reconfigure(ClusterSettings::default(), settings.mode, Arc::clone(&playbooks), Some(now.monotonic));
+            cluster.reconfigure(ClusterSettings::default(), settings.mode, &playbooks, Some(now.monotonic));
             self.removed_clusters.insert(id, cluster);
         }
         self.engines = IndexedClusterEngines::new(configured.into_iter());

@@ -38,7 +38,7 @@ pub use hypervisor::{
 pub use leader_election_leases::LeaderElectionLeases;
 pub use log_faults::{DiskError, KernelLogFault, KernelLogFaultKind, PodStartFailure, PodStartFailureKind};
 pub use machine_identity::MachineIdentity;
-pub use node::{BootStage, NodeAccessLevel, NodeService, NodeServices, ServiceRole, ServiceState};
+pub use node::{BootStage, ManualChange, NodeAccessLevel, NodeService, NodeServices, ServiceRole, ServiceState};
 pub use node_leases::NodeLeases;
 pub use oom_kills::{MemoryConsumer, OomKill, OomReport, OomScope};
 pub use probe_kind::{FromProbeData, PROBES, ProbeConfigPrerequisite, ProbeData, ProbeKind, ProbeScope, ProbeSpec};
@@ -110,14 +110,16 @@ pub enum ProbeAccessRoute {
     LoadBalancer(u16),
     /// Through the machine's Talos API, at the node's own address.
     TalosApi,
+    /// Through defib's script on the node, over SSH.
+    Ssh,
     /// Through the node's hypervisor, which responds even if the node does not.
     Hypervisor,
     /// On defib's own disk, without any connection.
     LocalDisk,
     /// To an address outside the clusters.
     ExternalAddress,
-    /// No request was sent: Talos's watches report no change since the response to the request at `sent_at`.
-    CachedByTalosWatch,
+    /// No request was sent: nothing indicates a change since the response to the request at `sent_at`.
+    Cached,
 }
 
 /// The result of one probe at one time.
@@ -160,7 +162,7 @@ impl ProbeOutcome {
                 | UnknownStateCause::UnsupportedStorageFormat(_),
             ) => true,
             ProbeOutcome::Unhealthy(failure) => failure.proves_machine_up(),
-            ProbeOutcome::Unknown(UnknownStateCause::LocalError(_)) => false,
+            ProbeOutcome::Unknown(UnknownStateCause::LocalError(_) | UnknownStateCause::SshSetup(_)) => false,
         }
     }
 }
@@ -176,6 +178,8 @@ pub enum UnknownStateCause {
     NoCredential,
     /// The target responded, but stores the data in a place or format that defib cannot read. Counts as not configured.
     UnsupportedStorageFormat(String),
+    /// The SSH login or the node script does not work: a changed host key, no sudo, a missing program.
+    SshSetup(String),
 }
 
 impl fmt::Display for UnknownStateCause {
@@ -184,7 +188,9 @@ impl fmt::Display for UnknownStateCause {
             UnknownStateCause::Unauthorized(detail) => write!(f, "defib's credential was rejected with \"{detail}\""),
             UnknownStateCause::LocalError(detail) => write!(f, "the probe failed on defib's host with \"{detail}\""),
             UnknownStateCause::NoCredential => f.write_str("the port is open but no credential is configured"),
-            UnknownStateCause::UnsupportedStorageFormat(detail) => f.write_str(detail),
+            UnknownStateCause::UnsupportedStorageFormat(detail) | UnknownStateCause::SshSetup(detail) => {
+                f.write_str(detail)
+            }
         }
     }
 }

@@ -3,9 +3,10 @@
 //! Guards must ask [`Platform::disruption_caused_by`] and never infer it from the action. Restarting the kubelet leaves
 //! etcd running on Talos, but stops it on k3s.
 
+pub mod systemd;
 pub mod talos;
 
-use crate::action::{Action, RestartableContainer, VmOperation};
+use crate::action::{Action, RestartableContainer, RestartableService, VmOperation};
 
 /// How a cluster's control-plane nodes run Kubernetes. It does not say which credentials defib has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -76,6 +77,26 @@ impl Platform {
         }
     }
 
+    /// Returns the systemd unit that runs the kubelet. `None` if defib does not support SSH on this platform.
+    pub const fn kubelet_unit(self) -> Option<&'static str> {
+        match self {
+            Platform::Kubeadm => Some("kubelet.service"),
+            Platform::K3s => Some("k3s.service"),
+            Platform::Rke2 => Some("rke2-server.service"),
+            Platform::Talos | Platform::K0s | Platform::Other => None,
+        }
+    }
+
+    /// Returns the systemd unit of a service. `None` if the platform has no such unit.
+    pub fn systemd_unit(self, service: RestartableService) -> Option<&'static str> {
+        match service {
+            RestartableService::Kubelet => self.kubelet_unit(),
+            RestartableService::Containerd => (self == Platform::Kubeadm).then_some("containerd.service"),
+            RestartableService::Haproxy => self.kubelet_unit().and(Some("haproxy.service")),
+            RestartableService::Keepalived => self.kubelet_unit().and(Some("keepalived.service")),
+        }
+    }
+
     /// Returns what an action takes down on its target node.
     pub fn disruption_caused_by(self, action: &Action) -> Disruption {
         match action {
@@ -89,7 +110,10 @@ impl Platform {
             },
             // Defragmentation pauses the member.
             Action::ReclaimEtcdSpace { .. } => Disruption { stops_etcd: true, ..Disruption::NONE },
-            Action::RestartContainer { container: RestartableContainer::KubeVip, .. } => {
+            Action::RestartService {
+                service: RestartableService::Haproxy | RestartableService::Keepalived, ..
+            }
+            | Action::RestartContainer { container: RestartableContainer::KubeVip, .. } => {
                 Disruption { releases_vip: true, ..Disruption::NONE }
             }
             Action::RestartService { .. } => match self {
@@ -139,7 +163,7 @@ mod tests {
             let stops_etcd = |platform: &Platform| platform.disruption_caused_by(&action).stops_etcd;
             Platform::ALL.into_iter().filter(stops_etcd).map(Platform::keyword).collect::<Vec<_>>()
         };
-        let kubelet = Action::RestartService { service: crate::action::RestartableService::Kubelet, timeout };
+        let kubelet = Action::RestartService { service: RestartableService::Kubelet, timeout };
         assert_eq!(stopping_etcd(kubelet), ["k3s", "rke2", "k0s", "other"]);
         let apiserver = Action::RestartContainer { container: RestartableContainer::KubeApiserver, timeout };
         assert_eq!(stopping_etcd(apiserver), ["k3s", "k0s", "other"]);

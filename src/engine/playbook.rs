@@ -7,7 +7,7 @@ pub mod verification_wording;
 
 use std::time::Duration;
 
-use crate::action::{Action, ActionRiskLevel, VmOperation};
+use crate::action::{Action, ActionRiskLevel, RestartableService, VmOperation};
 use crate::diagnosis::DiagnosisRule;
 use crate::finding::FindingKey;
 use crate::observation::NodeName;
@@ -62,6 +62,17 @@ impl Playbook {
     /// Whether it changes a virtual machine through the hypervisor.
     pub fn uses_hypervisor(&self) -> bool {
         self.steps.iter().any(|step| matches!(step, Action::OperateVm { .. }))
+    }
+
+    /// Whether it changes a service that only nodes with systemd have.
+    pub fn requires_ssh(&self) -> bool {
+        self.steps.iter().filter_map(Action::service).any(|service| service != RestartableService::Kubelet)
+    }
+
+    /// Whether a cluster with or without SSH access can have this playbook at all.
+    pub fn is_available(&self, uses_ssh: bool) -> bool {
+        let requires_talos = self.steps.iter().any(|step| matches!(step, Action::ReplaceEtcdMember { .. }));
+        if uses_ssh { !requires_talos } else { !self.requires_ssh() }
     }
 
     /// Whether it changes only a VM's CPU share. Then it interrupts nothing, and no other run waits for it.

@@ -4,10 +4,11 @@ pub mod apiserver_exit_reason;
 mod apiserver_pod_errors;
 pub mod disk_errors;
 pub mod dmesg;
+pub mod fatal_line;
 pub mod image_pull;
 pub mod kernel_stalls;
 pub mod klog;
-mod log_time;
+pub mod log_time;
 pub mod talos_config_apply;
 
 use std::time::{Duration, UNIX_EPOCH};

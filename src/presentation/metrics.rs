@@ -181,14 +181,14 @@ fn record_observation(observation: &Observation) {
         }
     }
     let seconds = observation.finished_at.duration_since(observation.sent_at).as_secs_f64();
-    if is_high_cardinality_enabled() && observation.access_route != ProbeAccessRoute::CachedByTalosWatch {
+    if is_high_cardinality_enabled() && observation.access_route != ProbeAccessRoute::Cached {
         record_latency(&[("cluster", cluster.clone()), ("target", target.clone()), ("kind", kind.to_owned())], seconds);
     }
     // A refused connection is fast, but not healthy.
     let seconds = if matches!(observation.outcome, ProbeOutcome::Healthy(_)) { seconds } else { f64::NAN };
     // A hypervisor host is probed once for all its nodes, and a cached response has no latency.
     if observation.kind.spec().scope != ProbeScope::AllNodesOnHypervisorHost
-        && observation.access_route != ProbeAccessRoute::CachedByTalosWatch
+        && observation.access_route != ProbeAccessRoute::Cached
     {
         gauge!(PROBE_DURATION, "cluster" => cluster.clone(), "target" => target.clone(), "kind" => kind).set(seconds);
     }

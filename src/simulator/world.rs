@@ -364,6 +364,9 @@ impl SimulatedWorld {
                 }
                 (Duration::from_millis(300), StepOutcome::Done("started".to_owned()))
             }
+            Action::RestartService { service, .. } | Action::StartService { service, .. } => {
+                (Duration::from_millis(5), StepOutcome::Failed(format!("{} is not simulated", service.name())))
+            }
             Action::RestartContainer { container, .. } => stop_container(node, container, self.model.vip.provider, now),
             Action::OperateVm { operation, .. } => self.model.run_vm_operation(&step.node, *operation),
             Action::RebootNode { .. } => {

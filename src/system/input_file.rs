@@ -137,6 +137,18 @@ pub fn file_mtime_and_size(path: &Path) -> Result<FileMtimeAndSize> {
     })
 }
 
+/// Returns the absolute path at which a child process can read the file.
+///
+/// # Errors
+/// The file does not exist, or may not be read.
+pub fn readable_path(path: &Path) -> Result<PathBuf> {
+    let result = with_credential_fallback(path, |path| {
+        rustix::fs::access(path, rustix::fs::Access::READ_OK)?;
+        std::path::absolute(path)
+    });
+    result.map_err(|error| Error::new(error.kind(), format!("cannot read {}: {error}", path.display())))
+}
+
 /// Falls back to systemd's credential copy if the file itself cannot be used.
 fn with_credential_fallback<T>(path: &Path, access: impl Fn(&Path) -> Result<T>) -> Result<T> {
     access(path).or_else(|error| match std::env::var_os("CREDENTIALS_DIRECTORY") {

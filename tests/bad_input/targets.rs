@@ -19,6 +19,7 @@ use defib_clusters::hypervisor::proxmox::api::{
     ProxmoxClusterStatus, ProxmoxHostStatus, ProxmoxPermissions, ProxmoxResources, ProxmoxTask, ProxmoxTaskId,
     ProxmoxVmConfig, ProxmoxVmStatus,
 };
+use defib_clusters::node_driver::ssh::{responses, units};
 use defib_config::playbook;
 use defib_engine::action::ActionRiskLevel;
 use defib_engine::time::UnixMs;
@@ -27,7 +28,7 @@ use defib_formats::yaml;
 use defib_formats::yaml::{YamlErrors, YamlNode, YamlReader, YamlValue};
 use defib_journal::recording::{Recording, RecordingError};
 use defib_journal::{Journal, JournalError, JournalReader, UnreadableRows, restore};
-use defib_node_logs::parsers::klog;
+use defib_node_logs::parsers::{fatal_line, klog};
 use defib_presentation::report::journal_record_line;
 use defib_presentation::web::api_routes;
 use defib_transport::certificate;
@@ -39,7 +40,7 @@ use rusqlite::{Connection, params};
 type FuzzTarget = fn(&[u8]);
 
 /// The fuzz targets by name.
-pub(crate) const FUZZ_TARGETS: [(&str, FuzzTarget); 12] = [
+pub(crate) const FUZZ_TARGETS: [(&str, FuzzTarget); 13] = [
     ("playbook", fuzz_playbook),
     ("configuration", fuzz_config),
     ("scenario", fuzz_scenario),
@@ -50,6 +51,7 @@ pub(crate) const FUZZ_TARGETS: [(&str, FuzzTarget); 12] = [
     ("credentials", fuzz_credentials),
     ("proxmox", fuzz_proxmox),
     ("kubelet-log", fuzz_kubelet_log),
+    ("node-script", fuzz_node_script_response),
     ("yaml", fuzz_yaml),
     ("query", fuzz_query),
 ];
@@ -93,6 +95,25 @@ fn fuzz_playbook(bytes: &[u8]) {
         Ok(playbook) => assert!(!playbook.steps.is_empty() && !playbook.name.is_empty()),
         Err(errors) => assert_errors_have_valid_positions(&errors, &text),
     }
+}
+
+fn fuzz_node_script_response(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    let services = units::parse_services(&text, defib_engine::platform::Platform::Kubeadm).unwrap_or_default().services;
+    let containers = responses::parse_containers(&text).unwrap_or_default();
+    let metrics = responses::parse_metrics(&text, std::time::UNIX_EPOCH, Default::default()).unwrap_or_default();
+    let mut shown = Vec::from_iter(fatal_line::find_fatal_error(&text));
+    shown.extend(services.into_iter().map(|service| service.last_event_message));
+    shown.extend(containers.into_iter().flat_map(|container| [container.name, container.pod, container.id]));
+    shown.extend(metrics.filesystems.into_iter().map(|filesystem| filesystem.mount_point));
+    shown.extend(responses::parse_identity(&text, None).map(|identity| identity.host_name));
+    shown.extend(responses::parse_stage(&text, true).map(|stage| stage.to_string()));
+    shown.extend(responses::parse_kubelet_log(&text).unwrap_or_default().pod_start_failure.map(|error| error.message));
+    for text in shown {
+        assert_printable(&text);
+        assert!(text.len() < 2_000, "{} bytes", text.len());
+    }
+    assert!(responses::parse_kernel_log(&text).unwrap_or_default().oom_kills.len() <= 64);
 }
 
 fn fuzz_config(bytes: &[u8]) {

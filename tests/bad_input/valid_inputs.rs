@@ -51,6 +51,7 @@ pub(crate) fn seed_inputs(name: &str) -> Vec<Vec<u8>> {
         "credentials" => vec![TALOSCONFIG.into(), sample_certificate()],
         "proxmox" => proxmox_responses(),
         "kubelet-log" => vec![KUBELET_LOG.into()],
+        "node-script" => NODE_SCRIPT_RESPONSES.map(Into::into).into(),
         "yaml" => {
             vec![CONFIGURATION.into(), TALOSCONFIG.into(), builtin_playbook_yaml("restart-kubelet").unwrap().into()]
         }
@@ -148,3 +149,14 @@ fn sample_certificate() -> Vec<u8> {
     let generated = rcgen::generate_simple_self_signed(vec!["defib".to_owned()]).unwrap();
     format!("{}{}", generated.cert.pem(), generated.signing_key.serialize_pem()).into_bytes()
 }
+
+const NODE_SCRIPT_RESPONSES: [&str; 5] = [
+    "uptime=9.5\nmanifest=etcd\nkubelet_health=28\n\nId=kubelet.service\nActiveState=active\nNRestarts=2\n\
+     Result=signal\nExecMainStatus=9\nExecMainStartTimestampMonotonic=9000000\n",
+    "system=running\nmissing=etcd\nhostname=cp1\nuuid=\n2: eth0    inet 192.0.2.1/24 scope global eth0\n",
+    "time=1798452000.5 +0530\nMemTotal: 9 kB\nMemAvailable: 8 kB\ncpu  1 2 3 4 5 6 7 8\nbtime 1\nprocs_running 1\n\
+     procs_blocked 0\n0.5 0.4 0.3 1/9 7\n/dev/sda1 100 60 40 60% /var\n",
+    "time=1798452000.5 -0800\nuptime=9.5\n[    4.1] Out of memory: Killed process 7 (etcd) anon-rss:8kB\n\
+     2026-12-28T11:00:00.1+01:00 stderr F {\"level\":\"fatal\",\"msg\":\"write\",\"error\":\"disk full\"}\n",
+    r#"{"containers":[{"id":"1","state":"CONTAINER_RUNNING","labels":{"io.kubernetes.container.name":"etcd"}}]}"#,
+];

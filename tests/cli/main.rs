@@ -27,6 +27,7 @@ mod init_from_kubeconfig;
 mod journal;
 mod kubeconfig_only;
 mod logs;
+mod node;
 mod notify;
 mod outage;
 mod prometheus;
@@ -461,6 +462,11 @@ fn all_flag_lists_every_playbook() {
         let (_, document) = env.run_defib_json(&with_args(&["--all", "--output", "json"]));
         let plans = document.get("plans").unwrap_or(&document[0]["plans"]).as_array().unwrap();
         for name in &builtin_playbooks {
+            // These playbooks need SSH, which a Talos cluster does not have.
+            if ["restart-containerd", "start-haproxy", "start-keepalived"].contains(&name.as_str()) {
+                assert!(!stdout.contains(name) && plans.iter().all(|plan| plan["playbook"] != name.as_str()), "{name}");
+                continue;
+            }
             let stdout = collapse_whitespace(&stdout);
             let line = stdout.split_once(&format!("{name} on cp1 (blocked by when): this playbook's trigger ("));
             let rest = line.and_then(|(_, line)| line.split_once(')')).map(|(_, rest)| rest);

@@ -279,7 +279,7 @@ pub(crate) fn watch_reports_exited_container(e2e: &E2eContext) {
                     .find(|container| container.name == CONTROLLER_MANAGER_POD_NAME && container.is_running)
                     .cloned();
                 match &killed {
-                    None if observation.access_route == ProbeAccessRoute::CachedByTalosWatch => {
+                    None if observation.access_route == ProbeAccessRoute::Cached => {
                         let node = observation.target.node().unwrap().parse().unwrap();
                         e2e.lab.inject_fault(LabFault::Kill(node, LabComponent::KubeControllerManager)).unwrap();
                         killed = Some((observation, running));

@@ -85,7 +85,8 @@ pub(crate) fn engine_depends_on_nothing(manifest: &str) -> Vec<String> {
 const ENGINE_LAYERS: &[&str] = &[
     "time time::probe_schedule observation time::debounce time::flapping reason",
     // Domain types: actions, findings, blockers, records, events.
-    "action platform::talos platform safety::rate_limit safety::playbook_test_evidence finding::threshold finding",
+    "action platform::systemd platform::talos platform",
+    "safety::rate_limit safety::playbook_test_evidence finding::threshold finding",
     "safety::blocker safety::pause safety::post_repair_regression state::apiserver_route",
     "interface::record interface::command interface::event",
     // Action history and settings.

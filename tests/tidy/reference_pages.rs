@@ -102,7 +102,8 @@ fn write_probes(page: &mut String) {
     page.push_str(
         "\nA probe queries one target over one path. A result older than *valid for* counts as unknown. \
         While [watches](../talos.md) report no change, the result stays valid and defib probes at the *if unchanged* \
-        interval.\n\n| probe | checks | interval | if unchanged | timeout | valid for |\n|---|---|---|---|---|---|\n",
+        interval. The `talos.*` probes also run [over SSH](../ssh.md#load-on-the-nodes).\n\n\
+        | probe | checks | interval | if unchanged | timeout | valid for |\n|---|---|---|---|---|---|\n",
     );
     for spec in PROBES {
         let interval = format_duration(spec.interval);

@@ -79,6 +79,7 @@ impl FallbackFixture {
             cluster_api: None,
             owner_contact: None,
             runbook: None,
+            ssh: None,
         };
         let saved_routes = BTreeMap::from([("prod".to_owned(), route)]);
         let fallbacks = ApiFallbackProxies::start(std::slice::from_ref(&cluster), &saved_routes).unwrap();

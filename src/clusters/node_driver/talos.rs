@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use defib_engine::action::RestartableContainer;
 use defib_engine::interface::record::StepOutcome;
-use defib_engine::observation::{ProbeKind, ProbeOutcome};
+use defib_engine::observation::{ProbeAccessRoute, ProbeKind, ProbeOutcome};
 use tokio::time::Instant;
 
 use super::{NodeDriver, NodeOperation, NodeOperationRequest};
@@ -26,6 +26,14 @@ pub(crate) const QUORUM_READ_TIMEOUT: Duration = Duration::from_secs(3);
 const LIST_TIMEOUT: Duration = Duration::from_millis(1_200);
 
 impl NodeDriver for TalosClient {
+    fn access_route(&self) -> ProbeAccessRoute {
+        ProbeAccessRoute::TalosApi
+    }
+
+    fn accept_hostname(&self, hostname: Option<&str>) {
+        self.set_previously_reported_hostname(hostname);
+    }
+
     fn probe(&self, kind: ProbeKind, bypass_cache: bool, timeout: Duration) -> DriverFuture<'_, ProbeOutcome> {
         Box::pin(probes::run_talos_probe(self, kind, bypass_cache, timeout))
     }
@@ -43,12 +51,8 @@ async fn send_request(talos: &TalosClient, request: NodeOperationRequest) -> Res
     let NodeOperationRequest { operation, send_before, timeout } = request;
     let send_before = Instant::from(send_before);
     let response = match operation {
-        NodeOperation::RestartService(service) => {
-            talos.restart_service(service.talos_service_id(), send_before, timeout).await?
-        }
-        NodeOperation::StartService(service) => {
-            talos.start_service(service.talos_service_id(), send_before, timeout).await?
-        }
+        NodeOperation::RestartService(service) => talos.restart_service(service.name(), send_before, timeout).await?,
+        NodeOperation::StartService(service) => talos.start_service(service.name(), send_before, timeout).await?,
         NodeOperation::RestartContainer(container) => {
             return restart_container(talos, container, send_before, timeout).await;
         }

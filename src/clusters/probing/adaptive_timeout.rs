@@ -20,6 +20,8 @@ pub const MIN_TIMEOUT: Duration = Duration::from_millis(500);
 pub const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// The initial backoff if the target requests none.
 const MIN_BACKOFF: Duration = Duration::from_secs(1);
+/// The extra time for the first probe over SSH, which is the only one of a one-shot check.
+const SSH_LOGIN_TIME: Duration = Duration::from_secs(2);
 /// The maximum number of doublings. After that the probe kind's deadline applies.
 const MAX_DOUBLINGS: u32 = 4;
 
@@ -66,6 +68,12 @@ impl AdaptiveTimeout {
             | ProbeKind::NetworkCheck => ProbeTimeouts::from_total(self.first_response_timeout(total)),
             _ => ProbeTimeouts::from_total(total),
         }
+    }
+
+    /// Returns the timeout of a probe over SSH. It is never shortened, because requests wait for each other.
+    pub(super) fn next_ssh_timeout(&self, kind: ProbeKind) -> Duration {
+        let is_first = self.rtt_estimate.is_none() && self.consecutive_timeout_count == 0;
+        if is_first { kind.timeout() + SSH_LOGIN_TIME } else { kind.timeout() }
     }
 
     /// Returns the timeout for the first response, at most `bound`.

@@ -178,6 +178,7 @@ fn cluster_config(
         cluster_api: None,
         owner_contact: None,
         runbook: None,
+        ssh: None,
     }
 }
 

@@ -137,7 +137,7 @@ async fn run_probe_task(
     let finished = FinishedProbe {
         index,
         apiserver_running: is_apiserver_running(&observation),
-        used_cache: observation.access_route == ProbeAccessRoute::CachedByTalosWatch,
+        used_cache: observation.access_route == ProbeAccessRoute::Cached,
     };
     // If the receiver is gone, the loop ends, too.
     let _ = events.send(EngineEvent::ProbeCompleted(observation)).await;

@@ -38,6 +38,7 @@ pub(super) fn cluster_config(fixture: &TlsFixture, port: u16) -> ClusterConfig {
         cluster_api: None,
         owner_contact: None,
         runbook: None,
+        ssh: None,
     }
 }
 

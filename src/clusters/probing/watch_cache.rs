@@ -101,7 +101,7 @@ impl TalosWatchCache {
         let (sent_at, probe_data) = locked(&self.state).valid_response(kind, finished_at)?.clone();
         Some(Observation {
             target: self.target.clone(),
-            access_route: ProbeAccessRoute::CachedByTalosWatch,
+            access_route: ProbeAccessRoute::Cached,
             kind,
             sent_at,
             finished_at,

@@ -83,7 +83,8 @@ pub fn find_superseding_playbook<'a>(playbooks: &'a [Playbook], playbook: &'a Pl
 /// Returns whether both playbooks handle the same finding and neither escalates to the other.
 fn conflicts_with<'a>(playbooks: impl Iterator<Item = &'a Playbook> + Clone, a: &'a Playbook, b: &'a Playbook) -> bool {
     let escalates_to = |from, to: &Playbook| escalation_chain(playbooks.clone(), from).contains(&to.name.as_str());
-    let same_finding = a.trigger.rule.name == b.trigger.rule.name;
+    // No escalation can order such a pair, because clusters without SSH have only one of the two.
+    let same_finding = a.trigger.rule.name == b.trigger.rule.name && a.requires_ssh() == b.requires_ssh();
     same_finding && !a.is_manual_only() && !b.is_manual_only() && !escalates_to(a, b) && !escalates_to(b, a)
 }
 

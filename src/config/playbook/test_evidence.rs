@@ -18,6 +18,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         PlaybookTestEvidence::LabTested {
             test_name: "drill::apiserver_crash_loop_back_off",
             success_rate: "10 times in a row, and once in every `make test-lab` run",
+            is_tested_on_kubeadm: true,
         },
     ),
     (
@@ -25,6 +26,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         PlaybookTestEvidence::LabTested {
             test_name: "playbooks::restarts_hung_apiserver",
             success_rate: "once in every `make test-lab` run",
+            is_tested_on_kubeadm: true,
         },
     ),
     (
@@ -32,6 +34,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         PlaybookTestEvidence::LabTested {
             test_name: "talos::repairs_real_nodes",
             success_rate: "once in every `make test-lab` run, on real Talos",
+            is_tested_on_kubeadm: false,
         },
     ),
     (
@@ -39,6 +42,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         PlaybookTestEvidence::LabTested {
             test_name: "etcd_quota::reclaims_space",
             success_rate: "once in every `make test-lab` run",
+            is_tested_on_kubeadm: false,
         },
     ),
     (
@@ -46,6 +50,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         PlaybookTestEvidence::LabTested {
             test_name: "etcd_member_replacement::replaces_corrupt_member",
             success_rate: "once in every `make test-lab` run",
+            is_tested_on_kubeadm: false,
         },
     ),
     (
@@ -53,6 +58,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         PlaybookTestEvidence::LabTested {
             test_name: "drill::cpu_starved_by_host",
             success_rate: SUCCESS_RATE_ON_MOCK_PROXMOX,
+            is_tested_on_kubeadm: false,
         },
     ),
     (
@@ -60,6 +66,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         PlaybookTestEvidence::LabTested {
             test_name: "proxmox::resumes_paused_vm",
             success_rate: SUCCESS_RATE_ON_MOCK_PROXMOX,
+            is_tested_on_kubeadm: false,
         },
     ),
     (
@@ -67,6 +74,7 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         PlaybookTestEvidence::LabTested {
             test_name: "proxmox::restarts_crashed_vm",
             success_rate: SUCCESS_RATE_ON_MOCK_PROXMOX,
+            is_tested_on_kubeadm: false,
         },
     ),
     (
@@ -74,9 +82,19 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
         PlaybookTestEvidence::LabTested {
             test_name: "drill::cpu_starvation_and_frozen_machine",
             success_rate: "10 times in a row, and once in every `make nightly` run, with a mock Proxmox VE API",
+            is_tested_on_kubeadm: false,
         },
     ),
+    ("restart-containerd", TESTED_OVER_SSH),
+    ("start-haproxy", TESTED_OVER_SSH),
+    ("start-keepalived", TESTED_OVER_SSH),
 ];
+
+const TESTED_OVER_SSH: PlaybookTestEvidence = PlaybookTestEvidence::LabTested {
+    test_name: "kubeadm::repairs_over_ssh",
+    success_rate: "once in every `make nightly` run, on real kubeadm",
+    is_tested_on_kubeadm: true,
+};
 
 /// In these tests the nodes' real components run in process groups, not in VMs.
 const SUCCESS_RATE_ON_MOCK_PROXMOX: &str = "once in every `make test-lab` run, with a mock Proxmox VE API";

@@ -211,7 +211,7 @@ fn describe_mode(mode: &str, states: &[ClusterStateJson]) -> String {
     let status = if mode == "observe" {
         "are disabled"
     } else if !states.is_empty() && states.iter().all(ClusterStateJson::lacks_node_access) {
-        return "Automatic repairs are unavailable without Talos API access.".to_owned();
+        return "Automatic repairs are unavailable without SSH or Talos access.".to_owned();
     } else if states.iter().all(|state| state.allowed_playbooks.is_empty()) {
         return "Automatic repairs are disabled because no playbooks are allowed.".to_owned();
     } else if states.iter().all(is_suspended) {

@@ -192,8 +192,8 @@ impl ClusterBackend for RealClusterBackend {
         let Some(ProbeTasks { clients, .. }) = self.probes.tasks_for(Some(step.cluster())) else {
             return self.executor.spawn_step(step);
         };
-        if let Some(talos) = clients.talos_client(step.cluster(), step.node()) {
-            talos.set_previously_reported_hostname(host_name);
+        if let Some(driver) = clients.node_driver(step.cluster(), step.node()) {
+            driver.accept_hostname(host_name);
         }
         self.executor.with_clients(Arc::clone(clients)).spawn_step(step);
     }

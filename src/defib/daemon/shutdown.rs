@@ -150,7 +150,7 @@ impl ShutdownStepOutcomes {
 fn describe_interruption(action: &Action) -> (String, &'static str) {
     match action {
         Action::RestartService { service, .. } => {
-            (format!("restart {}", service.talos_service_id()), "would leave the service stopped")
+            (format!("restart {}", service.name()), "would leave the service stopped")
         }
         Action::RestartContainer { container, .. } => {
             (format!("restart container {}", container.name()), "may leave the container hung")
@@ -180,7 +180,7 @@ fn forced_exit_message(pending: &PendingTalosCall, signal_name: &str) -> String 
             "received {signal_name} again. Talos has not completed \"{description}\" on {node}, so the service may \
              stay stopped. In ask or act mode, `defib run` starts it again within 15 minutes. To start it manually, \
              run `talosctl -n {address} service {service} start`",
-            service = service.talos_service_id()
+            service = service.name()
         ),
         _ => format!(
             "received {signal_name} again. Talos has not completed \"{description}\" on {node}; run `defib check` to \

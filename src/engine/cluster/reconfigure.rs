@@ -14,7 +14,7 @@ use super::api_route_selection::RouteSelector;
 use super::circuit_breaker::CircuitBreaker;
 use super::tracked_finding::{FindingTable, TrackedFinding, finding_changed_record};
 use super::{ClusterEngine, ClusterStatus, ObservationState};
-use crate::diagnosis::{self, DiagnosisRule};
+use crate::diagnosis::{self, DiagnosisRule, RuleTag};
 use crate::finding::{FindingKey, FindingSubject, RuleScope, StackLayer};
 use crate::interface::settings::{ClusterSettings, OperatingMode};
 use crate::observation::{ProbeConfigPrerequisite, ProbeKind};
@@ -53,7 +53,26 @@ pub(super) fn possible_findings(settings: &ClusterSettings) -> Vec<(FindingKey, 
         StackLayer::Vip => is_configured(&ProbeKind::Vip) || !is_configured(&ProbeKind::Apiserver),
         _ => !rule.probe_kinds.iter().any(missing),
     };
-    diagnosis::ALL_RULES.iter().filter(applies).flat_map(|rule| keys(rule)).collect()
+    let other_driver = if settings.ssh_access.is_some() { RuleTag::RequiresTalos } else { RuleTag::RequiresSsh };
+    diagnosis::ALL_RULES
+        .iter()
+        .filter(applies)
+        .filter(|rule| !rule.has_tag(other_driver))
+        .flat_map(|rule| keys(rule))
+        .collect()
+}
+
+/// Returns the playbooks that the cluster's nodes support, each with its test evidence for their platform.
+pub(super) fn available_playbooks(settings: &ClusterSettings, all: &[Arc<Playbook>]) -> Arc<[Arc<Playbook>]> {
+    let uses_ssh = settings.ssh_access.is_some();
+    let for_platform = |playbook: &Arc<Playbook>| {
+        if !uses_ssh {
+            return Arc::clone(playbook);
+        }
+        let test_evidence = playbook.test_evidence.over_ssh(settings.platform);
+        Arc::new(Playbook { test_evidence, ..Playbook::clone(playbook) })
+    };
+    all.iter().filter(|playbook| playbook.is_available(uses_ssh)).map(for_platform).collect()
 }
 
 impl ClusterEngine {
@@ -63,9 +82,10 @@ impl ClusterEngine {
         &mut self,
         settings: ClusterSettings,
         mode: OperatingMode,
-        playbooks: Arc<[Arc<Playbook>]>,
+        playbooks: &[Arc<Playbook>],
         nodes_changed_at: Option<MonotonicTime>,
     ) {
+        let playbooks = available_playbooks(&settings, playbooks);
         let mut previous: BTreeMap<_, _> = std::mem::take(&mut self.tracked_findings).into_entries().collect();
         if let Some(now) = nodes_changed_at {
             previous.clear();

@@ -4,6 +4,7 @@
 use crate::diagnosis::{Component, DiagnosisRule, RuleTag};
 use crate::finding::{FindingSubject, StackLayer};
 use crate::interface::settings::{Datastore, NodeRoles, queries_etcd};
+use crate::observation::ProbeConfigPrerequisite;
 use crate::reason::UnknownVerdictReason;
 use crate::state::view::ClusterView;
 
@@ -45,6 +46,9 @@ pub(super) fn is_about_nonexistent_server(
         | UnknownVerdictReason::TargetFailed { probe, .. } => *probe,
         _ => return false,
     };
+    if probe.spec().config_prerequisite == ProbeConfigPrerequisite::NodeAccess && !view.uses_ssh() {
+        return false;
+    }
     let node = subject.node().map(String::as_str);
     !view.settings.topology.has_probe_target(node, probe) || queries_etcd(probe) && view.datastore() != Datastore::Etcd
 }

@@ -37,7 +37,7 @@ impl ClusterEngine {
         }
         Some(format!(
             "Talos stopped the {} service on {} and did not start it again",
-            restart.service.talos_service_id(),
+            restart.service.name(),
             run.target_node
         ))
     }

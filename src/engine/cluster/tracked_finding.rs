@@ -268,6 +268,10 @@ impl TrackedFinding {
         self.causal_link_modifiers = CausalLinkModifiers {
             is_etcd_leader_fault: causal_link_modifiers.is_etcd_leader_fault
                 || self.causal_link_modifiers.is_etcd_leader_fault,
+            // The onset of earlier evidence is kept, and so is its uncertainty.
+            onset_uncertainty: causal_link_modifiers
+                .onset_uncertainty
+                .max(self.causal_link_modifiers.onset_uncertainty),
             ..causal_link_modifiers
         };
         self.latest_evidence = text;

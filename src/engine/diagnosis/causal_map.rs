@@ -6,7 +6,7 @@
 
 use std::sync::LazyLock;
 
-use super::{DiagnosisRule, apiserver, defib_self, etcd, host, machine, workers};
+use super::{DiagnosisRule, apiserver, defib_self, etcd, host, machine, vip, workers};
 use crate::finding::{Severity, StackLayer};
 
 /// One component's entry in the causal map.
@@ -82,9 +82,12 @@ components! {
     Machine "the node", Machine, AnyNode, Transitive [Vm, VmNetwork],
         Direct [Host, HostTask, Cpu, Memory, Disk, Kernel, Network];
     TalosApi "the Talos API", Machine, AnyNode, Transitive [Machine], Direct [Cpu, Memory, Disk, Kernel, Network];
+    Ssh "SSH access", Machine, AnyNode, Transitive [Machine], Direct [Cpu, Memory, Disk, Kernel, Network];
     ContainerRuntime "the container runtime", Machine, AnyNode, Transitive [Machine],
         Direct [Cpu, Memory, Disk, Kernel];
     Kubelet "the kubelet", Machine, AnyNode, Transitive [Machine, ContainerRuntime], Direct [Cpu, Memory, Disk, Kernel];
+    Haproxy "HAProxy", Machine, AnyNode, Transitive [Machine], Direct [Memory];
+    Keepalived "keepalived", Machine, AnyNode, Transitive [Machine], Direct [Memory];
     EtcdMemory "etcd memory usage", Etcd, AnyNode, Direct [Memory];
     EtcdWal "etcd disk writes", Etcd, AnyNode, Direct [HostTask, Cpu, Memory, Disk, Kernel];
     EtcdCerts "the etcd certificates", Etcd, AnyNode;
@@ -278,6 +281,12 @@ pub static CAUSAL_LINK_OVERRIDES: &[LinkOverride] = &[
         effects: &[&defib_self::server_certificate_untrusted::RULE],
         replacement_link: Some(CausalLink::RegardlessOfOrder),
         rationale: "A Talos node without a machine configuration generates its own CA.",
+    },
+    LinkOverride {
+        causes: &[&machine::endpoint_service_down::HAPROXY_RULE, &machine::endpoint_service_down::KEEPALIVED_RULE],
+        effects: &[&vip::load_balancer_down::RULE, &vip::lost::RULE],
+        replacement_link: Some(CausalLink::RegardlessOfOrder),
+        rationale: "On a control plane node, HAProxy and keepalived provide the control plane endpoint.",
     },
     LinkOverride {
         causes: &[&host::vm_destroyed::RULE],

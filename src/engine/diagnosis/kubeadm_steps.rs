@@ -1,6 +1,6 @@
 //! Steps that several rules give for kubeadm. `platform_steps` replaces them on other distributions.
 //!
-//! defib repairs nothing on such machines. Steps that take more than three lines are in `docs/kubeadm.md`.
+//! Steps that take more than three lines are in `docs/kubeadm.md`.
 //!
 //! In the steps, `{ready}` is the address of a ready API server.
 
@@ -36,3 +36,10 @@ pub(super) const ISSUE_CREDENTIALS_STEP: &str = "For the etcd certificate, or if
     control plane node, as root: `cd /etc/kubernetes/pki && defib credentials issue --kubernetes ca.crt ca.key --etcd \
     etcd/ca.crt etcd/ca.key --out ~/pki --force`. Then replace the files on defib's host.";
 pub(super) const REPLACE_ETCD_MEMBER_STEP: &str = "Replace the etcd member as described in docs/kubeadm.md.";
+pub(super) const READ_KERNEL_LOG_STEP: &str = "Check the kernel log on {node}: `journalctl -k -n 200 --no-pager`.";
+pub(super) const READ_SERVICE_LOGS_STEP: &str =
+    "Check the kubelet and containerd logs on {node}: `journalctl -u kubelet -u containerd -n 100 --no-pager`.";
+pub(super) const RESTART_KUBELET_STEP: &str = "Fix any cause that the logs show. Unless {node} is under maintenance, restart the kubelet: `systemctl restart \
+     kubelet`.";
+pub(super) const CHECK_DISK_USAGE_STEP: &str = "Check disk usage on {node}: `df -h`.";
+pub(super) const CHECK_CLOCK_STEP: &str = "Check time synchronization on {node}: `timedatectl`.";

@@ -26,8 +26,9 @@ use crate::platform::Platform;
 pub struct ClusterEnvironment {
     pub platform: Platform,
     pub datastore_location: DatastoreLocation,
-    /// Required for repairs. A Talos cluster that defib knows from a kubeconfig has none.
+    /// A Talos cluster that defib knows from a kubeconfig has none.
     pub has_talos_credential: bool,
+    pub uses_ssh: bool,
     /// defib uses the operator's kubeconfig, and has no credential of its own.
     pub uses_kubectl_credential: bool,
     pub has_proxmox: bool,
@@ -72,6 +73,7 @@ impl ClusterEnvironment {
         platform: Platform::Talos,
         datastore_location: DatastoreLocation::Stacked,
         has_talos_credential: true,
+        uses_ssh: false,
         uses_kubectl_credential: false,
         has_proxmox: true,
     };
@@ -93,7 +95,9 @@ impl ClusterEnvironment {
 
     pub fn from_settings(settings: &ClusterSettings) -> ClusterEnvironment {
         ClusterEnvironment {
-            has_talos_credential: settings.enabled_probes.contains(&ProbeKind::NodeServices),
+            has_talos_credential: settings.enabled_probes.contains(&ProbeKind::NodeServices)
+                && settings.ssh_access.is_none(),
+            uses_ssh: settings.ssh_access.is_some(),
             has_proxmox: settings.enabled_probes.contains(&ProbeKind::HypervisorVm),
             ..ClusterEnvironment::new(settings.platform, &settings.topology)
         }
@@ -111,6 +115,9 @@ impl ClusterEnvironment {
                     let environment =
                         ClusterEnvironment { platform, datastore_location, has_proxmox, ..Default::default() };
                     all.extend([environment, ClusterEnvironment { uses_kubectl_credential: true, ..environment }]);
+                    if platform.kubelet_unit().is_some() {
+                        all.push(ClusterEnvironment { uses_ssh: true, ..environment });
+                    }
                 }
             }
         }
@@ -160,14 +167,21 @@ fn distribution_steps(platform: Platform) -> Option<&'static DistributionSteps> 
 }
 
 impl DiagnosisRule {
-    /// Whether the finding cannot open without a Talos credential. Its steps are then only for Talos.
-    pub fn needs_talos_credential(&self) -> bool {
-        let is_from_talos = |kind: &ProbeKind| {
+    /// Whether the finding can open with the node access that defib has in this environment.
+    pub fn can_open_in(&self, environment: ClusterEnvironment) -> bool {
+        if self.has_tag(RuleTag::RequiresTalos) {
+            return environment.has_talos_credential;
+        }
+        if self.has_tag(RuleTag::RequiresSsh) {
+            return environment.uses_ssh;
+        }
+        let is_from_node = |kind: &ProbeKind| {
             let requirement = kind.spec().config_prerequisite;
-            matches!(requirement, ProbeConfigPrerequisite::TalosCredential | ProbeConfigPrerequisite::LogReceiver)
+            matches!(requirement, ProbeConfigPrerequisite::NodeAccess | ProbeConfigPrerequisite::LogReceiver)
         };
-        self.has_tag(RuleTag::RequiresTalos)
-            || !self.probe_kinds.is_empty() && self.probe_kinds.iter().all(is_from_talos)
+        let needs_node_access = self.has_tag(RuleTag::RequiresNodeAccess)
+            || !self.probe_kinds.is_empty() && self.probe_kinds.iter().all(is_from_node);
+        !needs_node_access || environment.has_talos_credential || environment.uses_ssh
     }
 
     /// Returns the templates of the operator's steps for a cluster, without those that `vars` shows to be unnecessary.

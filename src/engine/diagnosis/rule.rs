@@ -1,8 +1,6 @@
 //! The definition of a diagnosis rule: the condition that it names, its probes and thresholds, and its position in the
 //! causal map (the graph of which faults explain which). While its condition holds, a rule has an open *finding*.
 
-use std::time::Duration;
-
 use super::causal_map::{Component, FailureMode};
 use super::placeholders::{CPU_PRIORITY_COMMAND_PLACEHOLDER, TemplateVars};
 use crate::finding::threshold::Threshold;
@@ -51,16 +49,18 @@ pub enum RuleTag {
     Outage(OutageImpact, &'static str),
     /// The condition may come and go faster than the finding opens.
     MayFlap,
-    /// The onset is estimated from a sampled average, so the condition may have begun this much earlier.
-    OnsetUncertainty(Duration),
     /// The finding is the reason why defib cannot observe a part of the cluster.
     PreventsObservingCluster,
     /// The VIP is unusable from defib's host, so requests are routed directly to a node.
     MakesDefibBypassVip,
     /// The node is not an etcd member, so no fault there affects the quorum.
     NotEtcdMember,
-    /// The finding cannot open without Talos, although not all of its probes use Talos.
+    /// The finding cannot open without a Talos credential.
     RequiresTalos,
+    /// The finding cannot open without SSH access.
+    RequiresSsh,
+    /// The finding cannot open without a Talos credential or SSH access, although it also uses other probes.
+    RequiresNodeAccess,
     /// The rule compares etcd and the API server on one node.
     RequiresStackedEtcd,
     /// The rule covers etcd as well as the API server, so it applies to a node that runs either.
@@ -102,12 +102,6 @@ impl DiagnosisRule {
         self.tags
             .iter()
             .find_map(|tag| if let RuleTag::Outage(impact, reason) = tag { Some((*impact, *reason)) } else { None })
-    }
-
-    /// See [`RuleTag::OnsetUncertainty`].
-    pub(crate) fn onset_uncertainty(&self) -> Duration {
-        let uncertainty = |tag: &RuleTag| if let RuleTag::OnsetUncertainty(time) = tag { Some(*time) } else { None };
-        self.tags.iter().find_map(uncertainty).unwrap_or_default()
     }
 
     /// Returns where the rule's component is in the stack, such as the machine or etcd.

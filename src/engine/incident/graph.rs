@@ -13,6 +13,8 @@ use crate::time::{MonotonicTime, SignedMonotonicTime};
 
 /// A cause may be observed this much later than its effect: the effect triggers the probes that find the cause.
 const DETECTION_LAG: Duration = Duration::from_millis(500);
+/// After a reboot, defib sees a node's closed ports up to this long before it sees the node's services.
+const SSH_RECONNECT_LAG: Duration = Duration::from_secs(30);
 /// A warning explains what begins within this time after its onset, or after it was last severe. Equals the kubelet's
 /// longest back-off.
 const RECENT_CAUSE_WINDOW: Duration = Duration::from_secs(5 * 60);
@@ -44,9 +46,14 @@ impl CausalGraphNode<'_> {
 
     /// Like [`Self::can_explain`], wherever the two findings are.
     fn can_explain_on_any_node(&self, effect: &CausalGraphNode<'_>) -> bool {
+        if self.causal_link_modifiers.starts_etcd
+            && (effect.rule.component, effect.rule.failure_mode) == (Component::EtcdMember, FailureMode::Exited)
+        {
+            return self.onset_at <= effect.onset_at.later_by(SSH_RECONNECT_LAG);
+        }
         // Timeouts follow their cause at once, often before an average shows the cause. An exit takes longer.
         let is_immediate = matches!(effect.rule.failure_mode, FailureMode::Unresponsive | FailureMode::Slow);
-        let uncertainty = if is_immediate { self.rule.onset_uncertainty() } else { Duration::ZERO };
+        let uncertainty = if is_immediate { self.causal_link_modifiers.onset_uncertainty } else { Duration::ZERO };
         let is_earlier = self.onset_at <= effect.onset_at.later_by(DETECTION_LAG + uncertainty)
             && !effect.causal_link_modifiers.evidence_names_cause;
         !self.causal_link_modifiers.is_too_minor_for_cause

@@ -11,7 +11,7 @@ use std::fmt;
 pub(crate) use self::topology::queries_etcd;
 pub use self::topology::{ControlPlaneTopology, Datastore, NodeRoles};
 use crate::finding::threshold::ThresholdOverrides;
-use crate::observation::{NodeName, ProbeKind};
+use crate::observation::{NodeAccessLevel, NodeName, ProbeKind};
 use crate::platform::Platform;
 use crate::safety::maintenance_window::MaintenanceWindow;
 
@@ -62,6 +62,8 @@ pub struct ClusterSettings {
     /// The probe kinds for which the configuration has a credential and an address. Everything that needs another kind
     /// is shown as missing.
     pub enabled_probes: BTreeSet<ProbeKind>,
+    /// What defib's SSH keys allow. `None` if the cluster has no `ssh` configuration.
+    pub ssh_access: Option<NodeAccessLevel>,
     /// The playbooks that may run here in modes `ask` and `act`.
     pub allowed_playbooks: BTreeSet<String>,
     /// For each playbook that the configuration lists and that may not run here: a sentence with the reason.

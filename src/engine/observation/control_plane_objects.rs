@@ -1,7 +1,7 @@
 //! What the Kubernetes API says about the control plane itself: its leases, Node conditions and mirror pods.
 //!
 //! These objects show the state of a node without access to it. They describe the past once their writer has stopped,
-//! so they are only used for diagnosis, and only in clusters without Talos, where defib repairs nothing.
+//! so no safety check passes because of them. They are read only in clusters without Talos.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,7 +25,9 @@ pub struct ControlPlaneObjects {
 pub struct KubeletReport {
     /// The Node's Ready condition. If the kubelet stops, only the controller manager changes it.
     pub is_node_ready: Option<bool>,
-    /// The message of that condition, if the kubelet itself has set it to False.
+    /// Whether the Node is marked as unschedulable.
+    pub is_cordoned: bool,
+    /// The message of the Ready condition, if the kubelet itself has set it to False.
     pub not_ready_message: Option<String>,
     /// How long ago the kubelet renewed its lease.
     pub lease_age: Option<Duration>,

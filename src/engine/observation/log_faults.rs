@@ -28,6 +28,8 @@ pub enum PodStartFailureKind {
     ContainerStartFailed,
     /// The kubelet does not admit the pod to its machine.
     AdmissionRejected,
+    /// The kubelet cannot parse the static pod manifest.
+    InvalidManifest,
 }
 
 impl PodStartFailureKind {
@@ -40,6 +42,7 @@ impl PodStartFailureKind {
             PodStartFailureKind::ContainerCreationFailed => "cannot create the API server container",
             PodStartFailureKind::ContainerStartFailed => "cannot start the API server container",
             PodStartFailureKind::AdmissionRejected => "failed to admit the API server pod",
+            PodStartFailureKind::InvalidManifest => "cannot parse the API server manifest",
         }
     }
 
@@ -53,6 +56,8 @@ impl PodStartFailureKind {
             | PodStartFailureKind::ContainerCreationFailed
             | PodStartFailureKind::ContainerStartFailed => Duration::from_secs(660),
             PodStartFailureKind::PullingImage | PodStartFailureKind::AdmissionRejected => Duration::from_secs(3_600),
+            // The kubelet reads the manifests every 20 s.
+            PodStartFailureKind::InvalidManifest => Duration::from_secs(45),
         }
     }
 }

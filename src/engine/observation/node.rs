@@ -18,9 +18,12 @@ impl NodeServices {
         self.with_role(ServiceRole::Kubelet).or_else(|| self.with_role(ServiceRole::AllInOne))
     }
 
-    /// Returns the service that runs etcd. `None` if etcd is a static pod.
+    /// Returns the service that runs etcd. A static pod is listed only while it is not running.
     pub fn etcd(&self) -> Option<&NodeService> {
-        self.with_role(ServiceRole::Etcd).or_else(|| self.with_role(ServiceRole::AllInOne))
+        // While k3s is starting, its etcd may or may not be running.
+        let all_in_one =
+            self.with_role(ServiceRole::AllInOne).filter(|service| service.state != ServiceState::Starting);
+        self.with_role(ServiceRole::Etcd).or(all_in_one)
     }
 
     /// Returns the container runtimes, starting with the one that runs pods.
@@ -35,7 +38,7 @@ impl NodeServices {
         [self.etcd(), self.kubelet()].into_iter().flatten()
     }
 
-    fn with_role(&self, role: ServiceRole) -> Option<&NodeService> {
+    pub fn with_role(&self, role: ServiceRole) -> Option<&NodeService> {
         self.services.iter().find(|service| service.role == role)
     }
 }
@@ -94,6 +97,8 @@ pub enum ServiceRole {
     PodContainerRuntime,
     /// The container runtime for the operating system's own services.
     SystemContainerRuntime,
+    Haproxy,
+    Keepalived,
     #[default]
     Other,
 }
@@ -129,12 +134,23 @@ pub enum BootStage {
     ShuttingDown,
     Upgrading,
     Resetting,
+    /// The node is running, and an administrator is changing it. Talos has no such stage.
+    ManualChange(ManualChange),
     /// A stage that defib does not know, with its description.
     Other(String),
 }
 
+/// A sign that an administrator is working on a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ManualChange {
+    /// kubeadm, etcdutl or a package manager is running.
+    ToolRunning,
+    ManifestMissing,
+    ManifestChanged,
+}
+
 impl BootStage {
-    const KNOWN: [BootStage; 8] = [
+    const KNOWN: [BootStage; 11] = [
         BootStage::Installing,
         BootStage::Maintenance,
         BootStage::Booting,
@@ -143,6 +159,9 @@ impl BootStage {
         BootStage::ShuttingDown,
         BootStage::Upgrading,
         BootStage::Resetting,
+        BootStage::ManualChange(ManualChange::ToolRunning),
+        BootStage::ManualChange(ManualChange::ManifestMissing),
+        BootStage::ManualChange(ManualChange::ManifestChanged),
     ];
 
     /// Returns the name used in messages and recordings.
@@ -156,6 +175,9 @@ impl BootStage {
             BootStage::ShuttingDown => "shutting down",
             BootStage::Upgrading => "upgrading",
             BootStage::Resetting => "resetting",
+            BootStage::ManualChange(ManualChange::ToolRunning) => "kubeadm, etcdutl or a package manager is running",
+            BootStage::ManualChange(ManualChange::ManifestMissing) => "a control plane manifest is missing",
+            BootStage::ManualChange(ManualChange::ManifestChanged) => "a static pod manifest changed recently",
             BootStage::Other(name) => name,
         }
     }
@@ -165,9 +187,9 @@ impl BootStage {
         known.unwrap_or_else(|| BootStage::Other(name.to_owned()))
     }
 
-    /// Whether the node is booting or running, and not being shut down or changed.
+    /// Whether the node is booting or running, and not being shut down or reinstalled.
     pub fn is_booting_or_running(&self) -> bool {
-        matches!(self, BootStage::Booting | BootStage::Running)
+        matches!(self, BootStage::Booting | BootStage::Running | BootStage::ManualChange(_))
     }
 
     /// Whether the node is going down on request.

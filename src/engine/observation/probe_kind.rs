@@ -62,8 +62,8 @@ pub enum ProbeConfigPrerequisite {
     AnyCredential,
     /// The credential for the API servers.
     KubernetesCredential,
-    /// The credential for Talos.
-    TalosCredential,
+    /// The credential for Talos, or SSH keys.
+    NodeAccess,
     /// The credential for etcd.
     EtcdCredential,
     /// The credential for etcd, or the one for Talos, which passes the request on.
@@ -112,37 +112,37 @@ const fn ms(ms: u64) -> Duration {
 probes! {
     /// The state and health of the Talos services, and the Talos version (`ServiceList`, `Version`).
     NodeServices {
-        subject_text: "the Talos services",
+        subject_text: "the node services",
         name: "talos.services", scope: ProbeScope::Node, access_route: ProbeAccessRoute::TalosApi,
-        config_prerequisite: ProbeConfigPrerequisite::TalosCredential,
+        config_prerequisite: ProbeConfigPrerequisite::NodeAccess,
         interval: ms(5_000), timeout: ms(3_000), empty_probe_data: || ProbeData::NodeServices(Default::default()),
     }
     /// The containers of the static pods (Talos `Containers`).
     NodeContainers {
         subject_text: "the containers",
         name: "talos.containers", scope: ProbeScope::Node, access_route: ProbeAccessRoute::TalosApi,
-        config_prerequisite: ProbeConfigPrerequisite::TalosCredential,
+        config_prerequisite: ProbeConfigPrerequisite::NodeAccess,
         interval: ms(5_000), timeout: ms(3_000), empty_probe_data: || ProbeData::NodeContainers(Vec::new()),
     }
     /// The end of the kubelet log (Talos `Logs`).
     KubeletLog {
         subject_text: "the kubelet log",
         name: "talos.kubelet-log", scope: ProbeScope::Node, access_route: ProbeAccessRoute::TalosApi,
-        config_prerequisite: ProbeConfigPrerequisite::TalosCredential,
+        config_prerequisite: ProbeConfigPrerequisite::NodeAccess,
         interval: ms(5_000), timeout: ms(3_000), empty_probe_data: || ProbeData::KubeletLog(Default::default()),
     }
     /// Node memory and CPU usage (Talos `Memory`, `SystemStat`). Load and clock every 30 s, disks every 5 minutes.
     MachineMetrics {
         subject_text: "the node metrics",
         name: "talos.machine", scope: ProbeScope::Node, access_route: ProbeAccessRoute::TalosApi,
-        config_prerequisite: ProbeConfigPrerequisite::TalosCredential,
+        config_prerequisite: ProbeConfigPrerequisite::NodeAccess,
         interval: ms(10_000), timeout: ms(3_000), empty_probe_data: || ProbeData::MachineMetrics(Default::default()),
     }
     /// The kernel log: OOM kills, disk errors, hung tasks, clock source (Talos `Dmesg`).
     KernelLog {
         subject_text: "the kernel log",
         name: "talos.dmesg", scope: ProbeScope::Node, access_route: ProbeAccessRoute::TalosApi,
-        config_prerequisite: ProbeConfigPrerequisite::TalosCredential,
+        config_prerequisite: ProbeConfigPrerequisite::NodeAccess,
         interval: ms(30_000), timeout: ms(3_000), empty_probe_data: || ProbeData::KernelLog(Default::default()),
     }
     /// The member's status: leader, term, alarms, database size (etcd `Maintenance.Status`). Does not require quorum.
@@ -238,9 +238,9 @@ probes! {
     }
     /// The Talos machine stage, such as `running` or `upgrading` (Talos `MachineStatus`).
     BootStage {
-        subject_text: "the Talos machine stage",
+        subject_text: "the machine stage",
         name: "talos.stage", scope: ProbeScope::Node, access_route: ProbeAccessRoute::TalosApi,
-        config_prerequisite: ProbeConfigPrerequisite::TalosCredential,
+        config_prerequisite: ProbeConfigPrerequisite::NodeAccess,
         interval: ms(5_000), timeout: ms(3_000),
         empty_probe_data: || ProbeData::BootStage(BootStage::Other(String::new())),
     }
@@ -255,7 +255,7 @@ probes! {
     MachineIdentity {
         subject_text: "the hostname",
         name: "talos.identity", scope: ProbeScope::Node, access_route: ProbeAccessRoute::TalosApi,
-        config_prerequisite: ProbeConfigPrerequisite::TalosCredential,
+        config_prerequisite: ProbeConfigPrerequisite::NodeAccess,
         interval: ms(10_000), timeout: ms(3_000), empty_probe_data: || ProbeData::MachineIdentity(Default::default()),
     }
     /// The Kubernetes version of the API server (`/version`).
@@ -474,7 +474,7 @@ impl ProbeKind {
             }
             ProbeConfigPrerequisite::KubernetesCredential => Some("`kubernetes`"),
             ProbeConfigPrerequisite::KubernetesWithoutTalos => Some("`kubernetes` without `talos`"),
-            ProbeConfigPrerequisite::TalosCredential => Some("`talos`"),
+            ProbeConfigPrerequisite::NodeAccess => Some("`talos` or `ssh`"),
             ProbeConfigPrerequisite::EtcdCredential => Some("`etcd`"),
             ProbeConfigPrerequisite::EtcdOrTalosCredential => Some("`etcd` or `talos`"),
             ProbeConfigPrerequisite::KubernetesOrEtcdCredential => Some("`kubernetes` or `etcd`"),

@@ -51,6 +51,7 @@ pub(crate) fn build_service_start_playbook(restart: &InterruptedRestart<'_>) -> 
         test_evidence: PlaybookTestEvidence::LabTested {
             test_name: "drill::client_disconnect",
             success_rate: "10 times in every test run",
+            is_tested_on_kubeadm: false,
         },
         source_yaml: String::new(),
         interrupted_run_id: Some(restart.run_id.to_owned()),

@@ -18,6 +18,8 @@ const OUTCOME_CLAUSES_BY_FINDING: &[(&str, &str, &str)] = &[
     ("etcd-member-hung", "etcd on {node} no longer hangs", "etcd on {node} is still unresponsive"),
     ("etcd-no-space", "etcd accepts writes again", "etcd still rejects writes (NOSPACE)"),
     ("etcd-starved", "etcd on {node} is keeping up again", "etcd on {node} is still sending heartbeats late"),
+    ("haproxy-down", "HAProxy on {node} is running again", "HAProxy on {node} is still down"),
+    ("keepalived-down", "keepalived on {node} is running again", "keepalived on {node} is still down"),
     ("kubelet-down", "the kubelet on {node} is running again", "the kubelet on {node} is still down"),
     ("kubelet-left-stopped", "the kubelet on {node} is running again", "the kubelet on {node} is still stopped"),
     ("kubelet-wedged", "the kubelet on {node} is no longer stuck", "the kubelet on {node} is still stuck"),

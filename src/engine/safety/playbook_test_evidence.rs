@@ -5,6 +5,8 @@
 
 use std::fmt;
 
+use crate::platform::Platform;
+
 /// The evidence that a playbook works.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PlaybookTestEvidence {
@@ -14,6 +16,8 @@ pub enum PlaybookTestEvidence {
         test_name: &'static str,
         /// How often it worked, as text.
         success_rate: &'static str,
+        /// Whether it has also closed its finding over SSH, on a real kubeadm cluster.
+        is_tested_on_kubeadm: bool,
     },
     /// No evidence is needed, because no step changes anything.
     NotNeededForReadOnly,
@@ -23,6 +27,15 @@ pub enum PlaybookTestEvidence {
 }
 
 impl PlaybookTestEvidence {
+    /// Returns the evidence that counts for nodes of this platform that defib reaches over SSH.
+    pub fn over_ssh(self, platform: Platform) -> PlaybookTestEvidence {
+        match self {
+            PlaybookTestEvidence::LabTested { is_tested_on_kubeadm: true, .. } if platform == Platform::Kubeadm => self,
+            PlaybookTestEvidence::NotNeededForReadOnly => self,
+            _ => PlaybookTestEvidence::SimulatedOnly,
+        }
+    }
+
     /// Whether the playbook may be allowed under the `arm` key. Other playbooks need `arm-unproven`.
     pub fn is_lab_tested_or_read_only(self) -> bool {
         matches!(self, PlaybookTestEvidence::LabTested { .. } | PlaybookTestEvidence::NotNeededForReadOnly)
@@ -41,7 +54,7 @@ impl PlaybookTestEvidence {
 impl fmt::Display for PlaybookTestEvidence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            PlaybookTestEvidence::LabTested { test_name, success_rate } => {
+            PlaybookTestEvidence::LabTested { test_name, success_rate, .. } => {
                 write!(f, "fixed the outage on a real etcd, kubelet or API server; tested {success_rate} ({test_name})")
             }
             PlaybookTestEvidence::NotNeededForReadOnly => f.write_str("not needed because the playbook is read-only"),

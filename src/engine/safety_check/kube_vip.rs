@@ -65,6 +65,10 @@ fn evaluate_running(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Block
 }
 
 fn evaluate_absent(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    if ctx.view.uses_ssh() {
+        let reason = reason!("this playbook applies only to Talos");
+        return KUBE_VIP_ABSENT_CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode);
+    }
     match ctx.view.settings.vip_provider {
         Some(VipProvider::Talos) => return Ok(reason!("Talos manages the VIP, according to `vip-provider`")),
         Some(_) => {

@@ -52,10 +52,8 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         return Ok(reason!("the playbook is read-only"));
     }
     if !view.settings.enabled_probes.contains(&PROBE) && !acts_via_hypervisor(ctx) {
-        let reason = reason!(
-            "this repair requires Talos API access to {patient} (`talos` in defib.yaml)",
-            patient = target_node
-        );
+        let reason =
+            reason!("this repair requires access to {patient} (`talos` or `ssh` in defib.yaml)", patient = target_node);
         return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention);
     }
     check_addresses_not_swapped(ctx)?;

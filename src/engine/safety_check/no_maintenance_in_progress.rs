@@ -13,6 +13,8 @@
 //!
 //! The value names in `reason!` are stable JSON keys: `patient` is the target node.
 
+mod manual_changes;
+
 use std::time::Duration;
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition, no_vm_maintenance};
@@ -30,7 +32,9 @@ pub(crate) static CHECK: SafetyCheck = SafetyCheck {
                   `running`, Cluster API has not paused the Machine and is not about to replace it, and the VM is \
                   not locked, intentionally stopped or paused after an I/O error. Before a disruptive repair, this \
                   must be true of all nodes, no node may have booted in the last 5 minutes, and the etcd member list \
-                  must be unchanged for 10 minutes",
+                  must be unchanged for 10 minutes. Over SSH, automatic repairs are also blocked while any node is \
+                  cordoned, runs kubeadm or a package manager, has a cleanly stopped service, or has a static pod \
+                  manifest that is missing or changed in the last 5 minutes",
     takes_duration_argument: false,
     required_probes,
     evaluate,
@@ -52,7 +56,7 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
     }
     if risk_level == ActionRiskLevel::AffectsOneService && !ctx.playbook_disruption().stops_etcd {
         let kinds = [ProbeKind::NodeServices, ProbeKind::HypervisorVm, ProbeKind::BootStage];
-        return node_probes(ctx, ctx.target_node, &kinds);
+        return [node_probes(ctx, ctx.target_node, &kinds), manual_changes::required_probes(ctx)].concat();
     }
     let kinds = [
         ProbeKind::NodeServices,
@@ -101,6 +105,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             UnblockCondition::ProbeReturnsResult(ProbeKind::NodeServices),
         );
     }
+    manual_changes::check_no_manual_change(ctx)?;
     let affects_all_nodes = risk_level >= ActionRiskLevel::ModifiesEtcdData || ctx.playbook_disruption().stops_etcd;
     let affected_nodes: Vec<&NodeName> =
         view.nodes().iter().filter(|node| affects_all_nodes || *node == target_node).collect();
@@ -200,7 +205,12 @@ fn check_no_maintenance(ctx: &SafetyCheckContext<'_>, node: &NodeName, is_frozen
     match ctx.view.boot_stage(node) {
         // A node stays in this stage while it waits for a failed kubelet, which Talos does not restart. Starting the
         // kubelet lets the boot finish (seen on Talos 1.13.9).
-        Ok(BootStage::Booting) if ctx.playbook.only_starts_service() => {}
+        Ok(BootStage::Booting) if ctx.playbook.only_starts_service() && !ctx.view.uses_ssh() => {}
+        Ok(BootStage::ManualChange(_)) => {}
+        Ok(stage) if *stage != BootStage::Running && ctx.view.uses_ssh() => {
+            let reason = reason!("{node} is in the \"{stage}\" stage, not \"running\"", node, stage);
+            return CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange);
+        }
         Ok(stage) if *stage != BootStage::Running => {
             let reason = reason!("Talos on {node} is in the \"{stage}\" stage, not \"running\"", node, stage);
             return CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange);

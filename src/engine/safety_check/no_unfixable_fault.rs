@@ -17,6 +17,7 @@
 //! - etcd is full or corrupt and rejects writes. An API server writes during startup.
 //! - etcd is still starting or waiting for a leader. A restart would start over.
 //! - The hypervisor cluster has no quorum. It would reject the request, which still counts against the limits.
+//! - The node does not use the systemd unit, or systemd is already restarting it.
 //! - Several nodes have the fault ([`correlated_faults`]).
 //!
 //! An unreadable log proves nothing, so no machine is rebooted while Talos does not return its logs. A service restart
@@ -36,7 +37,10 @@ use crate::diagnosis::host::hypervisor_quorum_lost;
 use crate::diagnosis::host::vm_lacks_cpu_priority::has_cpu_priority;
 use crate::diagnosis::machine::{cpu_starved_by_host, kubelet_not_starting_apiserver, static_pods_not_written};
 use crate::finding::StackLayer;
-use crate::observation::{ContainerExit, ExitCause, HypervisorHost, NodeName, ProbeKind, ProbeTarget, VirtualMachine};
+use crate::observation::{
+    ContainerExit, ExitCause, HypervisorHost, NodeName, NodeServices, ProbeKind, ProbeTarget, ServiceState,
+    VirtualMachine,
+};
 use crate::reason::{ReasonMessage, UnknownVerdictReason, reason};
 use crate::safety::action_ledger::INEFFECTIVE_RUN_BACKOFF;
 use crate::state::view::{DISK_ERROR_TTL, UnexpectedVipServer};
@@ -77,6 +81,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if ctx.playbook.risk_level() == ActionRiskLevel::ReadOnly {
         return Ok(reason!("the playbook is read-only"));
     }
+    check_systemd_unit(ctx)?;
     check_static_pods_written(ctx)?;
     check_pod_can_run(ctx)?;
     check_cpu_not_starved(ctx)?;
@@ -110,6 +115,26 @@ fn causes_disk_io(action: &Action) -> bool {
         | Action::RebootNode { .. } => true,
         Action::OperateVm { operation, .. } => matches!(operation, VmOperation::Start | VmOperation::Reset),
         Action::CollectDiagnostics | Action::ReclaimEtcdSpace { .. } | Action::MoveEtcdLeader { .. } => false,
+    }
+}
+
+fn check_systemd_unit(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
+    let node = ctx.target_node;
+    let service = ctx.playbook.mutating_step().and_then(Action::service).filter(|_| ctx.view.uses_ssh());
+    let (Some(service), Ok(listed)) = (service, ctx.view.node_probe_data::<NodeServices>(node)) else { return Ok(()) };
+    let unit_id = ctx.view.platform().systemd_unit(service);
+    let unit = listed.services.iter().find(|unit| Some(unit.id.as_str()) == unit_id);
+    // Beside CRI-O, containerd is not the runtime of the pods.
+    match unit.filter(|unit| listed.with_role(unit.role) == Some(unit)) {
+        None => {
+            let reason = reason!("the control plane on {node} does not use {service}", node, service = service.name());
+            CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode)
+        }
+        Some(unit) if unit.state == ServiceState::Restarting => {
+            let reason = reason!("systemd is already restarting {service} on {node}", service = unit.id, node);
+            CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange)
+        }
+        Some(_) => Ok(()),
     }
 }
 
@@ -410,7 +435,7 @@ fn check_unverified_disk_errors(ctx: &SafetyCheckContext<'_>, node: &NodeName) -
 /// Restarting the VIP manager does not help while another machine responds at the VIP. The exception is a node that
 /// itself reports holding the address, because it can release it.
 fn check_no_vip_conflict(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
-    let is_holder = ctx.view.vip_holder_from_talos() == Some(ctx.target_node);
+    let is_holder = ctx.view.vip_holder_from_nodes() == Some(ctx.target_node);
     if ctx.playbook.trigger.rule.layer() != StackLayer::Vip || is_holder {
         return Ok(());
     }

@@ -107,6 +107,13 @@ fn check_stop_unintended(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> R
                 how = command
             ));
         }
+        (Some(VmStopInitiator::GuestOrCrash), None) if ctx.view.uses_ssh() => {
+            return block(reason!(
+                "defib cannot tell a crash of {node} from a shutdown. If it should be running, start it on {host}",
+                node,
+                host
+            ));
+        }
         (Some(VmStopInitiator::GuestOrCrash), None) => {
             return block(reason!(
                 "defib has never seen {node} running, so it may have been shut down intentionally. If it should be \
@@ -117,7 +124,7 @@ fn check_stop_unintended(ctx: &SafetyCheckContext<'_>, vm: &VirtualMachine) -> R
         }
         (Some(VmStopInitiator::GuestOrCrash), Some(stage)) if !stage.is_booting_or_running() => {
             return block(reason!(
-                "{node} was stopped intentionally (Talos reported \"{stage}\"). If the VM should be running, start \
+                "{node} was stopped intentionally (last stage \"{stage}\"). If the VM should be running, start \
                  it on {host}",
                 node,
                 stage,

@@ -13,10 +13,11 @@ use crate::safety::playbook_test_evidence::PlaybookTestEvidence;
 pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: OPERATOR_PERMISSION_CHECK_NAME,
     description: "the mode is `act`, the playbook is allowed for the cluster (`arm`), defib can read all its \
-                  certificates for the cluster, its Talos role permits the action, and no pause or maintenance \
-                  window is active. If an operator starts or approves the run, the mode and `arm` do not apply. If \
-                  an interrupted restart by defib left a kubelet stopped, defib starts that kubelet even in `ask` \
-                  mode. A playbook that erases data runs only if an operator specifies both the playbook and the node",
+                  certificates for the cluster, its Talos role or SSH key permits the action, and no pause or \
+                  maintenance window is active. If an operator starts or approves the run, the mode and `arm` do not \
+                  apply. If an interrupted restart by defib left a kubelet stopped, defib starts that kubelet even in \
+                  `ask` mode. A playbook that erases data runs only if an operator specifies both the playbook and \
+                  the node",
     takes_duration_argument: false,
     required_probes: no_required_probes,
     evaluate,
@@ -32,6 +33,10 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
 /// limits.
 fn check_node_access(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let Some(required) = ctx.playbook.mutating_step().and_then(Action::required_node_access) else { return Ok(()) };
+    if ctx.view.settings.ssh_access.is_some_and(|access| access < required) {
+        let reason = reason!("defib has only a read-only SSH key. To add a key, run `defib node install --operator`");
+        return CHECK.fail_with_blocker(reason, UnblockCondition::OperatorIntervention);
+    }
     let credentials = ctx.view.credentials().unwrap_or_default();
     let is_too_weak =
         |credential: &&CredentialInfo| credential.node_api_access_level.is_some_and(|access| access < required);

@@ -131,9 +131,9 @@ fn prove_member_stopped(ctx: &SafetyCheckContext<'_>, serving: usize) -> Result<
         }
         if serving == 0 {
             let caveat = if etcd.is_some() {
-                "but Talos reports etcd as running"
+                "but the node reports etcd as running"
             } else {
-                "and Talos does not report whether etcd is running"
+                "and the node does not report whether etcd is running"
             };
             let reason = reason!("the etcd port on {node} is closed, {yet}", node = ctx.target_node, yet = caveat);
             return CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange);

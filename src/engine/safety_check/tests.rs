@@ -423,13 +423,13 @@ fn unhealthy_talos_service_counts_as_an_independent_source() {
         ));
         with_cp2_context(&store, |ctx| run_check(&two_sources_confirm_fault::CHECK, ctx))
     };
-    let both = "the etcd.status probe failed with \"request timed out\"; Talos reports etcd as unhealthy (the \
+    let both = "the etcd.status probe failed with \"request timed out\"; the node reports etcd as unhealthy (the \
                 hypervisor is not monitored)";
     assert_eq!(evaluate(Some(false)), Ok(both.to_owned()));
     for healthy in [Some(true), None] {
         let text = evaluate(healthy).unwrap_err().text;
         let single_source = "only one does (the etcd.status probe failed with \"request timed out\"). Other results: \
-            Talos reports no problem;";
+            the node reports no problem;";
         assert!(text.contains(single_source), "{text}");
     }
 }
@@ -469,7 +469,7 @@ fn not_starved_passes_with_a_note_if_no_source_is_configured() {
             run_check(&not_cpu_starved::CHECK, ctx)
         })
     };
-    assert_eq!(evaluate(&[ProbeKind::NodeServices]), Ok("defib.yaml is missing `talos`".to_owned()));
+    assert_eq!(evaluate(&[ProbeKind::NodeServices]), Ok("defib.yaml is missing `talos` or `ssh`".to_owned()));
     assert!(evaluate(&[ProbeKind::MachineMetrics]).is_err(), "a configured probe without a result must block");
 }
 

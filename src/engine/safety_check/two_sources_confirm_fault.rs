@@ -84,7 +84,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         if view.node_probe_data::<EtcdStatus>(target_node).is_ok() {
             return Ok(reason!("{lost}; defib compares the data of all members before making any change", lost));
         }
-        return match probe_verdict(ctx).or_else(|_| talos_verdict(ctx)) {
+        return match probe_verdict(ctx).or_else(|_| node_verdict(ctx)) {
             Ok(failures) => Ok(reason!("{lost}; {ill}", lost, ill = failures)),
             Err(inconclusive) => block(reason!(
                 "no second source confirms that {patient} has failed ({lost}). Other results: {not}",
@@ -99,7 +99,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             reason!("{patient} is the active etcd leader, which defib does not disrupt", patient = target_node);
         return CHECK.fail_with_blocker(reason, UnblockCondition::TargetNodeStateChange);
     }
-    let mut verdicts = vec![probe_verdict(ctx), talos_verdict(ctx), etcd_peer_verdict(ctx)];
+    let mut verdicts = vec![probe_verdict(ctx), node_verdict(ctx), etcd_peer_verdict(ctx)];
     verdicts.extend(hypervisor_verdict(ctx));
     let mut failures = Vec::new();
     let mut inconclusive = Vec::new();
@@ -199,24 +199,28 @@ fn probe_verdict(ctx: &SafetyCheckContext<'_>) -> SourceVerdict {
     Err(reason!("defib's probes succeed"))
 }
 
-fn talos_verdict(ctx: &SafetyCheckContext<'_>) -> SourceVerdict {
+fn node_verdict(ctx: &SafetyCheckContext<'_>) -> SourceVerdict {
     let view = &ctx.view;
     let target_node = ctx.target_node;
     let services = view
         .node_probe_data::<NodeServices>(target_node)
-        .map_err(|cause| reason!("there is no data from Talos ({why})", why = cause))?;
+        .map_err(|cause| reason!("there is no data from the node ({why})", why = cause))?;
     for service in services.etcd_and_kubelet().chain(services.container_runtimes()) {
         if !service.is_running() {
-            return Ok(reason!("Talos reports {service} as {state}", service = service.id, state = service.state_name));
+            return Ok(reason!(
+                "the node reports {service} as {state}",
+                service = service.id,
+                state = service.state_name
+            ));
         }
         if service.is_healthy == Some(false) {
-            return Ok(reason!("Talos reports {service} as unhealthy", service = service.id));
+            return Ok(reason!("the node reports {service} as unhealthy", service = service.id));
         }
     }
     if view.is_apiserver_running(target_node) == Some(false) {
-        return Ok(reason!("Talos reports the API server container as stopped"));
+        return Ok(reason!("the node reports the API server container as stopped"));
     }
-    Err(reason!("Talos reports no problem"))
+    Err(reason!("the node reports no problem"))
 }
 
 fn etcd_peer_verdict(ctx: &SafetyCheckContext<'_>) -> SourceVerdict {

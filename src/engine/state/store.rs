@@ -47,6 +47,8 @@ pub struct ObservationStore {
     pub(crate) last_boot_stages: BTreeMap<NodeName, BootStage>,
     /// The platform that the last known version of an API server names. An API server that is down reports none.
     pub(crate) platform_from_version: Option<Platform>,
+    /// The nodes that were cordoned when the API last listed them.
+    pub(crate) cordoned_nodes: BTreeSet<NodeName>,
     /// The last known VM IDs. An operator needs them when the hypervisor does not respond.
     pub(crate) vm_ids: BTreeMap<NodeName, u64>,
     /// What an operator needs to know about the hypervisor hosts, even after they recover or stop responding.
@@ -122,6 +124,11 @@ impl ObservationStore {
                 self.track_pod(node, containers, observation.finished_at);
             }
             self.retain_last_known_state(node, probe_data, observation.finished_at);
+        }
+        if let ProbeOutcome::Healthy(ProbeData::ControlPlaneObjects(objects)) = &observation.outcome {
+            self.cordoned_nodes.retain(|node| !objects.kubelets.contains_key(node));
+            let cordoned = objects.kubelets.iter().filter(|(_, report)| report.is_cordoned);
+            self.cordoned_nodes.extend(cordoned.map(|(node, _)| node.clone()));
         }
         self.change_tracker.observe(
             &observation,

@@ -304,7 +304,7 @@ impl<'a> ClusterView<'a> {
             None => Err(self.missing_data_reason(node, ProbeKind::MachineMetrics)),
             Some(machine) if machine.filesystems.is_empty() => Err(UnknownVerdictReason::MissingData(
                 ProbeKind::MachineMetrics,
-                reason!("Talos reports no filesystems"),
+                reason!("the node reports no filesystems"),
             )),
             Some(machine) => Ok(&machine.filesystems),
         }
@@ -323,7 +323,8 @@ impl<'a> ClusterView<'a> {
 
     /// The last known stage of a node's machine, whatever its age.
     pub fn last_known_boot_stage(&self, node: &NodeName) -> Option<&'a BootStage> {
-        self.observations.last_boot_stages.get(node)
+        // SSH has no watch, so an earlier `running` does not rule out a clean shutdown.
+        self.observations.last_boot_stages.get(node).filter(|stage| !self.uses_ssh() || stage.is_going_down())
     }
 
     /// Describes why the hypervisor considers a node's VM unhealthy; `None` if the VM is healthy or its state is

@@ -9,8 +9,8 @@ use defib_engine::interface::event::EngineEvent;
 use defib_engine::interface::record::StepOutcome;
 use defib_engine::interface::settings::{Datastore, NodeRoles, OperatingMode, VipProvider};
 use defib_engine::observation::{
-    DefibLocation, ExitCause, KernelLogFaultKind, MachineReplacement, OomScope, PodStartFailureKind, ProbeAccessRoute,
-    ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbeTarget, TimeoutStage, TlsFault, TlsServer,
+    DefibLocation, ExitCause, KernelLogFaultKind, MachineReplacement, NodeAccessLevel, OomScope, PodStartFailureKind,
+    ProbeAccessRoute, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbeTarget, TimeoutStage, TlsFault, TlsServer,
     UnknownStateCause, VmPermissions, VmState,
 };
 use defib_engine::platform::Platform;
@@ -32,10 +32,11 @@ variants! {
         Vip: "Vip",
         LoadBalancer(port: "port"): "LoadBalancer",
         TalosApi: "Talos",
+        Ssh: "Ssh",
         Hypervisor: "Hypervisor",
         LocalDisk: "Own",
         ExternalAddress: "Outside",
-        CachedByTalosWatch: "Watch",
+        Cached: "Watch",
     }
     ProbeOutcome {
         Healthy(data: "facts"): "Healthy",
@@ -47,6 +48,7 @@ variants! {
         LocalError(detail: "detail"): "OwnSide",
         NoCredential: "NoCredential",
         UnsupportedStorageFormat(detail: "detail"): "Unreadable",
+        SshSetup(detail: "detail"): "SshSetup",
     }
     ProbeKind {
         NodeServices: "TalosServices",
@@ -194,6 +196,7 @@ variants! {
         ContainerCreationFailed: "Creation",
         ContainerStartFailed: "Start",
         AdmissionRejected: "Admission",
+        InvalidManifest: "InvalidManifest",
     }
     EngineEvent {
         ProbeCompleted(observation: "observation"): "Observed",
@@ -237,5 +240,6 @@ variants! {
         ErasesMachine: "Erasing",
     }
     PauseKind { OperatorCommand: "Command", PauseFile: "File", MaintenanceWindow: "Window" }
-    RestartableService { Kubelet: "Kubelet" }
+    RestartableService { Kubelet: "Kubelet", Containerd: "Containerd", Haproxy: "Haproxy", Keepalived: "Keepalived" }
+    NodeAccessLevel { Read: "Read", RestartAndReboot: "RestartAndReboot", Admin: "Admin" }
 }

@@ -18,7 +18,7 @@ use defib_engine::observation::{
     ReceivedLogsSummary, ServerCertificate, SnapshotInfo, SnapshotStatus, StartedHostTask, VipStatus, VirtualMachine,
     VmPermissions, WorkerNode, WorkerPool, WorkerTalosReport, WorkerVm,
 };
-use defib_engine::platform::{Platform, talos};
+use defib_engine::platform::{Platform, systemd, talos};
 use defib_engine::safety::action_ledger::{ExhaustedPlaybookAck, StepReservation, UnconfirmedRestart};
 use defib_engine::safety::maintenance_window::MaintenanceWindow;
 use defib_engine::safety::pause::ClusterPause;
@@ -33,6 +33,13 @@ fn infer_platform(settings: ClusterSettings) -> ClusterSettings {
     let has_talos = settings.enabled_probes.contains(&ProbeKind::NodeServices);
     let assumed = if has_talos { Platform::Talos } else { Platform::Kubeadm };
     ClusterSettings { platform: settings.topology.distribution.unwrap_or(assumed), ..settings }
+}
+
+fn derive_role_and_state(service: NodeService) -> NodeService {
+    match systemd::role_of(&service.id) {
+        Some(role) => NodeService { role, state: systemd::state_from_name(&service.state_name), ..service },
+        None => talos::with_derived_role_and_state(service),
+    }
 }
 
 fields! {
@@ -52,7 +59,7 @@ fields! {
         started_or_exited_at: "ran_at",
         last_event_message: "said" or String::new(),
         was_healthy_since_start: "was_healthy" or false;
-        role, state => talos::with_derived_role_and_state
+        role, state => derive_role_and_state
     }
     PodContainer {
         name: "name",
@@ -141,6 +148,7 @@ fields! {
     ControlPlaneObjects { leader_leases: "leader_leases", node_leases: "node_leases", kubelets: "kubelets" }
     KubeletReport {
         is_node_ready: "node_ready",
+        is_cordoned: "cordoned" or false,
         not_ready_message: "not_ready_message",
         lease_age: "lease_age",
         apiserver_lease_age: "apiserver_lease_age",
@@ -337,6 +345,7 @@ fields! {
     ClusterSettings {
         nodes: "nodes",
         enabled_probes: "sources",
+        ssh_access: "ssh_access" or None,
         allowed_playbooks: "armed",
         disallowed_playbook_reasons: "not_armed" or Vec::new(),
         maintenance_windows: "maintenance",

@@ -84,6 +84,11 @@ pub fn correct_cause_by_exit_code(exit: ContainerExit, container_id: &str, runti
         .lines()
         .rfind(is_container_exit)
         .and_then(|line| line.split_once("exit_status:")?.1.split(' ').next());
+    apply_exit_code(exit, code)
+}
+
+/// Corrects the exit cause if the exit code shows that the container was killed.
+pub fn apply_exit_code(exit: ContainerExit, code: Option<&str>) -> ContainerExit {
     match code {
         // SIGKILL and SIGTERM.
         Some(code @ ("137" | "143")) => {
@@ -94,7 +99,7 @@ pub fn correct_cause_by_exit_code(exit: ContainerExit, container_id: &str, runti
 }
 
 /// Splits a runtime log line into its time and message.
-fn parse_line(line: &str) -> Option<(i64, &str)> {
+pub(super) fn parse_line(line: &str) -> Option<(i64, &str)> {
     let mut parts = line.splitn(4, ' ');
     let time = parts.next()?;
     let stream = parts.next()?;
@@ -107,7 +112,7 @@ fn parse_line(line: &str) -> Option<(i64, &str)> {
 }
 
 /// Returns the fatal error in a message, if any.
-fn parse_fatal_error(message: &str) -> Option<String> {
+pub(super) fn parse_fatal_error(message: &str) -> Option<String> {
     if message.starts_with('{') {
         let json: Value = serde_json::from_str(message).ok()?;
         if json.get("msg")?.as_str()? != "command failed" {

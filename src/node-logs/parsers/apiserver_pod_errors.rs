@@ -24,6 +24,8 @@ const SYNC_ERROR_MESSAGE: &str = "Error syncing pod, skipping";
 const SANDBOX_ERROR_MESSAGES: [&str; 2] = ["Failed to create sandbox for pod", "CreatePodSandbox for pod failed"];
 /// Admission failure messages. The first may have a suffix such as ` to node`.
 const ADMISSION_ERROR_MESSAGES: [&str; 3] = ["Failed to admit pod", "Predicate failed on Pod", "Pod admission denied"];
+/// The kubelet logs the first at each periodic read of the manifests, and the second when a file changes.
+const MANIFEST_ERROR_MESSAGES: [&str; 2] = ["Could not process manifest file", "Unable to process watch event"];
 
 /// Kubernetes' names for the reasons, by what failed.
 const REASONS: [(PodStartFailureKind, &[&str]); 4] = [
@@ -50,6 +52,9 @@ const REASONS: [(PodStartFailureKind, &[&str]); 4] = [
 /// Parses the text after the klog header: `"MESSAGE" key="value" …`, or unstructured text up to Kubernetes 1.20.
 pub(super) fn parse_klog_text_line(text: &str) -> Option<PodLogEvent> {
     let Some((message, mut rest)) = split_quoted(text) else { return parse_unstructured_line(text) };
+    if MANIFEST_ERROR_MESSAGES.contains(&message.as_str()) {
+        return parse_manifest_error(rest);
+    }
     if !is_relevant_message(&message) {
         return None;
     }
@@ -111,6 +116,13 @@ fn parse_unstructured_line(text: &str) -> Option<PodLogEvent> {
         return None;
     }
     Some(PodLogEvent::CannotRun(PodStartFailureKind::AdmissionRejected, sanitize_server_text(reason)))
+}
+
+/// Parses ` err="…/kube-apiserver.yaml: couldn't parse as pod(ERROR), please check config file"`.
+fn parse_manifest_error(fields: &str) -> Option<PodLogEvent> {
+    let error = unquote_go_string(fields.split_once("err=")?.1);
+    let (_, error) = error.split_once("/kube-apiserver.yaml: ")?;
+    Some(PodLogEvent::CannotRun(PodStartFailureKind::InvalidManifest, sanitize_server_text(error)))
 }
 
 fn is_relevant_message(message: &str) -> bool {

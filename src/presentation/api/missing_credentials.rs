@@ -28,7 +28,7 @@ const OPTIONAL_CREDENTIALS: [(ProbeConfigPrerequisite, MissingCredential); 3] = 
         },
     ),
     (
-        ProbeConfigPrerequisite::TalosCredential,
+        ProbeConfigPrerequisite::NodeAccess,
         MissingCredential { config_key: "talos", features_it_would_enable: "API server exit reasons and repairs" },
     ),
 ];
@@ -38,11 +38,11 @@ const OPTIONAL_CREDENTIALS: [(ProbeConfigPrerequisite, MissingCredential); 3] = 
 pub fn describe_missing_access(is_missing: impl Fn(&str) -> bool) -> Option<&'static str> {
     Some(match (is_missing("kubernetes"), is_missing("etcd"), is_missing("talos")) {
         (false, false, false) => return None,
-        (false, false, true) => "Service checks, node logs and repairs require Talos API access.",
+        (false, false, true) => "Service checks, node logs and repairs require SSH or Talos access.",
         (false, true, false) => "Direct quorum checks, disk metrics and snapshots need an `etcd` credential.",
-        (false, true, true) => "Direct quorum checks need an `etcd` credential. Logs need Talos API access.",
+        (false, true, true) => "Direct quorum checks need an `etcd` credential. Logs need SSH or Talos.",
         (true, false, false) => "API server readiness checks need a `kubernetes` credential.",
-        (true, false, true) => "Readiness checks need a `kubernetes` credential. Logs need Talos API access.",
+        (true, false, true) => "Readiness checks need a `kubernetes` credential. Logs need SSH or Talos.",
         (true, true, _) => "Readiness and direct quorum checks need `kubernetes` and `etcd` credentials.",
     })
 }

@@ -155,6 +155,7 @@ impl SimApiObjects {
             };
             let report = KubeletReport {
                 is_node_ready: Some(!is_marked_lost && !lacks_runtime),
+                is_cordoned: node.is_cordoned,
                 not_ready_message: (lacks_runtime && !is_marked_lost).then(|| "container runtime is down".to_owned()),
                 lease_age: Some(age(&self.kubelet_stopped_at)),
                 apiserver_lease_age: Some(age(&self.apiserver_stopped_at)),

@@ -30,7 +30,7 @@ pub(crate) fn credentials_meet_prerequisite(names: &[&str], prerequisite: ProbeC
     match prerequisite {
         ProbeConfigPrerequisite::AnyCredential => CREDENTIAL_NAMES.into_iter().any(has),
         ProbeConfigPrerequisite::KubernetesCredential => has("kubernetes"),
-        ProbeConfigPrerequisite::TalosCredential => has("talos"),
+        ProbeConfigPrerequisite::NodeAccess => has("talos"),
         ProbeConfigPrerequisite::EtcdCredential | ProbeConfigPrerequisite::EtcdMetricsPort => has("etcd"),
         ProbeConfigPrerequisite::EtcdOrTalosCredential => has("etcd") || has("talos"),
         ProbeConfigPrerequisite::KubernetesOrEtcdCredential => has("kubernetes") || has("etcd"),

@@ -17,6 +17,7 @@ mod rare_node_states;
 mod render;
 mod runner;
 mod script;
+mod systemd_units;
 mod workers;
 mod world;
 mod wrong_machine_at_address;

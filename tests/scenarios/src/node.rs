@@ -18,6 +18,7 @@ use super::logs::{NodeLogs, last_service_event, parse_back_off, parse_talos_serv
 use super::metrics::SimNodeMetrics;
 use super::probe_response::{SimResponse, parse_response};
 use super::rare_node_states::RareNodeStates;
+use super::systemd_units::SimUnits;
 use super::world::{RESPONSE_LATENCY, ScenarioWorld, parse_duration, wall_clock_at};
 use super::wrong_machine_at_address::MachineIdentityOverrides;
 
@@ -30,6 +31,8 @@ pub(super) struct SimNode {
     pub(super) unhealthy_responses: BTreeMap<ProbeKind, SimResponse>,
     /// The Talos state of each service.
     pub(super) service_states: BTreeMap<&'static str, String>,
+    units: SimUnits,
+    pub(super) is_cordoned: bool,
     /// When the kubelet last started or exited.
     kubelet_changed_at: MonotonicTime,
     name: NodeName,
@@ -87,6 +90,8 @@ impl SimNode {
             is_unreachable_only_from_defib: false,
             unhealthy_responses: BTreeMap::new(),
             service_states: ["containerd", "etcd", "kubelet"].into_iter().map(running).collect(),
+            units: SimUnits::default(),
+            is_cordoned: false,
             kubelet_changed_at: MonotonicTime(0),
             name: name.clone(),
             member_name: name.clone(),
@@ -160,6 +165,8 @@ impl SimNode {
         }
         match (component, clause) {
             ("machine", _) if clause.starts_with("stage ") => self.stage = clause["stage ".len()..].to_owned(),
+            ("systemd", _) => return Ok(self.units.apply_clause(clause)),
+            ("machine", "cordoned" | "uncordoned") => self.is_cordoned = clause == "cordoned",
             ("address", _) => return self.identity_overrides.apply_clause(clause),
             ("cluster-api", "unmarked") => self.cluster_api = ClusterApiState::default(),
             ("cluster-api", "about to replace it") => self.cluster_api.is_remediation_requested = true,
@@ -331,7 +338,7 @@ impl SimNode {
 
     pub(super) fn probe_data(&self, kind: ProbeKind, world: &ScenarioWorld, sent_at: MonotonicTime) -> ProbeData {
         match kind {
-            ProbeKind::NodeServices => self.services_data(),
+            ProbeKind::NodeServices => self.services_data(world),
             ProbeKind::NodeContainers => self.containers_data(),
             ProbeKind::KubeletLog => ProbeData::KubeletLog(KubeletLog {
                 apiserver_back_off: self.apiserver_back_off.map(|(wait_duration, logged_at)| CrashLoopBackOff {
@@ -394,7 +401,10 @@ impl SimNode {
         }
     }
 
-    fn services_data(&self) -> ProbeData {
+    fn services_data(&self, world: &ScenarioWorld) -> ProbeData {
+        if let Some(platform) = world.ssh_platform {
+            return ProbeData::NodeServices(self.units.services(platform));
+        }
         let service = |(id, state): (&&str, &String)| {
             talos::with_derived_role_and_state(NodeService {
                 last_event_message: self

@@ -127,6 +127,7 @@ impl ScenarioRunner {
             connect_only_probes,
             can_read_api_objects,
         } = setup;
+        let ssh_platform = cluster_settings.ssh_access.map(|_| cluster_settings.platform);
         let targets =
             probe_targets(cluster, &cluster_settings, &connect_only_probes, &settings.network_check_addresses);
         let topology = cluster_settings.topology.clone();
@@ -160,6 +161,7 @@ impl ScenarioRunner {
             output_lines: Vec::new(),
         };
         runner.world.api_objects.is_readable = can_read_api_objects;
+        runner.world.ssh_platform = ssh_platform;
         runner.begin_probing();
         Ok(runner)
     }

@@ -13,7 +13,7 @@ use defib_engine::observation::{
     ProbeOutcome, ProbeTarget, ReceivedLogsSummary, SnapshotInfo, SnapshotStatus, TimeoutStage, UnknownStateCause,
     VipStatus,
 };
-use defib_engine::platform::talos;
+use defib_engine::platform::{Platform, talos};
 use defib_engine::time::{MonotonicTime, UnixMs};
 
 use super::api_objects::SimApiObjects;
@@ -36,6 +36,8 @@ const PROBES_NEEDING_QUORUM: [ProbeKind; 3] =
 
 /// Everything that a probe could see.
 pub(crate) struct ScenarioWorld {
+    /// Set if defib reaches the nodes over SSH.
+    pub(crate) ssh_platform: Option<Platform>,
     pub(super) nodes: BTreeMap<NodeName, SimNode>,
     pub(super) topology: ControlPlaneTopology,
     hypervisors: SimHypervisors,
@@ -67,6 +69,7 @@ impl ScenarioWorld {
     ) -> ScenarioWorld {
         let node = |(index, name): (usize, &NodeName)| (name.clone(), SimNode::new(index as u64 + 1, name));
         ScenarioWorld {
+            ssh_platform: None,
             nodes: nodes.iter().enumerate().map(node).collect(),
             hypervisors: SimHypervisors::new(nodes),
             vip: SimResponse::Healthy,

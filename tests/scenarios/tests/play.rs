@@ -43,7 +43,10 @@ fn the_screen_has_the_commands_for_the_clusters_credentials() {
         run_scenario_file(&HUNG_API_SERVER_SCENARIO.replace("canaries 1", "credentials kubernetes etcd"));
     assert!(with_talos.contains("talosctl -n 192.0.2.2"), "{with_talos}");
     assert!(without_talos.contains("crictl") && !without_talos.contains("talosctl"), "{without_talos}");
-    assert!(without_talos.contains("| Automatic repairs are unavailable without Talos API access"), "{without_talos}");
+    assert!(
+        without_talos.contains("| Automatic repairs are unavailable without SSH or Talos access"),
+        "{without_talos}"
+    );
 }
 
 #[test]

@@ -82,6 +82,7 @@ impl KubeconfigFixture {
             cluster_api: None,
             owner_contact: None,
             runbook: None,
+            ssh: None,
         };
         KubeconfigFixture { directory, cluster }
     }

@@ -11,15 +11,12 @@ use defib_engine::observation::{
     APISERVER_POD_NAME, ContainerExit, KernelLog, KubeletLog, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome,
     TimeoutStage, UnknownStateCause, apiserver_runs_without_port_conflict,
 };
-use defib_engine::time::UnixMs;
-use defib_node_logs::parsers::disk_errors::DiskErrorCollector;
-use defib_node_logs::parsers::dmesg::OomKillCollector;
-use defib_node_logs::parsers::kernel_stalls::KernelStallCollector;
-use defib_node_logs::parsers::{apiserver_exit_reason, image_pull, klog, talos_config_apply};
+use defib_node_logs::parsers::{apiserver_exit_reason, image_pull, klog};
 use defib_system::timeout_clock::TimeoutInstant;
 use defib_transport::ProbeError;
 
 use crate::client::talos::TalosClient;
+use crate::node_driver::kernel_log::KernelLogParsers;
 
 /// Lines to read from the kubelet log. A failing kubelet writes a few lines per second, and repeats its back-off at
 /// least every 90 s.
@@ -91,40 +88,18 @@ async fn fetch_kubelet_log(client: &TalosClient, timeout: Duration) -> Result<Ku
     Ok(image_pull::merge_runtime_log(kubelet_log, &runtime_log, sent_unix_ms))
 }
 
-/// The parsers that receive each line of the kernel log.
-#[derive(Default)]
-struct KernelLogParsers {
-    oom_kills: OomKillCollector,
-    disks: DiskErrorCollector,
-    stalls: KernelStallCollector,
-    machine_config_applied_at: Option<UnixMs>,
-}
-
-impl KernelLogParsers {
-    fn push_line(&mut self, line: &str) {
-        self.machine_config_applied_at =
-            talos_config_apply::parse_config_apply_time(line).or(self.machine_config_applied_at);
-        self.oom_kills.push_line(line);
-        self.disks.push_line(line);
-        self.stalls.push_line(line);
-    }
-}
-
 async fn fetch_kernel_log(client: &TalosClient, timeout: Duration) -> Result<KernelLog, ProbeError> {
     let sent_unix_ms = current_unix_ms();
     let deadline = TimeoutInstant::now() + timeout;
-    let KernelLogParsers { oom_kills, disks, stalls, machine_config_applied_at } =
-        client.fold_kernel_log(KernelLogParsers::push_line, timeout).await?;
+    let parsers = client.fold_kernel_log(KernelLogParsers::push_line, timeout).await?;
     // The names of the killed processes are required: without them, a kill of the API server would go unnoticed.
     let remaining = deadline.saturating_duration_since(TimeoutInstant::now());
-    let pods = if oom_kills.has_kills_naming_only_a_cgroup() {
+    let pods = if parsers.oom_kills.has_kills_naming_only_a_cgroup() {
         client.kube_system_containers(remaining).await?
     } else {
         Vec::new()
     };
-    let disk_errors = disks.finish(sent_unix_ms);
-    let stalls = stalls.finish(sent_unix_ms);
-    Ok(KernelLog { disk_errors, stalls, machine_config_applied_at, ..oom_kills.finish(&pods, sent_unix_ms) })
+    Ok(parsers.finish(&pods, sent_unix_ms))
 }
 
 /// Returns the ID and exit cause of the last exited API server container. Returns `None` if an API server is running

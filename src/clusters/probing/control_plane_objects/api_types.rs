@@ -89,7 +89,14 @@ impl Lease {
 #[serde(default)]
 pub(super) struct Node {
     pub(super) metadata: ObjectMeta,
+    pub(super) spec: NodeSpec,
     status: NodeStatus,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct NodeSpec {
+    pub(super) unschedulable: bool,
 }
 
 #[derive(Debug, Default, Deserialize)]

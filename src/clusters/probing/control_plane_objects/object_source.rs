@@ -120,6 +120,7 @@ impl ObjectPoller {
         let apiserver_lease = leases.apiserver_on(node.name).map(|lease| &lease.metadata.name);
         KubeletReport {
             is_node_ready: node.object.is_ready(),
+            is_cordoned: node.object.spec.unschedulable,
             not_ready_message: node.object.not_ready_message(),
             lease_age: self.lease_ages.age(LeaseKind::Kubelet, node.name),
             apiserver_lease_age: apiserver_lease.and_then(|name| self.lease_ages.age(LeaseKind::Apiserver, name)),

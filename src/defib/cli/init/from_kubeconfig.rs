@@ -7,7 +7,6 @@
 //! `TimeoutInstant` is an instant on a clock that stops while defib is stalled. `invocation` is the start of a printed
 //! command, such as `defib --context prod`.
 
-use std::io::{IsTerminal, Write};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
@@ -23,6 +22,7 @@ use defib_clusters::discovery::{
 };
 use defib_system::timeout_clock::TimeoutInstant;
 
+use super::super::confirmation::{ask_to_continue, can_ask};
 use super::super::credentials::certificate_request::{
     print_verification_failures, read_server_ca, report_credential_setup_error, report_usage_error,
 };
@@ -49,8 +49,7 @@ struct SetupPlan<'a> {
 pub(super) fn run(args: &InitArgs, kubeconfig: &KubeconfigArgs) -> Result<(), CliExit> {
     let files = SetupFiles::new(args);
     files.check_writable().map_err(|reason| report_usage_error(&reason))?;
-    let can_ask = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
-    if !args.yes && !args.dry_run && !can_ask {
+    if !args.yes && !args.dry_run && !can_ask() {
         return Err(report_usage_error(
             "this command creates objects in the cluster, and there is no terminal to confirm that on. Use --dry-run \
              to see the plan, or --yes to apply it",
@@ -141,15 +140,6 @@ async fn omit_unverifiable_vip(client: &KubectlClient, cluster: &mut DiscoveredC
     }
 }
 
-fn ask_to_continue() -> bool {
-    // Input that was typed before the plan appeared is not an answer.
-    let _ = rustix::termios::tcflush(std::io::stdin(), rustix::termios::QueueSelector::IFlush);
-    let _ = write!(std::io::stderr(), "Continue? [y/N] ");
-    let mut answer = String::new();
-    let _ = std::io::stdin().read_line(&mut answer);
-    matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes")
-}
-
 impl SetupPlan<'_> {
     /// Prints to stdout, unless the configuration goes there.
     fn print_text(&self, text: &str) {
@@ -230,6 +220,10 @@ impl SetupPlan<'_> {
         };
         self.print_text("To check the cluster once, and then monitor it, run:");
         self.print_unwrapped(&format!("  {invocation} check\n  {invocation} run"));
+        if self.cluster.platform.kubelet_unit().is_some() {
+            self.print_text("To let defib also read the nodes' services and logs over SSH, run:");
+            self.print_unwrapped(&format!("  {invocation} node install"));
+        }
         self.print_text("To renew the certificate before it expires, run:");
         self.print_unwrapped(&format!("  {invocation} credentials renew {}", self.kubeconfig_flags()));
     }

@@ -64,8 +64,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
 
 /// Whether the API server or its kubelet reports a persistent cause that a lack of CPU or memory cannot explain.
 pub(super) fn reports_cause_besides_cpu_memory(view: &ClusterView<'_>, node: &NodeName) -> bool {
+    use PodStartFailureKind::{AdmissionRejected, ImageUnavailable, InvalidManifest};
     let problem = view.apiserver_pod_start_failure(node).map(|(problem, _)| problem.kind);
-    matches!(problem, Some(PodStartFailureKind::ImageUnavailable | PodStartFailureKind::AdmissionRejected))
+    matches!(problem, Some(ImageUnavailable | AdmissionRejected | InvalidManifest))
         || view.last_apiserver_exit(node).is_some_and(|(exit, _)| exit.cause.recurs_after_restart())
         // A CPU-starved API server also fails its `/readyz` checks, so they count only without severe starvation.
         || !describe_last_failed_checks(view, node).is_empty()

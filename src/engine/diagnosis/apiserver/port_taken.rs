@@ -21,7 +21,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If the process is an old API server, find its container ID on {node}: `talosctl -n {address} containers \
          -k`. Then terminate the container: `talosctl -n {address} restart -k ID`.",
     ],
-    kubeadm_steps_override: &[],
+    kubeadm_steps_override: &[
+        "Find the process that is listening on {node}, as root: `ss -ltnp`.",
+        "If the process is an old API server, terminate it.",
+    ],
     component: Component::Apiserver,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Risk,

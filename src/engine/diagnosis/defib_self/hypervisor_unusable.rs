@@ -73,8 +73,10 @@ fn access_problem(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
         ProbeOutcome::Unknown(UnknownStateCause::LocalError(text)) => Some(text.clone()),
         ProbeOutcome::Healthy(_)
         | ProbeOutcome::Unhealthy(_)
-        | ProbeOutcome::Unknown(UnknownStateCause::NoCredential | UnknownStateCause::UnsupportedStorageFormat(_)) => {
-            None
-        }
+        | ProbeOutcome::Unknown(
+            UnknownStateCause::NoCredential
+            | UnknownStateCause::UnsupportedStorageFormat(_)
+            | UnknownStateCause::SshSetup(_),
+        ) => None,
     }
 }

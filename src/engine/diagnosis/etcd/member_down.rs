@@ -4,6 +4,7 @@
 
 use super::voter_state::{indirect_evidence_etcd_is_down, port_refused_reason};
 use crate::diagnosis::kubeadm_steps::{END_CRASH_LOOP_BACK_OFF_STEP, READ_ETCD_LOG_STEP, READ_KUBELET_LOG_STEP};
+use crate::diagnosis::service_evidence::describe_service_fault_and_cause;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeServices, ProbeFailure, ProbeKind};
@@ -13,7 +14,7 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-member-down",
-    description: "Talos reports that etcd is not running on this node. Without Talos, the etcd port refuses \
+    description: "the node reports that etcd is not running. Without node access, the etcd port refuses \
                   connections and a second signal confirms it (the local API server fails its etcd check or is also \
                   down, or the other members receive no traffic from this member). etcd stays available while a \
                   majority of its members are running",
@@ -44,9 +45,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     if let Some(etcd) = service
         && !etcd.is_running()
     {
-        let message =
-            if etcd.last_event_message.is_empty() { String::new() } else { format!(" ({})", etcd.last_event_message) };
-        return RuleVerdict::raised(format!("Talos reports the etcd service as {}{message}", etcd.state_name))
+        return RuleVerdict::raised(describe_service_fault_and_cause(etcd))
             .mark_evidence_names_cause_if(!etcd.has_failed());
     }
     if let Some(reason) = indirect_evidence_etcd_is_down(view, node) {

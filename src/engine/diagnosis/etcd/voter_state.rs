@@ -7,6 +7,7 @@
 //! as during boot, so its member counts as unresponsive.
 
 use crate::diagnosis::apiserver::is_vip_ready;
+use crate::diagnosis::service_evidence::describe_service_fault;
 use crate::observation::{
     EtcdMembers, EtcdMetrics, EtcdStatus, NodeName, NodeServices, ProbeFailure, ProbeKind, TimeoutStage, VirtualMachine,
 };
@@ -128,7 +129,7 @@ pub(crate) fn proof_etcd_is_not_running(view: &ClusterView<'_>, node: &NodeName)
     if let Some(etcd) = service
         && !etcd.is_running()
     {
-        return Some(format!("Talos reports the etcd service as {}", etcd.state_name));
+        return Some(describe_service_fault(etcd));
     }
     match view.node_probe_data::<VirtualMachine>(node) {
         Ok(vm) if vm.state.is_off() => Some(format!("{} reports the VM as {}", vm.host, vm.state)),
@@ -140,7 +141,7 @@ pub(crate) fn proof_etcd_is_not_running(view: &ClusterView<'_>, node: &NodeName)
 /// connections, and a second signal that a firewall on this port would not cause.
 pub(crate) fn indirect_evidence_etcd_is_down(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
     if !view.lookup_node_probe(node, ProbeKind::EtcdStatus).is_connection_refused()
-        || view.node_probe_data::<NodeServices>(node).is_ok()
+        || view.node_probe_data::<NodeServices>(node).is_ok_and(|listed| !view.uses_ssh() || listed.etcd().is_some())
         // The cluster may turn out to have no etcd at all.
         || view.is_datastore_detection_pending()
     {
@@ -231,11 +232,14 @@ pub(crate) fn is_unreachable_only_from_defib(view: &ClusterView<'_>, node: &Node
 /// Explains why a refused connection leaves the member's state unknown.
 pub(crate) fn port_refused_reason(view: &ClusterView<'_>, node: &NodeName) -> UnknownVerdictReason {
     match view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::etcd) {
+        _ if view.uses_ssh() => {
+            reason!("the etcd port refuses connections, but the node does not report etcd as stopped").into()
+        }
         Some(_) => reason!("the etcd port refuses connections, but Talos reports the etcd service as running").into(),
         None => {
             let reason = view.missing_data_reason(node, ProbeKind::NodeServices);
             reason!(
-                "the etcd port refuses connections, and the etcd service state is not available from Talos ({why})",
+                "the etcd port refuses connections, and the etcd service state is not available ({why})",
                 why = reason
             )
             .into()

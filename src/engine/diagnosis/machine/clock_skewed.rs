@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use crate::diagnosis::kubeadm_steps::CHECK_CLOCK_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_threshold};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
@@ -24,7 +25,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Compare the node's clock with its NTP server: `talosctl -n {address} time`.",
         "If all nodes have the same offset, check their NTP server and the clock on defib's host: `date`.",
     ],
-    kubeadm_steps_override: &[],
+    kubeadm_steps_override: &[
+        CHECK_CLOCK_STEP,
+        "If all nodes have the same offset, check their NTP server and the clock on defib's host: `date`.",
+    ],
     component: Component::Clock,
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
@@ -72,7 +76,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     let Some(offset_ms) = machine.clock_offset_ms else {
         return RuleVerdict::Unknown(UnknownVerdictReason::MissingData(
             ProbeKind::MachineMetrics,
-            reason!("Talos did not report the node's time"),
+            reason!("the node did not report its time"),
         ));
     };
     let min_skew_ms = offset_ms.unsigned_abs().saturating_sub(machine.clock_uncertainty_ms);

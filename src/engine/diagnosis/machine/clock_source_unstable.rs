@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use super::kernel_stalled::assess_kernel_log;
+use crate::diagnosis::kubeadm_steps::CHECK_CLOCK_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{RuleScope, Severity};
 use crate::observation::{KernelLogFaultKind, ProbeKind};
@@ -20,7 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check the clock: `talosctl -n {address} time`.",
         "Check whether the hypervisor paused or migrated the VM.",
     ],
-    kubeadm_steps_override: &[],
+    kubeadm_steps_override: &[CHECK_CLOCK_STEP, "Check whether the hypervisor paused or migrated the VM."],
     component: Component::Clock,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,

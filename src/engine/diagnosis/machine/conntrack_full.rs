@@ -18,7 +18,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Stop the workload that is opening the connections, or raise `net.netfilter.nf_conntrack_max` under \
          `machine.sysctls`.",
     ],
-    kubeadm_steps_override: &[],
+    kubeadm_steps_override: &[
+        "Stop the workload that is opening the connections, or raise the sysctl `net.netfilter.nf_conntrack_max`.",
+    ],
     component: Component::Network,
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,

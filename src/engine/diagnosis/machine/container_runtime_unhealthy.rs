@@ -7,6 +7,8 @@
 //! healthy at the next success (siderolabs/talos, internal/app/machined/pkg/system/health). A busy machine occasionally
 //! fails a check, so the finding opens after four consecutive failures and closes after two consecutive successes.
 
+use crate::diagnosis::kubeadm_steps::READ_SERVICE_LOGS_STEP;
+use crate::diagnosis::service_evidence::{describe_service_fault, describe_service_fault_and_cause};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeService, NodeServices, ProbeKind};
@@ -16,15 +18,18 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "runtime-unhealthy",
-    description: "Talos reports that containerd (the `cri` or `containerd` service) is not running or is failing its \
-                  health check. Pods cannot start or stop on this node",
+    description: "the container runtime (on Talos, the `cri` or `containerd` service) is not running or is \
+                  failing its health check. Pods cannot start or stop on this node",
     title: "the container runtime on {node} is unhealthy",
     troubleshooting_steps: &[
         "Check the logs of the failing service: `talosctl -n {address} logs cri` or `talosctl -n {address} logs \
          containerd`.",
         "If the runtime does not recover, reboot the node: `talosctl -n {address} reboot`.",
     ],
-    kubeadm_steps_override: &[],
+    kubeadm_steps_override: &[
+        READ_SERVICE_LOGS_STEP,
+        "Unless {node} is under maintenance, restart the runtime: `systemctl restart containerd`.",
+    ],
     component: Component::ContainerRuntime,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
@@ -45,14 +50,13 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
         Ok(services) => services,
         Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    if services.container_runtimes().next().is_none() {
+    // k3s and RKE2 start the runtime themselves.
+    if services.container_runtimes().next().is_none() && !view.uses_ssh() {
         return RuleVerdict::Unknown(reason!("Talos does not list a container runtime service").into());
     }
     match find_unhealthy_runtime(services) {
         None => RuleVerdict::ConditionAbsent,
-        Some(service) if !service.is_running() => {
-            RuleVerdict::raised(format!("Talos reports the {} service as {}", service.id, service.state_name))
-        }
+        Some(service) if !service.is_running() => RuleVerdict::raised(describe_service_fault_and_cause(service)),
         Some(service) if view.is_one_shot_check => RuleVerdict::Unknown(
             reason!(
                 "{service} failed its last health check; a one-time check cannot tell whether the failure is \
@@ -61,9 +65,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
             )
             .into(),
         ),
-        Some(service) => {
-            RuleVerdict::raised(format!("Talos reports the {} service as running but unhealthy", service.id))
-        }
+        Some(service) => RuleVerdict::raised(describe_service_fault(service)),
     }
 }
 

@@ -40,10 +40,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Cpu,
     failure_mode: FailureMode::Slow,
     severity: Severity::Risk,
-    tags: &[
-        RuleTag::PluralTitle("{node} are starved of CPU by the hypervisor"),
-        RuleTag::OnsetUncertainty(ONSET_UNCERTAINTY),
-    ],
+    tags: &[RuleTag::PluralTitle("{node} are starved of CPU by the hypervisor")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics, ProbeKind::HypervisorVm, ProbeKind::HypervisorHost],
     debounce_timing: DebounceTiming::open_after_ms(5_000).close_after_ms(15_000),
@@ -105,7 +102,7 @@ const PRESSURE_WINDOW: Duration = Duration::from_secs(10);
 
 /// The interval between two samples (10 s), plus the time that a starved machine's average needs beyond
 /// [`PRESSURE_WINDOW`] to reach the threshold.
-const ONSET_UNCERTAINTY: Duration = Duration::from_secs(15);
+const PRESSURE_ONSET_UNCERTAINTY: Duration = Duration::from_secs(15);
 
 /// How much CPU time a machine lacks, in percent of time.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -196,13 +193,12 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     }
     let host_load = describe_host_load(view, node).unwrap_or_default();
     let limit_hint = describe_cpu_limit(view, node).unwrap_or_default();
-    let onset_age = match starvation {
-        CpuStarvation::Steal(_) => view
-            .observations
-            .sample_windows
-            .cpu_steal_started_at(node)
-            .map_or(Duration::ZERO, |at| view.now.duration_since(at)),
-        CpuStarvation::Pressure(_) => PRESSURE_WINDOW,
+    let (onset_age, onset_uncertainty) = match starvation {
+        CpuStarvation::Steal(_) => {
+            let started_at = view.observations.sample_windows.cpu_steal_started_at(node);
+            (started_at.map_or(Duration::ZERO, |at| view.now.duration_since(at)), Duration::ZERO)
+        }
+        CpuStarvation::Pressure(_) => (PRESSURE_WINDOW, PRESSURE_ONSET_UNCERTAINTY),
     };
     RuleVerdict::raised(format!(
         "{} is {percent:.0}% ({}){host_load}{limit_hint}",
@@ -210,6 +206,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         describe_crossed_percent_threshold(percent, limit, clear_limit)
     ))
     .with_time_since_onset(onset_age)
+    .with_onset_uncertainty(onset_uncertainty)
     .explains_faults_regardless_of_onset_if(starvation.is_severe(view))
 }
 

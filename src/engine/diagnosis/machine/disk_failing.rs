@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use crate::diagnosis::kubeadm_steps::READ_KERNEL_LOG_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
@@ -22,7 +23,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check the kernel log: `talosctl -n {address} dmesg`.",
         "Take an etcd snapshot now: `defib snapshot`. Then replace the disk.",
     ],
-    kubeadm_steps_override: &[],
+    kubeadm_steps_override: &[
+        READ_KERNEL_LOG_STEP,
+        "Take an etcd snapshot now: `defib snapshot`. Then replace the disk.",
+    ],
     component: Component::Disk,
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,

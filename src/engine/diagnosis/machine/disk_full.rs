@@ -6,6 +6,7 @@
 //! it on an empty disk.
 
 use super::disk_space_low;
+use crate::diagnosis::kubeadm_steps::CHECK_DISK_USAGE_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
@@ -22,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check disk usage: `talosctl -n {address} usage /var --depth 2`.",
         "Free up space now, or expand the disk.",
     ],
-    kubeadm_steps_override: &[],
+    kubeadm_steps_override: &[CHECK_DISK_USAGE_STEP, "Free up space now, or expand the disk."],
     component: Component::Disk,
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,

@@ -5,6 +5,7 @@
 //! (`imagefs.available`). Ignores pod volumes. This finding is never the cause of another, because processes on the
 //! node can still write (see `machine-disk-full`).
 
+use crate::diagnosis::kubeadm_steps::CHECK_DISK_USAGE_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
@@ -18,7 +19,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
                   space. If the disk fills up, etcd exits",
     title: "a disk on {node} is almost full",
     troubleshooting_steps: &["Check disk usage: `talosctl -n {address} usage /var --depth 2`."],
-    kubeadm_steps_override: &[],
+    kubeadm_steps_override: &[CHECK_DISK_USAGE_STEP],
     component: Component::Disk,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,

@@ -66,6 +66,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
         if matches!(lookup, ProbeLookup::NotConfigured) || lookup.is_port_open_without_credential() {
             continue;
         }
+        if kind == ProbeKind::NodeServices && view.is_ssh_failing(node) {
+            continue;
+        }
         match lookup.failure() {
             Some(failure) if failure.is_process_unresponsive() => {
                 // An etcd probe proxied through a hung Talos also times out: that is one hung process, not two.

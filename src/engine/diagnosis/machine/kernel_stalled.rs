@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use crate::diagnosis::kubeadm_steps::READ_KERNEL_LOG_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{KernelLogFaultKind, ProbeKind};
@@ -22,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check the kernel log for stack traces: `talosctl -n {address} dmesg`.",
         "Check the node's disk and the load on its host.",
     ],
-    kubeadm_steps_override: &[],
+    kubeadm_steps_override: &[READ_KERNEL_LOG_STEP, "Check the node's disk and the load on its host."],
     component: Component::Kernel,
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,

@@ -1,16 +1,18 @@
 //! The node reports that the kubelet does not run.
 
+use crate::diagnosis::kubeadm_steps::{READ_SERVICE_LOGS_STEP, RESTART_KUBELET_STEP};
+use crate::diagnosis::service_evidence::describe_service_fault_and_cause;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::{NodeService, NodeServices, ProbeKind};
+use crate::observation::{NodeServices, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "kubelet-down",
-    description: "Talos reports that the kubelet is not running. If the API server on this node crashes, it will not \
-                  be restarted",
+    description: "the kubelet is not running. On k3s and RKE2, this is the `k3s` or `rke2-server` service. If the API \
+                  server on this node crashes, it will not be restarted",
     title: "the kubelet on {node} is not running",
     troubleshooting_steps: &[
         "Check the service status: `talosctl -n {address} service kubelet`. If the kubelet was running earlier, \
@@ -18,7 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Unless the node is being upgraded or rebooted, start the kubelet: `talosctl -n {address} service kubelet \
          start`.",
     ],
-    kubeadm_steps_override: &[],
+    kubeadm_steps_override: &[READ_SERVICE_LOGS_STEP, RESTART_KUBELET_STEP],
     component: Component::Kubelet,
     failure_mode: FailureMode::Exited,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
@@ -39,12 +41,12 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
     };
     match services.kubelet() {
         Some(kubelet) if kubelet.is_running() => RuleVerdict::ConditionAbsent,
-        Some(kubelet @ NodeService { state_name, last_event_message, .. }) => {
-            let detail = if last_event_message.is_empty() { String::new() } else { format!(" ({last_event_message})") };
+        Some(kubelet) => {
             // Unless the kubelet failed, its state is explanation enough, so no unrelated warning is blamed for it.
-            RuleVerdict::raised(format!("Talos reports the kubelet as {state_name}{detail}"))
+            RuleVerdict::raised(describe_service_fault_and_cause(kubelet))
+                .mark_starts_etcd_if(view.uses_ssh() && services.etcd().is_none_or(|etcd| etcd.id != "etcd.service"))
                 .mark_evidence_names_cause_if(!kubelet.has_failed())
         }
-        None => RuleVerdict::Unknown(reason!("Talos does not list a kubelet service").into()),
+        None => RuleVerdict::Unknown(reason!("the node does not list a kubelet service").into()),
     }
 }

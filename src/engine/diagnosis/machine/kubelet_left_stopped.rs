@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use crate::action::RestartableService;
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, NodeServices, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
@@ -31,7 +31,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Kubelet,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
-    tags: &[],
+    tags: &[RuleTag::RequiresTalos],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::MachineMetrics],
     // Between stop and start, Talos briefly reports the same state. The repair's preflight checks again.
@@ -48,7 +48,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
         Ok(None) => RuleVerdict::ConditionAbsent,
         Ok(Some((restart, state))) => RuleVerdict::raised(format!(
             "{id} is stopped ({state}) because defib's restart {run} was interrupted",
-            id = service.talos_service_id(),
+            id = service.name(),
             run = restart.run_id,
         )),
     }
@@ -67,23 +67,22 @@ pub(crate) fn find_interrupted_restart<'a>(
     let Some(restart) = view.action_ledger.interrupted_restart(view.cluster, node, view.clock_reading()) else {
         return Ok(None);
     };
-    if restart.service != service {
+    // systemd completes a restart without its caller.
+    if restart.service != service || view.uses_ssh() {
         return Ok(None);
     }
     let services = view.node_probe_data::<NodeServices>(node)?;
-    let status = match service {
-        RestartableService::Kubelet => services.kubelet(),
-    };
-    let status = status
-        .ok_or_else(|| reason!("Talos does not list a {service} service", service = service.talos_service_id()))?;
+    let status = services
+        .kubelet()
+        .ok_or_else(|| reason!("Talos does not list a {service} service", service = service.name()))?;
     if !status.is_stopped() {
         return Ok(None);
     }
     let node_time =
         view.time_on_node_clock(node).ok_or_else(|| view.missing_data_reason(node, ProbeKind::MachineMetrics))?;
-    let stopped_at = status.started_or_exited_at.ok_or_else(|| {
-        reason!("Talos does not report when {service} last ran", service = service.talos_service_id())
-    })?;
+    let stopped_at = status
+        .started_or_exited_at
+        .ok_or_else(|| reason!("Talos does not report when {service} last ran", service = service.name()))?;
     // The restart stops the service just after its reservation. A stop at any other time was not caused by defib.
     let stopped_for = node_time.duration_since(stopped_at);
     let stopped_by_defib = stopped_for <= restart.age + MAX_STOP_DELAY && restart.age <= stopped_for + MAX_STOP_DELAY;

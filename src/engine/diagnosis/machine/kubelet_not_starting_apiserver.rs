@@ -7,9 +7,10 @@
 //! relisting its containers (`PLEG is not healthy`), and longer than a typical image pull.
 
 use super::container_runtime_unhealthy::find_unhealthy_runtime;
+use crate::diagnosis::kubeadm_steps::{READ_SERVICE_LOGS_STEP, RESTART_KUBELET_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
-use crate::observation::{NodeService, NodeServices, ProbeKind};
+use crate::observation::{BootStage, ManualChange, NodeService, NodeServices, ProbeKind};
 use crate::reason::reason;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -23,11 +24,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check the kubelet logs: `talosctl -n {address} logs kubelet`.",
         "Restart the kubelet: `talosctl -n {address} service kubelet restart`.",
     ],
-    kubeadm_steps_override: &[],
+    kubeadm_steps_override: &[READ_SERVICE_LOGS_STEP, RESTART_KUBELET_STEP],
     component: Component::Kubelet,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
-    tags: &[RuleTag::RequiresTalos],
+    tags: &[RuleTag::RequiresNodeAccess],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::NodeContainers, ProbeKind::KubeletLog, ProbeKind::Apiserver],
     debounce_timing: DebounceTiming::open_after_ms(180_000),
@@ -55,8 +56,10 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
     // Talos gives the kubelet no static pod before the node's etcd has been healthy.
     let was_never_ready = |etcd: &NodeService| !etcd.is_running() || !is_healthy(etcd) && !etcd.was_healthy_since_start;
     let pod_withheld = services.and_then(NodeServices::etcd).is_some_and(was_never_ready);
-    let is_explained =
-        pod_withheld || view.apiserver_back_off(node).is_some() || view.apiserver_pod_start_failure(node).is_some();
+    let is_explained = pod_withheld
+        || view.boot_stage(node) == Ok(&BootStage::ManualChange(ManualChange::ManifestMissing))
+        || view.apiserver_back_off(node).is_some()
+        || view.apiserver_pod_start_failure(node).is_some();
     if !kubelet.is_some_and(is_healthy)
         || services.is_some_and(|services| find_unhealthy_runtime(services).is_some())
         || is_explained

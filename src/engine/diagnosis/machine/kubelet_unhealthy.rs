@@ -1,6 +1,8 @@
 //! The kubelet runs, but fails its health check. A busy node occasionally fails one check, so the finding opens only
 //! after four consecutive failures.
 
+use crate::diagnosis::kubeadm_steps::{READ_SERVICE_LOGS_STEP, RESTART_KUBELET_STEP};
+use crate::diagnosis::service_evidence::describe_service_fault;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeServices, ProbeKind};
@@ -9,14 +11,14 @@ use crate::state::view::ClusterView;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "kubelet-unhealthy",
-    description: "Talos reports that the kubelet is running but failing its health check. The node becomes NotReady. \
+    description: "the kubelet is running but failing its health check. The node becomes NotReady. \
                   If the API server on this node crashes, the kubelet may not restart it",
     title: "the kubelet on {node} is failing its health check",
     troubleshooting_steps: &[
         "Check the kubelet logs: `talosctl -n {address} logs kubelet`.",
         "If the logs show no cause, restart the kubelet: `talosctl -n {address} service kubelet restart`.",
     ],
-    kubeadm_steps_override: &[],
+    kubeadm_steps_override: &[READ_SERVICE_LOGS_STEP, RESTART_KUBELET_STEP],
     component: Component::Kubelet,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
@@ -47,5 +49,5 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
             .into(),
         );
     }
-    RuleVerdict::raised("Talos reports the kubelet as running but unhealthy".to_owned())
+    RuleVerdict::raised(describe_service_fault(kubelet))
 }

@@ -29,7 +29,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         RESIZE_VM_STEP,
         RAISE_MEMORY_REQUEST_STEP,
     ],
-    kubeadm_steps_override: &[],
+    kubeadm_steps_override: &[
+        "{see-users}: `ps -eo rss,comm --sort -rss | head` on {node}. If a process keeps growing, adding memory only \
+         buys time.",
+        RESIZE_VM_STEP,
+    ],
     component: Component::Memory,
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,
@@ -74,7 +78,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     let Some(percent) = available.saturating_mul(100).checked_div(total) else {
         return RuleVerdict::Unknown(UnknownVerdictReason::MissingData(
             ProbeKind::MachineMetrics,
-            reason!("Talos did not report memory metrics"),
+            reason!("the node did not report memory metrics"),
         ));
     };
     let limit = view.threshold_as_integer(&RAISE_BELOW_AVAILABLE_PERCENT);

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use super::kernel_stalled::assess_kernel_log;
+use crate::diagnosis::kubeadm_steps::READ_KERNEL_LOG_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{RuleScope, Severity};
 use crate::observation::{KernelLogFaultKind, ProbeKind};
@@ -18,7 +19,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Find the affected NIC in the kernel log: `talosctl -n {address} dmesg`.",
         "Disable offloading (TSO, GSO) and power saving on the NIC, or use a different NIC.",
     ],
-    kubeadm_steps_override: &[],
+    kubeadm_steps_override: &[
+        READ_KERNEL_LOG_STEP,
+        "Disable offloading (TSO, GSO) and power saving on the NIC, or use a different NIC.",
+    ],
     component: Component::Network,
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,

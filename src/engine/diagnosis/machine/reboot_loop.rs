@@ -4,6 +4,7 @@
 //! zero, because the reported boot time moves with the machine's clock. Source: incident A (see `docs/incidents`),
 //! whose operators asked for watchdogs; a watchdog reset should be visible.
 
+use crate::diagnosis::kubeadm_steps::READ_KERNEL_LOG_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
@@ -19,7 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     troubleshooting_steps: &[
         "Check the kernel log: `talosctl -n {address} dmesg`. Also check the node's power supply and hypervisor.",
     ],
-    kubeadm_steps_override: &[],
+    kubeadm_steps_override: &[READ_KERNEL_LOG_STEP, "Check the node's power supply and hypervisor."],
     component: Component::Machine,
     failure_mode: FailureMode::ExhaustedOrErroring,
     severity: Severity::Risk,

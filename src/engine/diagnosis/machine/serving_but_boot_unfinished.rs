@@ -23,7 +23,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Machine,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
-    tags: &[RuleTag::PluralTitle("{node} have not finished booting and will reboot automatically")],
+    tags: &[
+        RuleTag::RequiresTalos,
+        RuleTag::PluralTitle("{node} have not finished booting and will reboot automatically"),
+    ],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::BootStage],
     // Other services may still pull their images.

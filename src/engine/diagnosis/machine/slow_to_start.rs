@@ -25,7 +25,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Machine,
     failure_mode: FailureMode::Unavailable,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
-    tags: &[RuleTag::PluralTitle("{node} are taking too long to boot or reboot")],
+    tags: &[RuleTag::RequiresTalos, RuleTag::PluralTitle("{node} are taking too long to boot or reboot")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::BootStage],
     // A boot takes a minute or two, and an upgrade first drains the node.

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{KernelLogFault, KernelLogFaultKind, NodeName, ProbeKind};
 use crate::state::view::ClusterView;
@@ -26,7 +26,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Kubelet,
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
-    tags: &[],
+    tags: &[RuleTag::RequiresTalos],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::KernelLog, ProbeKind::NodeContainers],
     // A controller may fail once while the machine boots.

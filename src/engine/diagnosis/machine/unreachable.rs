@@ -42,6 +42,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
     for &kind in DIRECT_PROBES {
         match view.lookup_node_probe(node, kind) {
             ProbeLookup::NotConfigured => {}
+            _ if kind == ProbeKind::NodeServices && view.is_ssh_failing(node) => {}
             ProbeLookup::Fresh(observation) if observation.outcome.has_responded() => {
                 return RuleVerdict::ConditionAbsent;
             }
@@ -56,6 +57,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
         None if !failures.is_empty() => {
             let stage_note = match view.last_known_boot_stage(node) {
                 Some(BootStage::Running) | None => String::new(),
+                Some(stage) if view.uses_ssh() => format!("; the node was last seen {stage}"),
                 Some(stage) => format!("; Talos last reported the node as \"{stage}\""),
             };
             let is_planned = !stage_note.is_empty();

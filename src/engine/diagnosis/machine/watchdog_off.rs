@@ -29,7 +29,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::Machine,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
-    tags: &[RuleTag::PluralTitle("{node} have no watchdog to recover from a freeze")],
+    tags: &[RuleTag::RequiresTalos, RuleTag::PluralTitle("{node} have no watchdog to recover from a freeze")],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics],
     debounce_timing: DebounceTiming::open_after_ms(60_000),

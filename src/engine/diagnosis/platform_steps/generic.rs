@@ -16,6 +16,7 @@ pub(super) static STEPS: &[(StepTopic, &str)] = &[
         "If the component is a static pod and stays in CrashLoopBackOff after you fix the cause, restart the kubelet \
          to reset the backoff.",
     ),
+    (StepTopic::RestartKubelet, "Fix any cause that the logs show, then restart the kubelet on {node}."),
     (StepTopic::ApiserverLog, "Check the API server logs on {node}. Look for the last error before an exit."),
     (
         StepTopic::ControllerManagerLog,

@@ -38,6 +38,7 @@ const K3S_ONLY_STEPS: &[(StepTopic, &str)] = &[
     (StepTopic::SchedulerLog, CHECK_CONTROLLER_LOGS),
     (StepTopic::EtcdLog, "Check the k3s logs on {node}, which include etcd: `journalctl -u k3s -n 100 --no-pager`."),
     (StepTopic::RestartApiserver, RESTART_K3S),
+    (StepTopic::RestartKubelet, RESTART_K3S),
     (StepTopic::RestartEtcd, RESTART_K3S),
     (
         StepTopic::VipLog,

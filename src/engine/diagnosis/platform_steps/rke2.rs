@@ -24,6 +24,11 @@ pub(super) static STEPS: LazyLock<DistributionSteps> = LazyLock::new(|| Distribu
 
 const RKE2_ONLY_STEPS: &[(StepTopic, &str)] = &[
     (
+        StepTopic::RestartKubelet,
+        "Fix any cause that the logs show. If the other server nodes are healthy, restart RKE2 on {node}, as root: \
+         `systemctl restart --no-block rke2-server`.",
+    ),
+    (
         StepTopic::KubeletLog,
         "On the affected node, as root, check the RKE2 and kubelet logs: `journalctl -u rke2-server -u \
          rke2-agent -n 100 --no-pager` and `tail -n 100 /var/lib/rancher/rke2/agent/logs/kubelet.log`.",

@@ -61,7 +61,7 @@ fn assert_no_step(is_wrong: impl Fn(ClusterEnvironment, &DiagnosisRule, &str) ->
     let mut wrong = std::collections::BTreeMap::new();
     for environment in ClusterEnvironment::all() {
         for rule in ALL_RULES {
-            if rule.needs_talos_credential() && !environment.has_talos_credential || needs_proxmox(rule) {
+            if !rule.can_open_in(environment) || needs_proxmox(rule) {
                 continue;
             }
             for step in rule.next_steps(environment, &TemplateVars::default()) {
@@ -153,7 +153,7 @@ fn an_unready_apiserver_points_to_a_datastore_that_defib_cannot_see() {
 #[test]
 fn every_rule_has_one_to_three_steps() {
     for environment in ClusterEnvironment::all() {
-        for rule in ALL_RULES.iter().filter(|rule| environment.has_talos_credential || !rule.needs_talos_credential()) {
+        for rule in ALL_RULES.iter().filter(|rule| rule.can_open_in(environment)) {
             let steps = rule.next_steps(environment, &TemplateVars::default());
             let are_sentences = steps.iter().all(|step| step.ends_with('.'));
             assert!((1..=3).contains(&steps.len()) && are_sentences, "{} in {environment:?}", rule.name);

@@ -86,7 +86,12 @@ impl ControlPlaneTopology {
         if queries_etcd(kind) {
             return node.map_or(self.has_etcd(), |node| self.runs_etcd(node));
         }
-        !queries_apiserver(kind) || node.is_none_or(|node| self.runs_apiserver(node))
+        // These probes look for the API server's static pod, which k3s does not have.
+        let needs_static_pod = matches!(kind, ProbeKind::NodeContainers | ProbeKind::KubeletLog);
+        if needs_static_pod && self.distribution == Some(Platform::K3s) {
+            return false;
+        }
+        !(needs_static_pod || queries_apiserver(kind)) || node.is_none_or(|node| self.runs_apiserver(node))
     }
 }
 

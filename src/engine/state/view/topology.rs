@@ -11,6 +11,16 @@ impl<'a> ClusterView<'a> {
         self.detected_platform().unwrap_or(self.settings.platform)
     }
 
+    /// Whether defib reaches the nodes over SSH.
+    pub fn uses_ssh(&self) -> bool {
+        self.settings.ssh_access.is_some()
+    }
+
+    /// Whether SSH is configured and returns no data. That says nothing about the node: a jump host may be the cause.
+    pub(crate) fn is_ssh_failing(&self, node: &NodeName) -> bool {
+        self.uses_ssh() && self.lookup_node_probe(node, ProbeKind::NodeServices).probe_data().is_none()
+    }
+
     /// The platform that the API server's version shows, if the configuration leaves it open.
     pub(crate) fn detected_platform(&self) -> Option<Platform> {
         if self.settings.topology.distribution.is_some() || self.settings.platform == Platform::Talos {

@@ -63,7 +63,7 @@ impl<'a> ClusterView<'a> {
             return None;
         }
         if self.settings.enabled_probes.contains(&ProbeKind::MachineIdentity) {
-            return self.vip_holder_from_talos();
+            return self.vip_holder_from_nodes();
         }
         let vip = self.lookup_probe(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip);
         if !vip.is_connection_refused() {
@@ -89,12 +89,12 @@ impl<'a> ClusterView<'a> {
         match self.lookup_probe(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip).probe_data() {
             Some(_) => self.observations.sample_windows.last_vip_holder_by_certificate(),
             None if self.has_load_balancer() => None,
-            None => self.vip_holder_from_talos(),
+            None => self.vip_holder_from_nodes(),
         }
     }
 
     /// Returns the only node that reports having the VIP. `None` if no node does, or several do during a move.
-    pub fn vip_holder_from_talos(&self) -> Option<&'a NodeName> {
+    pub fn vip_holder_from_nodes(&self) -> Option<&'a NodeName> {
         self.only_node_where(|node| {
             self.node_probe_data::<MachineIdentity>(node).is_ok_and(|identity| identity.holds_vip == Some(true))
         })

@@ -226,9 +226,8 @@ fn how_to_check(unknown: &UnevaluableRule, rule: &DiagnosisRule, distribution: O
         return None;
     }
     Some(match innermost_reason(&unknown.reason) {
-        // Only Talos nodes have this credential.
         UnknownVerdictReason::NotConfigured(probe)
-            if probe.spec().config_prerequisite == ProbeConfigPrerequisite::TalosCredential =>
+            if probe.spec().config_prerequisite == ProbeConfigPrerequisite::NodeAccess =>
         {
             match distribution {
                 Some(Platform::Talos) => format!("add `talos` to defib.yaml so that defib can check {component}"),

@@ -33,7 +33,11 @@ fn commands_name_the_cluster_if_several_are_configured() {
             node,
             trigger_finding,
             check_results,
-            test_evidence: PlaybookTestEvidence::LabTested { test_name: "", success_rate: "" },
+            test_evidence: PlaybookTestEvidence::LabTested {
+                is_tested_on_kubeadm: false,
+                test_name: "",
+                success_rate: "",
+            },
         }];
         build_headline(
             cluster_info.with_operating_mode(OperatingMode::Ask),
@@ -339,7 +343,8 @@ fn the_approval_of_a_proven_playbook_is_the_first_step() {
     let node = "cp1".to_owned();
     let trigger_finding = finding_key("vip-lost");
     let check_results = SafetyCheckResults::default();
-    let test_evidence = PlaybookTestEvidence::LabTested { test_name: "", success_rate: "" };
+    let test_evidence =
+        PlaybookTestEvidence::LabTested { is_tested_on_kubeadm: false, test_name: "", success_rate: "" };
     let playbook_decisions = vec![PlaybookDecision {
         playbook: playbook.clone(),
         node: node.clone(),
@@ -435,7 +440,8 @@ fn recover_step_is_not_duplicated() {
     let playbook = "reclaim-space".to_owned();
     let node = "cp1".to_owned();
     let trigger_finding = finding_key("etcd-no-space");
-    let test_evidence = PlaybookTestEvidence::LabTested { test_name: "", success_rate: "" };
+    let test_evidence =
+        PlaybookTestEvidence::LabTested { is_tested_on_kubeadm: false, test_name: "", success_rate: "" };
     let playbook_decisions = vec![PlaybookDecision {
         playbook,
         node,

@@ -70,7 +70,7 @@ fn missing_credential_key(unknown: &UnevaluatedFindingJson) -> Option<&'static s
         ProbeConfigPrerequisite::EtcdCredential
         | ProbeConfigPrerequisite::EtcdOrTalosCredential
         | ProbeConfigPrerequisite::EtcdMetricsPort => Some("etcd"),
-        ProbeConfigPrerequisite::TalosCredential => Some("talos"),
+        ProbeConfigPrerequisite::NodeAccess => Some("talos"),
         _ => None,
     }
 }

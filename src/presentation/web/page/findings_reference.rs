@@ -3,7 +3,7 @@
 //!
 //! A *stack layer* is a level of the control plane, such as the machine, etcd or the VIP.
 
-use defib_engine::diagnosis::{self, ClusterEnvironment, DiagnosisRule, TemplateVars};
+use defib_engine::diagnosis::{self, ClusterEnvironment, DiagnosisRule, RuleTag, TemplateVars};
 use defib_engine::finding::StackLayer;
 use maud::{Markup, html};
 
@@ -54,11 +54,20 @@ fn steps_by_cluster<'a>(
     rule: &DiagnosisRule,
     clusters: &'a [ClusterSummary],
 ) -> Vec<(Vec<&'static str>, Vec<&'a str>)> {
-    let can_open = |environment: ClusterEnvironment| environment.has_talos_credential || !rule.needs_talos_credential();
-    let affected = clusters.iter().filter(|cluster| can_open(cluster.environment));
+    let affected = clusters.iter().filter(|cluster| rule.can_open_in(cluster.environment));
     group_by_key(
         affected.map(|cluster| (rule.next_steps(cluster.environment, &TemplateVars::default()), cluster.name.as_str())),
     )
+}
+
+fn required_node_access(rule: &DiagnosisRule) -> &'static str {
+    if rule.has_tag(RuleTag::RequiresTalos) {
+        "a Talos credential"
+    } else if rule.has_tag(RuleTag::RequiresSsh) {
+        "SSH access"
+    } else {
+        "a Talos credential or SSH access"
+    }
 }
 
 fn finding_card(rule: &DiagnosisRule, clusters: &[ClusterSummary]) -> Markup {
@@ -74,8 +83,8 @@ fn finding_card(rule: &DiagnosisRule, clusters: &[ClusterSummary]) -> Markup {
                 (components::capitalize(&fill_placeholders(rule.title))) " " code { (rule.name) }
             }
             p { (components::render_inline_code(&components::capitalize(rule.description))) "." }
-            @if groups.is_empty() && rule.needs_talos_credential() {
-                p.quiet { "defib can report this finding only with a Talos credential." }
+            @if groups.is_empty() && !rule.can_open_in(ClusterEnvironment::default()) {
+                p.quiet { "defib can report this finding only with " (required_node_access(rule)) "." }
             }
             @for (steps, names) in &groups {
                 @if names.len() < clusters.len() { p { "On " (names.join(", ")) ":" } }

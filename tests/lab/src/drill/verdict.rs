@@ -215,7 +215,7 @@ pub(super) fn evaluate_drill(input: &DrillEvaluationInput) -> DrillVerdict {
         has_passed: violations.is_empty() && input.api_ready_at.is_some() && input.vip_restored_at.is_some(),
         root_cause: longest_reported_root_cause(
             &input.journal,
-            |incident| incident.findings.iter().any(|finding| finding.finding_name == VIP_LOST_FINDING),
+            includes_lost_vip,
             input.fault_ended_at,
             input.vip_restored_at.unwrap_or(UnixMs::MAX),
         ),
@@ -300,6 +300,10 @@ fn check_expected_actions(input: &DrillEvaluationInput, expected: &[ExpectedActi
     if !input.journal.records.iter().any(is_blocker_before_fault_end) {
         violations.push("defib recorded no hold before the contention was over".to_owned());
     }
+}
+
+pub(super) fn includes_lost_vip(incident: &DrillIncident) -> bool {
+    incident.findings.iter().any(|finding| finding.finding_name == VIP_LOST_FINDING)
 }
 
 /// When the first finding was raised.

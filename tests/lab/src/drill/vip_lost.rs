@@ -129,7 +129,7 @@ fn evaluate(
         has_passed: violations.is_empty(),
         root_cause: verdict::longest_reported_root_cause(
             journal,
-            verdict::VIP_LOST_FINDING,
+            verdict::includes_lost_vip,
             times.first_fault_at,
             times.vip_restored_at,
         ),

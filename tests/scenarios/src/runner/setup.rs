@@ -9,7 +9,7 @@ use defib_engine::action::ActionRiskLevel;
 use defib_engine::diagnosis;
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::settings::{ClusterSettings, Datastore, NodeRoles, OperatingMode, VipProvider};
-use defib_engine::observation::{NodeName, ProbeConfigPrerequisite, ProbeKind};
+use defib_engine::observation::{NodeAccessLevel, NodeName, ProbeConfigPrerequisite, ProbeKind};
 use defib_engine::platform::Platform;
 use defib_engine::playbook::Playbook;
 use defib_engine::safety::maintenance_window::MaintenanceWindow;
@@ -79,6 +79,8 @@ impl ClusterSetup {
                 settings.network_check_addresses = (1..=count).map(|number| format!("192.0.2.25{number}")).collect();
             }
             ["api", "permissions"] => self.can_read_api_objects = true,
+            ["ssh", "reader"] => self.use_ssh(NodeAccessLevel::Read),
+            ["ssh", "operator"] => self.use_ssh(NodeAccessLevel::RestartAndReboot),
             ["observe"] => settings.mode = OperatingMode::Observe,
             ["ask"] => settings.mode = OperatingMode::Ask,
             ["act"] => settings.mode = OperatingMode::Act,
@@ -107,6 +109,14 @@ impl ClusterSetup {
             words => apply_topology_clause(cluster_settings, words).ok_or(format!("a cluster knows no `{clause}`"))?,
         }
         Ok(())
+    }
+
+    /// Replaces the Talos credential with SSH keys.
+    fn use_ssh(&mut self, access: NodeAccessLevel) {
+        self.configured_credentials.retain(|name| *name != "talos");
+        self.can_read_api_objects = true;
+        self.cluster_settings.ssh_access = Some(access);
+        self.cluster_settings.enabled_probes.insert(ProbeKind::ControlPlaneObjects);
     }
 
     /// Keeps only the probes that are possible with these credentials.

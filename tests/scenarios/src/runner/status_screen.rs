@@ -43,7 +43,7 @@ impl ScenarioRunner {
         let has_talos = settings
             .enabled_probes
             .iter()
-            .any(|kind| kind.spec().config_prerequisite == ProbeConfigPrerequisite::TalosCredential);
+            .any(|kind| kind.spec().config_prerequisite == ProbeConfigPrerequisite::NodeAccess);
         let default_platform = if has_talos { Platform::Talos } else { Platform::Kubeadm };
         let platform = settings.topology.distribution.unwrap_or(default_platform);
         MonitoredClusterInfo {

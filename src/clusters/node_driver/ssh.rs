@@ -1,0 +1,152 @@
+//! The [`NodeDriver`] for kubeadm, k3s and RKE2 nodes. It sends fixed verbs to a shell script on the node
+//! (`deploy/node/defib-node.sh`) through the system's `ssh`.
+//!
+//! Probes use two lasting sessions with the read-only key. Each action uses a new session with the operator key.
+
+mod channel;
+pub mod installation;
+mod login;
+mod probes;
+pub mod responses;
+#[cfg(test)]
+mod script_tests;
+mod session;
+#[cfg(test)]
+mod tests;
+pub mod units;
+
+use std::net::IpAddr;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use defib_config::{ClusterConfig, NodeConfig, SshConfig, VipConfig};
+use defib_engine::interface::record::StepOutcome;
+use defib_engine::observation::{MachineIdentity, ProbeAccessRoute, ProbeKind, ProbeOutcome};
+use defib_engine::platform::Platform;
+use defib_system::timeout_clock::{self, TimeoutInstant};
+use defib_transport::ProbeError;
+
+use self::channel::SshChannel;
+pub use self::login::SshRole;
+use self::session::{ScriptSession, last_line};
+use super::{NodeDriver, NodeOperation, NodeOperationRequest};
+use crate::hypervisor::DriverFuture;
+
+/// The statuses of `timeout` after it has ended a command, which may already have had its effect.
+const TIMED_OUT_STATUSES: [u16; 2] = [124, 137];
+/// A step starts with the login, which must end this soon after the permit expires. A loaded node needs over 2 s.
+const LOGIN_GRACE_PERIOD: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub struct SshDriver {
+    config: SshConfig,
+    node: NodeConfig,
+    platform: Platform,
+    vip: Option<IpAddr>,
+    accepted_hostname: Mutex<Option<String>>,
+    state_channel: SshChannel,
+    /// For the container runtime and for logs, so that neither delays the other requests if it hangs.
+    runtime_channel: SshChannel,
+}
+
+impl SshDriver {
+    /// Opens no files or connections. Returns `None` if the cluster has no `ssh` configuration.
+    pub fn new(cluster: &ClusterConfig, node: &NodeConfig) -> Option<SshDriver> {
+        Some(SshDriver {
+            config: cluster.ssh.clone()?,
+            node: node.clone(),
+            platform: cluster.platform(),
+            vip: cluster.vip.as_ref().and_then(VipConfig::ip),
+            accepted_hostname: Mutex::default(),
+            state_channel: SshChannel::default(),
+            runtime_channel: SshChannel::default(),
+        })
+    }
+
+    /// Logs in with a role's key, and changes nothing.
+    ///
+    /// # Errors
+    /// Why the login failed.
+    pub async fn test_login(&self, role: SshRole, timeout: Duration) -> Result<(), ProbeError> {
+        let deadline = TimeoutInstant::now() + timeout;
+        SshChannel::default().request("version", deadline, || self.connect(role)).await.map(drop)
+    }
+
+    fn connect(&self, role: SshRole) -> Result<ScriptSession, ProbeError> {
+        let command = login::login_command(&self.config, self.node.address, role);
+        ScriptSession::spawn(command.map_err(ProbeError::from_local_error)?, self.node.address, role)
+    }
+
+    /// Returns `None` if the platform does not have the service.
+    fn script_request(&self, operation: NodeOperation) -> Option<String> {
+        Some(match operation {
+            NodeOperation::RestartService(service) => format!("restart {}", self.platform.systemd_unit(service)?),
+            NodeOperation::StartService(service) => format!("start {}", self.platform.systemd_unit(service)?),
+            NodeOperation::RestartContainer(container) => format!("stop-container {}", container.name()),
+            NodeOperation::Reboot(_) => "reboot".to_owned(),
+        })
+    }
+
+    /// Checks that the session leads to the right machine. Cloned VMs often have the same host key.
+    async fn verify_machine(&self, session: &mut ScriptSession, send_before: Instant) -> Result<(), String> {
+        let login = tokio::time::timeout_at(send_before.into(), session.log_in()).await;
+        let login = login.ok().filter(|_| Instant::now() < send_before).ok_or("the SSH login took too long")?;
+        let identity = MachineIdentity { host_name: login.map_err(|error| error.to_string())?, ..Default::default() };
+        let accepted = self.accepted_hostname.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if accepted.iter().chain([&self.node.name]).any(|name| identity.has_hostname_of_node(name)) {
+            return Ok(());
+        }
+        Err(format!("the address of {} belongs to {}", self.node.name, identity.host_name))
+    }
+
+    async fn send_operation(&self, mut session: ScriptSession, request: NodeOperationRequest) -> StepOutcome {
+        let Some(verb) = self.script_request(request.operation) else {
+            return StepOutcome::Refused(format!("{} has no such service", self.platform.display_name()));
+        };
+        if let Err(reason) = self.verify_machine(&mut session, request.send_before).await {
+            return StepOutcome::Failed(format!("request not sent: {reason}"));
+        }
+        match timeout_clock::timeout(request.timeout, session.request(&verb)).await {
+            Ok(Ok(response)) if response.status == 0 => StepOutcome::Done(format!("the node accepted \"{verb}\"")),
+            Ok(Ok(response)) if response.is_declined() => StepOutcome::Refused(last_line(&response.output)),
+            Ok(Ok(response)) if !TIMED_OUT_STATUSES.contains(&response.status) => {
+                StepOutcome::Failed(last_line(&response.output))
+            }
+            Ok(Err(error)) => StepOutcome::Unknown(format!("no definite response: {error}")),
+            Ok(Ok(_)) | Err(_) => StepOutcome::Unknown("no definite response: request timed out".to_owned()),
+        }
+    }
+}
+
+impl NodeDriver for SshDriver {
+    fn access_route(&self) -> ProbeAccessRoute {
+        ProbeAccessRoute::Ssh
+    }
+
+    fn accept_hostname(&self, hostname: Option<&str>) {
+        *self.accepted_hostname.lock().unwrap_or_else(PoisonError::into_inner) = hostname.map(str::to_owned);
+    }
+
+    fn probe(&self, kind: ProbeKind, _bypass_cache: bool, timeout: Duration) -> DriverFuture<'_, ProbeOutcome> {
+        Box::pin(async move {
+            let result = self.fetch_probe_data(kind, TimeoutInstant::now() + timeout).await;
+            result.map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
+        })
+    }
+
+    fn collect_evidence(&self) -> DriverFuture<'_, String> {
+        Box::pin(self.fetch_evidence())
+    }
+
+    fn perform_operation(&self, request: NodeOperationRequest) -> DriverFuture<'_, StepOutcome> {
+        Box::pin(async move {
+            match self.connect(SshRole::Operator) {
+                Ok(session) => {
+                    let send_before = request.send_before + LOGIN_GRACE_PERIOD;
+                    self.send_operation(session, NodeOperationRequest { send_before, ..request }).await
+                }
+                Err(error) => StepOutcome::Failed(format!("request not sent: {error}")),
+            }
+        })
+    }
+}

@@ -1,0 +1,80 @@
+//! A lasting session with a node. Requests run one at a time, and failed logins are repeated with a backoff.
+
+use std::time::{Duration, Instant};
+
+use defib_engine::observation::{ProbeFailure, TimeoutStage};
+use defib_system::timeout_clock::{TimeoutInstant, timeout_at};
+use defib_transport::ProbeError;
+use tokio::sync::Mutex;
+
+use super::session::ScriptSession;
+
+/// The script limits its own commands to seconds, so one that is silent for this long is stuck.
+const STUCK_SESSION_AGE: Duration = Duration::from_secs(300);
+const MAX_CONNECT_BACKOFF: Duration = Duration::from_secs(5);
+const MAX_SETUP_BACKOFF: Duration = Duration::from_secs(20);
+/// Each rejected key is logged on the node, and may count towards a ban.
+const REJECTED_KEY_BACKOFF: Duration = Duration::from_secs(300);
+
+#[derive(Debug, Default)]
+pub(super) struct SshChannel(Mutex<ChannelState>);
+
+#[derive(Debug, Default)]
+struct ChannelState {
+    session: Option<ScriptSession>,
+    /// The last error, and until when it is returned without a new attempt.
+    last_error: Option<(ProbeError, Instant)>,
+    backoff: Duration,
+}
+
+impl SshChannel {
+    /// Returns the script's output. `connect` is called if there is no usable session.
+    pub(super) async fn request(
+        &self,
+        request: &str,
+        deadline: TimeoutInstant,
+        connect: impl FnOnce() -> Result<ScriptSession, ProbeError>,
+    ) -> Result<String, ProbeError> {
+        let exchange = async { self.0.lock().await.request(request, connect).await };
+        // ssh does not show whether the node's kernel still responds, which the later timeout stages would assert.
+        timeout_at(deadline, exchange).await.unwrap_or(Err(ProbeFailure::Timeout(TimeoutStage::Connect).into()))
+    }
+}
+
+impl ChannelState {
+    async fn request(
+        &mut self,
+        request: &str,
+        connect: impl FnOnce() -> Result<ScriptSession, ProbeError>,
+    ) -> Result<String, ProbeError> {
+        if let Some((error, retry_at)) = &self.last_error
+            && Instant::now() < *retry_at
+        {
+            return Err(error.clone());
+        }
+        self.session.take_if(|session| session.has_closed() || session.time_waiting() > STUCK_SESSION_AGE);
+        let session = match &mut self.session {
+            Some(session) => session,
+            empty => empty.insert(connect()?),
+        };
+        match session.request(request).await {
+            Ok(response) => {
+                self.backoff = Duration::ZERO;
+                response.into_output()
+            }
+            Err(error) => {
+                let is_network_error =
+                    matches!(&error, ProbeError::ServerFailed(failure) if !failure.is_inconclusive());
+                let limit = if is_network_error { MAX_CONNECT_BACKOFF } else { MAX_SETUP_BACKOFF };
+                self.backoff = if session.was_key_rejected {
+                    REJECTED_KEY_BACKOFF
+                } else {
+                    (self.backoff * 4).clamp(Duration::from_secs(1), limit)
+                };
+                self.last_error = Some((error.clone(), Instant::now() + self.backoff));
+                self.session = None;
+                Err(error)
+            }
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! Sets up defib's SSH access to a node, through the administrator's own SSH access.
+
+use std::io::{self, Read, Write};
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use defib_config::DEFAULT_SSH_PORT;
+use defib_engine::platform::Platform;
+
+use super::session::last_line;
+
+pub(super) const NODE_SCRIPT: &str = include_str!("../../../../deploy/node/defib-node.sh");
+const INSTALL_TEMPLATE: &str = include_str!("../../../../deploy/node/install.sh");
+const SIGN_TEMPLATE: &str = include_str!("../../../../deploy/node/sign-etcd-client.sh");
+pub const UNINSTALL_SCRIPT: &str = include_str!("../../../../deploy/node/uninstall.sh");
+
+/// Runs stdin as root, in any login shell.
+const ROOT_SHELL: &str = r#"sh -c '[ "$(id -u)" = 0 ] && exec timeout 60 sh; exec sudo -n timeout 60 sh'"#;
+const MAX_OUTPUT_BYTES: u64 = 1 << 20;
+
+#[derive(Debug, thiserror::Error)]
+pub enum NodeSetupError {
+    #[error("cannot run {program}")]
+    Spawn { program: String, source: io::Error },
+    /// Holds the last line of the command's output.
+    #[error("{0}")]
+    CommandFailed(String),
+    #[error("the output contains no {0}")]
+    MissingOutput(&'static str),
+}
+
+/// The type and the Base64 data of a key. Safe in a shell script and in OpenSSH's files.
+#[derive(Clone, Debug)]
+pub struct SshPublicKey(String);
+
+impl SshPublicKey {
+    fn parse(line: &str) -> Option<SshPublicKey> {
+        let mut words = line.split_whitespace();
+        let key = format!("{} {}", words.next()?, words.next()?);
+        let has_key_type = key.starts_with("ssh-") || key.starts_with("ecdsa-");
+        let is_safe = key.chars().all(|letter| letter.is_ascii_alphanumeric() || " +/=-".contains(letter));
+        (has_key_type && is_safe).then_some(SshPublicKey(key))
+    }
+
+    /// Returns the public key for a private key file, which is generated if it does not exist.
+    ///
+    /// # Errors
+    /// `ssh-keygen` is missing or fails.
+    pub fn load_or_generate(file: &Path) -> Result<SshPublicKey, NodeSetupError> {
+        let keygen = |arguments: &[&str]| {
+            let mut command = Command::new("ssh-keygen");
+            command.args(arguments).arg("-f").arg(file);
+            run_with_input(command, "")
+        };
+        if !file.exists() {
+            keygen(&["-q", "-t", "ed25519", "-N", "", "-C", "defib"])?;
+        }
+        SshPublicKey::parse(&keygen(&["-y", "-P", ""])?).ok_or(NodeSetupError::MissingOutput("public key"))
+    }
+}
+
+pub fn install_script(reader_key: &SshPublicKey, operator_key: Option<&SshPublicKey>) -> String {
+    INSTALL_TEMPLATE
+        .replace("@READER_KEY@", &reader_key.0)
+        .replace("@OPERATOR_KEY@", operator_key.map_or("", |key| &key.0))
+        .replace("@NODE_SCRIPT@", NODE_SCRIPT.trim_end())
+}
+
+/// Returns the name of a node in a known hosts file.
+pub fn known_hosts_name(address: IpAddr, port: u16) -> String {
+    if port == DEFAULT_SSH_PORT { address.to_string() } else { format!("[{address}]:{port}") }
+}
+
+/// How the administrator logs in to the nodes. Their own keys, agent and known hosts apply.
+#[derive(Debug)]
+pub struct AdminLogin {
+    pub user: Option<String>,
+    pub client_config_file: Option<PathBuf>,
+    pub port: u16,
+}
+
+impl AdminLogin {
+    /// Runs a shell script on a node, and returns its output.
+    ///
+    /// # Errors
+    /// The login or the script fails.
+    pub fn run_as_root(&self, address: IpAddr, script: &str) -> Result<String, NodeSetupError> {
+        let mut command = Command::new("ssh");
+        if let Some(file) = &self.client_config_file {
+            command.arg("-F").arg(file);
+        }
+        if let Some(user) = &self.user {
+            command.args(["-l", user]);
+        }
+        // A persistent master process would keep the output pipe open.
+        command.args(["-T", "-a", "-oControlMaster=no", "-oConnectTimeout=15", "-oServerAliveInterval=10"]);
+        command.args(["-p", &self.port.to_string(), &address.to_string(), ROOT_SHELL]);
+        // With the braces, the shell runs nothing unless it has received the whole script.
+        run_with_input(command, &format!("{{\n{script}\n}} < /dev/null\n"))
+    }
+
+    /// Runs an [`install_script`], and returns the node's lines for a known hosts file.
+    ///
+    /// # Errors
+    /// The login or the script fails.
+    pub fn install(&self, address: IpAddr, script: &str) -> Result<Vec<String>, NodeSetupError> {
+        let output = self.run_as_root(address, script)?;
+        let keys = output.lines().filter_map(|line| SshPublicKey::parse(line.strip_prefix("host_key=")?));
+        let lines = Vec::from_iter(keys.map(|key| format!("{} {}", known_hosts_name(address, self.port), key.0)));
+        if lines.is_empty() { Err(NodeSetupError::MissingOutput("host key")) } else { Ok(lines) }
+    }
+
+    /// Signs a certificate request with the etcd CA on a node. Returns the CA and the new certificate, in PEM.
+    ///
+    /// # Errors
+    /// The login or `openssl` fails.
+    pub fn sign_etcd_client(
+        &self,
+        address: IpAddr,
+        platform: Platform,
+        request_pem: &str,
+    ) -> Result<[String; 2], NodeSetupError> {
+        let ca = match platform {
+            Platform::K3s | Platform::Rke2 => {
+                format!("/var/lib/rancher/{}/server/tls/etcd/server-ca", platform.keyword())
+            }
+            _ => "/etc/kubernetes/pki/etcd/ca".to_owned(),
+        };
+        let output =
+            self.run_as_root(address, &SIGN_TEMPLATE.replace("@CA@", &ca).replace("@REQUEST@", request_pem))?;
+        let blocks = output.split_inclusive("-----END CERTIFICATE-----\n");
+        let certificates = blocks.filter_map(|text| Some(text[text.find("-----BEGIN CERTIFICATE")?..].to_owned()));
+        Vec::from_iter(certificates).try_into().map_err(|_| NodeSetupError::MissingOutput("certificate"))
+    }
+}
+
+/// Returns stdout and stderr together. `input` must fit into a pipe's buffer.
+fn run_with_input(mut command: Command, input: &str) -> Result<String, NodeSetupError> {
+    let program = command.get_program().to_string_lossy().into_owned();
+    let run = move || {
+        let (reader, writer) = io::pipe()?;
+        let mut child = command.stdin(Stdio::piped()).stdout(writer.try_clone()?).stderr(writer).spawn()?;
+        // The command holds the write end of the pipe.
+        drop(command);
+        // If the program has exited, its output says why.
+        let _ = child.stdin.take().map(|mut stdin| stdin.write_all(input.as_bytes()));
+        let mut output = Vec::new();
+        if reader.take(MAX_OUTPUT_BYTES).read_to_end(&mut output)? as u64 == MAX_OUTPUT_BYTES {
+            child.kill()?;
+        }
+        Ok((child.wait()?, String::from_utf8_lossy(&output).into_owned()))
+    };
+    let (status, output) = run().map_err(|source| NodeSetupError::Spawn { program, source })?;
+    if status.success() { Ok(output) } else { Err(NodeSetupError::CommandFailed(last_line(&output))) }
+}

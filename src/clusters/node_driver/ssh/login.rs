@@ -1,0 +1,79 @@
+//! Builds the `ssh` command with which defib logs in to a node.
+
+use std::io;
+use std::net::IpAddr;
+use std::path::Path;
+use std::process::Command;
+
+use defib_config::SshConfig;
+use defib_system::input_file::readable_path;
+
+/// The user that `deploy/node/install.sh` creates.
+const NODE_USER: &str = "defib-node";
+
+/// These take precedence over the configured client configuration.
+const SSH_OPTIONS: [&str; 22] = [
+    "BatchMode=yes",
+    "LogLevel=ERROR",
+    // Only defib's own key.
+    "PreferredAuthentications=publickey",
+    "IdentitiesOnly=yes",
+    "IdentityAgent=none",
+    // Only the pinned host keys.
+    "StrictHostKeyChecking=yes",
+    "GlobalKnownHostsFile=/dev/null",
+    "UpdateHostKeys=no",
+    "VerifyHostKeyDNS=no",
+    "CheckHostIP=no",
+    // A shared connection would have the role of the key that opened it.
+    "ControlMaster=no",
+    "ControlPath=none",
+    "ClearAllForwardings=yes",
+    "ForwardAgent=no",
+    "ForwardX11=no",
+    "Tunnel=no",
+    "PermitLocalCommand=no",
+    "RemoteCommand=none",
+    "RequestTTY=no",
+    // A login continues after a probe's deadline, so that a slow node becomes reachable eventually.
+    "ConnectTimeout=10",
+    "ServerAliveInterval=5",
+    "ServerAliveCountMax=3",
+];
+
+/// What the node script allows a key to do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SshRole {
+    Reader,
+    Operator,
+}
+
+impl SshRole {
+    pub fn name(self) -> &'static str {
+        match self {
+            SshRole::Reader => "reader",
+            SshRole::Operator => "operator",
+        }
+    }
+}
+
+pub(super) fn login_command(config: &SshConfig, address: IpAddr, role: SshRole) -> io::Result<Command> {
+    let key_file = match (role, &config.operator_key_file) {
+        (SshRole::Reader, _) => &config.reader_key_file,
+        (SshRole::Operator, Some(file)) => file,
+        (SshRole::Operator, None) => return Err(io::Error::other("`ssh` has no `operator-key`")),
+    };
+    let mut command = Command::new("ssh");
+    command.arg("-F").arg(readable_path(config.client_config_file.as_deref().unwrap_or(Path::new("/dev/null")))?);
+    for (option, file) in [("IdentityFile", key_file), ("UserKnownHostsFile", &config.known_hosts_file)] {
+        // ssh splits the value at spaces and expands `%`.
+        let path = readable_path(file)?.to_string_lossy().replace('%', "%%").replace('\\', r"\\").replace('"', "\\\"");
+        command.arg(format!("-o{option}=\"{path}\""));
+    }
+    command.args(SSH_OPTIONS.map(|option| format!("-o{option}")));
+    // If the key has no forced command, `false` keeps a shell from running the requests.
+    command.args(["-l", NODE_USER, "-p", &config.port.to_string(), &address.to_string(), "false"]);
+    // ssh starts the client for a jump host through the shell, and a service user's shell is nologin.
+    command.env("SHELL", "/bin/sh").env_remove("SSH_AUTH_SOCK");
+    Ok(command)
+}

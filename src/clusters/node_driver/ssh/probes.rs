@@ -1,0 +1,124 @@
+//! The read-only requests of the SSH driver.
+
+use std::time::{Duration, SystemTime};
+
+use defib_engine::observation::{APISERVER_POD_NAME, ContainerExit, KubeletLog, NodeServices, ProbeData, ProbeKind};
+use defib_engine::platform::Platform;
+use defib_engine::platform::systemd::ETCD_POD_ID;
+use defib_node_logs::parsers::{apiserver_exit_reason, fatal_line, image_pull};
+use defib_system::timeout_clock::TimeoutInstant;
+use defib_transport::ProbeError;
+
+use super::channel::SshChannel;
+use super::session::setup_error;
+use super::{SshDriver, SshRole, responses, units};
+
+const EVIDENCE_TIMEOUT: Duration = Duration::from_secs(8);
+const MAX_EVIDENCE_BYTES_PER_REQUEST: usize = 256 << 10;
+
+impl SshDriver {
+    async fn read(&self, channel: &SshChannel, request: &str, deadline: TimeoutInstant) -> Result<String, ProbeError> {
+        channel.request(request, deadline, || self.connect(SshRole::Reader)).await
+    }
+
+    pub(super) async fn fetch_probe_data(
+        &self,
+        kind: ProbeKind,
+        deadline: TimeoutInstant,
+    ) -> Result<ProbeData, ProbeError> {
+        let read_state = |request| self.read(&self.state_channel, request, deadline);
+        Ok(match kind {
+            ProbeKind::NodeContainers => {
+                let output = self.read(&self.runtime_channel, "containers", deadline).await?;
+                ProbeData::NodeContainers(responses::parse_containers(&output)?)
+            }
+            ProbeKind::KubeletLog => ProbeData::KubeletLog(self.fetch_kubelet_log(deadline).await?),
+            ProbeKind::KernelLog => {
+                ProbeData::KernelLog(responses::parse_kernel_log(&read_state("kernel-log").await?)?)
+            }
+            ProbeKind::BootStage => {
+                let has_manifests = self.platform == Platform::Kubeadm && self.node.runs_apiserver();
+                ProbeData::BootStage(responses::parse_stage(&read_state("maintenance").await?, has_manifests)?)
+            }
+            ProbeKind::MachineIdentity => {
+                ProbeData::MachineIdentity(responses::parse_identity(&read_state("identity").await?, self.vip)?)
+            }
+            ProbeKind::MachineMetrics => {
+                let sent_at = SystemTime::now();
+                let output = read_state("metrics").await?;
+                let round_trip = sent_at.elapsed().unwrap_or_default();
+                ProbeData::MachineMetrics(Box::new(responses::parse_metrics(&output, sent_at, round_trip)?))
+            }
+            _ => ProbeData::NodeServices(self.fetch_services(deadline).await?),
+        })
+    }
+
+    async fn fetch_services(&self, deadline: TimeoutInstant) -> Result<NodeServices, ProbeError> {
+        let output = self.read(&self.state_channel, "services", deadline).await?;
+        let mut listed = units::parse_services(&output, self.platform)?;
+        if listed.kubelet().is_none() && self.node.runs_apiserver() {
+            let unit = self.platform.kubelet_unit().unwrap_or_default();
+            return Err(setup_error(&format!("the node has no {unit}, so `distribution` may be wrong")));
+        }
+        for service in &mut listed.services {
+            if !service.has_failed() || !service.last_event_message.is_empty() {
+                continue;
+            }
+            let request =
+                if service.id == ETCD_POD_ID { "pod-log etcd".to_owned() } else { format!("unit-log {}", service.id) };
+            let log = self.read(&self.state_channel, &request, deadline).await.unwrap_or_default();
+            service.last_event_message = fatal_line::find_fatal_error(&log).unwrap_or_default();
+        }
+        Ok(listed)
+    }
+
+    fn kubelet_log_request(&self) -> String {
+        match self.platform {
+            Platform::Rke2 => "rke2-kubelet-log".to_owned(),
+            platform => format!("unit-log {}", platform.kubelet_unit().unwrap_or_default()),
+        }
+    }
+
+    async fn fetch_kubelet_log(&self, deadline: TimeoutInstant) -> Result<KubeletLog, ProbeError> {
+        let output = self.read(&self.runtime_channel, &self.kubelet_log_request(), deadline).await?;
+        let last_container_exit = self.fetch_apiserver_exit(deadline).await;
+        let log = KubeletLog { last_container_exit, ..responses::parse_kubelet_log(&output)? };
+        let runtime_log = self.read(&self.runtime_channel, "unit-log containerd.service", deadline).await;
+        Ok(image_pull::merge_runtime_log(log, &runtime_log.unwrap_or_default(), responses::node_time_ms(&output)?))
+    }
+
+    /// Returns `None` unless the newest API server container has exited and its log is readable.
+    async fn fetch_apiserver_exit(&self, deadline: TimeoutInstant) -> Option<ContainerExit> {
+        let [state_request, log_request] =
+            ["last-container", "pod-log"].map(|verb| format!("{verb} {APISERVER_POD_NAME}"));
+        let state = self.read(&self.runtime_channel, &state_request, deadline).await.ok()?;
+        let exit_code = responses::value_of(&state, "CONTAINER_EXITED")?;
+        let log = self.read(&self.runtime_channel, &log_request, deadline).await.ok()?;
+        let exit = apiserver_exit_reason::parse_container_exit(&log, responses::node_time_ms(&log).ok()?)?;
+        Some(apiserver_exit_reason::apply_exit_code(exit, Some(exit_code)))
+    }
+
+    /// A restarted kubelet soon removes the pod logs, so those are read first.
+    pub(super) async fn fetch_evidence(&self) -> String {
+        let deadline = TimeoutInstant::now() + EVIDENCE_TIMEOUT;
+        let kubelet_log = self.kubelet_log_request();
+        let requests = [
+            "pod-log kube-apiserver",
+            "pod-log etcd",
+            "services",
+            &kubelet_log,
+            "unit-log containerd.service",
+            "unit-log haproxy.service",
+            "unit-log keepalived.service",
+            "containers",
+        ];
+        let mut sections = Vec::new();
+        for request in requests {
+            let output =
+                self.read(&self.runtime_channel, request, deadline).await.unwrap_or_else(|error| error.to_string());
+            let start = output.ceil_char_boundary(output.len().saturating_sub(MAX_EVIDENCE_BYTES_PER_REQUEST));
+            sections.push(format!("\n== {request}\n{}\n", &output[start..]));
+        }
+        sections.concat()
+    }
+}

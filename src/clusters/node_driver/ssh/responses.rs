@@ -1,0 +1,186 @@
+//! Parses the responses of the node script. The ages of log lines are measured on the node's own clock.
+
+#![expect(clippy::missing_errors_doc, reason = "each parser fails if a required value is missing")]
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::str::FromStr;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use defib_engine::observation::{
+    BootStage, CpuTimes, FilesystemUsage, KernelLog, KubeletLog, MachineIdentity, MachineMetrics, ManualChange,
+    PodContainer, ProbeFailure,
+};
+use defib_formats::sanitize::sanitize_server_text;
+use defib_node_logs::parsers::{klog, log_time};
+use serde::Deserialize;
+
+use crate::node_driver::kernel_log::KernelLogParsers;
+
+const MAX_CONTAINERS: usize = 512;
+const MAX_FILESYSTEMS: usize = 8;
+/// The unit of the times in `/proc/stat`.
+const TICKS_PER_SECOND: f64 = 100.0;
+
+/// Returns the value of the first line `KEY=VALUE` with this key.
+pub(super) fn value_of<'a>(output: &'a str, key: &str) -> Option<&'a str> {
+    output.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='))
+}
+
+pub(super) fn number_of<T: FromStr>(output: &str, key: &str) -> Option<T> {
+    value_of(output, key)?.parse().ok()
+}
+
+pub(super) fn missing(name: &str) -> ProbeFailure {
+    ProbeFailure::MalformedResponse(format!("no {name}"))
+}
+
+/// Parses `SECONDS.FRACTION`, up to 136 years.
+fn parse_seconds(text: &str) -> Option<Duration> {
+    Duration::try_from_secs_f64(text.parse().ok()?).ok().filter(|time| u32::try_from(time.as_secs()).is_ok())
+}
+
+fn to_ms(time: Duration) -> i64 {
+    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
+}
+
+/// Returns the time in the line `time=SECONDS UTC_OFFSET`, in Unix milliseconds.
+pub(super) fn node_time_ms(output: &str) -> Result<i64, ProbeFailure> {
+    let time = value_of(output, "time").and_then(|time| parse_seconds(time.split_once(' ')?.0));
+    time.map(to_ms).ok_or_else(|| missing("time"))
+}
+
+pub fn parse_kubelet_log(output: &str) -> Result<KubeletLog, ProbeFailure> {
+    // klog's text format has local times without an offset.
+    let is_json = output.lines().any(|line| line.starts_with("{\"ts\":"));
+    let offset = value_of(output, "time").and_then(|time| log_time::parse_utc_offset_ms(time.split_once(' ')?.1));
+    Ok(klog::parse_kubelet_log(output, node_time_ms(output)? + offset.filter(|_| !is_json).unwrap_or(0)))
+}
+
+/// Parses lines of the form `[SECONDS_SINCE_BOOT] MESSAGE`.
+pub fn parse_kernel_log(output: &str) -> Result<KernelLog, ProbeFailure> {
+    let uptime = value_of(output, "uptime").and_then(parse_seconds).ok_or_else(|| missing("uptime"))?;
+    let booted_at = UNIX_EPOCH + Duration::from_millis(node_time_ms(output)?.unsigned_abs()).saturating_sub(uptime);
+    let to_dmesg_line = |line: &str| {
+        let (time, message) = line.strip_prefix('[')?.split_once("] ")?;
+        let time = humantime::format_rfc3339_millis(booted_at + parse_seconds(time.trim())?);
+        Some(format!("kern: info: [{time}]: {message}"))
+    };
+    let mut parsers = KernelLogParsers::default();
+    output.lines().filter_map(to_dmesg_line).for_each(|line| parsers.push_line(&line));
+    Ok(parsers.finish(&[], node_time_ms(output)?))
+}
+
+/// `has_manifests` is false if the node's static pods, if any, are not in `/etc/kubernetes/manifests`.
+pub fn parse_stage(output: &str, has_manifests: bool) -> Result<BootStage, ProbeFailure> {
+    let has = |key| value_of(output, key).is_some();
+    Ok(match value_of(output, "system").unwrap_or_default() {
+        "" => return Err(missing("system state")),
+        "stopping" => BootStage::ShuttingDown,
+        _ if has("process") => BootStage::ManualChange(ManualChange::ToolRunning),
+        _ if has_manifests && has("missing") => BootStage::ManualChange(ManualChange::ManifestMissing),
+        _ if has_manifests && has("changed") => BootStage::ManualChange(ManualChange::ManifestChanged),
+        "initializing" | "starting" => BootStage::Booting,
+        "running" | "degraded" => BootStage::Running,
+        other => BootStage::from_name(&sanitize_server_text(other)),
+    })
+}
+
+pub fn parse_identity(output: &str, vip: Option<IpAddr>) -> Result<MachineIdentity, ProbeFailure> {
+    // `ip -o address` prints `INDEX: DEVICE FAMILY ADDRESS/PREFIX …`.
+    let parse_address = |line: &str| line.split_whitespace().nth(3)?.split('/').next()?.parse().ok();
+    let addresses: Vec<IpAddr> = output.lines().filter_map(parse_address).collect();
+    let host_name = value_of(output, "hostname").filter(|name| !name.is_empty()).ok_or_else(|| missing("hostname"))?;
+    Ok(MachineIdentity {
+        host_name: sanitize_server_text(host_name),
+        holds_vip: vip.filter(|_| !addresses.is_empty()).map(|vip| addresses.contains(&vip)),
+        firmware_uuid: value_of(output, "uuid").filter(|uuid| defib_config::is_uuid(uuid)).map(str::to_lowercase),
+        ..MachineIdentity::default()
+    })
+}
+
+/// Parses lines from `/proc/meminfo`, `/proc/stat`, `/proc/loadavg` and `df -Pk`.
+pub fn parse_metrics(output: &str, sent_at: SystemTime, round_trip: Duration) -> Result<MachineMetrics, ProbeFailure> {
+    let number = |name: &str, index: usize| {
+        let fields = output.lines().find_map(|line| line.strip_prefix(name));
+        let number = fields.and_then(|fields| fields.split_whitespace().nth(index)?.parse::<u64>().ok());
+        number.ok_or_else(|| missing(name.trim_end_matches([' ', ':'])))
+    };
+    let cpu = |index| number("cpu ", index).map(|ticks| ticks as f64 / TICKS_PER_SECOND);
+    let load_line = output.lines().find(|line| line.starts_with(|first: char| first.is_ascii_digit()));
+    let load = |index| {
+        let load = load_line.and_then(|line| line.split(' ').nth(index)?.parse::<f64>().ok());
+        load.filter(|load| load.is_finite()).ok_or_else(|| missing("load average"))
+    };
+    let local_time = sent_at.duration_since(UNIX_EPOCH).unwrap_or_default() + round_trip / 2;
+    let by_mount_point: BTreeMap<_, _> = output.lines().filter_map(parse_df_line).take(MAX_FILESYSTEMS).collect();
+    Ok(MachineMetrics {
+        memory_total_bytes: number("MemTotal:", 0)?.saturating_mul(1024),
+        memory_available_bytes: number("MemAvailable:", 0)?.saturating_mul(1024),
+        boot_time_s: number("btime ", 0)?,
+        cpu_times: CpuTimes {
+            user_s: cpu(0)?,
+            nice_s: cpu(1)?,
+            system_s: cpu(2)?,
+            idle_s: cpu(3)?,
+            iowait_s: cpu(4)?,
+            irq_s: cpu(5)?,
+            softirq_s: cpu(6)?,
+            steal_s: cpu(7)?,
+        },
+        load_average_1m: load(0)?,
+        load_average_5m: load(1)?,
+        load_average_15m: load(2)?,
+        processes_running: number("procs_running ", 0)?,
+        processes_blocked: number("procs_blocked ", 0)?,
+        filesystems: by_mount_point.into_values().collect(),
+        clock_offset_ms: Some(node_time_ms(output)? - to_ms(local_time)),
+        clock_uncertainty_ms: to_ms(round_trip / 2).unsigned_abs(),
+        ..MachineMetrics::default()
+    })
+}
+
+fn parse_df_line(line: &str) -> Option<(&str, FilesystemUsage)> {
+    let [_, size, _, available, capacity, mount_point] = Vec::from_iter(line.split_whitespace().take(7))[..] else {
+        return None;
+    };
+    let bytes = |kib: &str| kib.parse::<u64>().ok().map(|kib| kib.saturating_mul(1024));
+    let usage = FilesystemUsage {
+        mount_point: sanitize_server_text(mount_point),
+        size_bytes: bytes(size)?,
+        available_bytes: bytes(available)?,
+    };
+    capacity.ends_with('%').then_some((mount_point, usage))
+}
+
+#[derive(Deserialize)]
+struct CriContainerList {
+    containers: Vec<CriContainer>,
+}
+
+#[derive(Deserialize)]
+struct CriContainer {
+    id: String,
+    state: String,
+    labels: BTreeMap<String, String>,
+}
+
+/// Parses the output of `crictl ps -o json`, which may follow warnings.
+pub fn parse_containers(output: &str) -> Result<Vec<PodContainer>, ProbeFailure> {
+    let json = if output.starts_with('{') { output } else { &output[output.find("\n{").unwrap_or(0)..] };
+    let list: CriContainerList = serde_json::from_str(json).map_err(|_| missing("container list"))?;
+    if list.containers.len() > MAX_CONTAINERS {
+        return Err(ProbeFailure::ResponseTooLarge);
+    }
+    let convert = |container: CriContainer| {
+        let label = |name: &str| container.labels.get(name).map(|text| sanitize_server_text(text)).unwrap_or_default();
+        PodContainer {
+            name: label("io.kubernetes.container.name"),
+            pod: format!("kube-system/{}", label("io.kubernetes.pod.name")),
+            pod_uid: label("io.kubernetes.pod.uid"),
+            id: sanitize_server_text(&container.id),
+            is_running: container.state == "CONTAINER_RUNNING",
+        }
+    };
+    Ok(list.containers.into_iter().map(convert).collect())
+}

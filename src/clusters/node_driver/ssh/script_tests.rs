@@ -1,0 +1,119 @@
+//! Runs the real node script with a `PATH` in which every program that touches the node only records its arguments.
+
+use std::collections::BTreeSet;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use super::installation::NODE_SCRIPT;
+use super::session::REQUEST_BYTES;
+
+/// Replaces the programs. `timeout` runs its command without a limit.
+const RECORDING_FUNCTIONS: &str = r#"
+timeout() { [ "$1" != -k ] || shift 2; shift; "$@"; }
+record() { echo "$*" >> calls; }
+for program in curl date df find ip journalctl ls tail touch uname; do eval "$program() { record $program \"\$@\"; }"; done
+crictl() { record crictl "$@"; echo ID; }
+systemctl() { record systemctl "$@"; case $* in *-p\ LoadState) echo LoadState=loaded ;; esac; }
+"#;
+const READING_VERBS: [&str; 3] = ["last-container", "pod-log", "unit-log"];
+const CHANGING_VERBS: [&str; 3] = ["start", "restart", "stop-container"];
+
+/// Returns a shell that runs the script in `dir`, after these textual replacements.
+fn script_command(dir: &Path, role: &str, replacements: &[(&str, &str)]) -> Command {
+    let path_line = NODE_SCRIPT.lines().find(|line| line.starts_with("export PATH=")).unwrap();
+    let mut script = NODE_SCRIPT.replace(path_line, RECORDING_FUNCTIONS);
+    for (from, to) in replacements {
+        assert!(script.contains(from), "{from}");
+        script = script.replace(from, to);
+    }
+    for program in ["head", "grep", "timeout"] {
+        let installed = ["/usr/bin", "/bin"].map(|dir| Path::new(dir).join(program));
+        symlink(installed.iter().find(|path| path.exists()).unwrap(), dir.join(program)).unwrap();
+    }
+    let mut command = Command::new("/bin/sh");
+    command.args(["-c", &script, "defib-node", role]).env("PATH", dir).current_dir(dir);
+    command
+}
+
+/// Returns the status of each request, and the recorded calls.
+fn run_requests(role: &str, replacements: &[(&str, &str)], requests: &[String]) -> (Vec<u8>, Vec<String>) {
+    let dir = tempfile::tempdir().unwrap();
+    let input = Vec::from_iter(requests.iter().map(|request| format!("{:REQUEST_BYTES$}", format!("T {request}"))));
+    std::fs::write(dir.path().join("input"), input.concat()).unwrap();
+    let stdin = std::fs::File::open(dir.path().join("input")).unwrap();
+    let output = script_command(dir.path(), role, replacements).stdin(stdin).output().unwrap();
+    let stdout = String::from_utf8(output.stdout).unwrap();
+    let statuses = Vec::from_iter(stdout.lines().filter_map(|line| line.strip_prefix("T end ")?.parse().ok()));
+    assert_eq!(statuses.len(), requests.len(), "{stdout}");
+    let calls = std::fs::read_to_string(dir.path().join("calls")).unwrap_or_default();
+    (statuses, calls.lines().map(str::to_owned).collect())
+}
+
+#[test]
+fn unlisted_verbs_and_names_run_nothing() {
+    let words = [
+        "",
+        "*",
+        "etc?",
+        "--help",
+        "../../etc/shadow",
+        "ssh.service",
+        "$(touch${IFS}x)",
+        "`touch`",
+        ";touch",
+        "etcd;touch",
+        "kubelet.service|touch",
+        "'\"",
+        "!",
+        "=",
+        "(",
+        "%s%n",
+        "touch",
+        "change_state",
+        "$UNITS",
+        "\\",
+    ];
+    let verbs = [""].iter().chain(&READING_VERBS).chain(&CHANGING_VERBS);
+    let mut requests = Vec::from_iter(verbs.flat_map(|verb| words.map(|word| format!("{verb} {word}"))));
+    requests.extend(["restart etcd.service", "stop-container etcd"].map(str::to_owned));
+    let (statuses, calls) = run_requests("operator", &[], &requests);
+    assert_eq!((BTreeSet::from_iter(statuses), calls), ([64].into(), Vec::new()));
+}
+
+#[test]
+fn only_the_operator_role_changes_the_node() {
+    let requests = ["start haproxy.service", "restart k3s.service ssh.service", "stop-container kube-vip", "reboot"];
+    let requests = requests.map(str::to_owned);
+    for role in ["reader", "", "admin"] {
+        assert_eq!(run_requests(role, &[], &requests), (vec![77; 4], Vec::new()));
+    }
+    let (statuses, calls) = run_requests("operator", &[], &requests);
+    let changes = Vec::from_iter(calls.iter().filter(|call| call.contains("--no-block") || call.contains(" stop ")));
+    let expected = [
+        "systemctl start --no-block haproxy.service",
+        "systemctl restart --no-block k3s.service",
+        "crictl --timeout 10s stop --timeout 10 ID",
+        "systemctl reboot --no-block",
+    ];
+    assert_eq!(statuses, [0; 4]);
+    assert_eq!(changes, expected);
+}
+
+#[test]
+fn declines_without_systemd_crictl_or_a_safe_kill_mode() {
+    let replacements = [("/run/systemd/system", "missing"), ("crictl()", "unused()")];
+    let requests = ["version", "containers", "restart containerd.service"].map(str::to_owned);
+    let (statuses, calls) = run_requests("operator", &replacements, &requests);
+    assert_eq!(statuses, [69; 3]);
+    assert!(calls.iter().all(|call| call.starts_with("systemctl show")), "{calls:?}");
+}
+
+#[test]
+fn exits_when_idle() {
+    let dir = tempfile::tempdir().unwrap();
+    let replacements = [("IDLE_SECONDS=120", "IDLE_SECONDS=0.1"), ("timeout()", "unused()")];
+    let mut child = script_command(dir.path(), "reader", &replacements).stdin(Stdio::piped()).spawn().unwrap();
+    let _open_stdin = child.stdin.take();
+    assert!(child.wait().unwrap().success());
+}

@@ -1,0 +1,207 @@
+//! One `ssh` process, and the protocol of the node script (`deploy/node/defib-node.sh`) on its stdin and stdout.
+//!
+//! A random tag delimits each response, so neither a login banner nor a log line can pass for one.
+
+use std::hash::{BuildHasher, RandomState};
+use std::net::IpAddr;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownStateCause};
+use defib_formats::sanitize::sanitize_server_text;
+use defib_transport::ProbeError;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::process::{Child, ChildStdin, ChildStdout};
+
+use super::SshRole;
+use super::responses::value_of;
+
+/// Changes whenever defib and an installed script no longer understand each other.
+const PROTOCOL_VERSION: &str = "1";
+pub(super) const REQUEST_BYTES: usize = 64;
+/// Includes any text before the response.
+const MAX_RESPONSE_BYTES: usize = 4 << 20;
+const MAX_STDERR_BYTES: u64 = 16 << 10;
+/// The statuses with which the script declines a request before it changes anything.
+const DECLINED_STATUSES: [u16; 3] = [64, 69, 77];
+
+#[derive(Debug)]
+pub(super) struct ScriptSession {
+    child: Child,
+    stdin: ChildStdin,
+    stdout: BufReader<ChildStdout>,
+    address: IpAddr,
+    role: SshRole,
+    /// Set once the script has reported the right version and role.
+    hostname: Option<String>,
+    pending: Option<PendingResponse>,
+    pub(super) was_key_rejected: bool,
+}
+
+#[derive(Debug)]
+struct PendingResponse {
+    tag: String,
+    requested_at: Instant,
+    bytes: Vec<u8>,
+    /// The offset of the first line in `bytes` that has not been examined.
+    line_start: usize,
+    output_start: Option<usize>,
+}
+
+#[derive(Debug)]
+pub(super) struct ScriptResponse {
+    pub(super) status: u16,
+    pub(super) output: String,
+}
+
+impl ScriptResponse {
+    pub(super) fn is_declined(&self) -> bool {
+        DECLINED_STATUSES.contains(&self.status)
+    }
+
+    pub(super) fn into_output(self) -> Result<String, ProbeError> {
+        match self.status {
+            0 => Ok(self.output),
+            _ if self.is_declined() => Err(setup_error(&format!("on the node, {}", last_line(&self.output)))),
+            code => Err(ProbeFailure::ErrorStatus { code, detail: last_line(&self.output) }.into()),
+        }
+    }
+}
+
+pub(super) fn setup_error(reason: &str) -> ProbeError {
+    ProbeError::ServerStateUnknown(UnknownStateCause::SshSetup(reason.to_owned()))
+}
+
+pub(super) fn last_line(text: &str) -> String {
+    sanitize_server_text(text.trim_end().lines().last().unwrap_or("no output"))
+}
+
+impl ScriptSession {
+    pub(super) fn spawn(command: Command, address: IpAddr, role: SshRole) -> Result<ScriptSession, ProbeError> {
+        let mut command = tokio::process::Command::from(command);
+        // In its own process group, ssh does not receive the Ctrl-C that is meant for defib.
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0).kill_on_drop(true);
+        let local_error = |reason| ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(reason));
+        let mut child = command.spawn().map_err(|error| local_error(format!("cannot run ssh: {error}")))?;
+        let pipes = child.stdin.take().zip(child.stdout.take());
+        let (stdin, stdout) = pipes.ok_or_else(|| local_error("ssh has no pipes".to_owned()))?;
+        Ok(ScriptSession {
+            child,
+            stdin,
+            stdout: BufReader::new(stdout),
+            address,
+            role,
+            hostname: None,
+            pending: None,
+            was_key_rejected: false,
+        })
+    }
+
+    /// Whether the session ended after a successful login, for example at the script's idle limit.
+    pub(super) fn has_closed(&mut self) -> bool {
+        self.hostname.is_some() && !matches!(self.child.try_wait(), Ok(None))
+    }
+
+    /// Returns for how long a request has been unanswered.
+    pub(super) fn time_waiting(&self) -> Duration {
+        self.pending.as_ref().map_or(Duration::ZERO, |pending| pending.requested_at.elapsed())
+    }
+
+    /// Completes the login, and returns the node's host name. Cancel safe.
+    pub(super) async fn log_in(&mut self) -> Result<String, ProbeError> {
+        if let Some(hostname) = &self.hostname {
+            return Ok(hostname.clone());
+        }
+        let version = self.resume_or_send("version").await?.into_output()?;
+        if value_of(&version, "protocol") != Some(PROTOCOL_VERSION) {
+            return Err(setup_error("the node script belongs to another version of defib"));
+        }
+        if value_of(&version, "role") != Some(self.role.name()) {
+            return Err(setup_error(&format!("the {} key has another role on the node", self.role.name())));
+        }
+        Ok(self.hostname.insert(sanitize_server_text(value_of(&version, "hostname").unwrap_or_default())).clone())
+    }
+
+    /// Sends a request once the previous one has been answered. Cancel safe. After an error, the session is unusable.
+    pub(super) async fn request(&mut self, request: &str) -> Result<ScriptResponse, ProbeError> {
+        self.log_in().await?;
+        if self.pending.is_some() {
+            // Nobody waits for this response any more.
+            self.resume_or_send(request).await?;
+        }
+        self.resume_or_send(request).await
+    }
+
+    /// Returns the response to the pending request. If there is none, sends `request` first.
+    async fn resume_or_send(&mut self, request: &str) -> Result<ScriptResponse, ProbeError> {
+        let pending = match &mut self.pending {
+            Some(pending) => pending,
+            empty => {
+                let tag = format!("{:016x}", RandomState::new().hash_one(()));
+                // A write of this size to a pipe is atomic. If ssh has exited, the read below reports why.
+                let _ = self.stdin.write_all(format!("{:REQUEST_BYTES$}", format!("{tag} {request}")).as_bytes()).await;
+                let requested_at = Instant::now();
+                empty.insert(PendingResponse {
+                    tag,
+                    requested_at,
+                    bytes: Vec::new(),
+                    line_start: 0,
+                    output_start: None,
+                })
+            }
+        };
+        loop {
+            let remaining = MAX_RESPONSE_BYTES.saturating_sub(pending.bytes.len());
+            if remaining == 0 {
+                return Err(ProbeFailure::ResponseTooLarge.into());
+            }
+            let read = (&mut self.stdout).take(remaining as u64).read_until(b'\n', &mut pending.bytes).await;
+            if read.unwrap_or(0) == 0 {
+                return Err(self.read_exit_reason().await);
+            }
+            if let Some(response) = pending.examine_last_line() {
+                self.pending = None;
+                return Ok(response);
+            }
+        }
+    }
+
+    async fn read_exit_reason(&mut self) -> ProbeError {
+        let mut bytes = Vec::new();
+        if let Some(stderr) = self.child.stderr.take() {
+            let _ = stderr.take(MAX_STDERR_BYTES).read_to_end(&mut bytes).await;
+        }
+        let stderr = String::from_utf8_lossy(&bytes);
+        let line = last_line(&stderr);
+        self.was_key_rejected = stderr.contains("Permission denied (");
+        // An error that names another host is about a jump host.
+        let is_connect_error = line.contains(&format!("connect to host {} port", self.address));
+        if line.contains("timed out") || line.contains("not responding") {
+            ProbeFailure::Timeout(TimeoutStage::Connect).into()
+        } else if is_connect_error && line.contains("refused") {
+            ProbeFailure::ConnectionRefused.into()
+        } else if is_connect_error {
+            ProbeFailure::Unreachable.into()
+        } else if self.hostname.is_some() {
+            ProbeFailure::ConnectionReset.into()
+        } else if stderr.contains("Host key verification failed") {
+            setup_error("the SSH host key is unknown or has changed")
+        } else {
+            setup_error(&format!("the SSH login failed with \"{line}\""))
+        }
+    }
+}
+
+impl PendingResponse {
+    /// Returns the response if the last line ends it.
+    fn examine_last_line(&mut self) -> Option<ScriptResponse> {
+        let line_start = std::mem::replace(&mut self.line_start, self.bytes.len());
+        let marker = self.bytes[line_start..].strip_prefix(self.tag.as_bytes())?.strip_suffix(b"\n")?;
+        if marker == b" begin" {
+            self.output_start = Some(self.bytes.len());
+        }
+        let status = str::from_utf8(marker).ok()?.strip_prefix(" end ")?.parse().ok()?;
+        let output = String::from_utf8_lossy(self.bytes.get(self.output_start?..line_start)?).into_owned();
+        Some(ScriptResponse { status, output })
+    }
+}

@@ -1,0 +1,148 @@
+//! Tests the SSH driver with a local shell in place of `ssh`, and its parsers with constructed responses.
+
+use defib_engine::action::RestartableService;
+use defib_engine::observation::{BootStage, ManualChange, ProbeFailure, ServiceState, TimeoutStage};
+
+use super::*;
+
+const ADDRESS: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
+const TIMEOUT: Duration = Duration::from_secs(60);
+const FAKE_NODE_FUNCTIONS: &str = r#"
+receive() { set -- $(head -c 64); tag=$1; shift; request=$*; }
+respond() { printf '\n%s begin\n%b\n%s end %s\n' "$tag" "$2" "$tag" "$1"; }
+log_in() { receive; respond 0 "protocol=${3:-1}\nrole=$1\nhostname=${2:-cp1}"; }
+"#;
+
+fn fake_node(script: &str, role: SshRole) -> Result<ScriptSession, ProbeError> {
+    let mut command = std::process::Command::new("sh");
+    command.arg("-c").arg(format!("{FAKE_NODE_FUNCTIONS}{script}"));
+    ScriptSession::spawn(command, ADDRESS, role)
+}
+
+async fn read(channel: &SshChannel, script: &str, request: &str, timeout: Duration) -> Result<String, ProbeError> {
+    channel.request(request, TimeoutInstant::now() + timeout, || fake_node(script, SshRole::Reader)).await
+}
+
+#[tokio::test]
+async fn banners_and_forged_end_markers_are_not_responses() {
+    let script = r"printf 'x begin\nWelcome\nx end 0\n$ '; log_in reader; receive; respond 0 'a\nx end 0\nb'";
+    assert_eq!(read(&SshChannel::default(), script, "services", TIMEOUT).await.unwrap(), "a\nx end 0\nb\n");
+}
+
+#[tokio::test]
+async fn each_broken_node_has_its_own_error() {
+    for (script, expected) in [
+        ("log_in reader; exec head -c 1000000000 /dev/zero", "response too large"),
+        ("log_in reader cp1 0", "the node script belongs to another version of defib"),
+        ("log_in operator", "the reader key has another role on the node"),
+        ("receive; respond 69 'systemd is not running'", "on the node, systemd is not running"),
+        ("echo 'sh: 1: sudo: not found' >&2", "the SSH login failed with \"sh: 1: sudo: not found\""),
+        ("echo 'Host key verification failed.' >&2", "the SSH host key is unknown or has changed"),
+        ("echo 'ssh: connect to host 192.0.2.1 port 22: Connection refused' >&2", "connection refused"),
+        ("echo 'ssh: connect to host jump port 22: Connection refused' >&2", "the SSH login failed"),
+        ("log_in reader; receive", "connection closed"),
+    ] {
+        let error = read(&SshChannel::default(), script, "services", TIMEOUT).await.unwrap_err().to_string();
+        assert!(error.starts_with(expected), "{script}: {error}");
+    }
+}
+
+#[tokio::test]
+async fn rejected_key_is_not_retried_at_once() {
+    let channel = SshChannel::default();
+    let rejection = read(&channel, "echo 'Permission denied (publickey).' >&2", "services", TIMEOUT).await;
+    assert!(rejection.is_err());
+    assert_eq!(read(&channel, "log_in reader; receive; respond 0", "services", TIMEOUT).await, rejection);
+}
+
+#[tokio::test]
+async fn no_request_is_sent_while_another_hangs() {
+    let dir = tempfile::tempdir().unwrap();
+    let release_file = dir.path().join("release");
+    let script = format!(
+        "log_in reader; receive; respond 0; receive; until [ -e {} ]; do sleep 0.05; done; respond 0 late; \
+         receive; respond 0 $request",
+        release_file.display()
+    );
+    let channel = SshChannel::default();
+    read(&channel, &script, "first", TIMEOUT).await.unwrap();
+    for request in ["hangs", "never-sent"] {
+        let error = read(&channel, "exit", request, Duration::from_millis(100)).await.unwrap_err();
+        assert_eq!(error, ProbeFailure::Timeout(TimeoutStage::Connect).into());
+    }
+    std::fs::write(release_file, "").unwrap();
+    assert_eq!(read(&channel, "exit", "last", TIMEOUT).await.unwrap(), "last\n");
+}
+
+#[tokio::test]
+async fn action_needs_the_right_machine_and_is_unknown_without_a_response() {
+    let yaml = "clusters: [{ name: a, distribution: k3s, ssh: { known-hosts: h, reader-key: r }, \
+                nodes: [{ name: cp1, address: 192.0.2.1 }] }]";
+    let config = defib_config::UnvalidatedConfig::new("defib.yaml".as_ref(), yaml).into_validated().unwrap();
+    let driver = SshDriver::new(&config.clusters[0], &config.clusters[0].nodes[0]).unwrap();
+    let accepting = "log_in operator; receive; [ \"$request\" = 'restart k3s.service' ]; respond $?";
+    for (script, permit, expected) in [
+        (accepting, TIMEOUT, "Done"),
+        (accepting, Duration::ZERO, "Failed(\"request not sent: the SSH login took too long"),
+        ("log_in operator cp2", TIMEOUT, "Failed(\"request not sent: the address of cp1 belongs to cp2"),
+        ("log_in operator; receive; respond 77 no", TIMEOUT, "Refused"),
+        ("log_in operator; receive; respond 124", TIMEOUT, "Unknown"),
+        ("log_in operator; receive", TIMEOUT, "Unknown"),
+    ] {
+        let operation = NodeOperation::RestartService(RestartableService::Kubelet);
+        let request = NodeOperationRequest { operation, send_before: Instant::now() + permit, timeout: TIMEOUT };
+        let outcome = driver.send_operation(fake_node(script, SshRole::Operator).unwrap(), request).await;
+        assert!(format!("{outcome:?}").starts_with(expected), "{script}: {outcome:?}");
+    }
+}
+
+#[test]
+fn unit_state_tells_a_crash_from_a_stop_and_ignores_unused_units() {
+    use ServiceState::{Failed, Restarting, Running, Stopped};
+    for (unit, properties, expected) in [
+        ("kubelet", "active NRestarts=4 ExecMainStartTimestampMonotonic=99000000", Some(Restarting)),
+        ("kubelet", "active NRestarts=4 ExecMainStartTimestampMonotonic=9000000", Some(Running)),
+        ("kubelet", "activating SubState=auto-restart", Some(Restarting)),
+        ("kubelet", "failed Result=exit-code", Some(Stopped)),
+        ("kubelet", "inactive LoadState=not-found", None),
+        ("kubelet", "activating NRestarts=1", Some(ServiceState::Starting)),
+        ("kubelet", "activating kubelet_health=0", Some(Running)),
+        ("crio", "failed UnitFileState=enabled", Some(Failed)),
+        ("k3s", "inactive UnitFileState=enabled", None),
+        ("haproxy", "failed UnitFileState=enabled Result=signal", Some(Failed)),
+        ("haproxy", "failed UnitFileState=enabled Result=timeout", Some(Stopped)),
+        ("haproxy", "failed UnitFileState=disabled", None),
+        ("keepalived", "inactive UnitFileState=enabled ConditionResult=yes", Some(Stopped)),
+        ("keepalived", "inactive UnitFileState=enabled ConditionResult=no", None),
+    ] {
+        let output = format!("uptime=100.0\n\nId={unit}.service\nActiveState={}", properties.replace(' ', "\n"));
+        let listed = units::parse_services(&output, Platform::Kubeadm).unwrap();
+        assert_eq!(listed.services.first().map(|service| service.state), expected, "{unit} {properties}");
+    }
+}
+
+#[test]
+fn stage_shows_manual_changes() {
+    for (output, expected) in [
+        ("system=degraded", Some(BootStage::Running)),
+        ("system=starting\nprocess=dpkg", Some(BootStage::ManualChange(ManualChange::ToolRunning))),
+        ("system=running\nmissing=etcd", Some(BootStage::ManualChange(ManualChange::ManifestMissing))),
+        ("system=running\nchanged=yes", Some(BootStage::ManualChange(ManualChange::ManifestChanged))),
+        ("system=", None),
+    ] {
+        assert_eq!(responses::parse_stage(output, true).ok(), expected, "{output}");
+    }
+}
+
+#[test]
+fn log_ages_use_the_clock_and_time_zone_of_the_node() {
+    // 2026-12-28T10:00:00Z
+    let time = "time=1798452000.0 +0530\n";
+    let kubelet = "E1228 15:29:53.000000 7 pod_workers.go:1] \"Error syncing pod, skipping\" err=\"back-off 40s \
+                   restarting failed container=kube-apiserver pod=kube-apiserver-cp1_kube-system(1)\"";
+    let log = responses::parse_kubelet_log(&format!("{time}{kubelet}")).unwrap();
+    assert_eq!(log.apiserver_back_off.unwrap().last_log_line_age, Duration::from_secs(7));
+    let kernel = "uptime=100.00\n[   40.000000] Out of memory: Killed process 7 (etcd) anon-rss:8kB";
+    let kills = responses::parse_kernel_log(&format!("{time}{kernel}")).unwrap().oom_kills;
+    assert_eq!((kills[0].process_name.as_str(), kills[0].age), ("etcd", Duration::from_secs(60)));
+}

@@ -1,0 +1,104 @@
+//! Parses the node script's `services` response: a header, and the output of `systemctl show`.
+
+use defib_engine::observation::{NodeService, NodeServices, ProbeFailure, ServiceRole, ServiceState};
+use defib_engine::platform::Platform;
+use defib_engine::platform::systemd::{self, ETCD_POD_ID, ROLES_BY_ID};
+
+use super::responses::{missing, number_of, value_of};
+
+/// A unit in a crash loop is briefly active after each automatic restart.
+const MIN_UPTIME_AFTER_RESTART_S: f64 = 3.0;
+/// A restarted unit that has been starting for longer is waiting for something, such as etcd quorum.
+const MAX_FAILING_START_S: f64 = 60.0;
+/// These units never reach their start limit, so they fail only by an unclean exit after `systemctl stop`.
+const ALWAYS_RESTARTED_UNITS: [&str; 4] =
+    ["kubelet.service", "containerd.service", "k3s.service", "rke2-server.service"];
+const CURL_HTTP_ERROR: &str = "22";
+const CURL_TIMEOUT: &str = "28";
+
+/// Returns the services that the node uses. The message of a failed service is empty if its log may have the cause.
+///
+/// # Errors
+/// The output is not such a response.
+pub fn parse_services(output: &str, platform: Platform) -> Result<NodeServices, ProbeFailure> {
+    let uptime_s: f64 = number_of(output, "uptime").ok_or_else(|| missing("uptime"))?;
+    let mut services = Vec::new();
+    for (id, role) in ROLES_BY_ID {
+        let Some(unit) = output.split("\n\n").find(|unit| value_of(unit, "Id") == Some(id)) else { continue };
+        if is_in_use(unit, id, role, platform) {
+            let is_healthy = parse_health(output, id, role);
+            let state = match parse_state(unit, id, uptime_s) {
+                // k3s and RKE2 become active only once the API server is ready.
+                ServiceState::Starting if is_healthy == Some(true) => ServiceState::Running,
+                state => state,
+            };
+            let last_event_message = describe_result(unit);
+            services.push(NodeService { is_healthy, last_event_message, ..systemd::new_service(id, state) });
+        }
+    }
+    // A process with this name may belong to a workload, so only its absence proves something.
+    if value_of(output, "manifest") == Some("etcd") {
+        services.retain(|service| service.role != ServiceRole::Etcd);
+        if value_of(output, "process").is_none() {
+            services.push(systemd::new_service(ETCD_POD_ID, ServiceState::Failed));
+        }
+    }
+    Ok(NodeServices { os_version: String::new(), services })
+}
+
+/// Whether the unit belongs to the control plane. A package may be installed without being used.
+fn is_in_use(unit: &str, id: &str, role: ServiceRole, platform: Platform) -> bool {
+    let has = |key, value| value_of(unit, key) == Some(value);
+    let is_enabled = has("UnitFileState", "enabled");
+    match role {
+        _ if has("LoadState", "not-found") => false,
+        ServiceRole::Kubelet | ServiceRole::AllInOne => platform.kubelet_unit() == Some(id),
+        // k3s and RKE2 have their own runtime.
+        ServiceRole::PodContainerRuntime if platform != Platform::Kubeadm => false,
+        // Debian enables keepalived, but skips its start until it has a configuration.
+        ServiceRole::Keepalived if has("ActiveState", "inactive") => is_enabled && has("ConditionResult", "yes"),
+        _ => is_enabled || has("ActiveState", "active"),
+    }
+}
+
+fn parse_state(unit: &str, id: &str, uptime_s: f64) -> ServiceState {
+    let text = |key| value_of(unit, key).unwrap_or_default();
+    let was_restarted = number_of::<u64>(unit, "NRestarts").is_some_and(|count| count > 0);
+    let running_s = uptime_s - number_of(unit, "ExecMainStartTimestampMonotonic").unwrap_or(0.0) / 1e6;
+    match text("ActiveState") {
+        "active" if was_restarted && running_s < MIN_UPTIME_AFTER_RESTART_S => ServiceState::Restarting,
+        "active" | "reloading" | "refreshing" => ServiceState::Running,
+        "activating"
+            if was_restarted && running_s < MAX_FAILING_START_S || text("SubState").starts_with("auto-restart") =>
+        {
+            ServiceState::Restarting
+        }
+        "activating" => ServiceState::Starting,
+        "deactivating" => ServiceState::Stopping,
+        "failed" if !ALWAYS_RESTARTED_UNITS.contains(&id) && text("Result") != "timeout" => ServiceState::Failed,
+        "failed" | "inactive" => ServiceState::Stopped,
+        _ => ServiceState::Other,
+    }
+}
+
+/// Describes an exit that the unit's log cannot explain.
+fn describe_result(unit: &str) -> String {
+    match (value_of(unit, "Result"), number_of::<u8>(unit, "ExecMainStatus")) {
+        (Some("signal"), Some(signal)) => format!("killed by signal {signal}"),
+        (Some("oom-kill"), _) => "OOM-killed".to_owned(),
+        _ => String::new(),
+    }
+}
+
+/// A refused connection proves nothing, because the kubelet's port and containerd's socket are configurable.
+fn parse_health(output: &str, id: &str, role: ServiceRole) -> Option<bool> {
+    if id == "containerd.service" {
+        // A working gRPC server rejects the HTTP/1 request at once.
+        return (value_of(output, "containerd_health")? == CURL_TIMEOUT).then_some(false);
+    }
+    match (role, value_of(output, "kubelet_health")?) {
+        (ServiceRole::Kubelet | ServiceRole::AllInOne, "0") => Some(true),
+        (ServiceRole::Kubelet | ServiceRole::AllInOne, CURL_HTTP_ERROR | CURL_TIMEOUT) => Some(false),
+        _ => None,
+    }
+}

@@ -1,0 +1,157 @@
+//! `defib node`: installs and removes defib's SSH access to the nodes of a cluster.
+
+mod config_edit;
+mod install;
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use defib_clusters::node_driver::ssh::installation::{AdminLogin, UNINSTALL_SCRIPT};
+use defib_config::{ClusterConfig, Config, DEFAULT_SSH_PORT, NodeConfig};
+
+use super::confirmation::{ask_to_continue, can_ask};
+use super::credentials::certificate_request::report_usage_error;
+use super::{
+    CliExit, defib_command_prefix, format_error_chain, print_error, print_line, print_wrapped_text, select_cluster,
+};
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    # Let defib read the nodes' services and logs\n  \
+    defib node install\n\n  \
+    # Also add what repairs need, logging in as ubuntu\n  \
+    defib node install --operator --etcd --user ubuntu\n\nExit codes:\n  \
+    0  done\n  \
+    2  usage or configuration error\n  \
+    3  canceled\n  \
+    4  failed on at least one node")]
+pub(super) struct NodeArgs {
+    #[command(subcommand)]
+    command: NodeCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum NodeCommand {
+    /// Install or upgrade defib's script, user and keys on every node
+    ///
+    /// This command logs in with your own SSH access, as root or as a user with passwordless sudo. It shows the changes
+    /// and asks for confirmation. Then it adds the keys to defib.yaml. You can run it again at any time.
+    Install(InstallArgs),
+    /// Remove defib's script, user and keys from every node
+    Uninstall(NodeSetupArgs),
+}
+
+#[derive(Debug, Args)]
+struct InstallArgs {
+    /// Also install a key that can restart services and reboot the nodes
+    #[arg(long)]
+    operator: bool,
+    /// Also issue or renew an etcd client certificate, which grants full access to etcd
+    #[arg(long, conflicts_with = "print")]
+    etcd: bool,
+    #[command(flatten)]
+    setup: NodeSetupArgs,
+}
+
+#[derive(Debug, Args)]
+struct NodeSetupArgs {
+    /// Cluster to set up (required if there are several)
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+    /// Your SSH user on the nodes (default: from your SSH configuration)
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
+    /// SSH client configuration for your own login (default: ~/.ssh/config)
+    #[arg(long, value_name = "FILE")]
+    ssh_config: Option<PathBuf>,
+    /// SSH port of the nodes (default: from defib.yaml, otherwise 22)
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+    port: Option<u16>,
+    /// Print the shell script for the nodes instead of running it, for example for Ansible
+    #[arg(long)]
+    print: bool,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
+}
+
+impl NodeSetupArgs {
+    fn admin_login(&self, cluster: &ClusterConfig) -> AdminLogin {
+        let port = self.port.or(cluster.ssh.as_ref().map(|ssh| ssh.port)).unwrap_or(DEFAULT_SSH_PORT);
+        AdminLogin { user: self.user.clone(), client_config_file: self.ssh_config.clone(), port }
+    }
+
+    fn confirm(&self) -> Result<(), CliExit> {
+        if !self.yes && !can_ask() {
+            return Err(report_usage_error("there is no terminal to confirm this on; use --yes to apply the plan"));
+        }
+        if !self.yes && !ask_to_continue() {
+            print_error("defib: canceled; nothing was changed");
+            return Err(CliExit::Blocked);
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn main(args: &NodeArgs, config: &Config) -> CliExit {
+    let (NodeCommand::Install(InstallArgs { setup, .. }) | NodeCommand::Uninstall(setup)) = &args.command;
+    let result = select_supported_cluster(setup, config).and_then(|cluster| match &args.command {
+        NodeCommand::Install(args) => install::run(args, config, cluster),
+        NodeCommand::Uninstall(args) => uninstall(args, config, cluster),
+    });
+    result.err().unwrap_or(CliExit::Success)
+}
+
+fn select_supported_cluster<'a>(args: &NodeSetupArgs, config: &'a Config) -> Result<&'a ClusterConfig, CliExit> {
+    super::reject_simulation_journal(config)?;
+    let cluster = select_cluster(args.cluster.as_deref(), config)?;
+    if cluster.distribution.is_some_and(|platform| platform.kubelet_unit().is_some()) {
+        return Ok(cluster);
+    }
+    let (name, file) = (&cluster.name, config.file.display());
+    Err(report_usage_error(&format!(
+        "SSH access requires `distribution` to be kubeadm, k3s or rke2 for cluster {name} in {file}"
+    )))
+}
+
+fn uninstall(args: &NodeSetupArgs, config: &Config, cluster: &ClusterConfig) -> Result<(), CliExit> {
+    if args.print {
+        print_line(UNINSTALL_SCRIPT.trim_end());
+        return Ok(());
+    }
+    print_wrapped_text(&format!("On {}, defib will:", describe_nodes(cluster)));
+    print_line("  remove the user defib-node and end its sessions");
+    print_line("  remove /etc/defib-node, /etc/sudoers.d/defib-node and /usr/local/sbin/defib-node");
+    print_line(&format!("On this host, defib will remove `ssh` from {}.", config.file.display()));
+    args.confirm()?;
+    let login = args.admin_login(cluster);
+    run_on_each_node(&cluster.nodes, "uninstalled", |node| {
+        login.run_as_root(node.address, UNINSTALL_SCRIPT).map(drop)
+    })?;
+    config_edit::save_cluster(config, &ClusterConfig { ssh: None, ..cluster.clone() })?;
+    print_wrapped_text(&format!("If the daemon is running, run `{} reload`.", defib_command_prefix(config)));
+    Ok(())
+}
+
+fn describe_nodes(cluster: &ClusterConfig) -> String {
+    Vec::from_iter(cluster.nodes.iter().map(|node| format!("{} ({})", node.name, node.address))).join(", ")
+}
+
+/// Prints the result for each node. A failure does not skip the other nodes.
+fn run_on_each_node<E: std::error::Error>(
+    nodes: &[NodeConfig],
+    success_text: &str,
+    mut operation: impl FnMut(&NodeConfig) -> Result<(), E>,
+) -> Result<(), CliExit> {
+    let mut result = Ok(());
+    for node in nodes {
+        match operation(node) {
+            Ok(()) => print_line(&format!("{}: {success_text}", node.name)),
+            Err(error) => {
+                print_error(&format!("defib: {}: {}", node.name, format_error_chain(&error)));
+                result = Err(CliExit::StateUnknown);
+            }
+        }
+    }
+    result
+}

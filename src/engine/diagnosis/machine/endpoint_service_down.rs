@@ -1,0 +1,77 @@
+//! HAProxy or keepalived is not running on a control plane node. Together they provide the control plane endpoint in
+//! kubeadm's guide to high availability.
+
+use crate::diagnosis::service_evidence::describe_service_fault_and_cause;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
+use crate::observation::{MachineIdentity, NodeName, NodeService, NodeServices, ProbeKind, ServiceRole};
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+/// Longer than the probe interval, so that one sample during a restart opens no finding.
+const DEBOUNCE_TIMING: DebounceTiming = DebounceTiming::open_after_ms(6_000);
+
+pub(crate) static HAPROXY_RULE: DiagnosisRule = DiagnosisRule {
+    name: "haproxy-down",
+    description: "the haproxy service on this node is enabled but not running. The control plane endpoint \
+                  fails while this node holds the VIP",
+    title: "HAProxy on {node} is not running",
+    troubleshooting_steps: &[
+        "Check the logs on {node}: `journalctl -u haproxy -n 50 --no-pager`.",
+        "Unless {node} is under maintenance, start the service: `systemctl start haproxy`. If the node does not \
+         need the service, disable it.",
+    ],
+    kubeadm_steps_override: &[],
+    component: Component::Haproxy,
+    failure_mode: FailureMode::Exited,
+    severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
+    tags: &[RuleTag::RequiresSsh],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::NodeServices],
+    debounce_timing: DEBOUNCE_TIMING,
+    thresholds: &[],
+    assess: |view, subject, _| assess(view, subject, ServiceRole::Haproxy),
+};
+
+pub(crate) static KEEPALIVED_RULE: DiagnosisRule = DiagnosisRule {
+    name: "keepalived-down",
+    description: "the keepalived service on this node is enabled but not running. The VIP cannot move to this \
+                  node",
+    title: "keepalived on {node} is not running",
+    troubleshooting_steps: &[
+        "Check the logs on {node}: `journalctl -u keepalived -n 50 --no-pager`.",
+        "Unless {node} is under maintenance, start the service: `systemctl start keepalived`. If the node does not \
+         need the service, disable it.",
+    ],
+    kubeadm_steps_override: &[],
+    component: Component::Keepalived,
+    failure_mode: FailureMode::Exited,
+    severity: Severity::Degraded(NodeImpact::ReducesRedundancy),
+    tags: &[RuleTag::RequiresSsh],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::NodeServices],
+    debounce_timing: DEBOUNCE_TIMING,
+    thresholds: &[],
+    assess: |view, subject, _| assess(view, subject, ServiceRole::Keepalived),
+};
+
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, role: ServiceRole) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+    match view.node_probe_data::<NodeServices>(node).map(|services| services.with_role(role)) {
+        Ok(Some(service)) if !service.is_running() => RuleVerdict::raised(describe_service_fault_and_cause(service))
+            .mark_evidence_names_cause_if(!service.has_failed())
+            .mark_not_a_cause_if(is_covered_by_peer(view, node, role)),
+        Ok(_) => RuleVerdict::ConditionAbsent,
+        Err(reason) => RuleVerdict::Unknown(reason),
+    }
+}
+
+/// Whether the endpoint does not depend on this instance: its node does not hold the VIP, and another instance runs.
+fn is_covered_by_peer(view: &ClusterView<'_>, node: &NodeName, role: ServiceRole) -> bool {
+    let runs_service = |peer: &NodeName| {
+        let services = view.node_probe_data::<NodeServices>(peer).ok();
+        services.and_then(|services| services.with_role(role)).is_some_and(NodeService::is_running)
+    };
+    view.node_probe_data::<MachineIdentity>(node).is_ok_and(|identity| identity.holds_vip == Some(false))
+        && view.nodes().iter().any(runs_service)
+}

@@ -1,0 +1,53 @@
+//! defib cannot use its script on a node. The cluster is not affected.
+
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{Observation, ProbeKind, ProbeOutcome, UnknownStateCause};
+use crate::state::probe_lookup::ProbeLookup;
+use crate::state::view::ClusterView;
+use crate::time::debounce::DebounceTiming;
+
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
+    name: "ssh-failing",
+    description: "the SSH login or defib's script on the node fails. The cluster is not affected, but defib cannot \
+                  fully inspect or repair this node",
+    title: "defib cannot inspect {node} over SSH",
+    troubleshooting_steps: &[
+        "Check that you can log in to {address} with your own SSH key, and that the node has sudo and crictl.",
+        "If you reinstalled {node} or upgraded defib, run `defib node install` again. If the host key changed for \
+         no known reason, investigate first.",
+    ],
+    kubeadm_steps_override: &[],
+    component: Component::Ssh,
+    failure_mode: FailureMode::SymptomOnly,
+    severity: Severity::Risk,
+    tags: &[RuleTag::RequiresSsh],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::NodeServices, ProbeKind::NodeContainers, ProbeKind::Apiserver, ProbeKind::EtcdStatus],
+    // Longer than a reconnect after a reboot.
+    debounce_timing: DebounceTiming::open_after_ms(30_000).close_after_ms(5_000),
+    thresholds: &[],
+    assess,
+};
+
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
+    for kind in [ProbeKind::NodeServices, ProbeKind::NodeContainers] {
+        if let ProbeLookup::Fresh(Observation { outcome, .. }) = view.lookup_node_probe(node, kind)
+            && let ProbeOutcome::Unknown(cause @ (UnknownStateCause::SshSetup(_) | UnknownStateCause::LocalError(_))) =
+                outcome
+        {
+            return RuleVerdict::raised(cause.to_string());
+        }
+    }
+    let services = view.lookup_node_probe(node, ProbeKind::NodeServices);
+    let responds = |kind| view.lookup_node_probe(node, kind).has_target_process_responded();
+    // One slow login is no fault.
+    match services.failure().filter(|failure| !view.is_one_shot_check || failure.proves_machine_up()) {
+        Some(failure) if responds(ProbeKind::Apiserver) || responds(ProbeKind::EtcdStatus) => {
+            RuleVerdict::raised(format!("the node is up, but requests over SSH fail ({failure})"))
+        }
+        None if services.probe_data().is_some() => RuleVerdict::ConditionAbsent,
+        _ => RuleVerdict::Unknown(services.missing_data_reason(ProbeKind::NodeServices)),
+    }
+}

@@ -1,0 +1,29 @@
+//! Words the evidence for a service that does not work, for Talos and for systemd.
+
+use crate::observation::{NodeService, ServiceRole};
+use crate::platform::systemd;
+
+/// States that the service is not running, or that it runs and fails its health check.
+pub(crate) fn describe_service_fault(service: &NodeService) -> String {
+    let NodeService { id, state_name, .. } = service;
+    if id == systemd::ETCD_POD_ID {
+        return "no etcd process is running".to_owned();
+    }
+    if systemd::role_of(id).is_some() {
+        if service.is_running() {
+            return format!("{id} is running but failing its health check");
+        }
+        return format!("systemd reports {id} as {state_name}");
+    }
+    let state = if service.is_running() { "running but unhealthy" } else { state_name };
+    match service.role {
+        ServiceRole::Kubelet => format!("Talos reports the kubelet as {state}"),
+        _ => format!("Talos reports the {id} service as {state}"),
+    }
+}
+
+/// Like [`describe_service_fault`], followed by the service's last event or error.
+pub(crate) fn describe_service_fault_and_cause(service: &NodeService) -> String {
+    let fault = describe_service_fault(service);
+    if service.last_event_message.is_empty() { fault } else { format!("{fault} ({})", service.last_event_message) }
+}

@@ -1,0 +1,50 @@
+//! `defib node` and the `ssh` key, as far as they need no node. `tests/e2e/kubeadm` tests the rest.
+
+use std::path::Path;
+use std::process::Command;
+
+const SSH: &str = "ssh: { known-hosts: defib.yaml, reader-key: defib.yaml, operator-key: /dev/null }";
+
+/// Runs defib for a cluster with these extra keys. Returns the exit code and the output without line breaks.
+fn run_defib(dir: &Path, keys: &str, arguments: &str) -> (i32, String) {
+    let config = format!("clusters: [{{ name: a, nodes: [{{ name: n, address: 127.0.0.1 }}], {keys} }}]\n");
+    std::fs::write(dir.join("defib.yaml"), config).unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_defib"));
+    // Without ssh in the PATH, nothing can connect.
+    let output = command.args(arguments.split(' ')).env_clear().env("PATH", dir).current_dir(dir).output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    (output.status.code().unwrap(), Vec::from_iter(text.split_whitespace()).join(" "))
+}
+
+#[test]
+fn refused_install_writes_nothing() {
+    let other_etcd = "distribution: kubeadm, etcd: { ca: a, certificate: b, key: c }";
+    for (keys, arguments, expected) in [
+        ("distribution: kubeadm", "node install", "use --yes to apply the plan"),
+        ("distribution: kubeadm", "node uninstall", "use --yes to apply the plan"),
+        ("distribution: talos", "node install --yes", "requires `distribution`"),
+        (SSH, "node install --yes", "`ssh` requires `distribution`"),
+        ("distribution: k3s, datastore: sql", "node install --yes --etcd", "--etcd requires an etcd"),
+        (other_etcd, "node install --yes --etcd", "already has another `etcd` credential"),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let (code, text) = run_defib(dir.path(), keys, arguments);
+        assert!(code == 2 && text.contains(expected), "{keys}: {text}");
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
+    }
+}
+
+#[test]
+fn a_playbook_is_proven_only_where_it_has_run() {
+    for (keys, is_unproven) in [
+        ("distribution: kubeadm, arm: [restart-kubelet]", false),
+        ("distribution: kubeadm, arm: [reclaim-space]", true),
+        ("distribution: k3s, arm: [restart-kubelet]", true),
+        ("distribution: rke2, arm: [start-haproxy]", true),
+        ("distribution: rke2, arm-unproven: [start-haproxy]", false),
+    ] {
+        let (_, text) = run_defib(tempfile::tempdir().unwrap().path(), &format!("{keys}, {SSH}"), "config check");
+        assert_eq!(text.contains("it has not been tested on"), is_unproven, "{keys}: {text}");
+        assert_eq!(text.contains("will not run"), is_unproven, "{keys}: {text}");
+    }
+}
