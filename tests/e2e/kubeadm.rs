@@ -1,7 +1,8 @@
 //! Runs defib against three nodes that kubeadm has set up, as a new user would: first with `admin.conf` alone, then
 //! with the credential from `defib init`. Each case starts its own cluster.
 //!
-//! `faults` and `slow_faults` break the cluster and check the diagnosis. The latter take longer to run.
+//! `faults` and `slow_faults` break the cluster and check the diagnosis. The latter take longer to run. The `ssh_`
+//! modules add node access.
 
 mod cluster;
 mod etcd_credential;
@@ -9,6 +10,9 @@ mod faults;
 mod host_state;
 mod setup;
 mod slow_faults;
+mod ssh_faults;
+mod ssh_repairs;
+mod ssh_setup;
 
 use cluster::KubeadmCluster;
 
@@ -29,8 +33,59 @@ pub(crate) fn sets_up_and_diagnoses() {
         faults::controller_managers_crash(cluster);
         etcd_credential::await_recovery(cluster);
         faults::haproxy_or_keepalived_stopped(cluster);
+        install_repair_and_uninstall(cluster);
         faults::two_nodes_powered_off(cluster);
         assert!(daemon.terminate().success());
+    });
+}
+
+/// Needs a running daemon, and restores its configuration.
+fn install_repair_and_uninstall(cluster: &KubeadmCluster) {
+    let original_config = std::fs::read_to_string(cluster.home.join("defib.yaml")).unwrap();
+    ssh_setup::install(cluster);
+    ssh_repairs::allow_repairs(cluster);
+    setup::run_successfully(cluster.defib_command(&["reload"]));
+    ssh_repairs::keepalived_crashes(cluster);
+    ssh_setup::uninstall(cluster);
+    ssh_setup::edit_config(cluster, |_| original_config);
+    setup::run_successfully(cluster.defib_command(&["reload"]));
+}
+
+pub(crate) fn diagnoses_over_ssh() {
+    KubeadmCluster::run_on_new_cluster(DEFAULT_KUBERNETES_VERSION, |cluster| {
+        setup::init_creates_read_only_credential(cluster);
+        ssh_setup::install(cluster);
+        ssh_setup::broken_access_is_only_a_risk(cluster);
+        let mut daemon = setup::start_healthy_daemon(cluster);
+        ssh_faults::k3s_and_rke2_units_fail(cluster);
+        ssh_faults::services_stop(cluster);
+        ssh_faults::kubelets_fail_to_start(cluster);
+        ssh_faults::manifest_has_typos(cluster);
+        ssh_faults::etcd_loses_its_disk(cluster);
+        assert!(daemon.terminate().success());
+    });
+}
+
+pub(crate) fn repairs_over_ssh() {
+    KubeadmCluster::run_on_new_cluster(DEFAULT_KUBERNETES_VERSION, |cluster| {
+        setup::init_creates_read_only_credential(cluster);
+        ssh_setup::install(cluster);
+        ssh_repairs::allow_repairs(cluster);
+        let faults = [
+            ssh_repairs::three_services_fail,
+            ssh_repairs::maintenance_blocks_repairs,
+            ssh_repairs::apiserver_hangs,
+            ssh_repairs::back_off_outlives_cause,
+        ];
+        for fault in faults {
+            let mut daemon = cluster.spawn_daemon();
+            cluster.await_recovery();
+            fault(cluster);
+            assert!(daemon.terminate().success());
+            // With this journal, cooldowns and the check for regressions would block the next repair.
+            std::fs::remove_dir_all(&daemon.journal_dir).unwrap();
+            std::fs::remove_file(daemon.journal_dir.with_extension("mark")).unwrap();
+        }
     });
 }
 

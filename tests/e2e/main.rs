@@ -130,6 +130,8 @@ const NIGHTLY: &[&str] = &[
     "talos::run_long_outage_tests",
     "kubeadm::diagnoses_slow_node_faults",
     "kubeadm::diagnoses_etcd_and_certificate_faults",
+    "kubeadm::diagnoses_over_ssh",
+    "kubeadm::repairs_over_ssh",
     "kubeadm::oldest_kubernetes_is_healthy",
 ];
 
@@ -153,6 +155,8 @@ const STARTS_OWN_LAB: &[(&str, fn())] = &[
     ("kubeadm::sets_up_and_diagnoses", kubeadm::sets_up_and_diagnoses),
     ("kubeadm::diagnoses_slow_node_faults", kubeadm::diagnoses_slow_node_faults),
     ("kubeadm::diagnoses_etcd_and_certificate_faults", kubeadm::diagnoses_etcd_and_certificate_faults),
+    ("kubeadm::diagnoses_over_ssh", kubeadm::diagnoses_over_ssh),
+    ("kubeadm::repairs_over_ssh", kubeadm::repairs_over_ssh),
     ("kubeadm::oldest_kubernetes_is_healthy", kubeadm::oldest_kubernetes_is_healthy),
 ];
 

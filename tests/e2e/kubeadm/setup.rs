@@ -14,13 +14,13 @@ use serde_json::{Value, json};
 use super::cluster::{KubeadmCluster, stdout_and_stderr};
 use crate::support::DaemonProcess;
 
-fn run_successfully(mut command: Command) -> String {
+pub(super) fn run_successfully(mut command: Command) -> String {
     let output = command.output().unwrap();
     assert!(output.status.success(), "{command:?}: {}\n{}", output.status, stdout_and_stderr(&output));
     String::from_utf8(output.stdout).unwrap()
 }
 
-fn is_healthy(report: &Value) -> bool {
+pub(super) fn is_healthy(report: &Value) -> bool {
     report["state"] == "well"
 }
 

@@ -10,7 +10,7 @@ use super::cluster::KubeadmCluster;
 use super::faults::{container_pid, edit_manifest, restore_manifest};
 
 /// The shell function of docs/kubeadm.md.
-const ETCDCTL: &str = "etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert \
+pub(super) const ETCDCTL: &str = "etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert \
     /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key \
     /etc/kubernetes/pki/etcd/server.key \"$@\"; }";
 

@@ -1,0 +1,110 @@
+//! The daemon repairs nodes over SSH, with the unchanged built-in playbooks.
+
+use std::time::Instant;
+
+use defib_lab::LabNode::{Cp1, Cp2, Cp3};
+
+use super::cluster::{KubeadmCluster, TIMEOUT, stdout_and_stderr};
+use super::faults::container_pid;
+use super::setup::run_successfully;
+use super::ssh_setup::edit_config;
+use crate::support::wait_until;
+
+const ALLOWED_PLAYBOOKS: &str =
+    "    arm: [restart-kubelet, restart-apiserver, restart-containerd, start-haproxy, start-keepalived]\n";
+/// Saves the five minutes for which a changed manifest blocks repairs.
+const BACKDATE_MANIFESTS: &str = "touch -d '-1 hour' /etc/kubernetes/manifests{,/*}";
+const KILL_KEEPALIVED: &str = "pkill -STOP -x keepalived; pkill -KILL -x keepalived";
+
+pub(super) fn allow_repairs(cluster: &KubeadmCluster) {
+    edit_config(cluster, |config| config.replace("\nmode: observe", "\nmode: act") + ALLOWED_PLAYBOOKS);
+    cluster.run_on_all_nodes(BACKDATE_MANIFESTS);
+}
+
+/// Waits until the journal has a successful run with this result.
+fn await_repair(cluster: &KubeadmCluster, result: &str) {
+    let started = Instant::now();
+    wait_until(result, TIMEOUT * 2, || {
+        let history = stdout_and_stderr(&cluster.defib_command(&["history", "--output", "json"]).output().unwrap());
+        assert!(started.elapsed() < TIMEOUT, "timed out: {result}\n{history}");
+        history.contains(result)
+    });
+    cluster.log(result);
+}
+
+fn await_blocker(cluster: &KubeadmCluster, reason: &str) {
+    cluster.await_report(cluster.defib_command(&["status"]), reason, |report| report.to_string().contains(reason));
+    cluster.log(&format!("blocked: {reason}"));
+}
+
+pub(super) fn keepalived_crashes(cluster: &KubeadmCluster) {
+    cluster.run_on_node(Cp3, KILL_KEEPALIVED);
+    await_repair(cluster, "keepalived on cp3 is running again");
+    cluster.run_on_node(Cp3, "systemctl is-active keepalived");
+}
+
+pub(super) fn three_services_fail(cluster: &KubeadmCluster) {
+    let etcd_pid = || cluster.run_on_node(Cp2, "pgrep -x etcd");
+    let etcd_pid_before = etcd_pid();
+    cluster.run_on_node(Cp2, "pkill -STOP -x containerd");
+    // systemd restarts HAProxy until it reaches the start limit.
+    let kill_haproxy = "until systemctl -q is-failed haproxy; do pkill -KILL -x haproxy; sleep 0.2; done";
+    cluster.run_on_node(Cp1, &format!("timeout 60 sh -c '{kill_haproxy}'"));
+    keepalived_crashes(cluster);
+    await_repair(cluster, "HAProxy on cp1 is running again");
+    await_repair(cluster, "the container runtime on cp2 is healthy again");
+    cluster.run_on_node(Cp2, "crictl ps");
+    assert_eq!(etcd_pid(), etcd_pid_before);
+    cluster.await_recovery();
+}
+
+/// Each sign of maintenance on cp1 begins before the previous one ends. Meanwhile, keepalived on cp2 stays down.
+pub(super) fn maintenance_blocks_repairs(cluster: &KubeadmCluster) {
+    cluster.run_on_node(Cp1, "systemctl stop keepalived");
+    cluster.run_on_node(Cp2, KILL_KEEPALIVED);
+    await_blocker(cluster, "keepalived.service was stopped cleanly");
+    let scheduler = "/etc/kubernetes/manifests/kube-scheduler.yaml";
+    for (command, reason) in [
+        ("kubectl --server https://cp1:6443 cordon cp1", "the node is cordoned"),
+        (&format!("systemctl start keepalived; mv {scheduler} ."), "a control plane manifest is missing"),
+        (&format!("mv kube-scheduler.yaml {scheduler}"), "a static pod manifest changed recently"),
+        // kubeadm waits for its configuration.
+        ("mkfifo pipe; systemd-run --unit admin kubeadm upgrade plan --config /root/pipe", "kubeadm, etcdutl or a"),
+    ] {
+        cluster.run_on_node(Cp1, command);
+        await_blocker(cluster, reason);
+    }
+    cluster.run_on_node(Cp2, "systemctl is-failed keepalived");
+    cluster.retry_on_node(Cp1, "kubectl uncordon cp1");
+    cluster.run_on_node(Cp1, &format!("{BACKDATE_MANIFESTS}; systemctl stop admin"));
+    await_repair(cluster, "keepalived on cp2 is running again");
+}
+
+pub(super) fn apiserver_hangs(cluster: &KubeadmCluster) {
+    cluster.run_on_node(Cp3, &format!("kill -STOP {}", container_pid("kube-apiserver")));
+    await_repair(cluster, "the API server on cp3 is ready again");
+}
+
+/// Kills every API server until its backoff is at least 160 s.
+pub(super) fn back_off_outlives_cause(cluster: &KubeadmCluster) {
+    run_successfully(cluster.defib_command(&["pause", "--reason", "the cause has not ended"]));
+    cluster
+        .run_on_all_nodes("systemd-run --unit killer sh -c 'while sleep 0.5; do pkill -KILL -x kube-apiserver; done'");
+    cluster
+        .retry_on_node(Cp1, "journalctl -u kubelet -n 200 | grep -E 'back-off (2m40|5m).* container=kube-apiserver'");
+    // `pod-settled` passes five minutes after the daemon first saw the pod.
+    cluster.await_report(cluster.defib_command(&["status"]), "only the pause blocks the repair", |report| {
+        let is_only_paused = |decision: &serde_json::Value| {
+            decision["playbook"] == "restart-kubelet"
+                && decision["node"] == "cp1"
+                && decision["holds"].as_array().unwrap().len() == 1
+        };
+        report["decisions"].as_array().into_iter().flatten().any(is_only_paused)
+    });
+    cluster.run_on_all_nodes("systemctl stop killer");
+    let resumed_at = Instant::now();
+    run_successfully(cluster.defib_command(&["resume"]));
+    cluster.retry_on_node(Cp1, "curl -skf https://cp1:6443/readyz");
+    cluster.log(&format!("an API server was ready {:.1?} after the cause ended", resumed_at.elapsed()));
+    await_repair(cluster, "the API server on cp1 is running again");
+}

@@ -1,0 +1,88 @@
+//! `defib node install` and `uninstall`, and what the installed keys can and cannot do.
+
+use std::path::Path;
+use std::process::Command;
+
+use defib_lab::LabNode::{self, Cp1, Cp2, Cp3};
+
+use super::cluster::{KubeadmCluster, find_finding, stdout_and_stderr};
+use super::setup::run_successfully;
+
+/// The nodes see the host's `/proc/stat`, whose CPU steal is no fault of the cluster.
+const IGNORE_HOST_STEAL: &str =
+    "thresholds: { host-starved: { raised-from-percent: 100, clear-below-percent: 100 } }\n";
+
+fn shell_on_defib_host(cluster: &KubeadmCluster, line: &str) -> Command {
+    let mut command = cluster.command_on_defib_host(Path::new("bash"));
+    command.args(["-ec", line]);
+    command
+}
+
+fn run_node_command(cluster: &KubeadmCluster, arguments: &[&str]) {
+    let arguments = [&["node"], arguments, &["--yes", "--user", "admin", "--ssh-config", "admin-config"]].concat();
+    cluster.log(&run_successfully(cluster.defib_command(&arguments)));
+}
+
+pub(super) fn edit_config(cluster: &KubeadmCluster, edit: impl FnOnce(String) -> String) {
+    let file = cluster.home.join("defib.yaml");
+    std::fs::write(&file, edit(std::fs::read_to_string(&file).unwrap())).unwrap();
+}
+
+/// Installs first the reader alone and then everything, as an administrator with sudo.
+pub(super) fn install(cluster: &KubeadmCluster) {
+    let create_admin_key = "ssh-keygen -q -t ed25519 -N '' -f admin; cat admin.pub; printf '%s\n' 'IdentityFile admin' \
+                            'UserKnownHostsFile admin-hosts' 'StrictHostKeyChecking accept-new' > admin-config";
+    let key = run_successfully(shell_on_defib_host(cluster, create_admin_key));
+    cluster.run_on_all_nodes(&format!(
+        "useradd -m admin; mkdir ~admin/.ssh; echo '{key}' > ~admin/.ssh/authorized_keys; \
+         echo 'admin ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/admin"
+    ));
+    edit_config(cluster, |config| format!("{IGNORE_HOST_STEAL}{config}"));
+    let grants = || cluster.run_on_node(Cp2, "cat /etc/sudoers.d/defib-node /etc/defib-node/.ssh/authorized_keys");
+    run_node_command(cluster, &["install"]);
+    assert!(!grants().contains("operator"), "{}", grants());
+    run_node_command(cluster, &["install", "--operator", "--etcd"]);
+    assert_eq!(grants().matches("defib-node operator").count(), 2, "{}", grants());
+
+    let restart_as_reader = format!(
+        "printf %-64s 'T restart haproxy.service' | ssh -F admin-config -i ssh/*-reader defib-node@{} 'touch /tmp/x'",
+        Cp1.address()
+    );
+    let response = run_successfully(shell_on_defib_host(cluster, &restart_as_reader));
+    assert!(response.ends_with("this key is read-only\n\nT end 77\n"), "{response}");
+    cluster.run_on_node(Cp1, "test ! -e /tmp/x");
+    cluster.await_report(cluster.defib_command(&["check"]), "every node can be inspected", |report| {
+        (report["state"] == "well" || report["state"] == "risk")
+            && LabNode::CONTROL_PLANES.iter().all(|node| find_finding(report, "ssh-failing", node.name()).is_none())
+    });
+}
+
+pub(super) fn uninstall(cluster: &KubeadmCluster) {
+    run_node_command(cluster, &["uninstall"]);
+    let leftovers = "grep defib /etc/passwd /etc/group || true; find /etc /usr/local -name '*defib*'";
+    assert_eq!(cluster.run_on_node(Cp3, leftovers), "");
+    assert!(!std::fs::read_to_string(cluster.home.join("defib.yaml")).unwrap().contains("reader-key"));
+}
+
+/// Each node has another problem. None is a fault of the cluster, and a new installation fixes all three.
+pub(super) fn broken_access_is_only_a_risk(cluster: &KubeadmCluster) {
+    cluster.run_on_node(Cp1, "rm /etc/ssh/ssh_host_*; systemctl restart ssh");
+    cluster.run_on_node(Cp2, "sed -i s/protocol=1/protocol=0/ /usr/local/sbin/defib-node");
+    cluster.run_on_node(Cp3, "rm /etc/sudoers.d/defib-node");
+    let expected = [("cp1", "host key is unknown or has changed"), ("cp2", "another version"), ("cp3", "sudo: ")];
+    cluster.await_report(cluster.defib_command(&["check"]), "a reason for each node", |report| {
+        let has_reason = |(node, reason)| {
+            find_finding(report, "ssh-failing", node).is_some_and(|finding| finding.to_string().contains(reason))
+        };
+        report["state"] == "risk" && expected.into_iter().all(has_reason)
+    });
+    cluster.log(&stdout_and_stderr(&cluster.defib_command(&["check"]).output().unwrap()));
+    std::fs::remove_file(cluster.home.join("admin-hosts")).unwrap();
+    run_node_command(cluster, &["install"]);
+
+    let other_installation = "mkdir other; cp defib.yaml other; \
+                              defib -c other/defib.yaml node install --yes --user admin --ssh-config admin-config";
+    let output = shell_on_defib_host(cluster, other_installation).output().unwrap();
+    let text = stdout_and_stderr(&output);
+    assert!(output.status.code() == Some(4) && text.contains("keys of another defib installation"), "{text}");
+}
