@@ -38,8 +38,8 @@ const BUILD_POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub enum ProvideBinaryError {
     /// The binary is missing, and so is Go to build it.
     #[error(
-        "cannot build {binaries}: `go` is missing (the programs of etcd and Kubernetes may also lie in \
-         KUBEBUILDER_ASSETS or on the PATH)"
+        "cannot build {binaries}: `go` is missing (the etcd and Kubernetes binaries are also searched in \
+         KUBEBUILDER_ASSETS and on the PATH)"
     )]
     GoNotFound {
         /// The names of the missing binaries.
@@ -59,7 +59,7 @@ pub enum ProvideBinaryError {
     #[error("cannot run `go`")]
     SpawnGo(#[source] std::io::Error),
     /// The Go build failed.
-    #[error("building {target} failed; what go said is in {}", log.display())]
+    #[error("building {target} failed; see {}", log.display())]
     Build {
         /// What was built.
         target: String,
@@ -251,11 +251,11 @@ impl BinaryGroup {
         let output = output.map_err(|error| format!("it does not run: {error}"))?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         let Some((version, major, minor)) = find_version(&text) else {
-            return Err("it does not say its version".to_owned());
+            return Err("it reports no version".to_owned());
         };
         if !(supported_versions.accepts_major_minor)(major, minor) {
             return Err(format!(
-                "it is {} {version}, and the lab is written for {}",
+                "it is {} {version}, but the lab supports {}",
                 self.name, supported_versions.description
             ));
         }
@@ -335,7 +335,7 @@ impl BinaryGroup {
         let errors = output.try_clone().map_err(file_error)?;
         let target = format!("{} of {} {}", spec.name, self.name, self.version);
         log_progress(&format!(
-            "building {target} from its Go module, once; about {1} for all of {0}",
+            "building {target} from its Go module (needed once; {0} takes about {1})",
             self.name, self.typical_build_duration
         ));
         let started_at = Instant::now();

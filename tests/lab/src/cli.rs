@@ -3,8 +3,9 @@
 //! Results go to stdout and progress to stderr. Exit codes: 0 success, 1 failure (including a drill that was not `ok`),
 //! 2 usage error. With `--output json`, stdout holds exactly one object.
 //!
-//! A *drill* is a scripted outage. The hidden subcommands are the lab's own background processes, such as its
-//! simulations of Talos's `machined` and of kube-vip (`VipAgent`).
+//! A *drill* is a scripted outage. `ops` is the defib host: the network namespace in which defib runs. The hidden
+//! subcommands are the lab's own background processes, such as its simulations of Talos's `machined` and of kube-vip
+//! (`VipAgent`).
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "this module prints the command's output")]
 
 use std::net::{Ipv4Addr, SocketAddr};

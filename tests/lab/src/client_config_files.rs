@@ -10,9 +10,10 @@ use crate::node_components::{NodeFileError, render_kubeconfig, write_file};
 
 /// The built-in playbook that the drill needs.
 const RESTART_KUBELET_PLAYBOOK: &str = include_str!("../../../playbooks/restart-kubelet.yaml");
-/// The requirement that the drill's copy shortens, and its replacement. `pod-settled` is how long the API server's
-/// static pod manifest must have been unchanged.
-const POD_SETTLED_REPLACEMENT: (&str, &str) = ("pod-settled: 5m", "pod-settled: 20s");
+/// The requirement that the drill's copy shortens: how long the API server's static pod manifest must have been
+/// unchanged.
+const BUILTIN_POD_SETTLED: &str = "pod-settled: 5m";
+const DRILL_POD_SETTLED: &str = "pod-settled: 20s";
 /// The built-in playbooks that a configuration can allow without a hypervisor.
 const NON_HYPERVISOR_PLAYBOOKS: [&str; 13] = [
     "restart-kubelet",
@@ -38,8 +39,8 @@ pub enum ClientConfigFilesError {
     Write(#[from] NodeFileError),
     /// The built-in playbook lacks the text that the drill shortens.
     #[error(
-        "playbooks/restart-kubelet.yaml does not hold {:?} exactly once, so the drill cannot shorten it",
-        POD_SETTLED_REPLACEMENT.0
+        "playbooks/restart-kubelet.yaml does not contain {:?} exactly once, so the drill cannot shorten it",
+        BUILTIN_POD_SETTLED
     )]
     PodSettledTextNotUnique,
 }
@@ -79,7 +80,7 @@ pub(crate) fn write_config_allowing_all_playbooks(layout: &LabLayout) -> Result<
 /// `vm_playbooks` lists the playbooks that may act through Proxmox. The hypervisor is configured only if there are any.
 fn render_config(mode: &str, journal: &str, playbooks_dir: Option<&str>, vm_playbooks: &[&str]) -> String {
     let playbooks = playbooks_dir.map_or_else(String::new, |dir| {
-        format!("# Replaces a shipped playbook by name: the drill's is less patient, and says why.\nplaybooks: {dir}\n")
+        format!("# Overrides a built-in playbook with a copy that has a shorter delay.\nplaybooks: {dir}\n")
     });
     // defib treats an edited playbook as untested, and allows it only under `arm-unproven`.
     let allow_key = if playbooks_dir.is_none() { "arm" } else { "arm-unproven" };
@@ -104,24 +105,24 @@ fn render_config(mode: &str, journal: &str, playbooks_dir: Option<&str>, vm_play
         .collect();
     format!(
         "# defib's configuration for the lab, written by `defib-lab up`. Paths are relative to this file.
-# observe: say what is wrong and what would be done. act: do it, for the playbooks that are armed.
+# In observe mode, defib only reports findings. In act mode, it also runs the allowed playbooks.
 mode: {mode}
-# A folder; it holds journal.sqlite.
+# The directory that contains journal.sqlite.
 journal: {journal}
 listen: 127.0.0.1:9870
-{playbooks}# Asked to learn whether defib itself is connected; a refusal is an answer.
+{playbooks}# Addresses that test defib's own connectivity. A refused connection counts as a response.
 canaries: [\"{GATEWAY_ADDRESS}:9\"]
 {hypervisors}clusters:
   - name: lab
 {hypervisor}    vip: {VIP}:{API_SERVER_PORT}
-    # What may be done without asking; only in mode act.
+    # The playbooks that run automatically in act mode.
     {allow_key}: [{allowed}]
     nodes:
 {nodes}    kubernetes: {{ ca: pki/kubernetes-ca.crt, \
     certificate: pki/defib-kubernetes.crt, key: pki/defib-kubernetes.key }}
     etcd: {{ ca: pki/etcd-ca.crt, certificate: pki/defib-etcd.crt, key: pki/defib-etcd.key }}
     talos: {{ talosconfig: talosconfig, context: lab }}
-    # An address on the ops host that leads to a ready API server whatever the VIP does, and a kubeconfig for it.
+    # The API fallback on the ops host, which forwards to a ready API server even while the VIP is down.
     lifeline: {{ listen: \"{api_fallback}\", kubeconfig: {{ file: lifeline.kubeconfig, from: kubeconfig }} }}
 ",
         api_fallback = std::net::SocketAddr::from(API_FALLBACK_ADDRESS),
@@ -130,17 +131,16 @@ canaries: [\"{GATEWAY_ADDRESS}:9\"]
 
 /// Returns the built-in playbook with one duration shortened, and a comment that says so.
 fn drill_playbook(builtin: &str) -> Result<String, ClientConfigFilesError> {
-    let (original, short) = POD_SETTLED_REPLACEMENT;
-    if builtin.matches(original).count() != 1 {
+    if builtin.matches(BUILTIN_POD_SETTLED).count() != 1 {
         return Err(ClientConfigFilesError::PodSettledTextNotUnique);
     }
     Ok(format!(
-        "# The drill's copy. It differs from the shipped playbook in one place: `{original}` reads `{short}`. \
-In earnest a pod
-# must have been left alone for minutes before its kubelet is restarted; in the drill the lab itself ends what kills
-# the API servers at a known moment, and the drill measures how fast service is back after it.
+        "# The drill's copy. It differs from the built-in playbook in one place:
+# `{BUILTIN_POD_SETTLED}` becomes `{DRILL_POD_SETTLED}`.
+# In production, a pod must be unchanged for minutes before its kubelet is restarted. The drill ends its fault at a
+# known time, and measures how quickly service is restored afterwards.
 {}",
-        builtin.replace(original, short)
+        builtin.replace(BUILTIN_POD_SETTLED, DRILL_POD_SETTLED)
     ))
 }
 

@@ -91,13 +91,13 @@ pub enum DrillError {
     #[error(transparent)]
     Lab(#[from] LabError),
     /// The drill tests something that only defib provides.
-    #[error("the drill {0} is about defib's lifeline: without defib there is nothing to judge")]
+    #[error("the drill {0} tests defib's API fallback, so it cannot run without defib")]
     NeedsDefib(&'static str),
     /// The drill cannot use the lab that is up.
     #[error("the drill {0} starts a lab of its own: run `defib-lab down` first, or set DEFIB_LAB to another name")]
     NeedsOwnLab(&'static str),
     /// The kernel's log could not be followed.
-    #[error("cannot read the kernel's log, /dev/kmsg")]
+    #[error("cannot read the kernel log, /dev/kmsg")]
     KernelLog(#[source] std::io::Error),
     /// A wait timed out.
     #[error(transparent)]
@@ -114,8 +114,8 @@ pub enum DrillError {
     /// The lab's own probes do not run.
     #[error(transparent)]
     Probe(#[from] LabProbeError),
-    /// The lab's own probes have no client.
-    #[error("the lab's own probes have no client")]
+    /// The HTTPS client of the lab's own probes could not be created.
+    #[error("cannot create the HTTPS client for the lab's probes")]
     Client(#[from] LabHttpsError),
     /// A kubelet's log could not be followed.
     #[error("cannot read a kubelet's log")]
@@ -155,10 +155,10 @@ pub fn run_named_drill(options: &DrillOptions) -> Result<DrillVerdict, DrillErro
         .as_deref()
         .map_or(Ok(()), |dir| artifacts::save_journal_config_and_logs(dir, lab.layout()));
     let cleanup = if started_lab {
-        timeline.log(TimelineSource::Lab, "takes the lab down");
+        timeline.log(TimelineSource::Lab, "tearing down the lab");
         lab.tear_down()
     } else {
-        timeline.log(TimelineSource::Lab, "heals the lab and restarts its kubelets, so that no back-off is left");
+        timeline.log(TimelineSource::Lab, "removing all faults, and restarting the kubelets to reset their back-off");
         lab.clear_faults_and_recover()
     };
     if let Ok(verdict) = &verdict {

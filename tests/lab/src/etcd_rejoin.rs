@@ -26,10 +26,10 @@ pub enum EtcdJoinError {
     #[error(transparent)]
     Client(#[from] LabHttpsError),
     /// The runtime could not be built.
-    #[error("cannot begin")]
+    #[error("cannot start an event loop")]
     Runtime(#[source] std::io::Error),
     /// No other member added the node.
-    #[error("no other member adds {node}: {message}")]
+    #[error("no etcd member added {node} as a learner: {message}")]
     Refused {
         /// The joining node.
         node: LabNode,

@@ -4,6 +4,7 @@
 //! way is in one of the lab's cgroups, where a teardown finds it.
 
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::Command;
 
 use crate::kubeadm::{self, KubeadmLabError};
@@ -65,6 +66,22 @@ pub fn exec_at_target(target: ExecTarget, program: &str, arguments: &[String]) -
     ExecError::Run { program: program.to_owned(), source }
 }
 
+/// Builds `defib-lab exec --detach … --`, to which the caller appends a command line. That command runs in `namespace`,
+/// and in the cgroup of `component` (`--part`) if one is given.
+pub(crate) fn detached_exec_command(
+    lab_binary: &Path,
+    namespace: LabNamespace,
+    component: Option<LabComponent>,
+) -> Command {
+    let mut command = Command::new(lab_binary);
+    command.args(["exec", "--detach"]);
+    if let Some(component) = component {
+        command.args(["--part", component.name()]);
+    }
+    command.args([namespace.name(), "--"]);
+    command
+}
+
 impl Lab {
     /// Gives this process the CPU priority of the lab. Otherwise a busy lab delays the test that times its faults.
     /// The lab's teardown kills this process.
@@ -79,7 +96,7 @@ pub(crate) fn join_namespace_and_cgroup(target: ExecTarget) -> Result<(), ExecEr
     let cgroups = CgroupHierarchies::detect()?;
     let cgroup_path = match (target.namespace, target.component) {
         (LabNamespace::Node(node), Some(component)) => node_cgroup(node, Some(component)),
-        // Processes may only be in leaf cgroups, so unrelated processes get one too.
+        // Processes may only be in leaf cgroups, so those that belong to no component share the leaf `visitors`.
         (LabNamespace::Node(node), None) => format!("{}/visitors", node_cgroup(node, None)),
         (location, _) => format!("{}/{}/visitors", lab_name(), location.name()),
     };

@@ -75,7 +75,7 @@ pub enum FaultError {
     #[error(transparent)]
     Throttle(#[from] ThrottleError),
     /// The clock's offset could not be written.
-    #[error("cannot put off the clock of {node}")]
+    #[error("cannot set the clock offset of {node}")]
     ClockOffset { node: LabNode, source: std::io::Error },
     /// A hypervisor operation failed.
     #[error(transparent)]
@@ -89,7 +89,7 @@ pub enum FaultError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{0:?} is not a fault: freeze, hang, starve, slow-disk, no-talos, lose-vip, clock, clock=MS, isolate-ops, \
-     starve-ops, kill- or hang- with a part ({components}), or beneath the nodes {hypervisor_faults}",
+     starve-ops, kill- or hang- with a component ({components}), or a hypervisor fault ({hypervisor_faults})",
     components = component_names(),
     hypervisor_faults = HypervisorFault::format_all_names()
 )]
@@ -206,7 +206,7 @@ pub(crate) fn inject_fault(fault: LabFault, lab: &Lab) -> Result<(), FaultError>
     let layout = lab.layout();
     let cgroups = lab.cgroups();
     match fault {
-        LabFault::Kill(node, component) => kill_component(component, node, cgroups),
+        LabFault::Kill(node, component) => signal_component(component, node, cgroups, Signal::SIGKILL),
         LabFault::Hang(node, Some(component)) => {
             let names = cgroups_of(component, node, cgroups);
             if names.is_empty() {
@@ -361,10 +361,6 @@ pub(crate) fn processes_of(component: LabComponent, node: LabNode, cgroups: &Cgr
 /// Returns whether the lab created a cgroup for the component. A real Talos creates its own.
 fn has_cgroup(component: LabComponent) -> bool {
     component.has_own_cgroup() && !LabLayout::default().uses_real_talos()
-}
-
-fn kill_component(component: LabComponent, node: LabNode, cgroups: &CgroupHierarchies) -> Result<(), FaultError> {
-    signal_component(component, node, cgroups, Signal::SIGKILL)
 }
 
 /// Sends a signal to a component's processes.

@@ -22,6 +22,8 @@ use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use crate::layout::LabLayout;
+
 /// The maximum size of a response body; a Lease or a verbose `/readyz` is below 10 KiB.
 const MAX_BODY_BYTES: usize = 256 * 1024;
 
@@ -38,13 +40,13 @@ pub enum LabHttpsError {
     #[error("cannot connect to {address}")]
     Connect { address: SocketAddr, source: std::io::Error },
     /// The TLS handshake failed.
-    #[error("tls handshake with {address} failed")]
+    #[error("TLS handshake with {address} failed")]
     Handshake { address: SocketAddr, source: std::io::Error },
     /// The HTTP exchange failed.
-    #[error("http exchange with {address} failed")]
+    #[error("HTTP request to {address} failed")]
     Exchange { address: SocketAddr, source: Box<dyn std::error::Error + Send + Sync> },
     /// No response arrived within the deadline.
-    #[error("no answer from {address} within {} ms", timeout.as_millis())]
+    #[error("no response from {address} within {} ms", timeout.as_millis())]
     Timeout {
         address: SocketAddr,
         /// The timeout of the whole exchange.
@@ -82,6 +84,12 @@ impl LabHttpsClient {
             .with_client_auth_cert(read_certificates(certificate)?, key)
             .map_err(LabHttpsError::Tls)?;
         Ok(Self { connector: TlsConnector::from(Arc::new(config)) })
+    }
+
+    /// Creates a client with the credentials of the lab's Kubernetes administrator.
+    pub(crate) fn for_admin(layout: &LabLayout) -> Result<Self, LabHttpsError> {
+        let ca = layout.certificate_file("kubernetes-ca");
+        Self::new(&ca, &layout.certificate_file("admin"), &layout.key_file("admin"))
     }
 
     /// Sends one request with a JSON or empty `body`, and reads the whole response within `timeout`.

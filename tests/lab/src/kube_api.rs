@@ -33,7 +33,7 @@ pub enum KubeApiError {
     #[error("cannot start an event loop")]
     Runtime(#[source] std::io::Error),
     /// The API server returned an error status.
-    #[error("the API server answers {status} for {path}: {body}")]
+    #[error("the API server returned {status} for {path}: {body}")]
     ErrorStatus {
         /// The requested path.
         path: String,
@@ -53,9 +53,7 @@ pub(crate) struct KubeApiClient {
 
 impl KubeApiClient {
     pub(crate) fn new(layout: &LabLayout, address: SocketAddr) -> Result<Self, KubeApiError> {
-        let ca = layout.certificate_file("kubernetes-ca");
-        let certificate = layout.certificate_file("admin");
-        let client = LabHttpsClient::new(&ca, &certificate, &layout.key_file("admin"))?;
+        let client = LabHttpsClient::for_admin(layout)?;
         Ok(Self { client, defib_host_namespace_file: layout.namespace_file(LabNamespace::DefibHost), address })
     }
 

@@ -21,8 +21,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
 use crate::binaries::query_binary_version;
+use crate::exec::detached_exec_command;
 use crate::lab::{Lab, PROCESS_POLL_INTERVAL};
-use crate::layout::{HAPROXY_PORT, LabComponent, LabLayout, LabNode, VIP, node_cgroup};
+use crate::layout::{HAPROXY_PORT, LabComponent, LabLayout, LabNamespace, LabNode, VIP, node_cgroup};
 use crate::node_components::NodeFileError;
 use crate::node_components::image::ImageBuildError;
 use crate::system::cgroup::{CgroupError, CgroupHierarchies};
@@ -125,9 +126,9 @@ pub(crate) fn start_cluster(lab: &Lab, debian_archive: &Path, progress: &dyn Fn(
 pub(crate) fn boot_node(lab: &Lab, node: LabNode) -> Result<(), KubeadmLabError> {
     // systemd expects none of the cgroups of an earlier boot.
     lab.cgroups().remove(&node_cgroup(node, None))?;
-    let mut command = Command::new(lab.lab_binary_path());
     // systemd runs in the cgroup that machined, the init process of Talos, has in other labs.
-    command.args(["exec", "--detach", "--part", LabComponent::Machined.name(), node.name(), "--"]);
+    let mut command =
+        detached_exec_command(lab.lab_binary_path(), LabNamespace::Node(node), Some(LabComponent::Machined));
     command.args(["setpriv", "--bounding-set", DROPPED_CAPABILITIES]);
     command.args(["unshare", "--mount", "--pid", "--fork", "--kill-child", "--uts", "--ipc"]);
     command.args(["--propagation", "private"]).arg(lab.lab_binary_path()).args(["kubeadm-node", node.name()]);

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::binaries::{self, AvailableLabBinary, ProvideBinaryError};
 use crate::client_config_files::{self, ClientConfigFilesError};
+use crate::exec::detached_exec_command;
 use crate::fault::{self, FaultError, LabFault};
 use crate::kube_api::KubeApiError;
 use crate::kubeadm::{self, KubeadmLabError};
@@ -28,7 +29,7 @@ use crate::system::cgroup::{CgroupError, CgroupHierarchies};
 use crate::system::mount::{self, MountError};
 use crate::system::network::{self, LabNetworkError};
 use crate::system::process::{ProcessError, find_in_path, is_executable, spawn_detached};
-use crate::talos::TalosLabError;
+use crate::talos::{self, TalosLabError};
 use crate::teardown::{self, HostStateBeforeLab, TeardownError};
 use crate::{node_power, workers};
 
@@ -63,9 +64,9 @@ pub enum LabError {
     #[error("the lab needs root for namespaces, cgroups and mounts: run it as root, or with sudo")]
     NotRoot,
     /// `DEFIB_LAB` is not a valid lab name.
-    #[error("{LAB_NAME_VAR} names a lab: at most 8 of a to z, 0 to 9 and -")]
+    #[error("{LAB_NAME_VAR} must be at most 8 lowercase letters, digits or hyphens")]
     InvalidName,
-    /// System binaries are missing.
+    /// System binaries are missing: their names, and the Debian packages that contain them.
     #[error("missing: {0}; on Debian or Ubuntu: apt-get install {1}")]
     MissingTools(String, String),
     /// A lab is up already.
@@ -75,15 +76,15 @@ pub enum LabError {
     #[error("no lab is up: start one with `defib-lab up`")]
     NotUp,
     /// Another process holds the lab's lock.
-    #[error("another defib-lab is raising, healing, drilling on or taking down the lab at this moment")]
+    #[error("another defib-lab process is starting, healing or stopping the lab, or running a drill on it")]
     Busy,
     /// The `defib-lab` binary, which the lab's processes run, was not found.
-    #[error("cannot find the program defib-lab: set DEFIB_LAB_BIN, or build it with `cargo build -p defib-lab`")]
+    #[error("cannot find the defib-lab binary: set DEFIB_LAB_BIN, or build it with `cargo build -p defib-lab`")]
     BinaryNotFound,
     /// A component does not run.
     #[error("{component} does not run on {node} after {} s", COMPONENT_STARTUP_TIMEOUT.as_secs())]
     ComponentNotRunning { component: LabComponent, node: LabNode },
-    /// A file could not be made.
+    /// A file could not be written.
     #[error("cannot write {}", path.display())]
     FileWrite { path: PathBuf, source: std::io::Error },
     /// A call log could not be read.
@@ -131,7 +132,7 @@ pub enum LabError {
     /// An API server did not do what the lab asked for.
     #[error(transparent)]
     Api(#[from] KubeApiError),
-    /// Not every node is Ready.
+    /// Not every node is Ready. Holds the log directory.
     #[error(
         "not every node is Ready after {} s; the logs are in {}",
         COMPONENT_STARTUP_TIMEOUT.as_secs(),
@@ -145,7 +146,7 @@ pub enum LabError {
     #[error(transparent)]
     Inventory(#[from] InventoryError),
     /// The simulated Proxmox does not respond.
-    #[error("the Proxmox beneath the nodes does not answer; what it says is in {}", .0.display())]
+    #[error("the simulated Proxmox does not respond; see {}", .0.display())]
     ProxmoxUnresponsive(PathBuf),
     /// The teardown left something behind.
     #[error(transparent)]
@@ -212,12 +213,12 @@ impl Lab {
         let progress = options.on_progress;
         let (lab, binaries, _lock) = Self::prepare_files_and_network(options)?;
         if options.uses_real_talos {
-            lab.start_talos_cluster(&binaries, &progress)?;
+            talos::start_cluster(&lab, &binaries, &progress)?;
             readiness::wait_until_ready(&lab.layout, &progress)?;
             lab.mark_ready(binaries, options)?;
             return Ok(lab);
         }
-        progress(&format!("namespaces and bridge are there; starting the nodes on cgroup {}", lab.cgroups.version()));
+        progress(&format!("the network is ready; starting the nodes on cgroup {}", lab.cgroups.version()));
         proxmox::start_proxmox(&lab)?;
         if options.has_workers {
             workers::read_binaries_into_page_cache(&binaries);
@@ -416,7 +417,8 @@ impl Lab {
         self.wait_for_all_components()
     }
 
-    /// Returns a command that runs a binary on the defib host, where defib runs.
+    /// Returns a command that runs a binary on the defib host: the network namespace outside the cluster in which defib
+    /// runs.
     pub fn command_on_defib_host(&self, program: &Path) -> Result<Command, LabError> {
         let mut command = Command::new(&self.binary);
         command.args(["exec", LabNamespace::DefibHost.name(), "--"]).arg(program);
@@ -524,13 +526,12 @@ impl Lab {
 
     /// Starts one of the lab's own agents in its node's namespace and cgroup; it outlives this process.
     fn start_agent(&self, node: LabNode, component: LabComponent) -> Result<(), LabError> {
-        let agent = match component {
+        let subcommand = match component {
             LabComponent::VipAgent => "vip-agent",
             _ => "machined",
         };
-        let mut command = Command::new(&self.binary);
-        command.args(["exec", "--detach", "--part", component.name(), node.name(), "--"]);
-        command.arg(&self.binary).args([agent, node.name()]);
+        let mut command = detached_exec_command(&self.binary, LabNamespace::Node(node), Some(component));
+        command.arg(&self.binary).args([subcommand, node.name()]);
         spawn_detached(command, &self.layout.component_log_file(node, component))?;
         Ok(())
     }

@@ -231,7 +231,7 @@ impl LabNamespace {
         Self::HypervisorHost(LabHypervisorHost::Pve2),
     ];
 
-    /// Returns the name of the namespace, which is also that of its bridge port.
+    /// Returns the name of the namespace, which is also that of its bridge port. The defib host's is `ops`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Node(node) => node.name(),
@@ -489,7 +489,7 @@ impl LabLayout {
         self.run_dir.join("proxmox.json")
     }
 
-    /// The secret of a Proxmox API token: `watch`, `act` or `lab`.
+    /// The secret of a Proxmox API token: `watch` (read-only), `act` (controls the nodes' VMs) or `lab` (root).
     pub fn proxmox_token_file(&self, token: &str) -> PathBuf {
         self.pki_dir().join(format!("pve-{token}.secret"))
     }

@@ -97,7 +97,7 @@ pub enum MachinedError {
     #[error("cannot set up TLS")]
     Tls(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// The certificates are not usable for the etcd client.
-    #[error("cannot set up the client of etcd")]
+    #[error("cannot create the etcd client")]
     Etcd(#[source] LabHttpsError),
     /// The machine's cgroups cannot be read.
     #[error(transparent)]
@@ -106,7 +106,7 @@ pub enum MachinedError {
     #[error("cannot listen on port {TALOS_PORT} of {node}")]
     Listen { node: LabNode, source: std::io::Error },
     /// The server failed.
-    #[error("the server ended")]
+    #[error("the Talos API server failed")]
     Serve(#[source] tonic::transport::Error),
 }
 
@@ -212,6 +212,7 @@ fn process_services(
         health_check,
     );
     if etcd_rejoin::must_rejoin_etcd(layout, node) {
+        // `defib-lab join` adds this node to etcd as a learner.
         etcd.pre_start_command = Some([&binary.display().to_string(), "join", node.name()].map(str::to_owned).to_vec());
         tokio::spawn(etcd_rejoin::promote_learner(etcd_client.clone(), node));
     }

@@ -9,6 +9,7 @@
 use std::fs::File;
 use std::path::PathBuf;
 
+use crate::exec::detached_exec_command;
 use crate::lab::{Lab, LabError};
 use crate::layout::{LabComponent, LabLayout, LabNamespace, LabNode, VIP, node_cgroup};
 use crate::system::network;
@@ -77,8 +78,8 @@ pub(crate) fn spawn_reboot_process(
     binary: PathBuf,
     erase: bool,
 ) -> Result<(), ProcessError> {
-    let mut command = std::process::Command::new(&binary);
-    command.args(["exec", "--detach", LabNamespace::DefibHost.name(), "--"]).arg(&binary).args(["reboot", node.name()]);
+    let mut command = detached_exec_command(&binary, LabNamespace::DefibHost, None);
+    command.arg(&binary).args(["reboot", node.name()]);
     if erase {
         command.arg("--erase");
     }

@@ -26,7 +26,7 @@ pub enum LabPkiError {
     #[error("cannot run {}", binary.display())]
     Run { binary: PathBuf, source: std::io::Error },
     /// The generator ran and failed.
-    #[error("the lab's credentials were not made: {0}")]
+    #[error("cannot generate the lab's credentials: {0}")]
     Generate(String),
 }
 

@@ -19,7 +19,7 @@ const MAX_CONNECTIONS: usize = 128;
 #[derive(Debug, thiserror::Error)]
 pub enum PortRelayError {
     /// The local port is in use.
-    #[error("cannot listen on 127.0.0.1:{port}; is it taken? another can be named")]
+    #[error("cannot listen on 127.0.0.1:{port}; if the port is in use, choose another")]
     Listen { port: u16, source: io::Error },
     /// The defib host could not be entered.
     #[error(transparent)]

@@ -1,6 +1,6 @@
 //! A mock Proxmox VE under the lab's nodes, which serves the API of two hosts like the real one.
 //!
-//! In the lab, the nodes are VMs on `pve1`, next to noisy neighbours. Metrics come from their real cgroups, and a
+//! In the lab, the nodes are VMs on `pve1`, next to noisy neighbors. Metrics come from their real cgroups, and a
 //! start, reset or CPU share change is applied to the real processes ([`real_guests`]). In standalone mode, for client
 //! tests, the guests are simulated and reported as such. The state is in one inventory file ([`inventory`]), which
 //! faults and tests modify while the server runs.
@@ -51,7 +51,7 @@ pub use self::inventory::{
 pub use self::non_node_guests::{GuestWorkload, run_workload};
 pub(crate) use self::real_guests::{start_proxmox, update_and_apply_inventory};
 pub use self::release::ProxmoxRelease;
-use self::resource_usage_source::ProxmoxUsageBackend;
+use self::resource_usage_source::ResourceUsageSource;
 use self::statistics::StatisticsCache;
 use self::task::TaskHistory;
 use self::usage_simulation::UsageSimulation;
@@ -134,7 +134,7 @@ pub fn run_standalone(
         token_secrets: LAB_API_TOKENS.into_iter().map(|(name, secret, _)| (name, secret)).collect(),
         simulated: true,
     };
-    let resource_usage_source = ProxmoxUsageBackend::Simulated(UsageSimulation::new());
+    let resource_usage_source = ResourceUsageSource::Simulated(UsageSimulation::new());
     let config = ProxmoxServerConfig {
         inventory_file: inventory_file.clone(),
         lab: None,
@@ -161,7 +161,7 @@ pub fn serve_mock_proxmox_hosts() -> Result<(), MockProxmoxError> {
     let listeners = [bind(LabHypervisorHost::Pve1)?, bind(LabHypervisorHost::Pve2)?];
     let inventory_file = InventoryFile::new(lab.layout().proxmox_inventory_file());
     let ca_file = lab.layout().certificate_file("pve-root-ca");
-    let resource_usage_source = ProxmoxUsageBackend::RealCgroups(lab.cgroups().clone());
+    let resource_usage_source = ResourceUsageSource::RealCgroups(lab.cgroups().clone());
     run_server(
         ProxmoxServerConfig { inventory_file, lab: Some(lab), resource_usage_source, release: ProxmoxRelease::V9 },
         listeners,
@@ -173,7 +173,7 @@ pub fn serve_mock_proxmox_hosts() -> Result<(), MockProxmoxError> {
 struct ProxmoxServerConfig {
     inventory_file: InventoryFile,
     lab: Option<Lab>,
-    resource_usage_source: ProxmoxUsageBackend,
+    resource_usage_source: ResourceUsageSource,
     release: ProxmoxRelease,
 }
 
@@ -240,7 +240,7 @@ struct ProxmoxCluster {
     inventory_file: InventoryFile,
     /// The running lab, or `None` if the guests are simulated.
     lab: Option<Lab>,
-    resource_usage_source: ProxmoxUsageBackend,
+    resource_usage_source: ResourceUsageSource,
     release: ProxmoxRelease,
     host_servers: [HostServer; 2],
     statistics: StatisticsCache,

@@ -59,7 +59,7 @@ pub(crate) fn wait_until_ready(layout: &LabLayout, log: &dyn Fn(&str)) -> Result
         .map(|node| (format!("the API server of {node}"), node.api_server_address()))
         .collect();
     targets.insert("the VIP".to_owned(), (VIP, API_SERVER_PORT).into());
-    let client = admin_client(layout)?;
+    let client = LabHttpsClient::for_admin(layout)?;
     let (ready_tx, ready_rx) = mpsc::channel::<String>();
     let waiting = targets.clone();
     let probe_all = move || -> Result<(), LabReadyError> {
@@ -143,14 +143,6 @@ async fn is_ready(client: &LabHttpsClient, address: SocketAddr) -> bool {
     response.is_ok_and(|response| response.status == 200)
 }
 
-fn admin_client(layout: &LabLayout) -> Result<LabHttpsClient, LabHttpsError> {
-    LabHttpsClient::new(
-        &layout.certificate_file("kubernetes-ca"),
-        &layout.certificate_file("admin"),
-        &layout.key_file("admin"),
-    )
-}
-
 fn block_on<T>(work: impl Future<Output = T>) -> Result<T, LabReadyError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(LabReadyError::Runtime)?;
     Ok(runtime.block_on(work))
@@ -176,7 +168,7 @@ pub(crate) fn readyz_statuses(
     layout: &LabLayout,
     addresses: &[SocketAddr],
 ) -> Result<Vec<Result<u16, String>>, LabReadyError> {
-    let client = admin_client(layout)?;
+    let client = LabHttpsClient::for_admin(layout)?;
     let probe_all = || {
         block_on(async {
             let tasks: Vec<_> = addresses

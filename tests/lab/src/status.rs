@@ -108,7 +108,7 @@ impl LabStatus {
             text.push_str(&format!("{:<7} {:<10} {stopped:<26} {}\n", node.node, node.address, node.readyz_result));
         }
         let vip_holders =
-            if self.vip_holders.is_empty() { "nobody".to_owned() } else { self.vip_holders.join(" and ") };
+            if self.vip_holders.is_empty() { "no node".to_owned() } else { self.vip_holders.join(" and ") };
         let faults = if self.faults.is_empty() { "none".to_owned() } else { self.faults.join(", ") };
         text.push_str(&format!("\nvip {VIP} on {vip_holders}: readyz {}\nfaults: {faults}\n", self.vip_readyz_result));
         text

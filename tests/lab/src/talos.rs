@@ -17,14 +17,13 @@ pub(crate) mod node_init;
 mod rootfs;
 
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 pub use image_registry::ImageRegistryError;
 pub use node_init::TalosNodeInitError;
 
 use crate::binaries::AvailableLabBinary;
-use crate::exec::ExecTarget;
+use crate::exec::detached_exec_command;
 use crate::lab::{Lab, LabError};
 use crate::layout::{LabComponent, LabLayout, LabNamespace, LabNode, node_cgroup};
 use crate::node_components::NodeFileError;
@@ -55,7 +54,7 @@ pub enum TalosLabError {
     #[error(transparent)]
     Images(#[from] ImageRegistryError),
     /// Talos did not accept the bootstrap request.
-    #[error("Talos on cp1 does not begin etcd: {message}; what it says is in {}", log.display())]
+    #[error("cannot bootstrap etcd on cp1: {message}; see {}", log.display())]
     Bootstrap {
         /// The last error.
         message: String,
@@ -75,7 +74,7 @@ pub(crate) fn start_cluster(
     machine_config::generate_machine_config(layout, lab.cgroups())?;
     cpu_times::spawn_updater(lab)?;
     image_registry::spawn_registry(lab)?;
-    progress("the images are served; starting three nodes of Talos");
+    progress("the image registry is ready; starting three Talos nodes");
     for node in LabNode::CONTROL_PLANES {
         start_node(lab, node)?;
     }
@@ -103,8 +102,8 @@ fn has_exited(lab: &Lab, node: LabNode) -> bool {
 
 /// Starts a node in its network namespace and cgroup, without the capabilities that Docker also drops.
 pub(crate) fn start_node(lab: &Lab, node: LabNode) -> Result<(), TalosLabError> {
-    let mut command = Command::new(lab.lab_binary_path());
-    command.args(["exec", "--detach", "--part", LabComponent::Machined.name(), node.name(), "--"]);
+    let mut command =
+        detached_exec_command(lab.lab_binary_path(), LabNamespace::Node(node), Some(LabComponent::Machined));
     // The offset needs CAP_SYS_TIME, so it is set first.
     command.args(["unshare", "--time", "--boottime", &UPTIME_OFFSET_S.to_string()]);
     command.args(["setpriv", "--bounding-set", "-sys_boot,-sys_module,-sys_time"]);
@@ -145,17 +144,4 @@ impl Lab {
         self.cgroups().kill_all(&node_cgroup(node, None))?;
         Ok(start_node(self, node)?)
     }
-
-    /// Starts a lab of real Talos nodes.
-    pub(crate) fn start_talos_cluster(
-        &self,
-        binaries: &[AvailableLabBinary],
-        progress: &dyn Fn(&str),
-    ) -> Result<(), LabError> {
-        Ok(start_cluster(self, binaries, progress)?)
-    }
 }
-
-/// The image registry runs in the network namespace of the lab's bridge.
-pub(crate) const IMAGE_REGISTRY_EXEC_TARGET: ExecTarget =
-    ExecTarget { namespace: LabNamespace::Bridge, component: None, detaches_from_terminal: true };

@@ -82,7 +82,7 @@ fn entries(dir: &Path) -> Vec<PathBuf> {
 }
 
 /// Directories outside the run directory that a kubelet or containerd creates, whatever its configuration says.
-const KUBELET_DIRS: [&str; 3] = ["/var/lib/kubelet", "/var/log/containers", "/run/containerd"];
+const HOST_WIDE_DIRS: [&str; 3] = ["/var/lib/kubelet", "/var/log/containers", "/run/containerd"];
 /// Host-wide sysctls that a kubelet changes when it starts.
 const SYSCTLS: [&str; 6] = [
     "vm/overcommit_memory",
@@ -102,9 +102,9 @@ pub(crate) struct HostStateBeforeLab {
     /// Values below /proc/sys.
     #[serde(rename = "tunables")]
     sysctls: BTreeMap<String, String>,
-    /// The entries of [`KUBELET_DIRS`] that did not exist.
+    /// The entries of [`HOST_WIDE_DIRS`] that did not exist.
     #[serde(rename = "absent")]
-    absent_kubelet_dirs: BTreeSet<String>,
+    absent_dirs: BTreeSet<String>,
 }
 
 impl HostStateBeforeLab {
@@ -120,7 +120,7 @@ impl HostStateBeforeLab {
         let absent = |dir: &&str| !Path::new(dir).exists();
         let snapshot = Self {
             sysctls: SYSCTLS.into_iter().filter_map(found).collect(),
-            absent_kubelet_dirs: KUBELET_DIRS.into_iter().filter(absent).map(str::to_owned).collect(),
+            absent_dirs: HOST_WIDE_DIRS.into_iter().filter(absent).map(str::to_owned).collect(),
         };
         file.write_all(&serde_json::to_vec(&snapshot)?)
     }
@@ -146,7 +146,7 @@ impl HostStateBeforeLab {
                 let _ = std::fs::write(&path, value);
             }
         }
-        for dir in KUBELET_DIRS.into_iter().filter(|dir| snapshot.absent_kubelet_dirs.contains(*dir)) {
+        for dir in HOST_WIDE_DIRS.into_iter().filter(|dir| snapshot.absent_dirs.contains(*dir)) {
             ignore_not_found(std::fs::remove_dir_all(dir), Path::new(dir))?;
         }
         file.set_len(0).map_err(file_error)

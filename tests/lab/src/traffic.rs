@@ -40,7 +40,9 @@ const LIST_PATHS: [&str; 2] = [
     "/api/v1/namespaces/default/configmaps?labelSelector=traffic%3Dmany&limit=500",
     "/api/v1/namespaces/default/configmaps?labelSelector=traffic%3Dlarge&limit=500",
 ];
-/// Watches the marker objects, which have the label `traffic=bell`.
+/// The `traffic` label of the marker objects, which is also part of their names.
+const MARKER_KIND: &str = "bell";
+/// Watches the marker objects.
 const WATCH_PATH: &str = "/api/v1/namespaces/default/configmaps?watch=true&labelSelector=traffic%3Dbell";
 /// The start of a marker object's name in a watch event.
 const MARKER_PREFIX: &[u8] = b"\"name\":\"traffic-bell-";
@@ -51,7 +53,7 @@ pub enum TrafficError {
     #[error(transparent)]
     Https(#[from] LabHttpsError),
     /// The API server rejected a request.
-    #[error("{address} answers {status} to {request}")]
+    #[error("{address} returned {status} for {request}")]
     Refused {
         address: SocketAddr,
         status: u16,
@@ -59,10 +61,13 @@ pub enum TrafficError {
         request: String,
     },
     /// A list response has no items.
-    #[error("{address} answers no list to {request}")]
+    #[error("{address} returned no list for {request}")]
     NoList { address: SocketAddr, request: &'static str },
     /// Some watches did not report a change.
-    #[error("{reported} of {WATCH_COUNT} watches through {address} told of change {marker} within {} s, {broken} broke", EVENT_TIMEOUT.as_secs())]
+    #[error(
+        "{reported} of {WATCH_COUNT} watches through {address} reported marker {marker} within {} s, {broken} broke",
+        EVENT_TIMEOUT.as_secs()
+    )]
     MissedEvent {
         address: SocketAddr,
         /// The marker's number.
@@ -89,11 +94,7 @@ impl TrafficFixture {
     /// # Errors
     /// Any request that fails.
     pub async fn create(layout: &LabLayout, address: SocketAddr) -> Result<Self, TrafficError> {
-        let client = LabHttpsClient::new(
-            &layout.certificate_file("kubernetes-ca"),
-            &layout.certificate_file("admin"),
-            &layout.key_file("admin"),
-        )?;
+        let client = LabHttpsClient::for_admin(layout)?;
         let mut fixture = Self { client, address, expected_items: [Bytes::new(), Bytes::new()] };
         fixture.delete_all().await?;
         for (kind, (count, bytes)) in [("many", SMALL_OBJECTS), ("large", LARGE_OBJECTS)] {
@@ -101,7 +102,7 @@ impl TrafficFixture {
                 fixture.create_object(kind, number, bytes).await?;
             }
         }
-        fixture.create_object("bell", 0, 0).await?;
+        fixture.create_object(MARKER_KIND, 0, 0).await?;
         let mut connection = fixture.client.connect_persistent(address).await?;
         for (index, request) in LIST_PATHS.into_iter().enumerate() {
             let response = connection.get(request, MAX_LIST_BYTES).await?;
@@ -116,7 +117,7 @@ impl TrafficFixture {
     /// # Errors
     /// The object could not be created.
     pub async fn create_watch_marker_object(&self, marker: usize) -> Result<(), TrafficError> {
-        self.create_object("bell", marker, 0).await
+        self.create_object(MARKER_KIND, marker, 0).await
     }
 
     /// Deletes all objects, including the markers.
@@ -128,8 +129,8 @@ impl TrafficFixture {
         self.write(Method::DELETE, &path, Vec::new()).await
     }
 
-    async fn create_object(&self, kind: &str, number: usize, bytes: usize) -> Result<(), TrafficError> {
-        let text: String = (b'a'..=b'z').cycle().take(bytes).map(char::from).collect();
+    async fn create_object(&self, kind: &str, number: usize, text_bytes: usize) -> Result<(), TrafficError> {
+        let text: String = (b'a'..=b'z').cycle().take(text_bytes).map(char::from).collect();
         let object = json!({
             "apiVersion": "v1",
             "kind": "ConfigMap",

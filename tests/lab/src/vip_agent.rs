@@ -45,9 +45,9 @@ pub struct VipAgentOptions {
 #[derive(Debug, thiserror::Error)]
 pub enum VipAgentError {
     /// The HTTPS client could not be built from the files.
-    #[error("the vip agent of {node} has no client")]
+    #[error("cannot create the HTTPS client for the VIP agent of {node}")]
     Client { node: String, source: LabHttpsError },
-    #[error("the vip agent cannot start its event loop")]
+    #[error("the VIP agent cannot start its event loop")]
     Runtime(#[source] std::io::Error),
 }
 
@@ -64,7 +64,7 @@ pub fn run_vip_agent(options: VipAgentOptions) -> Result<(), VipAgentError> {
             _ = terminate.recv() => {}
             _ = tokio::signal::ctrl_c() => {}
         }
-        agent.release_vip("the agent ends").await;
+        agent.release_vip("the agent is exiting").await;
         Ok(())
     })
 }
@@ -97,7 +97,7 @@ impl VipAgent {
     }
 
     async fn serve(&mut self) {
-        self.release_vip("it has just started").await;
+        self.release_vip("the agent has just started").await;
         let mut tick = tokio::time::interval(self.timing.retry_period);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -109,7 +109,7 @@ impl VipAgent {
         }
     }
 
-    /// Makes one attempt, which is cancelled at the renew deadline.
+    /// Makes one attempt, which is canceled at the renew deadline.
     async fn acquire_or_renew_with_deadline(&mut self) {
         let deadline = match self.candidate.lease_held_until() {
             Some(until) => self.started + until,
@@ -120,7 +120,7 @@ impl VipAgent {
         match attempt {
             Ok(Ok(())) => self.last_error.clear(),
             Ok(Err(error)) => self.log_error(error),
-            Err(_) => self.log_error("no answer before the renew deadline".to_owned()),
+            Err(_) => self.log_error("no response before the renew deadline".to_owned()),
         }
     }
 
@@ -130,7 +130,7 @@ impl VipAgent {
         let spec = current_lease.as_ref().map(|lease| &lease.spec);
         let Some(proposal) = self.candidate.propose_lease_spec(spec, attempt_start, &timestamp) else {
             if !self.candidate.still_holds_lease(self.now()) {
-                self.release_vip("another holds the lease").await;
+                self.release_vip("another node holds the lease").await;
             }
             return Ok(());
         };
@@ -145,9 +145,9 @@ impl VipAgent {
 
     /// Adds the address even if it should already be there, as kube-vip does: somebody may have removed it.
     async fn claim_vip(&mut self) -> Result<(), String> {
-        // Set this first: a cancelled attempt may already have added the address.
+        // Set this first: a canceled attempt may already have added the address.
         if !std::mem::replace(&mut self.has_vip, true) {
-            self.log("holds the lease: takes the address");
+            self.log("acquired the lease; adding the VIP");
         }
         self.address.add_and_announce().await.map_err(|e| error_chain(&e))
     }
@@ -167,7 +167,7 @@ impl VipAgent {
             Ok(was_there) => {
                 self.has_vip = false;
                 if was_there {
-                    self.log(&format!("takes the address off: {reason}"));
+                    self.log(&format!("removed the VIP: {reason}"));
                 }
             }
             Err(e) => self.log_error(error_chain(&e)),

@@ -68,6 +68,7 @@ pub(crate) fn has_been_controller_leader(layout: &LabLayout, node: LabNode) -> b
     let entries = |dir: std::path::PathBuf| std::fs::read_dir(dir).into_iter().flatten().flatten();
     let pods = entries(layout.node_dir(node).join("pods"));
     let mut logs = pods.flat_map(|pod| entries(pod.path().join("kube-controller-manager")));
+    // The first letter is left out, so that both "Successfully" and "successfully" match.
     logs.any(|log| std::fs::read_to_string(log.path()).is_ok_and(|text| text.contains("uccessfully acquired lease")))
 }
 

@@ -33,7 +33,9 @@ pub fn provide_axe_core(log: &dyn Fn(&str)) -> Result<AvailableLabBinary, Provid
         let fetched = fetch(&work_dir).and_then(|()| {
             let script = work_dir.join(SCRIPT_PATH);
             if !has_pinned_hash(&script) {
-                return Err(ProvideBinaryError::AxeCoreDownloadFailed("its hash is not the pinned one".to_owned()));
+                return Err(ProvideBinaryError::AxeCoreDownloadFailed(
+                    "its hash differs from the pinned hash".to_owned(),
+                ));
             }
             std::fs::rename(script, &path).map_err(file_error(&path))
         });

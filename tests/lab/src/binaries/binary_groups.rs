@@ -11,7 +11,8 @@ pub(super) struct BinaryGroup {
     pub(super) typical_build_duration: &'static str,
     pub(super) go_mod: &'static str,
     pub(super) go_sum: &'static str,
-    /// The source files of the lab's own binary. Empty if the modules provide complete binaries.
+    /// The name and content of each source file of the lab's own binary. Empty if the modules provide complete
+    /// binaries.
     pub(super) lab_go_source_files: &'static [(&'static str, &'static str)],
     pub(super) ldflags: &'static str,
     /// Comma-separated build tags.

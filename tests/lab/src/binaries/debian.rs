@@ -40,7 +40,7 @@ pub(crate) fn provide_debian_archive(log_progress: &dyn Fn(&str)) -> Result<Path
     if archive.exists() {
         return Ok(archive);
     }
-    log_progress("building Debian 12 for the nodes, once; about a minute");
+    log_progress("building Debian 12 for the nodes (needed once; takes about a minute)");
     let partial = archive.with_extension("partial");
     let partial_path = partial.to_string_lossy();
     // No mount and no process of a package's installation script outlives the build.

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use hyper::Method;
 
-use super::clock::{UnixMs, now_ms};
+use super::clock::{UnixMs, now_unix_ms};
 use super::readyz_probes::{LabProbeError, NetworkNamespaceThread};
 use super::timeline::{DrillTimeline, TimelineSource};
 use crate::https::LabHttpsClient;
@@ -102,9 +102,9 @@ async fn send_requests(
         stats.request_count += 1;
         if let Some(failure) = failure {
             if stats.failure_times.len() < MAX_RECORDED_FAILURES {
-                stats.failure_times.push(now_ms());
+                stats.failure_times.push(now_unix_ms());
             }
-            timeline.log(TimelineSource::LabProbe, format!("through the lifeline: {failure}"));
+            timeline.log(TimelineSource::LabProbe, format!("a request through the API fallback failed: {failure}"));
         }
     }
 }
@@ -121,7 +121,7 @@ async fn keep_connection(
         tokio::time::sleep(PERSISTENT_INTERVAL).await;
     }
     lock(&stats).broken_connection_count += 1;
-    timeline.log(TimelineSource::LabProbe, "a connection that was held through the lifeline broke");
+    timeline.log(TimelineSource::LabProbe, "a persistent connection through the API fallback broke");
 }
 
 async fn watch_leases(
@@ -134,7 +134,7 @@ async fn watch_leases(
     lock(&stats).persistent_connection_count += 1;
     let _ = connection.get_streaming(WATCH_PATH, |bytes| lock(&stats).watch_event_bytes += bytes.len() as u64).await;
     lock(&stats).broken_connection_count += 1;
-    timeline.log(TimelineSource::LabProbe, "the watch through the lifeline broke");
+    timeline.log(TimelineSource::LabProbe, "the watch through the API fallback broke");
 }
 
 fn lock(stats: &Mutex<FallbackClientStats>) -> MutexGuard<'_, FallbackClientStats> {

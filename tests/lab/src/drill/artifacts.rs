@@ -17,13 +17,13 @@ const MAX_FILE_BYTES: u64 = 64 * 1024 * 1024;
 
 /// Why an artifact could not be saved.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot keep {}", path.display())]
+#[error("cannot save {}", path.display())]
 pub struct ArtifactError {
     path: PathBuf,
     source: std::io::Error,
 }
 
-/// Writes `story.txt` and `result.json` to `dir`.
+/// Writes the timeline to `story.txt` and the verdict to `result.json`, in `dir`.
 pub(super) fn save_timeline_and_verdict(
     dir: &Path,
     timeline: &str,

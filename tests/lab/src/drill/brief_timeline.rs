@@ -66,7 +66,8 @@ impl BriefTimeline {
 
 /// Rephrases a line of `defib run`, which has the form `TIME LABEL TEXT`.
 fn daemon_event(line: &str) -> Option<BriefEvent> {
-    let (label, text) = line.split_once(' ')?.1.split_once(' ')?;
+    let (_time, rest) = line.split_once(' ')?;
+    let (label, text) = rest.split_once(' ')?;
     let (subject, detail) = text.trim_start().split_once(": ")?;
     let words: Vec<&str> = subject.split(' ').collect();
     Some(match (label, words.as_slice()) {
@@ -80,6 +81,7 @@ fn daemon_event(line: &str) -> Option<BriefEvent> {
             let reason = detail.split("; ").next()?;
             BriefEvent::context("defib", "quorum", format!("did not run restart-kubelet on {node}: {reason}"))
         }
+        // defib prints `decision` when it starts a playbook, and `run` when the playbook ends.
         ("decision", [_, playbook, "on", node, ..]) => {
             let checks = detail.split([';', ',']).next()?;
             BriefEvent::essential("defib", format!("started playbook {playbook} on {node} ({checks})"))

@@ -17,7 +17,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use serde::Serialize;
 
-use super::clock::{UnixMs, now_ms, poll_until};
+use super::clock::{UnixMs, now_unix_ms, poll_until};
 use super::context::{DrillContext, attach_or_start_lab, remove_if_exists};
 use super::crash_loop_back_off::apiservers_and_vip_ready;
 use super::defib_process::{self, DefibProcess};
@@ -116,7 +116,7 @@ pub struct ClientDisconnectRound {
 /// The results of all rounds.
 #[derive(Clone, Debug, Serialize)]
 pub struct ClientDisconnectReport {
-    /// Every round went as it should.
+    /// Whether no round had a violation.
     #[serde(rename = "passed")]
     pub has_passed: bool,
     pub rounds: Vec<ClientDisconnectRound>,
@@ -205,6 +205,7 @@ impl DefibInstance {
         text = text.replace("journal: drill-journal", &format!("journal: {name}"));
         text = text.replace("playbooks: drill-playbooks", "playbooks: lost-caller-playbooks");
         if !allow_restart {
+            // `arm` and `arm-unproven` list the playbooks that may run automatically.
             text = text.replace("arm-unproven: [restart-kubelet]", "arm: []");
         }
         std::fs::create_dir_all(&playbooks).map_err(|source| file_error(source, &playbooks))?;
@@ -222,6 +223,7 @@ impl DefibInstance {
     }
 
     fn spawn_recover(&self, context: &DrillContext<'_>, node: LabNode) -> Result<DefibProcess, DrillError> {
+        // `--waive-for` skips the playbook's `for` delay.
         let args = ["recover", "--yes", "--waive-for", "--wait", "60s", "--playbook", "restart-kubelet", "--node"];
         context.spawn_defib_with_config(&self.config, &[&args[..], &[node.name()]].concat(), &self.log)
     }
@@ -230,7 +232,7 @@ impl DefibInstance {
     fn await_restart_journaled(&self) -> Result<UnixMs, DrillError> {
         let journaled_at =
             || DrillJournal::read(&self.journal).ok()?.journaled_actions.first().map(|intent| intent.journaled_at);
-        Ok(poll_until("the restart to be reserved", RESTART_JOURNALED_TIMEOUT, journaled_at)?)
+        Ok(poll_until("the restart to be journaled", RESTART_JOURNALED_TIMEOUT, journaled_at)?)
     }
 }
 
@@ -277,7 +279,7 @@ impl<'a> RoundRunner<'a> {
         };
         let line = format!("round {number}: {disconnect_kind:?} on {node} after {disconnect_delay_ms} ms");
         context.timeline.log(TimelineSource::Lab, line);
-        Ok(RoundRunner { context, node, started_at: now_ms(), round })
+        Ok(RoundRunner { context, node, started_at: now_unix_ms(), round })
     }
 
     fn run(mut self) -> Result<ClientDisconnectRound, DrillError> {
@@ -289,19 +291,19 @@ impl<'a> RoundRunner<'a> {
                 let mut defib = instance.start_daemon(context)?;
                 self.signal_during_restart(&instance, &mut defib, Signal::SIGTERM)?;
                 self.expect_exit(&mut defib);
-                self.await_stable_kubelet(now_ms());
+                self.await_stable_kubelet(now_unix_ms());
             }
             ClientDisconnectKind::Interrupted => {
                 self.inject_fault()?;
                 let mut defib = instance.spawn_recover(context, self.node)?;
                 self.signal_during_restart(&instance, &mut defib, Signal::SIGINT)?;
                 self.expect_exit(&mut defib);
-                self.await_stable_kubelet(now_ms());
+                self.await_stable_kubelet(now_unix_ms());
             }
             ClientDisconnectKind::Killed => {
                 let mut defib = instance.start_daemon(context)?;
                 self.signal_during_restart(&instance, &mut defib, Signal::SIGKILL)?;
-                let killed_at = now_ms();
+                let killed_at = now_unix_ms();
                 std::thread::sleep(SUPERVISOR_DELAY);
                 let restarted = instance.start_daemon(context)?;
                 self.await_stable_kubelet(killed_at);
@@ -314,7 +316,7 @@ impl<'a> RoundRunner<'a> {
                 self.disconnect_after_delay(journaled_at, || context.cut_talos_connections())?;
                 std::thread::sleep(PARTITION_DURATION);
                 context.set_defib_host_isolated(false)?;
-                self.await_stable_kubelet(now_ms());
+                self.await_stable_kubelet(now_unix_ms());
                 drop(defib);
             }
             ClientDisconnectKind::OtherClientKilled | ClientDisconnectKind::OtherKilledAfterLostRequest => {
@@ -338,6 +340,7 @@ impl<'a> RoundRunner<'a> {
         defib: &mut DefibProcess,
         signal: Signal,
     ) -> Result<(), DrillError> {
+        // SIGINT goes to `defib recover`, which was started after the fault had been injected.
         if signal != Signal::SIGINT {
             self.inject_fault()?;
         }
@@ -356,7 +359,7 @@ impl<'a> RoundRunner<'a> {
     ) -> Result<(), DrillError> {
         let stop_ms = u64::try_from(KUBELET_STOP_DELAY.as_millis()).unwrap_or(0);
         let sleep_until = |after_ms: u64| {
-            let remaining = (journaled_at + after_ms).saturating_sub(now_ms());
+            let remaining = (journaled_at + after_ms).saturating_sub(now_unix_ms());
             std::thread::sleep(Duration::from_millis(remaining));
         };
         if self.round.disconnect_delay_ms <= stop_ms {
@@ -375,7 +378,7 @@ impl<'a> RoundRunner<'a> {
     /// Checks that defib, which first waits for Talos's response, exits without being killed.
     fn expect_exit(&mut self, defib: &mut DefibProcess) {
         if !defib.await_exit(EXIT_TIMEOUT) {
-            self.round.violations.push("defib did not end by itself".to_owned());
+            self.round.violations.push("defib did not exit in time".to_owned());
         }
     }
 
@@ -383,8 +386,8 @@ impl<'a> RoundRunner<'a> {
     fn await_stable_kubelet(&mut self, since: UnixMs) {
         let mut running_since = None;
         let stable_ms = u64::try_from(STABLE_PERIOD.as_millis()).unwrap_or(u64::MAX);
-        let result = poll_until("the kubelet to run for good", KUBELET_START_TIMEOUT + STABLE_PERIOD, || {
-            let now = now_ms();
+        let result = poll_until("the kubelet to run stably", KUBELET_START_TIMEOUT + STABLE_PERIOD, || {
+            let now = now_unix_ms();
             let is_running = self.context.is_kubelet_running(self.node);
             running_since = is_running.then(|| running_since.unwrap_or(now));
             running_since.filter(|running_since| now - running_since >= stable_ms)
@@ -419,16 +422,16 @@ impl<'a> RoundRunner<'a> {
         if let Err(timeout) = stopped {
             self.round.violations.push(timeout.to_string());
         }
-        let end = now_ms() + u64::try_from(STOPPED_KUBELET_WATCH_PERIOD.as_millis()).unwrap_or(0);
-        while now_ms() < end {
+        let end = now_unix_ms() + u64::try_from(STOPPED_KUBELET_WATCH_PERIOD.as_millis()).unwrap_or(0);
+        while now_unix_ms() < end {
             if context.is_kubelet_running(self.node) {
-                self.round.violations.push("defib started what somebody else left stopped".to_owned());
+                self.round.violations.push("defib started a kubelet that another client had stopped".to_owned());
                 break;
             }
             std::thread::sleep(super::clock::POLL_INTERVAL);
         }
         drop(defib);
-        let restarted_at = now_ms();
+        let restarted_at = now_unix_ms();
         let restarted = other_client.start_daemon(context)?;
         self.await_stable_kubelet(restarted_at);
         drop(restarted);
@@ -444,7 +447,7 @@ impl<'a> RoundRunner<'a> {
             context.is_frozen_kubelet_stopping(self.node).then_some(())
         })?;
         recovering.signal(Signal::SIGKILL);
-        self.round.disconnect_delay_ms = now_ms().saturating_sub(journaled_at);
+        self.round.disconnect_delay_ms = now_unix_ms().saturating_sub(journaled_at);
         // If the kubelet exits before Talos notices the disconnect, Talos starts the kubelet again. Talos logs a call
         // when the call ends.
         poll_until("Talos to cancel the restart", RESTART_JOURNALED_TIMEOUT, || {
@@ -462,7 +465,7 @@ impl<'a> RoundRunner<'a> {
         self.round.needed_start_call = starts > 0;
         if restarts > 1 || starts > 1 || calls.len() > restarts + starts {
             let descriptions: Vec<String> = calls.iter().map(|call| format!("{} {}", call.rpc, call.node)).collect();
-            self.round.violations.push(format!("calls that change something: {}", descriptions.join(", ")));
+            self.round.violations.push(format!("unexpected mutating calls: {}", descriptions.join(", ")));
         }
         Ok(())
     }
@@ -507,7 +510,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn round_line_shows_loss_and_kubelet_outcome() {
+    fn round_line_shows_disconnect_and_kubelet_outcome() {
         let mut round = ClientDisconnectRound {
             number: 7,
             disconnect_kind: ClientDisconnectKind::Killed,

@@ -3,19 +3,15 @@
 //! All of them use Unix milliseconds on one machine, so their times can be compared. Setting the clock during a drill
 //! invalidates it. Every wait has a deadline and an error that says what it waited for.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
+
+pub(super) use crate::lab::now_unix_ms;
 
 /// Milliseconds since 1970.
 pub(super) type UnixMs = u64;
 
 /// The polling interval for things that cannot notify us: a log file, a process table.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// The time by the wall clock; 0 before 1970.
-pub(super) fn now_ms() -> UnixMs {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
-}
 
 /// A wait that timed out.
 #[derive(Debug, thiserror::Error)]

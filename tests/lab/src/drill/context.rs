@@ -19,7 +19,7 @@ use super::readyz_probes::ReadyzProbes;
 use super::timeline::{DrillTimeline, TimelineSource};
 use super::verdict::MutatingCall;
 use crate::fault::{FaultError, LabFault};
-use crate::https::{LabHttpsClient, LabHttpsError};
+use crate::https::LabHttpsClient;
 use crate::layout::{
     API_FALLBACK_ADDRESS, API_SERVER_PORT, LabComponent, LabLayout, LabNamespace, LabNode, TALOS_PORT, VIP,
 };
@@ -50,7 +50,7 @@ pub(super) fn attach_or_start_lab(timeline: &DrillTimeline) -> Result<(Lab, bool
             return Ok((lab, false));
         }
     }
-    timeline.log(TimelineSource::Lab, "starts a lab");
+    timeline.log(TimelineSource::Lab, "starting a lab");
     Ok((Lab::up(&LabUpOptions { on_progress: print_progress, ..LabUpOptions::default() })?, true))
 }
 
@@ -67,15 +67,6 @@ pub(super) fn start_dedicated_lab(
     }
 }
 
-/// The lab's own client, with an administrator's certificate.
-fn admin_client(layout: &LabLayout) -> Result<LabHttpsClient, LabHttpsError> {
-    LabHttpsClient::new(
-        &layout.certificate_file("kubernetes-ca"),
-        &layout.certificate_file("admin"),
-        &layout.key_file("admin"),
-    )
-}
-
 pub(super) fn remove_if_exists(path: &Path) -> std::io::Result<()> {
     let removed = if path.is_dir() { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) };
     removed.or_else(|error| if error.kind() == std::io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
@@ -90,7 +81,7 @@ fn print_progress(line: &str) {
 /// The state of a VM that drills check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct DrillVmState {
-    /// The VM's CPU share, if one is configured.
+    /// The VM's CPU share (`cpuunits` in Proxmox), if one is configured.
     pub(super) cpu_share: Option<u64>,
     /// How often it was started or reset.
     pub(super) boot_count: u64,
@@ -122,7 +113,7 @@ impl<'a> DrillContext<'a> {
             remove_if_exists(&path).map_err(|source| DrillError::Cleanup { path, source })?;
         }
         client_config_files::write_kubeconfig_and_defib_configs(&layout).map_err(LabError::from)?;
-        let client = admin_client(&layout)?;
+        let client = LabHttpsClient::for_admin(&layout)?;
         let mut targets: Vec<_> =
             LabNode::CONTROL_PLANES.iter().map(|node| (node.name().to_owned(), node.api_server_address())).collect();
         targets.push((VIP_TARGET_NAME.to_owned(), (VIP, API_SERVER_PORT).into()));
@@ -136,8 +127,8 @@ impl<'a> DrillContext<'a> {
         Ok(client_config_files::write_hypervisor_config(&self.layout, playbooks).map_err(LabError::from)?)
     }
 
-    /// Starts or stops the noisy neighbours, which take all the CPU time they can get on the nodes' host.
-    pub(super) fn set_noisy_neighbours(&self, enabled: bool) -> Result<(), DrillError> {
+    /// Starts or stops the noisy neighbors, which take all the CPU time they can get on the nodes' host.
+    pub(super) fn set_noisy_neighbors(&self, enabled: bool) -> Result<(), DrillError> {
         let fault = LabFault::Hypervisor(HypervisorFault::NoisyNeighbours, None);
         Ok(if enabled { self.lab.inject_fault(fault) } else { self.lab.remove_fault(fault) }?)
     }
@@ -157,13 +148,13 @@ impl<'a> DrillContext<'a> {
         let defib_host_namespace = self.layout.namespace_file(LabNamespace::DefibHost);
         Ok(FallbackClient::start(
             API_FALLBACK_ADDRESS.into(),
-            admin_client(&self.layout)?,
+            LabHttpsClient::for_admin(&self.layout)?,
             Arc::clone(&self.timeline),
             defib_host_namespace,
         )?)
     }
 
-    /// Takes the VIP away from every node, and keeps it away.
+    /// Removes the VIP from every node, and suspends the agents (the lab's kube-vip) that would restore it.
     pub(super) fn suspend_vip_agents(&self) -> Result<(), DrillError> {
         Ok(LabNode::CONTROL_PLANES.into_iter().try_for_each(|node| self.lab.inject_fault(LabFault::LoseVip(node)))?)
     }
@@ -181,7 +172,7 @@ impl<'a> DrillContext<'a> {
         self.defib_binary.is_some()
     }
 
-    /// Starts defib on the defib host, in mode act, if it takes part.
+    /// Starts defib on the defib host in `act` mode, unless the drill runs without defib.
     pub(super) fn start_defib(&mut self) -> Result<(), DrillError> {
         let Some(binary) = &self.defib_binary else { return Ok(()) };
         let mut command = self.lab.command_on_defib_host(binary)?;
@@ -219,7 +210,7 @@ impl<'a> DrillContext<'a> {
     /// Stops defib, if it runs.
     pub(super) fn stop_defib(&mut self) {
         if self.defib.take().is_some_and(|defib| !defib.stop()) {
-            self.timeline.log(TimelineSource::Lab, "defib did not end well after SIGTERM");
+            self.timeline.log(TimelineSource::Lab, "defib did not exit cleanly after SIGTERM");
         }
     }
 
@@ -261,7 +252,7 @@ impl<'a> DrillContext<'a> {
 
     /// Suspends every process of a machine. Its kernel still accepts connections, and its hypervisor sees it as idle.
     pub(super) fn suspend_node_processes(&self, node: LabNode) -> Result<(), DrillError> {
-        // The kernel would go on answering for the VIP, too, which no frozen machine does.
+        // Otherwise the kernel would keep answering ARP requests for the VIP, unlike that of a frozen machine.
         self.lab.inject_fault(LabFault::LoseVip(node))?;
         Ok(self.lab.inject_fault(LabFault::Hang(node, None))?)
     }
@@ -300,7 +291,7 @@ impl<'a> DrillContext<'a> {
         command.stderr(std::process::Stdio::null());
         let status = command.status().map_err(|source| LabError::FileWrite { path: "ss".into(), source })?;
         if !status.success() {
-            self.timeline.log(TimelineSource::Lab, "the kernel ends no connection by order: the call may only be late");
+            self.timeline.log(TimelineSource::Lab, "`ss --kill` failed, so the call may only be delayed");
         }
         self.set_defib_host_isolated(true)
     }

@@ -4,17 +4,17 @@
 //! is lost; then cp3 freezes, and the API servers of cp1 and cp2 crash-loop until their kubelets are in a long
 //! back-off. defib names the cause but is not allowed to repair it, as when an operator first learns of the problem.
 //! Then the operator follows defib's advice: allows it to raise the CPU share of the nodes that still run, and limits
-//! the neighbours. The cause is gone, but the API servers wait out their back-off unless a kubelet is restarted, and
+//! the neighbors. The cause is gone, but the API servers wait out their back-off unless a kubelet is restarted, and
 //! the frozen machine stays frozen unless it is reset. Without defib, neither happens.
 //!
 //! Does not cover a larger share that is allowed from the start, which prevents all of this (`host_starved`), or
-//! neighbours that keep running. On this single-CPU host, an API server that starts next to them takes 12 to 15 s even
+//! neighbors that keep running. On this single-CPU host, an API server that starts next to them takes 12 to 15 s even
 //! with the larger share, compared with 4 s without them.
 
 use std::time::Duration;
 
 use super::DrillError;
-use super::clock::{UnixMs, now_ms, poll_until};
+use super::clock::{UnixMs, now_unix_ms, poll_until};
 use super::context::{DrillContext, VIP_TARGET_NAME};
 use super::crash_loop_back_off::{
     CrashLoop, await_recovery, await_repair_verification, kill_apiservers_and_check_back_off,
@@ -82,7 +82,7 @@ pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, 
             cpu_share_raised_at,
         );
     }
-    let fault_ended_at = host_starvation_common::stop_noisy_neighbours(context)?;
+    let fault_ended_at = host_starvation_common::stop_noisy_neighbors(context)?;
     context.readyz_probes.reset_success_streaks();
     let (api_ready_at, vip_restored_at) = await_recovery(context, fault_ended_at, timeout);
     let frozen_node_ready_at =
@@ -105,10 +105,10 @@ pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, 
     Ok(evaluate(&input, frozen_node_ready_at))
 }
 
-/// Runs the neighbours until nothing serves, one machine is frozen, and the other API servers are in back-off.
+/// Runs the neighbors until nothing serves, one machine is frozen, and the other API servers are in back-off.
 fn starve_until_back_off(context: &mut DrillContext<'_>) -> Result<(), DrillError> {
     let mut crash_loops = CRASH_LOOPING_NODES.map(|node| CrashLoop::new(context, node));
-    host_starvation_common::start_noisy_neighbours(context)?;
+    host_starvation_common::start_noisy_neighbors(context)?;
     let vip_lost = |target_states: &ReadyzTargetStates| {
         target_states.get(VIP_TARGET_NAME)?.success_streak.started_at().is_none().then_some(())
     };
@@ -126,12 +126,12 @@ fn starve_until_back_off(context: &mut DrillContext<'_>) -> Result<(), DrillErro
     context.suspend_node_processes(FROZEN_NODE)?;
     context.timeline.log(
         TimelineSource::Lab,
-        format!("{FROZEN_NODE} freezes: its kernel takes connections, and no process answers"),
+        format!("{FROZEN_NODE} freezes: its kernel accepts connections, but no process responds"),
     );
     poll_until("long back-offs in both kubelets' logs", BACK_OFF_TIMEOUT, || check_back_off(context, &mut crash_loops))?
 }
 
-/// Allows defib to raise the shares while the neighbours keep running, as an operator would. Returns the time at
+/// Allows defib to raise the shares while the neighbors keep running, as an operator would. Returns the time at
 /// which the running nodes had their larger shares.
 fn allow_cpu_priority_playbook(context: &mut DrillContext<'_>) -> Result<UnixMs, DrillError> {
     context
@@ -154,16 +154,16 @@ fn await_frozen_node_recovery(
     let reset =
         poll_until("defib to reset the frozen machine", RESET_TIMEOUT, || match context.check_defib_running() {
             Err(error) => Some(Err(error)),
-            Ok(()) => context.vm_states().map(|guests| booted(guests).then(now_ms)).transpose(),
+            Ok(()) => context.vm_states().map(|guests| booted(guests).then(now_unix_ms)).transpose(),
         });
     let at = match reset {
         Ok(at) => at?,
         Err(timeout) => {
-            context.timeline.log(TimelineSource::Lab, format!("gives up: {timeout}"));
+            context.timeline.log(TimelineSource::Lab, format!("timed out: {timeout}"));
             return Ok(None);
         }
     };
-    context.timeline.log(TimelineSource::Lab, format!("{FROZEN_NODE} is reset, and boots"));
+    context.timeline.log(TimelineSource::Lab, format!("{FROZEN_NODE} was reset and is booting"));
     mutating_calls.extend(host_starvation_common::infer_actions_from_vm_states(&before, &context.vm_states()?, at));
     let ready = |target_states: &ReadyzTargetStates| {
         let target_state = target_states.get(FROZEN_NODE.name())?;
@@ -179,7 +179,7 @@ fn await_frozen_node_recovery(
 /// around the VIP, and the frozen machine is back.
 fn evaluate(input: &DrillEvaluationInput, frozen_node_ready_at: Option<UnixMs>) -> DrillVerdict {
     let mut verdict = host_starvation_common::evaluate_starvation_drill(input);
-    if input.expected_actions.is_none() {
+    if !input.was_defib_running() {
         return verdict;
     }
     // The `authority` check fails for a playbook that is not allowed to run.
@@ -190,7 +190,7 @@ fn evaluate(input: &DrillEvaluationInput, frozen_node_ready_at: Option<UnixMs>) 
             && blocker.failed_check == "authority"
     };
     if !input.journal.records.iter().any(reports_not_allowed) {
-        verdict.violations.push(format!("defib did not say that {CPU_PRIORITY_PLAYBOOK} was not allowed"));
+        verdict.violations.push(format!("defib did not report that {CPU_PRIORITY_PLAYBOOK} was not allowed"));
     }
     // The API fallback is defib's local proxy to the API servers.
     let is_direct_route = |(at, record): &(UnixMs, DrillJournalRecord)| {
@@ -200,7 +200,7 @@ fn evaluate(input: &DrillEvaluationInput, frozen_node_ready_at: Option<UnixMs>) 
     let vip_delay_ms = input.vip_restored_at.zip(input.api_ready_at).map(|(vip, api)| vip.saturating_sub(api));
     if vip_delay_ms.is_some_and(|ms| ms > API_FALLBACK_TIMEOUT_MS) && !input.journal.records.iter().any(is_direct_route)
     {
-        verdict.violations.push("defib did not route past the VIP though an API server was ready".to_owned());
+        verdict.violations.push("defib did not bypass the VIP although an API server was ready".to_owned());
     }
     if frozen_node_ready_at.is_none() {
         verdict.violations.push(format!("{FROZEN_NODE} does not serve again"));

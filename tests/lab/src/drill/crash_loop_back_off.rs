@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use super::DrillError;
-use super::clock::{UnixMs, now_ms, poll_until};
+use super::clock::{UnixMs, now_unix_ms, poll_until};
 use super::context::{DrillContext, VIP_TARGET_NAME};
 use super::journal::DrillJournal;
 use super::kubelet_log::KubeletLogFollower;
@@ -54,7 +54,7 @@ pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, 
     log_milestone("✓ the cluster is healthy. Times are relative to the first fault");
 
     let mut crash_loops = CRASH_LOOPING_NODES.map(|node| CrashLoop::new(context, node));
-    let first_fault_at = now_ms();
+    let first_fault_at = now_unix_ms();
     timeline.set_first_fault_time(first_fault_at);
     context.freeze_and_disconnect_node(FROZEN_NODE)?;
     log_milestone(&format!("! {FROZEN_NODE} freezes and becomes unreachable"));
@@ -75,7 +75,7 @@ pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, 
             .transpose()
     })??;
 
-    let fault_ended_at = now_ms();
+    let fault_ended_at = now_unix_ms();
     context.readyz_probes.reset_success_streaks();
     context.resume_etcd(HUNG_ETCD_NODE)?;
     log_milestone(&format!(
@@ -116,7 +116,7 @@ pub(super) fn start_defib_on_healthy_cluster(context: &mut DrillContext<'_>) -> 
         INITIAL_HEALTH_TIMEOUT,
         apiservers_and_vip_ready,
     )?;
-    let started_at = now_ms();
+    let started_at = now_unix_ms();
     if !context.is_defib_enabled() {
         return Ok(started_at);
     }
@@ -169,12 +169,13 @@ pub(super) fn kill_apiservers_and_check_back_off(
     for (index, crash_loop) in crash_loops.iter_mut().enumerate() {
         let node = crash_loop.node;
         if context.kill_api_server(node)? {
-            crash_loop.killed_at = Some(now_ms());
+            crash_loop.killed_at = Some(now_unix_ms());
         }
         let back_off_s = crash_loop.log.max_back_off_s().map_err(DrillError::KubeletLog)?;
         if back_off_s > crash_loop.reported_back_off_s {
             crash_loop.reported_back_off_s = back_off_s;
             let line = format!("! CrashLoopBackOff on {node}; next restart in {back_off_s} s");
+            // The short timeline, which shows milestones, reports only the first node.
             context.timeline.log(if index == 0 { TimelineSource::LabMilestone } else { TimelineSource::Lab }, line);
         }
         reached &= back_off_s >= target_s;
@@ -190,7 +191,7 @@ pub(super) fn await_recovery(
 ) -> (Option<UnixMs>, Option<UnixMs>) {
     // A VIP that came back at the last moment needs ten more seconds to count as stable.
     let result = context.readyz_probes.wait_for_target_states(
-        "the VIP to serve again, and to go on",
+        "the VIP to serve stably again",
         recovery_timeout + Duration::from_secs(11),
         |target_states| {
             target_states
@@ -203,7 +204,7 @@ pub(super) fn await_recovery(
         Ok(at) if at <= latest_allowed => Some(at),
         Ok(_) => None,
         Err(timeout) => {
-            context.timeline.log(TimelineSource::Lab, format!("gives up: {timeout}"));
+            context.timeline.log(TimelineSource::Lab, format!("timed out: {timeout}"));
             None
         }
     };
@@ -219,19 +220,18 @@ pub(super) fn await_repair_verification(context: &mut DrillContext<'_>) -> Resul
         return Ok(());
     }
     let path = context.journal_path();
-    let verification = poll_until("defib to have verified what it did", VERIFICATION_TIMEOUT, || {
-        match context.check_defib_running() {
+    let verification =
+        poll_until("defib to verify its repair", VERIFICATION_TIMEOUT, || match context.check_defib_running() {
             Err(exited) => Some(Err(exited)),
             Ok(()) => DrillJournal::read(&path)
                 .map(|journal| journal.has_finished_repairing(verdict::VIP_LOST_FINDING).then_some(()))
                 .map_err(Into::into)
                 .transpose(),
-        }
-    });
+        });
     match verification {
         Ok(result) => result,
         Err(timeout) => {
-            context.timeline.log(TimelineSource::Lab, format!("goes on: {timeout}"));
+            context.timeline.log(TimelineSource::Lab, format!("continuing after a timeout: {timeout}"));
             Ok(())
         }
     }
@@ -239,7 +239,7 @@ pub(super) fn await_repair_verification(context: &mut DrillContext<'_>) -> Resul
 
 /// Every API server and the VIP are ready.
 pub(super) fn apiservers_and_vip_ready(target_states: &ReadyzTargetStates) -> Option<()> {
-    (target_states.len() == 4
+    (target_states.len() == LabNode::CONTROL_PLANES.len() + 1
         && target_states.values().all(|target_state| target_state.latest_result == Some(ReadyzResult::Ready)))
     .then_some(())
 }

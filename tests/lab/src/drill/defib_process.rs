@@ -38,7 +38,7 @@ pub enum DefibProcessError {
     #[error("cannot start {}", binary.display())]
     Start { binary: PathBuf, source: std::io::Error },
     /// The process exited by itself.
-    #[error("defib ended by itself ({status}): see {}", log.display())]
+    #[error("defib exited unexpectedly ({status}): see {}", log.display())]
     Exited {
         status: ExitStatus,
         /// The path of its log.
@@ -97,13 +97,13 @@ impl DefibProcess {
 
     /// Waits for the process to exit; `false` on timeout.
     pub(super) fn await_exit(&mut self, timeout: Duration) -> bool {
-        poll_until("defib's end", timeout, || self.child.try_wait().ok().flatten()).is_ok()
+        poll_until("defib to exit", timeout, || self.child.try_wait().ok().flatten()).is_ok()
     }
 
     /// Sends SIGTERM, then SIGKILL if necessary. Returns `true` if the process exited successfully within 10 s.
     pub(super) fn stop(mut self) -> bool {
         self.signal(Signal::SIGTERM);
-        let exited = poll_until("defib's end", EXIT_TIMEOUT, || self.child.try_wait().ok().flatten());
+        let exited = poll_until("defib to exit", EXIT_TIMEOUT, || self.child.try_wait().ok().flatten());
         exited.is_ok_and(|status| status.success())
     }
 }

@@ -1,4 +1,4 @@
-//! Shared parts of the drills (scripted outages in the lab) in which other VMs, the noisy neighbours, use up the CPU of
+//! Shared parts of the drills (scripted outages in the lab) in which other VMs, the noisy neighbors, use up the CPU of
 //! the hypervisor host.
 //!
 //! Actions are read from the host, never from defib, by comparing its guests before and after. Each drill defines its
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::DrillError;
-use super::clock::{UnixMs, now_ms, poll_until};
+use super::clock::{UnixMs, now_unix_ms, poll_until};
 use super::context::{DrillContext, DrillVmState};
 use super::crash_loop_back_off::start_defib_on_healthy_cluster;
 use super::journal::{DrillIncident, DrillJournal, DrillJournalRecord};
@@ -18,14 +18,15 @@ use crate::layout::LabNode;
 
 /// The playbook that gives a node a larger share of its host's CPUs.
 pub(super) const CPU_PRIORITY_PLAYBOOK: &str = "prioritise-control-plane";
+/// That playbook's action, as defib's journal names it.
 pub(super) const CPU_PRIORITY_ACTION: &str = "prioritise-vm";
 pub(super) const VM_RESET_PLAYBOOK: &str = "reset-frozen-vm";
 pub(super) const VM_RESET_ACTION: &str = "reset-vm";
-/// The CPU weight that a prioritised node gets.
+/// The CPU weight that a prioritized node gets.
 const PRIORITY_CPU_UNITS: u64 = 1_024;
 /// The finding that must be the root cause.
 const ROOT_CAUSE: &str = "host-starved";
-/// The root cause must be identified within this time after the neighbours start.
+/// The root cause must be identified within this time after the neighbors start.
 const DETECTION_LIMIT_MS: u64 = 30_000;
 /// The acceptable run outcomes. A run that was `withdrawn` or only issued instructions (`told`) did nothing.
 const ACCEPTED_OUTCOMES: [&str; 3] = ["recovered", "withdrawn", "told"];
@@ -50,24 +51,24 @@ pub(super) fn start_defib_with_playbook(
     context.allow_hypervisor_playbooks(&[playbook])?;
     let started_at = start_defib_on_healthy_cluster(context)?;
     let initial_vm_states = context.vm_states()?;
-    let first_fault_at = now_ms();
+    let first_fault_at = now_unix_ms();
     context.timeline.set_first_fault_time(first_fault_at);
     Ok(DrillInitialState { started_at, initial_vm_states, first_fault_at })
 }
 
-/// Makes the neighbours use all CPU time.
-pub(super) fn start_noisy_neighbours(context: &DrillContext<'_>) -> Result<(), DrillError> {
-    context.set_noisy_neighbours(true)?;
+/// Makes the neighbors use all CPU time.
+pub(super) fn start_noisy_neighbors(context: &DrillContext<'_>) -> Result<(), DrillError> {
+    context.set_noisy_neighbors(true)?;
     let line = "other VMs saturate the host's CPU, and no VM has CPU priority";
     context.timeline.log(TimelineSource::Lab, line);
     Ok(())
 }
 
-/// Stops the neighbours' load and returns the time.
-pub(super) fn stop_noisy_neighbours(context: &DrillContext<'_>) -> Result<UnixMs, DrillError> {
-    let at = now_ms();
-    context.set_noisy_neighbours(false)?;
-    context.timeline.log(TimelineSource::Lab, "the neighbours rest");
+/// Stops the neighbors' load and returns the time.
+pub(super) fn stop_noisy_neighbors(context: &DrillContext<'_>) -> Result<UnixMs, DrillError> {
+    let at = now_unix_ms();
+    context.set_noisy_neighbors(false)?;
+    context.timeline.log(TimelineSource::Lab, "the other VMs stop saturating the host's CPU");
     Ok(at)
 }
 
@@ -81,7 +82,7 @@ pub(super) fn await_raised_cpu_share(
         |guests: VmStatesById| nodes.iter().all(|node| guests[&node.vm_id()].cpu_share == Some(PRIORITY_CPU_UNITS));
     let at = poll_until("defib to give the nodes a larger share", timeout, || match context.check_defib_running() {
         Err(exited) => Some(Err(exited)),
-        Ok(()) => context.vm_states().map(|guests| has_priority(guests).then(now_ms)).transpose(),
+        Ok(()) => context.vm_states().map(|guests| has_priority(guests).then(now_unix_ms)).transpose(),
     })??;
     context.timeline.log(TimelineSource::Lab, "the nodes have CPU time again, while the host stays saturated");
     Ok(at)
@@ -110,11 +111,10 @@ pub(super) fn infer_actions_from_vm_states(
 }
 
 /// Applies the checks common to all drills. With defib, the root cause must also be identified in time, and every run
-/// must have helped.
+/// must end in one of the [`ACCEPTED_OUTCOMES`].
 pub(super) fn evaluate_starvation_drill(input: &DrillEvaluationInput) -> DrillVerdict {
     let mut verdict = verdict::evaluate_drill(input);
-    let was_defib_running = input.expected_actions.is_some();
-    if was_defib_running {
+    if input.was_defib_running() {
         verdict.violations.extend(check_root_cause(&input.journal, input.first_fault_at).err());
         for (_, record) in &input.journal.records {
             if let DrillJournalRecord::PlaybookRunEnded(run) = record
@@ -152,8 +152,10 @@ pub(super) fn root_cause_during_starvation(input: &DrillEvaluationInput) -> Opti
 fn check_root_cause(journal: &DrillJournal, from: UnixMs) -> Result<(), String> {
     match first_identification(journal, from).map(|(at, _)| at - from) {
         Some(ms) if ms <= DETECTION_LIMIT_MS => Ok(()),
-        Some(ms) => Err(format!("{ROOT_CAUSE} was named as the root after {ms} ms (limit {DETECTION_LIMIT_MS} ms)")),
-        None => Err(format!("{ROOT_CAUSE} was never named as the root")),
+        Some(ms) => {
+            Err(format!("{ROOT_CAUSE} was identified as the root cause after {ms} ms (limit {DETECTION_LIMIT_MS} ms)"))
+        }
+        None => Err(format!("{ROOT_CAUSE} was never identified as the root cause")),
     }
 }
 

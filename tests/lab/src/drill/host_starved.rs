@@ -2,8 +2,8 @@
 //!
 //! Noisy neighbors on the nodes' hypervisor host take all the CPU time they can get, and every VM there has the same
 //! share. So etcd misses its heartbeats, the API servers cannot use it, and the VIP is lost. With defib, the three
-//! nodes get a larger share and serve while the neighbours keep running. Without defib, the cluster serves once the
-//! neighbours stop. `cpu_starvation_and_frozen_machine` covers what happens if defib may not intervene.
+//! nodes get a larger share and serve while the neighbors keep running. Without defib, the cluster serves once the
+//! neighbors stop. `cpu_starvation_and_frozen_machine` covers what happens if defib may not intervene.
 //!
 //! A *drill* is a scripted outage in the lab. Its *verdict* says whether defib took exactly the expected actions and
 //! the cluster recovered.
@@ -38,7 +38,7 @@ const RESTORE_TIMEOUT: Duration = Duration::from_secs(180);
 pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, DrillError> {
     let DrillInitialState { started_at, initial_vm_states, first_fault_at } =
         host_starvation_common::start_defib_with_playbook(context, CPU_PRIORITY_PLAYBOOK)?;
-    host_starvation_common::start_noisy_neighbours(context)?;
+    host_starvation_common::start_noisy_neighbors(context)?;
     let fault_ended_at = if context.is_defib_enabled() {
         host_starvation_common::await_raised_cpu_share(context, &LabNode::CONTROL_PLANES, STARVATION_TIMEOUT)?
     } else {
@@ -46,9 +46,9 @@ pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, 
             target_states.get(VIP_TARGET_NAME)?.success_streak.started_at().is_none().then_some(())
         };
         context.readyz_probes.wait_for_target_states("the VIP to be lost", STARVATION_TIMEOUT, vip_lost)?;
-        context.timeline.log(TimelineSource::Lab, "the VIP is lost; the neighbours burn on for half a minute");
+        context.timeline.log(TimelineSource::Lab, "the VIP is lost; the CPU starvation continues for 30 s");
         std::thread::sleep(STARVATION_DURATION);
-        host_starvation_common::stop_noisy_neighbours(context)?
+        host_starvation_common::stop_noisy_neighbors(context)?
     };
     context.readyz_probes.reset_success_streaks();
     let (api_ready_at, vip_restored_at) = await_recovery(context, fault_ended_at, RESTORE_TIMEOUT);

@@ -25,18 +25,18 @@ pub enum DrillJournalError {
     #[error("cannot read the journal {}", path.display())]
     Read { path: PathBuf, source: rusqlite::Error },
     /// A record of a known kind has an unexpected format.
-    #[error("record {seq} ({kind}) of the journal is not understood")]
+    #[error("cannot parse journal record {seq} ({kind})")]
     Record { seq: i64, kind: String, source: serde_json::Error },
 }
 
-/// One row of `intent`.
+/// A row of `intent`: an action that defib journaled before running it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DrillJournaledAction {
     /// What is to be done, such as `restart-service kubelet`.
     pub(super) action: String,
     pub(super) node: String,
     pub(super) journaled_at: UnixMs,
-    /// `done`, `failed`, `unknown`, `withdrawn`; none while it is open.
+    /// `done`, `failed`, `unknown`, or `withdrawn` (never sent). `None` while the action is in progress.
     pub(super) outcome: Option<String>,
 }
 
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn settled_when_runs_ended_and_no_incident_contains_finding() {
+    fn repair_is_finished_when_runs_ended_and_no_incident_contains_finding() {
         let record = |kind: &str, body: &str| (0, DrillJournalRecord::parse(kind, body).expect("json").expect("known"));
         let mut journal = DrillJournal::default();
         assert!(journal.has_finished_repairing("vip-lost"));

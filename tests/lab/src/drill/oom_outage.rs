@@ -22,7 +22,7 @@ pub use self::monitoring_stack::run_memory_holding_log_collector;
 use self::monitoring_stack::{LogCollectors, MonitoringStackOperator};
 use self::oom_kills::OomKillLog;
 use super::DrillError;
-use super::clock::{UnixMs, now_ms, poll_until};
+use super::clock::{UnixMs, now_unix_ms, poll_until};
 use super::context::DrillContext;
 use super::crash_loop_back_off::start_defib_on_healthy_cluster;
 use super::journal::DrillJournal;
@@ -46,7 +46,7 @@ const STARVED_WORKER: LabNode = LabNode::Worker1;
 const NOT_READY_MS_PER_BURST: [u64; 2] = [25_000, 12_000];
 /// The memory is raised within this time after a kill. The API server then has half of its 10 s back-off left, plus
 /// its startup.
-const HUMAN_REACTION_MS: u64 = 5_000;
+const OPERATOR_REACTION_MS: u64 = 5_000;
 /// The interval between two polls of the nodes.
 const NODE_POLL_INTERVAL_MS: u64 = 500;
 
@@ -83,12 +83,12 @@ pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, 
     client_config_files::write_config_allowing_all_playbooks(&context.layout).map_err(LabError::from)?;
     let started_at = start_defib_on_healthy_cluster(context)?;
 
-    let (victim, bystander) = choose_victim(context)?;
+    let (victim, healthy_node) = choose_victim(context)?;
     let api_of = |node: LabNode| KubeApiClient::new(lab.layout(), node.api_server_address()).map_err(LabError::from);
     let api = api_of(victim)?;
     let stack_operator = MonitoringStackOperator::default();
-    let mut monitor = OomMonitor { api: api_of(bystander)?, kill_log, readiness_changes: Vec::new(), polled_at: 0 };
-    let first_fault_at = now_ms();
+    let mut monitor = OomMonitor { api: api_of(healthy_node)?, kill_log, readiness_changes: Vec::new(), polled_at: 0 };
+    let first_fault_at = now_unix_ms();
     context.timeline.set_first_fault_time(first_fault_at);
     monitoring_stack::install(&api).map_err(LabError::from)?;
     context
@@ -115,6 +115,7 @@ pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, 
         api_ready_at: context
             .readyz_probes
             .with_target_states(|target_states| target_states.get(victim.name())?.first_success_at),
+        // In this drill, service counts as restored only once the whole cluster is healthy.
         vip_restored_at: healthy_at,
         mutating_calls: context.mutating_calls_since(started_at)?,
         journal: context.read_journal_or_empty()?,
@@ -161,15 +162,17 @@ fn run_outage(
     let lab = context.lab;
     let mut collectors = LogCollectors::new(lab, STARVED_WORKER)?;
     let mut finished_burst_count = 0;
-    monitor.poll_until(context, "the kernel's kills, and nodes that flap", OUTAGE_TIMEOUT, |_, monitor| {
+    monitor.poll_until(context, "OOM kills and flapping nodes", OUTAGE_TIMEOUT, |_, monitor| {
         let apiserver_killed_at = monitor.kill_log.last_killed_at(victim, LabComponent::KubeApiserver.name());
         let burst_duration_ms = NOT_READY_MS_PER_BURST.get(finished_burst_count).copied().unwrap_or(0);
+        // Once the API server was killed, add collectors until the worker is NotReady. Keep it NotReady for the
+        // burst's duration, then let it recover before the next burst.
         match monitor.not_ready_since(STARVED_WORKER) {
-            Some(since) if now_ms() >= since + burst_duration_ms && collectors.is_running() => {
+            Some(since) if now_unix_ms() >= since + burst_duration_ms && collectors.is_burst_active() => {
                 collectors.kill_all();
                 finished_burst_count += 1;
             }
-            Some(_) if !collectors.is_running() => {}
+            Some(_) if !collectors.is_burst_active() => {}
             _ if apiserver_killed_at.is_some() && lab.is_component_running(STARVED_WORKER, LabComponent::Kubelet) => {
                 collectors.spawn_one(lab)?
             }
@@ -178,13 +181,13 @@ fn run_outage(
         // The memory is raised just after a kill, while the outage is still in progress.
         let flapped = finished_burst_count >= NOT_READY_MS_PER_BURST.len()
             && monitor.readiness_changes.iter().any(|change| change.node == victim);
-        let is_kill_recent = apiserver_killed_at.is_some_and(|at| now_ms() < at + HUMAN_REACTION_MS);
+        let is_kill_recent = apiserver_killed_at.is_some_and(|at| now_unix_ms() < at + OPERATOR_REACTION_MS);
         Ok((flapped && is_kill_recent).then_some(()))
     })?;
     stack_operator.stop_adding_rules();
     let advice = if context.is_defib_enabled() { read_advice(context, monitor)? } else { Vec::new() };
     raise_memory(context, &advice)?;
-    let memory_raised_at = now_ms();
+    let memory_raised_at = now_unix_ms();
     context.readyz_probes.reset_success_streaks();
 
     let all_restored_at = |target_states: &ReadyzTargetStates| {
@@ -220,10 +223,11 @@ fn run_outage(
 /// Returns the steps that `defib status` shows, as soon as an incident is open and the first step has numbers.
 fn read_advice(context: &mut DrillContext<'_>, monitor: &mut OomMonitor) -> Result<Vec<String>, DrillError> {
     let mut steps = Vec::new();
-    let result = monitor.poll_until(context, "an advice with figures", ADVICE_TIMEOUT, |context, _| {
+    let result = monitor.poll_until(context, "advice with memory sizes", ADVICE_TIMEOUT, |context, _| {
         if !evaluation::has_open_incident(&DrillJournal::read(&context.journal_path())?) {
             return Ok(None);
         }
+        // `next` lists the suggested next steps.
         steps = serde_json::from_value(context.defib_status()?["clusters"][0]["next"].take()).unwrap_or_default();
         Ok(steps.first().and_then(|step: &String| ParsedMemoryAdvice::parse(step)))
     });
@@ -252,7 +256,7 @@ fn raise_memory(context: &DrillContext<'_>, steps: &[String]) -> Result<(), Dril
 fn ignore_timeout<T>(context: &DrillContext<'_>, result: Result<T, DrillError>) -> Result<Option<T>, DrillError> {
     match result {
         Err(DrillError::Timeout(timeout)) => {
-            context.timeline.log(TimelineSource::Lab, format!("goes on: {timeout}"));
+            context.timeline.log(TimelineSource::Lab, format!("continuing after a timeout: {timeout}"));
             Ok(None)
         }
         result => result.map(Some),
@@ -290,12 +294,12 @@ impl OomMonitor {
                 format!("the kernel kills {} on {} at {size} MiB", kill.process, kill.node),
             );
         }
-        if now_ms() < self.polled_at + NODE_POLL_INTERVAL_MS {
+        if now_unix_ms() < self.polled_at + NODE_POLL_INTERVAL_MS {
             return Ok(());
         }
         // If the request fails, the next poll catches up.
         let nodes: BTreeMap<String, bool> = self.api.node_readiness().unwrap_or_default();
-        self.polled_at = now_ms();
+        self.polled_at = now_unix_ms();
         for node in LabNode::all() {
             if let Some(&is_ready) = nodes.get(node.name()).filter(|is_ready| **is_ready != self.is_ready(node)) {
                 self.readiness_changes.push(NodeReadinessChange { at: self.polled_at, node, is_ready });

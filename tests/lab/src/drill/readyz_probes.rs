@@ -17,7 +17,7 @@ use hyper::Method;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::clock::{UnixMs, WaitTimeoutError, now_ms};
+use super::clock::{UnixMs, WaitTimeoutError, now_unix_ms};
 use super::timeline::{DrillTimeline, TimelineSource};
 use crate::https::{LabHttpsClient, LabHttpsError};
 use crate::system::namespace;
@@ -45,7 +45,7 @@ pub enum LabProbeError {
 /// The result of one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ReadyzResult {
-    /// 200.
+    /// Status 200.
     Ready,
     /// Another status.
     Status(u16),
@@ -75,10 +75,10 @@ impl ReadyzResult {
     fn describe(&self) -> String {
         match self {
             Self::Ready => "ready (200)".to_owned(),
-            Self::Status(status) => format!("answers {status}"),
-            Self::Refused => "takes no connection".to_owned(),
-            Self::TimedOut => "is silent".to_owned(),
-            Self::ProtocolError => "breaks off".to_owned(),
+            Self::Status(status) => format!("returns {status}"),
+            Self::Refused => "refuses connections".to_owned(),
+            Self::TimedOut => "times out".to_owned(),
+            Self::ProtocolError => "fails with a TLS or HTTP error".to_owned(),
         }
     }
 }
@@ -225,7 +225,7 @@ impl NetworkNamespaceThread {
         };
         let thread =
             std::thread::Builder::new().name(name.to_owned()).spawn(work).map_err(LabProbeError::SpawnThread)?;
-        let thread_exited = || std::io::Error::other("the thread ended at once");
+        let thread_exited = || std::io::Error::other("the thread exited during startup");
         startup_receiver.recv().map_err(|_| LabProbeError::SpawnThread(thread_exited()))??;
         Ok(Self { stop, thread: Some(thread) })
     }
@@ -262,7 +262,7 @@ async fn probe_target(
         let result = ReadyzResult::from_response(response.as_ref().copied());
         let mut states = lock(&shared_states.states);
         let state = states.entry(name.clone()).or_default();
-        let at = now_ms();
+        let at = now_unix_ms();
         state.success_streak.record(at, result.is_ready());
         state.first_success_at = state.first_success_at.or(state.success_streak.started_at());
         // Log only changes of readiness: the kind of failure changes all the time.

@@ -139,10 +139,10 @@ fn format_run(run: &DrillRunResult, run_count: usize) -> String {
         return line;
     };
     let _ = write!(line, "  API server ready {}", format_seconds(verdict.time_to_api_ready_ms.map(|ms| ms as f64)));
-    let label = if verdict.oom_drill_verdict.is_some() { "all well" } else { "VIP back" };
+    let label = if verdict.oom_drill_verdict.is_some() { "all healthy" } else { "VIP back" };
     let _ = write!(line, "  {label} {}", format_seconds(verdict.time_to_vip_restored_ms.map(|ms| ms as f64)));
     if let Some(oom_verdict) = verdict.oom_drill_verdict.as_ref().filter(|_| run.with_defib) {
-        let _ = write!(line, "  root {}", format_seconds(oom_verdict.time_to_root_cause_ms.map(|ms| ms as f64)));
+        let _ = write!(line, "  root cause {}", format_seconds(oom_verdict.time_to_root_cause_ms.map(|ms| ms as f64)));
         let _ = write!(line, "  closed {}", format_seconds(oom_verdict.time_to_incident_close_ms.map(|ms| ms as f64)));
     } else if run.with_defib {
         let _ = write!(line, "  first action {}", format_seconds(verdict.time_to_action_ms.map(|ms| ms as f64)));
@@ -182,7 +182,7 @@ impl DrillSeries {
             ("without: an API server ready", false, |verdict| verdict.time_to_api_ready_ms.map(|ms| ms as f64)),
             ("without: the VIP back", false, |verdict| verdict.time_to_vip_restored_ms.map(|ms| ms as f64)),
         ];
-        let mut text = format!("\n{:<34} {:>3} {:>9} {:>9}\n", "after the contention ended", "n", "p50", "max");
+        let mut text = format!("\n{:<34} {:>3} {:>9} {:>9}\n", "after the fault ended", "n", "p50", "max");
         for (name, with_defib, metric) in rows {
             let verdicts = self.runs.iter().filter(|run| run.with_defib == with_defib);
             let mut times: Vec<f64> = verdicts.filter_map(|run| metric(run.verdict.as_ref()?)).collect();
@@ -190,8 +190,11 @@ impl DrillSeries {
                 continue;
             }
             times.sort_by(f64::total_cmp);
-            let name =
-                if self.drill_name == APISERVER_OOM_DRILL { &name.replace("the VIP back", "all well") } else { name };
+            let name = if self.drill_name == APISERVER_OOM_DRILL {
+                &name.replace("the VIP back", "all healthy")
+            } else {
+                name
+            };
             // The lower median, so that the value is a measured time.
             let median = times.get((times.len() - 1) / 2).copied();
             let slowest = times.last().copied();

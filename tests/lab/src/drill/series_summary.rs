@@ -20,7 +20,7 @@ pub enum DrillSummaryError {
     #[error("cannot add runs: {} is damaged. It was not changed. Repair it or move it away", path.display())]
     Damaged { path: PathBuf, source: serde_json::Error },
     /// The file belongs to another drill.
-    #[error("cannot add runs: {} is about the drill {drill}. Choose another directory", path.display())]
+    #[error("cannot add runs: {} belongs to the drill {drill}. Choose another directory", path.display())]
     OtherDrill {
         path: PathBuf,
         /// The name of that drill.

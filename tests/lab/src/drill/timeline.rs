@@ -8,7 +8,7 @@ use std::io::Write;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::brief_timeline::BriefTimeline;
-use super::clock::{UnixMs, now_ms};
+use super::clock::{UnixMs, now_unix_ms};
 
 /// The maximum number of lines saved; a drill has about a hundred. Further lines are still printed.
 const MAX_LINES: usize = 20_000;
@@ -66,7 +66,7 @@ impl DrillTimeline {
     /// Adds one line with the current time.
     pub(super) fn log(&self, source: TimelineSource, line: impl AsRef<str>) {
         let mut buffer = self.lock_buffer();
-        let since = buffer.first_fault_at.map(|first| now_ms().saturating_sub(first));
+        let since = buffer.first_fault_at.map(|first| now_unix_ms().saturating_sub(first));
         if self.output == TimelineOutput::Brief
             && let Some(text) = buffer.brief.format_line_if_shown(&format_offset(since), source, line.as_ref())
         {

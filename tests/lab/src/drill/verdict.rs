@@ -88,6 +88,12 @@ pub(super) struct DrillEvaluationInput {
     pub(super) journal: DrillJournal,
 }
 
+impl DrillEvaluationInput {
+    pub(super) fn was_defib_running(&self) -> bool {
+        self.expected_actions.is_some()
+    }
+}
+
 /// The verdict; its fields are the drill's JSON. Times in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrillVerdict {
@@ -200,11 +206,9 @@ pub(super) fn evaluate_drill(input: &DrillEvaluationInput) -> DrillVerdict {
         input.expected_actions.iter().copied().flatten().any(|action| action.is_root_cause_fix && action.matches(call))
     };
     let first_call = input.mutating_calls.iter().find(|call| !is_root_cause_fix_call(call));
-    if input.expected_actions.is_none()
-        && time_to_api_ready_ms.is_some_and(|ms| ms < input.min_recovery_without_defib_ms)
-    {
+    if !input.was_defib_running() && time_to_api_ready_ms.is_some_and(|ms| ms < input.min_recovery_without_defib_ms) {
         violations.push(format!(
-            "the cluster alone had an API server ready after {} s: the back-off was not deep, at least {} s were \
+            "without defib, an API server was ready after {} s: the back-off was too short, at least {} s were \
              expected",
             time_to_api_ready_ms.unwrap_or_default() / 1000,
             input.min_recovery_without_defib_ms / 1000,
@@ -221,7 +225,7 @@ pub(super) fn evaluate_drill(input: &DrillEvaluationInput) -> DrillVerdict {
         ),
         time_to_detection_ms: first_finding_raised_at(&input.journal, input.first_fault_at)
             .map(|at| at - input.first_fault_at),
-        time_to_action_ms: first_call.map(|call| to_signed(call.at) - to_signed(input.fault_ended_at)),
+        time_to_action_ms: first_call.map(|call| call.at.cast_signed() - input.fault_ended_at.cast_signed()),
         time_to_api_ready_ms,
         time_to_vip_restored_ms: since_fault_end(input.vip_restored_at),
         actions,
@@ -243,12 +247,13 @@ fn match_calls_to_intents(input: &DrillEvaluationInput, violations: &mut Vec<Str
             intent.action == action
                 && intent.node == call.node
                 && intent.journaled_at <= call.at
+                // A `withdrawn` action was journaled but never sent.
                 && intent.outcome.as_deref() != Some("withdrawn")
         };
         let outcome = match unmatched.iter().position(matching) {
             Some(index) => unmatched.remove(index).outcome.clone().unwrap_or_else(|| "open".to_owned()),
             None => {
-                if input.expected_actions.is_some() {
+                if input.was_defib_running() {
                     violations
                         .push(format!("{action} was requested on {} without an intent reserved before it", call.node));
                 }
@@ -298,6 +303,7 @@ fn check_expected_actions(input: &DrillEvaluationInput, expected: &[ExpectedActi
             && matches!(record, DrillJournalRecord::RepairBlocked(blocker) if blocker.change == RaisedOrCleared::Raised)
     };
     if !input.journal.records.iter().any(is_blocker_before_fault_end) {
+        // `hold` is the journal's record kind for a blocker. The contention is the injected fault.
         violations.push("defib recorded no hold before the contention was over".to_owned());
     }
 }
@@ -307,7 +313,7 @@ pub(super) fn includes_lost_vip(incident: &DrillIncident) -> bool {
 }
 
 /// When the first finding was raised.
-pub(super) fn first_finding_raised_at(journal: &DrillJournal, from: UnixMs) -> Option<UnixMs> {
+fn first_finding_raised_at(journal: &DrillJournal, from: UnixMs) -> Option<UnixMs> {
     let raised = |record: &DrillJournalRecord| match record {
         DrillJournalRecord::Finding(finding) => finding.change == RaisedOrCleared::Raised,
         _ => false,
@@ -361,10 +367,6 @@ pub(super) fn distinct_blockers(journal: &DrillJournal) -> Vec<FailedSafetyCheck
 fn describe_calls(calls: &[MutatingCall]) -> String {
     let descriptions = calls.iter().map(|call| format!("{} on {}", call.action(), call.node));
     descriptions.collect::<Vec<_>>().join(", ")
-}
-
-fn to_signed(at: UnixMs) -> i64 {
-    i64::try_from(at).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

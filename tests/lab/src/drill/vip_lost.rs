@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use super::DrillError;
 use super::api_fallback_client::FallbackClientStats;
-use super::clock::{UnixMs, now_ms, poll_until};
+use super::clock::{UnixMs, now_unix_ms, poll_until};
 use super::context::{DrillContext, VIP_TARGET_NAME};
 use super::crash_loop_back_off::start_defib_on_healthy_cluster;
 use super::journal::{DrillJournal, DrillJournalRecord, RaisedOrCleared};
@@ -45,7 +45,7 @@ pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, 
     std::thread::sleep(WARM_UP);
 
     let before = client.stats();
-    let first_fault_at = now_ms();
+    let first_fault_at = now_unix_ms();
     timeline.set_first_fault_time(first_fault_at);
     context.suspend_vip_agents()?;
     log("the VIP manager hangs on every node, so no node holds the VIP; the API servers keep running");
@@ -57,20 +57,19 @@ pub(super) fn run_drill(context: &mut DrillContext<'_>) -> Result<DrillVerdict, 
     })?;
     std::thread::sleep(OUTAGE_DURATION);
 
-    let fault_ended_at = now_ms();
+    let fault_ended_at = now_unix_ms();
     context.readyz_probes.reset_success_streaks();
     context.resume_vip_agents()?;
-    log("the agents go on");
-    let vip_restored_at = context.readyz_probes.wait_for_target_states(
-        "the VIP to serve again, and to go on",
-        RESTORE_TIMEOUT,
-        |states| states.get(VIP_TARGET_NAME).and_then(|state| state.success_streak.service_restored_at()),
-    )?;
+    log("the VIP agents resume");
+    let vip_restored_at =
+        context.readyz_probes.wait_for_target_states("the VIP to serve stably again", RESTORE_TIMEOUT, |states| {
+            states.get(VIP_TARGET_NAME).and_then(|state| state.success_streak.service_restored_at())
+        })?;
     let reverted_at = poll_until("the route to revert", REVERT_TIMEOUT, || {
         vip_route_at(&DrillJournal::read(&journal).ok()?, fault_ended_at)
     });
     if let Err(timeout) = &reverted_at {
-        log(&format!("gives up: {timeout}"));
+        log(&format!("timed out: {timeout}"));
     }
     let after = client.stats();
     drop(client);
@@ -162,7 +161,7 @@ fn client_violations(
         before.request_count > 0 && before.failure_times.is_empty(),
         "the client failed before anything was broken".to_owned(),
     );
-    require(client.request_count > 0, "the client asked nothing".to_owned());
+    require(client.request_count > 0, "the client sent no requests".to_owned());
     let last_failure_ms = client.detection_to_last_failure_ms.unwrap_or_default();
     require(
         last_failure_ms <= MAX_REROUTE_DELAY_MS,
@@ -170,15 +169,18 @@ fn client_violations(
     );
     require(
         client.persistent_connection_count > 1 && client.broken_connection_count == 0,
-        format!("{} of {} held connections broke", client.broken_connection_count, client.persistent_connection_count),
+        format!(
+            "{} of {} persistent connections broke",
+            client.broken_connection_count, client.persistent_connection_count
+        ),
     );
     require(
         after.watch_event_bytes > before.watch_event_bytes,
-        "the watch brought nothing while the VIP was away".to_owned(),
+        "the watch received no events while the VIP was down".to_owned(),
     );
     require(
         client.time_to_reroute_ms.is_some_and(|ms| ms <= MAX_REROUTE_DELAY_MS),
-        format!("the route came {:?} ms after the finding", client.time_to_reroute_ms),
+        format!("the route changed {:?} ms after the finding", client.time_to_reroute_ms),
     );
     violations
 }

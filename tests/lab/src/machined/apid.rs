@@ -119,7 +119,7 @@ impl ApidProxy {
                 } else {
                     node_routing::add_reply_metadata(&message, target)
                 };
-                // If the caller has disconnected, the task is cancelled.
+                // If the caller has disconnected, the task is canceled.
                 let _ = sender.send(tagged.ok_or_else(|| Status::internal("unexpected message format"))?).await;
             }
             Ok(())

@@ -15,7 +15,6 @@ use std::time::Duration;
 use prost::Message;
 use tonic::{Request, Response, Status};
 
-use super::call_log::now_ms;
 use super::etcd::EtcdJsonApiClient;
 use super::node_routing;
 use super::proto::cosi_state::state_server::State;
@@ -27,6 +26,7 @@ use super::proto::cosi_state::{
 use super::server::MachinedServer;
 use super::services::{LabMachineStage, NodeServices};
 use super::watch_and_log_streams::{GrpcMessageStream, polling_stream};
+use crate::lab::now_unix_ms;
 use crate::layout::{LabNode, VIP};
 
 /// Timeout for reading the node's etcd member ID while it is unknown.
@@ -87,7 +87,7 @@ struct ResourceSpec {
 
 impl CosiResourceStore {
     pub(super) fn new(node: LabNode, services: Arc<NodeServices>, etcd: EtcdJsonApiClient) -> Self {
-        Self { node, services, etcd, member_id: Arc::default(), booted_at_ms: now_ms() }
+        Self { node, services, etcd, member_id: Arc::default(), booted_at_ms: now_unix_ms() }
     }
 
     async fn get(&self, query: GetRequest) -> Result<Resource, Status> {

@@ -127,7 +127,7 @@ impl NodeStatsReader {
 
     /// Returns the node's clock and the true time, as if from a time server, in Unix milliseconds.
     pub(super) fn node_and_reference_time_ms(&self) -> (u64, u64) {
-        let reference_ms = super::call_log::now_ms();
+        let reference_ms = crate::lab::now_unix_ms();
         let offset: i64 =
             fs::read_to_string(&self.clock_offset_file).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0);
         (reference_ms.saturating_add_signed(offset), reference_ms)

@@ -14,7 +14,7 @@ use crate::layout::LabNode;
 
 /// The format of a reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum ReplyRouting {
+pub(super) enum ReplyFormat {
     /// The reply is sent unchanged.
     Direct,
     /// The reply is sent as one of several, under this hostname.
@@ -22,14 +22,14 @@ pub(super) enum ReplyRouting {
 }
 
 /// Returns the reply format that a call asks for, or the status that rejects the call.
-pub(super) fn reply_format(node: LabNode, metadata: &MetadataMap) -> Result<ReplyRouting, Status> {
+pub(super) fn reply_format(node: LabNode, metadata: &MetadataMap) -> Result<ReplyFormat, Status> {
     let values = |key| metadata.get_all(key).iter().map(|value| value.to_str().unwrap_or_default()).collect::<Vec<_>>();
     let is_this_node = |name: &&str| matches_node(node, name);
     match (values("nodes").as_slice(), values("node").as_slice()) {
-        ([], []) => Ok(ReplyRouting::Direct),
+        ([], []) => Ok(ReplyFormat::Direct),
         (_, [_, _, ..]) => Err(Status::invalid_argument("node metadata must be single-valued")),
-        ([], [name]) if is_this_node(name) => Ok(ReplyRouting::Direct),
-        ([name], _) if is_this_node(name) => Ok(ReplyRouting::Proxied((*name).to_owned())),
+        ([], [name]) if is_this_node(name) => Ok(ReplyFormat::Direct),
+        ([name], _) if is_this_node(name) => Ok(ReplyFormat::Proxied((*name).to_owned())),
         _ => Err(Status::permission_denied("no request forwarding")),
     }
 }
@@ -47,10 +47,10 @@ pub(super) fn reject_multi_node_request(metadata: &MetadataMap, method: &str) ->
     Ok(())
 }
 
-impl ReplyRouting {
+impl ReplyFormat {
     /// Formats a reply with one message as Talos does.
     pub(super) fn format_reply<T: Message + Default>(&self, result: Result<T, Status>) -> Result<T, Status> {
-        let ReplyRouting::Proxied(name) = self else { return result };
+        let ReplyFormat::Proxied(name) = self else { return result };
         let bytes = match result {
             Ok(reply) => add_reply_metadata(&reply.encode_to_vec(), name),
             // `Restart` has only the metadata field, so it decodes as any other message type.
@@ -69,7 +69,7 @@ impl ReplyRouting {
         result: Result<Vec<Vec<u8>>, Status>,
     ) -> Result<Vec<proto::Data>, Status> {
         let plain = |bytes| proto::Data { metadata: None, bytes };
-        let ReplyRouting::Proxied(name) = self else { return Ok(result?.into_iter().map(plain).collect()) };
+        let ReplyFormat::Proxied(name) = self else { return Ok(result?.into_iter().map(plain).collect()) };
         Ok(match result {
             Ok(chunks) => {
                 let metadata = proto::Metadata { hostname: name.clone(), ..proto::Metadata::default() };
@@ -113,7 +113,7 @@ mod tests {
 
     use super::*;
 
-    fn format_for(pairs: &[(&'static str, &str)]) -> Result<ReplyRouting, Code> {
+    fn format_for(pairs: &[(&'static str, &str)]) -> Result<ReplyFormat, Code> {
         let mut metadata = MetadataMap::new();
         for (key, value) in pairs {
             metadata.append(*key, value.parse().unwrap());
@@ -123,10 +123,10 @@ mod tests {
 
     #[test]
     fn answers_only_calls_for_this_node() {
-        assert_eq!(format_for(&[]), Ok(ReplyRouting::Direct));
-        assert_eq!(format_for(&[("node", "192.0.2.1")]), Ok(ReplyRouting::Direct));
-        assert_eq!(format_for(&[("nodes", "192.0.2.1")]), Ok(ReplyRouting::Proxied("192.0.2.1".to_owned())));
-        assert_eq!(format_for(&[("nodes", "cp1")]), Ok(ReplyRouting::Proxied("cp1".to_owned())));
+        assert_eq!(format_for(&[]), Ok(ReplyFormat::Direct));
+        assert_eq!(format_for(&[("node", "192.0.2.1")]), Ok(ReplyFormat::Direct));
+        assert_eq!(format_for(&[("nodes", "192.0.2.1")]), Ok(ReplyFormat::Proxied("192.0.2.1".to_owned())));
+        assert_eq!(format_for(&[("nodes", "cp1")]), Ok(ReplyFormat::Proxied("cp1".to_owned())));
         assert_eq!(format_for(&[("nodes", "192.0.2.2")]), Err(Code::PermissionDenied));
         assert_eq!(format_for(&[("nodes", "192.0.2.1"), ("nodes", "192.0.2.2")]), Err(Code::PermissionDenied));
         assert_eq!(format_for(&[("node", "cp1"), ("node", "cp1")]), Err(Code::InvalidArgument));
@@ -134,19 +134,19 @@ mod tests {
 
     #[test]
     fn proxied_reply_names_node_and_embeds_failure() {
-        let format = ReplyRouting::Proxied("192.0.2.1".to_owned());
+        let format = ReplyFormat::Proxied("192.0.2.1".to_owned());
         let reply = proto::ServiceRestartResponse {
             messages: vec![proto::ServiceRestart { metadata: None, resp: "x".repeat(300) }],
         };
         let message = format.format_reply(Ok(reply.clone())).unwrap().messages.remove(0);
         assert_eq!((message.metadata.unwrap().hostname.as_str(), message.resp.len()), ("192.0.2.1", 300));
-        assert_eq!(ReplyRouting::Direct.format_reply(Ok(reply.clone())).unwrap(), reply);
+        assert_eq!(ReplyFormat::Direct.format_reply(Ok(reply.clone())).unwrap(), reply);
 
         let refused = Status::permission_denied("not authorized");
         let reply: proto::ServiceRestartResponse = format.format_reply(Err(refused.clone())).unwrap();
         let metadata = reply.messages[0].metadata.clone().unwrap();
         assert_eq!(metadata.error, "rpc error: code = PermissionDenied desc = not authorized");
         assert_eq!(metadata.status.unwrap().code, 7);
-        assert!(ReplyRouting::Direct.format_reply::<proto::ServiceRestartResponse>(Err(refused)).is_err());
+        assert!(ReplyFormat::Direct.format_reply::<proto::ServiceRestartResponse>(Err(refused)).is_err());
     }
 }

@@ -17,17 +17,18 @@ use prost::Message;
 use tokio::sync::oneshot;
 use tonic::{Request, Response, Status};
 
-use super::call_log::{TalosCallLog, TalosCallRecord, now_ms};
+use super::call_log::{TalosCallLog, TalosCallRecord};
 use super::cosi_resources::CosiResourceStore;
 use super::etcd::EtcdJsonApiClient;
 use super::machine_stats::NodeStatsReader;
-use super::node_routing::{self, ReplyRouting};
+use super::node_routing::{self, ReplyFormat};
 use super::proto::machine_service_server::MachineService;
 use super::proto::time::time_service_server::TimeService;
 use super::services::{LabMachineStage, NodeServices, ServiceRequestError};
 use super::supervisor::{ServiceHistoryEvent, SupervisedService};
 use super::watch_and_log_streams::{GrpcMessageStream, polling_stream};
 use super::{CallerIdentity, apid, authorization, cri, kmsg, logs, proto};
+use crate::lab::now_unix_ms;
 use crate::layout::{LabComponent, LabLayout, LabNode};
 use crate::node_power;
 
@@ -108,7 +109,7 @@ impl MachinedServer {
         rpc: &str,
         argument: &str,
         handler: W,
-    ) -> (ReplyRouting, Result<T, Status>)
+    ) -> (ReplyFormat, Result<T, Status>)
     where
         T: Send + 'static,
         W: Future<Output = Result<T, Status>> + Send + 'static,
@@ -116,7 +117,7 @@ impl MachinedServer {
         let mut caller = request.extensions().get::<CallerIdentity>().cloned().unwrap_or_default();
         let proxied_by = apid::apply_impersonation(&mut caller, request.metadata());
         let mut call = TalosCallRecord {
-            received_at_ms: now_ms(),
+            received_at_ms: now_unix_ms(),
             node: self.node.to_string(),
             rpc: rpc.to_owned(),
             argument: argument.to_owned(),
@@ -153,7 +154,7 @@ impl MachinedServer {
         });
         let result = task.await.unwrap_or_else(|e| Err(Status::internal(e.to_string())));
         drop(cancel_guard);
-        (format.unwrap_or(ReplyRouting::Direct), result)
+        (format.unwrap_or(ReplyFormat::Direct), result)
     }
 
     /// Schedules a reboot of the node, which also erases its etcd data if `stage` is `Resetting`.
@@ -179,7 +180,7 @@ impl MachinedServer {
 
     /// Returns the ID by which a Talos client correlates events with its reboot or reset request.
     fn new_actor_id(&self) -> String {
-        format!("lab-{}-{}", self.node, now_ms())
+        format!("lab-{}-{}", self.node, now_unix_ms())
     }
 
     /// Returns the file of a log: a service's, which Talos keeps itself, or a pod container's, which the runtime keeps.

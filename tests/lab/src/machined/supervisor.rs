@@ -18,8 +18,8 @@ use tokio::process::{Child, Command};
 use tokio::sync::{OnceCell, watch};
 use tokio::time::MissedTickBehavior;
 
-use super::call_log::now_ms;
 use super::health_checks::ServiceHealthCheck;
+use crate::lab::now_unix_ms;
 
 /// The delay before a process that exited is restarted.
 const RESTART_DELAY: Duration = Duration::from_secs(5);
@@ -243,7 +243,7 @@ impl SupervisedService {
         self.status.send_modify(|status| {
             status.is_healthy = None;
             "Unknown".clone_into(&mut status.health_message);
-            status.health_changed_at_ms = now_ms();
+            status.health_changed_at_ms = now_unix_ms();
         });
         let schedule = health.schedule();
         tokio::time::sleep(schedule.initial_delay).await;
@@ -277,14 +277,14 @@ impl SupervisedStatus {
             self.events.pop_front();
         }
         self.state = state;
-        self.events.push_back(ServiceHistoryEvent { at_ms: now_ms(), state, message });
+        self.events.push_back(ServiceHistoryEvent { at_ms: now_unix_ms(), state, message });
     }
 
     /// Records a health check result. Adds an event only if the health changed while the service is running.
     fn record_health(&mut self, healthy: bool, message: String) {
         if self.is_healthy != Some(healthy) {
             self.is_healthy = Some(healthy);
-            self.health_changed_at_ms = now_ms();
+            self.health_changed_at_ms = now_unix_ms();
             if self.state == "Running" {
                 let event = if healthy {
                     "Health check successful".to_owned()

@@ -38,7 +38,7 @@ address = \"{socket}\"
 path = \"{node_dir}/containerd-opt\"
 [plugins.\"io.containerd.grpc.v1.cri\"]
 sandbox_image = \"{sandbox_image}\"
-# Where the machine withholds CAP_SYS_RESOURCE, every pod fails without it, with a message that names something else.
+# On a host without CAP_SYS_RESOURCE, every pod would otherwise fail with a misleading error.
 restrict_oom_score_adj = true
 [plugins.\"io.containerd.grpc.v1.cri\".cni]
 bin_dir = \"{cni}\"
@@ -50,7 +50,7 @@ Root = \"{node_dir}/runc\"
 ",
         node_dir = node_dir.display(),
         socket = layout.containerd_socket(node).display(),
-        sandbox_image = image::IMAGE_NAMES[0],
+        sandbox_image = image::SANDBOX_IMAGE,
         cni = cni_dir.display(),
     );
     write_file(&config_path(layout, node), &text)

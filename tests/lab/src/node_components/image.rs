@@ -10,15 +10,16 @@ use std::path::{Path, PathBuf};
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 
+pub(super) const SANDBOX_IMAGE: &str = "docker.io/lab/pause:1";
 /// The names under which the image is imported: the sandbox's and those of the pods.
-pub(crate) const IMAGE_NAMES: [&str; 3] =
-    ["docker.io/lab/pause:1", "docker.io/lab/kube-apiserver:1", "docker.io/lab/kube-controller-manager:1"];
+const IMAGE_NAMES: [&str; 3] =
+    [SANDBOX_IMAGE, "docker.io/lab/kube-apiserver:1", "docker.io/lab/kube-controller-manager:1"];
 
 /// Why the image could not be built.
 #[derive(Debug, thiserror::Error)]
 pub enum ImageBuildError {
     /// There is no pause program for the machine's CPU architecture.
-    #[error("the lab has no pause program for {0}: x86_64 and aarch64 are known")]
+    #[error("the lab has no pause program for {0}: only x86_64 and aarch64 are supported")]
     UnsupportedArchitecture(&'static str),
     /// The image could not be written.
     #[error("cannot write {}", path.display())]

@@ -275,8 +275,9 @@ mod tests {
     fn authenticates_token_by_full_name_and_secret() {
         let access = AccessControl::least_privilege_for_defib();
         let authenticate = |text| access.authenticate(text).map_err(|error| error.message);
-        let header = format!("PVEAPIToken={}={}", LAB_API_TOKENS[1].0, LAB_API_TOKENS[1].1);
-        assert_eq!(authenticate(Some(&header)), Ok(LAB_API_TOKENS[1].0.to_owned()));
+        let (name, secret, _privsep) = LAB_API_TOKENS[1];
+        let header = format!("PVEAPIToken={name}={secret}");
+        assert_eq!(authenticate(Some(&header)), Ok(name.to_owned()));
         assert_eq!(authenticate(None), Err("No ticket".to_owned()));
         assert_eq!(authenticate(Some("Basic eA==")), Err("No ticket".to_owned()));
         assert_eq!(authenticate(Some("PVEAPIToken=defib@pve!watch=x")), Err("Authentication failed!".to_owned()));

@@ -21,7 +21,7 @@ const HOST_VALIDITY_YEARS: i32 = 2;
 /// Why a certificate could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum ProxmoxCertificateError {
-    #[error("cannot make a certificate")]
+    #[error("cannot generate a certificate")]
     Generate(#[from] rcgen::Error),
     /// The TLS server could not be configured with the certificate.
     #[error("cannot set up TLS")]

@@ -1,10 +1,10 @@
 //! Hypervisor faults. Each is a change to the inventory (the mock Proxmox cluster's hosts and guests), and can be read
-//! back from it. The nodes normally run on host `Pve1`. A neighbour is a guest that is not a Kubernetes node.
+//! back from it. The nodes normally run on host `Pve1`. A neighbor is a guest that is not a Kubernetes node.
 
 use std::fmt;
 
 use super::inventory::{GUEST_RUNNING, HaResource, HostReachability, ProxmoxGuest, ProxmoxInventory};
-use super::non_node_guests::{GuestWorkload, NEIGHBOUR_GUESTS};
+use super::non_node_guests::{GuestWorkload, NEIGHBOR_GUESTS};
 use crate::layout::{LabHypervisorHost, LabNode};
 
 /// The locks that a configuration may have.
@@ -16,8 +16,8 @@ pub const VM_LOCK_NAMES: [&str; 9] =
 pub enum HypervisorFault {
     /// Four other VMs on the host saturate its CPUs, each with nine times the CPU weight of a node.
     NoisyNeighbours,
-    /// A neighbour takes most of the host's memory.
-    NeighbourExhaustsMemory,
+    /// A neighbor takes most of the host's memory.
+    NeighborExhaustsMemory,
     /// The node's QEMU hangs, and the guest with it.
     HangQemu,
     /// The node's QEMU is gone, and no task explains why.
@@ -45,7 +45,7 @@ impl HypervisorFault {
         [Self::HangQemu, Self::KillQemu, Self::PauseVm, Self::LockVm(VM_LOCK_NAMES[0]), Self::MoveVm, Self::HaError];
     const HOST_FAULTS: [Self; 6] = [
         Self::NoisyNeighbours,
-        Self::NeighbourExhaustsMemory,
+        Self::NeighborExhaustsMemory,
         Self::PowerOffHost,
         Self::DisconnectHost,
         Self::HangPvestatd,
@@ -73,7 +73,7 @@ impl HypervisorFault {
     fn name(self) -> &'static str {
         match self {
             Self::NoisyNeighbours => "noisy-neighbours",
-            Self::NeighbourExhaustsMemory => "hungry-neighbours",
+            Self::NeighborExhaustsMemory => "hungry-neighbours",
             Self::HangQemu => "hang-qemu",
             Self::KillQemu => "kill-qemu",
             Self::PauseVm => "pause-vm",
@@ -93,8 +93,8 @@ impl HypervisorFault {
             self.set_active_on_guest(guest, active);
         }
         match self {
-            Self::NoisyNeighbours => set_neighbour_workload(inventory, GuestWorkload::BurnCpu, active),
-            Self::NeighbourExhaustsMemory => set_neighbour_workload(inventory, GuestWorkload::HoldMemory, active),
+            Self::NoisyNeighbours => set_neighbor_workload(inventory, GuestWorkload::BurnCpu, active),
+            Self::NeighborExhaustsMemory => set_neighbor_workload(inventory, GuestWorkload::HoldMemory, active),
             Self::LoseQuorum => inventory.has_quorum = !active,
             Self::PowerOffHost | Self::DisconnectHost | Self::HangPvestatd => {
                 let Some(host) = inventory.hosts.get_mut(&LabHypervisorHost::Pve1) else { return };
@@ -151,7 +151,7 @@ impl HypervisorFault {
         let reachability = host.map_or(HostReachability::Up, |host| host.reachability);
         let host_faults = [
             (any_runs(GuestWorkload::BurnCpu), Self::NoisyNeighbours),
-            (any_runs(GuestWorkload::HoldMemory), Self::NeighbourExhaustsMemory),
+            (any_runs(GuestWorkload::HoldMemory), Self::NeighborExhaustsMemory),
             (reachability == HostReachability::Down, Self::PowerOffHost),
             (reachability == HostReachability::Disconnected, Self::DisconnectHost),
             (host.is_some_and(|host| !host.broadcasts_statistics), Self::HangPvestatd),
@@ -163,9 +163,9 @@ impl HypervisorFault {
 }
 
 /// Starts or stops `workload` on the neighbor VMs that are designated to run it.
-fn set_neighbour_workload(inventory: &mut ProxmoxInventory, workload: GuestWorkload, active: bool) {
-    for neighbour in NEIGHBOUR_GUESTS.iter().filter(|neighbour| neighbour.workload_during_fault == workload) {
-        let Some(guest) = inventory.guests.get_mut(&neighbour.vm_id) else { continue };
+fn set_neighbor_workload(inventory: &mut ProxmoxInventory, workload: GuestWorkload, active: bool) {
+    for neighbor in NEIGHBOR_GUESTS.iter().filter(|neighbor| neighbor.workload_during_fault == workload) {
+        let Some(guest) = inventory.guests.get_mut(&neighbor.vm_id) else { continue };
         guest.workload = if active { workload } else { GuestWorkload::Idle };
     }
 }

@@ -79,11 +79,11 @@ async fn respond(
     request: Request<Incoming>,
     close_connection: bool,
 ) -> Response<Full<Bytes>> {
-    let proxmox_version = cluster.release;
+    let release = cluster.release;
     // Spawn, so that the request completes even if the client disconnects.
     let task = tokio::spawn(async move { parse_and_handle(cluster, host, request).await });
     let result = task.await.unwrap_or_else(|error| Err(ProxmoxHttpError::internal(error)));
-    to_http_response(result, proxmox_version, close_connection)
+    to_http_response(result, release, close_connection)
 }
 
 async fn parse_and_handle(

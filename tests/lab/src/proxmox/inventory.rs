@@ -4,7 +4,7 @@
 //! therefore needs no channel to the server, and active faults can be read from the file. Changes are made under a lock
 //! and are atomic. Metrics come from `resource_usage_source`, and tasks are kept in the server's memory.
 //!
-//! A neighbour is a guest that is not a cluster node. It competes with the nodes for the host's resources.
+//! A neighbor is a guest that is not a cluster node. It competes with the nodes for the host's resources.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::access_control::AccessControl;
-use super::non_node_guests::{GuestWorkload, NEIGHBOUR_GUESTS, NeighbourGuest};
+use super::non_node_guests::{GuestWorkload, NEIGHBOR_GUESTS, NeighborGuest};
 use crate::lab::now_unix_ms;
 use crate::layout::{LabHypervisorHost, LabNode};
 use crate::node_components::image::to_hex;
@@ -23,7 +23,7 @@ use crate::node_components::image::to_hex;
 pub const GUEST_STOPPED: &str = "stopped";
 /// The state of a healthy guest.
 pub const GUEST_RUNNING: &str = "running";
-/// How many guests one busy neighbour stands for. Four neighbours leave a node 2.6 % of a CPU, and 15 % once it has
+/// How many guests one busy neighbor stands for. Four neighbors leave a node 2.6 % of a CPU, and 15 % once it has
 /// priority. On a fast machine, a node with 3.7 % can keep serving.
 const BUSY_GUEST_CPU_WEIGHT_FACTOR: u64 = 9;
 /// The VM ID of a template, which never runs and whose memory is not counted.
@@ -116,7 +116,7 @@ pub struct ProxmoxGuest {
     /// Its HA resource, or `None` if it is not HA-managed.
     #[serde(rename = "ha")]
     pub ha_resource: Option<HaResource>,
-    /// The workload of a neighbour guest.
+    /// The workload of a neighbor guest.
     #[serde(rename = "work")]
     pub workload: GuestWorkload,
 }
@@ -133,12 +133,12 @@ pub struct HaResource {
 }
 
 impl ProxmoxInventory {
-    /// Returns a healthy inventory: the nodes as VMs 101 to 103, their neighbours, and a template.
+    /// Returns a healthy inventory: the nodes as VMs 101 to 103, their neighbors, and a template.
     pub fn healthy() -> Self {
         let host = ProxmoxHostState { reachability: HostReachability::Up, broadcasts_statistics: true };
         let mut guests: BTreeMap<u64, ProxmoxGuest> =
             LabNode::CONTROL_PLANES.into_iter().map(|node| (node.vm_id(), node_guest(node))).collect();
-        guests.extend(NEIGHBOUR_GUESTS.iter().map(|neighbour| (neighbour.vm_id, neighbour_guest(neighbour))));
+        guests.extend(NEIGHBOR_GUESTS.iter().map(|neighbor| (neighbor.vm_id, neighbor_guest(neighbor))));
         let mut template = new_guest(
             GuestKind::Qemu,
             LabHypervisorHost::Pve2,
@@ -282,8 +282,8 @@ fn node_guest(node: LabNode) -> ProxmoxGuest {
     ProxmoxGuest { pid: vm_id * 100, ..new_guest(GuestKind::Qemu, LabHypervisorHost::Pve1, &config) }
 }
 
-fn neighbour_guest(neighbour: &NeighbourGuest) -> ProxmoxGuest {
-    let NeighbourGuest { vm_id, name, host, kind, cores, memory_mib, .. } = *neighbour;
+fn neighbor_guest(neighbor: &NeighborGuest) -> ProxmoxGuest {
+    let NeighborGuest { vm_id, name, host, kind, cores, memory_mib, .. } = *neighbor;
     let config = match kind {
         GuestKind::Qemu => json!({
             "cores": cores,

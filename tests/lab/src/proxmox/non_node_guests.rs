@@ -1,4 +1,4 @@
-//! The neighbour guests and their workloads: real processes that idle, burn CPU time or hold memory.
+//! The neighbor guests and their workloads: real processes that idle, burn CPU time or hold memory.
 //!
 //! Each is the `defib-lab` binary, running in its guest's cgroup. The load is bounded: a burner has one thread, and all
 //! burners share the host's quota. The memory hog leaves a tenth of the host's memory and half of this machine's.
@@ -45,56 +45,56 @@ impl GuestWorkload {
 }
 
 /// A guest that is not one of the nodes.
-pub(super) struct NeighbourGuest {
+pub(super) struct NeighborGuest {
     pub(super) vm_id: u64,
     pub(super) name: &'static str,
     pub(super) host: LabHypervisorHost,
     pub(super) kind: GuestKind,
     pub(super) cores: u64,
     pub(super) memory_mib: u64,
-    /// Its workload while a test makes the neighbours compete with the nodes for CPU or memory.
+    /// Its workload while a test makes the neighbors compete with the nodes for CPU or memory.
     pub(super) workload_during_fault: GuestWorkload,
 }
 
 /// The cluster's workers, a cache, a container, and a guest on the other host.
-pub(super) const NEIGHBOUR_GUESTS: [NeighbourGuest; 7] = [
+pub(super) const NEIGHBOR_GUESTS: [NeighborGuest; 7] = [
     worker(201, "worker1"),
     worker(202, "worker2"),
     worker(203, "worker3"),
     worker(204, "worker4"),
-    NeighbourGuest { workload_during_fault: GuestWorkload::HoldMemory, memory_mib: 512, ..worker(205, "cache") },
-    NeighbourGuest {
+    NeighborGuest { workload_during_fault: GuestWorkload::HoldMemory, memory_mib: 512, ..worker(205, "cache") },
+    NeighborGuest {
         kind: GuestKind::Lxc,
         memory_mib: 64,
         workload_during_fault: GuestWorkload::Idle,
         ..worker(301, "dns")
     },
-    NeighbourGuest {
+    NeighborGuest {
         host: LabHypervisorHost::Pve2,
         workload_during_fault: GuestWorkload::Idle,
         ..worker(401, "monitor")
     },
 ];
 
-const fn worker(vm_id: u64, name: &'static str) -> NeighbourGuest {
+const fn worker(vm_id: u64, name: &'static str) -> NeighborGuest {
     let host = LabHypervisorHost::Pve1;
     let kind = GuestKind::Qemu;
     let workload_during_fault = GuestWorkload::BurnCpu;
-    NeighbourGuest { vm_id, name, host, kind, cores: 1, memory_mib: 128, workload_during_fault }
+    NeighborGuest { vm_id, name, host, kind, cores: 1, memory_mib: 128, workload_during_fault }
 }
 
-/// Returns a neighbour's cgroup, which stays in place when its configuration moves to another host.
-pub(super) fn neighbour_cgroup(vm_id: u64) -> String {
-    let home_host = NEIGHBOUR_GUESTS
+/// Returns a neighbor's cgroup, which stays in place when its configuration moves to another host.
+pub(super) fn neighbor_cgroup(vm_id: u64) -> String {
+    let home_host = NEIGHBOR_GUESTS
         .iter()
-        .find(|neighbour| neighbour.vm_id == vm_id)
-        .map_or(LabHypervisorHost::Pve1, |neighbour| neighbour.host);
+        .find(|neighbor| neighbor.vm_id == vm_id)
+        .map_or(LabHypervisorHost::Pve1, |neighbor| neighbor.host);
     format!("{}/{vm_id}", hypervisor_host_cgroup(home_host))
 }
 
-/// Returns the cgroup of a guest's fault workload.
+/// Returns the cgroup in which a guest burns CPU time or holds memory during a fault.
 pub(super) fn workload_cgroup(vm_id: u64) -> String {
-    format!("{}/nuisance", neighbour_cgroup(vm_id))
+    format!("{}/nuisance", neighbor_cgroup(vm_id))
 }
 
 /// Runs a guest's workload in this process until it is killed. The process must be single-threaded.
@@ -104,7 +104,7 @@ pub(super) fn workload_cgroup(vm_id: u64) -> String {
 pub fn run_workload(vm_id: u64, workload: GuestWorkload) -> Result<(), CgroupError> {
     let cgroups = CgroupHierarchies::detect()?;
     let name = if workload == GuestWorkload::Idle {
-        format!("{}/idle", neighbour_cgroup(vm_id))
+        format!("{}/idle", neighbor_cgroup(vm_id))
     } else {
         workload_cgroup(vm_id)
     };

@@ -15,6 +15,7 @@ use super::access_control::LAB_API_TOKENS;
 use super::inventory::{GUEST_RUNNING, GUEST_STOPPED, HostReachability, InventoryFile, ProxmoxGuest, ProxmoxInventory};
 use super::non_node_guests::{GuestWorkload, workload_cgroup};
 use super::resource_usage_source::guest_cgroup;
+use crate::exec::detached_exec_command;
 use crate::fault::LabFault;
 use crate::lab::{Lab, LabError, PROCESS_POLL_INTERVAL};
 use crate::layout::{LabHypervisorHost, LabNamespace, PROXMOX_PORT, hypervisor_host_cgroup};
@@ -48,11 +49,9 @@ pub(crate) fn start_proxmox(lab: &Lab) -> Result<(), LabError> {
     }
     file.write(&inventory)?;
     write_secrets(lab)?;
-    let mut command = Command::new(lab.lab_binary_path());
-    command
-        .args(["exec", "--detach", LabHypervisorHost::Pve2.name(), "--"])
-        .arg(lab.lab_binary_path())
-        .arg("proxmox-hosts");
+    let pve2 = LabNamespace::HypervisorHost(LabHypervisorHost::Pve2);
+    let mut command = detached_exec_command(lab.lab_binary_path(), pve2, None);
+    command.arg(lab.lab_binary_path()).arg("proxmox-hosts");
     spawn_detached(command, &lab.layout().proxmox_log_file())?;
     wait_until_listening(lab)
 }

@@ -1,6 +1,6 @@
 //! The source of resource metrics: real cgroups in the lab, or a simulation in standalone mode.
 //!
-//! The *inventory* is the mock Proxmox's state: its hosts and guests. *Neighbours* are guests that are not cluster
+//! The *inventory* is the mock Proxmox's state: its hosts and guests. *Neighbors* are guests that are not cluster
 //! nodes.
 
 use super::inventory::{ProxmoxGuest, ProxmoxInventory};
@@ -39,14 +39,14 @@ pub(super) struct HostUsage {
     pub(super) uptime_s: u64,
 }
 
-pub(super) enum ProxmoxUsageBackend {
-    /// The lab's nodes and their neighbours.
+pub(super) enum ResourceUsageSource {
+    /// The lab's nodes and their neighbors.
     RealCgroups(CgroupHierarchies),
     /// No real processes.
     Simulated(UsageSimulation),
 }
 
-impl ProxmoxUsageBackend {
+impl ResourceUsageSource {
     /// Returns a guest's usage, which is zero if the guest is off.
     pub(super) fn guest_usage(&self, inventory: &ProxmoxInventory, vm_id: u64) -> GuestUsage {
         if !inventory.guests.get(&vm_id).is_some_and(ProxmoxGuest::is_powered_on) {
@@ -75,7 +75,7 @@ impl ProxmoxUsageBackend {
 }
 
 pub(super) fn guest_cgroup(vm_id: u64) -> String {
-    LabNode::from_vm_id(vm_id).map_or_else(|| non_node_guests::neighbour_cgroup(vm_id), |node| node_cgroup(node, None))
+    LabNode::from_vm_id(vm_id).map_or_else(|| non_node_guests::neighbor_cgroup(vm_id), |node| node_cgroup(node, None))
 }
 
 fn read_guest_usage(cgroups: &CgroupHierarchies, cgroup: &str) -> GuestUsage {

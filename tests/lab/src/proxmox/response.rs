@@ -91,6 +91,7 @@ impl ProxmoxHttpError {
 
 impl From<InventoryError> for ProxmoxHttpError {
     fn from(error: InventoryError) -> Self {
+        // "Estate" means the inventory: the file with the mock's hosts and guests.
         Self::internal(format!("the lab's Proxmox has lost its estate: {error}: {}", error.source))
     }
 }

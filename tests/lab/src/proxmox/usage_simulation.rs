@@ -1,7 +1,7 @@
 //! Simulated guests, for when the mock Proxmox server runs without a lab. Each has a constant CPU demand and gets CPU
 //! time according to its share.
 //!
-//! A noisy neighbour therefore starves the other guests, and a larger share fixes that. Does not simulate disks or
+//! A noisy neighbor therefore starves the other guests, and a larger share fixes that. Does not simulate disks or
 //! memory exhaustion.
 
 use std::collections::BTreeMap;

@@ -359,7 +359,7 @@ fn processes_in(dir: &Path) -> Vec<i32> {
 }
 
 fn create_dir(path: &Path) -> Result<(), CgroupError> {
-    fs::create_dir_all(path).map_err(|source| CgroupError::File { operation: "make", path: path.to_owned(), source })
+    fs::create_dir_all(path).map_err(|source| CgroupError::File { operation: "create", path: path.to_owned(), source })
 }
 
 fn read(path: &Path) -> Result<String, CgroupError> {

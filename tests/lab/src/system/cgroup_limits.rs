@@ -18,7 +18,7 @@ pub enum ThrottleError {
     #[error(transparent)]
     Cgroup(#[from] CgroupError),
     /// The path is not on a block device.
-    #[error("{} lies on no disk of its own (in memory, or over a network), which cannot be slowed down", .0.display())]
+    #[error("cannot throttle writes to {}: it is not on a local block device", .0.display())]
     NoDisk(PathBuf),
 }
 

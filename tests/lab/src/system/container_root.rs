@@ -24,7 +24,7 @@ const DEV_SYMLINKS: [(&str, &str); 5] = [
 /// Why a node's root file system could not be assembled.
 #[derive(Debug, thiserror::Error)]
 pub enum ContainerRootError {
-    #[error("cannot make {}", path.display())]
+    #[error("cannot create {}", path.display())]
     File { path: PathBuf, source: std::io::Error },
     /// A system call failed.
     #[error("cannot {operation} {}", path.display())]
@@ -112,7 +112,7 @@ impl ContainerRoot {
         let path = self.path_of(target);
         let none = None::<&str>;
         mount(Some(from), &path, none, MsFlags::MS_BIND | MsFlags::MS_REC, none)
-            .map_err(|source| ContainerRootError::Syscall { operation: "bind", path, source })
+            .map_err(|source| ContainerRootError::Syscall { operation: "bind-mount", path, source })
     }
 
     pub(crate) fn remount_read_only(&self, target: &str) -> Result<(), ContainerRootError> {
@@ -120,7 +120,7 @@ impl ContainerRoot {
         let none = None::<&str>;
         let flags = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY;
         mount(none, &path, none, flags, none).map_err(|source| ContainerRootError::Syscall {
-            operation: "protect",
+            operation: "remount read-only",
             path,
             source,
         })
@@ -133,9 +133,9 @@ impl ContainerRoot {
         let syscall_error =
             |operation| move |source| ContainerRootError::Syscall { operation, path: self.0.clone(), source };
         chdir(&self.0).map_err(syscall_error("enter"))?;
-        pivot_root(".", "run/old").map_err(syscall_error("begin at"))?;
+        pivot_root(".", "run/old").map_err(syscall_error("pivot to"))?;
         chdir("/").map_err(syscall_error("enter"))?;
-        umount2("/run/old", MntFlags::MNT_DETACH).map_err(syscall_error("leave"))?;
+        umount2("/run/old", MntFlags::MNT_DETACH).map_err(syscall_error("unmount the old root in"))?;
         std::fs::remove_dir("/run/old").map_err(|source| ContainerRootError::File { path: old, source })
     }
 }

@@ -9,7 +9,7 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 #[derive(Debug, thiserror::Error)]
 pub enum MountError {
     /// A tmpfs could not be mounted.
-    #[error("cannot mount memory at {}", path.display())]
+    #[error("cannot mount a tmpfs at {}", path.display())]
     Tmpfs { path: PathBuf, source: std::io::Error },
     /// The mount list could not be read.
     #[error("cannot read /proc/self/mountinfo")]

@@ -25,7 +25,7 @@ pub enum NamespaceError {
         source: nix::errno::Errno,
     },
     /// The thread in the namespace panicked.
-    #[error("the thread in network namespace {} broke off", .0.display())]
+    #[error("the thread in network namespace {} panicked", .0.display())]
     ThreadPanicked(PathBuf),
 }
 
@@ -34,9 +34,9 @@ pub(crate) fn create_network_namespace(file: &Path) -> Result<(), NamespaceError
     File::create(file).map_err(|source| NamespaceError::File { path: file.to_owned(), source })?;
     let syscall_error = |operation| move |source| NamespaceError::Syscall { operation, path: file.to_owned(), source };
     run_on_thread(file, || {
-        unshare(CloneFlags::CLONE_NEWNET).map_err(syscall_error("make"))?;
+        unshare(CloneFlags::CLONE_NEWNET).map_err(syscall_error("create"))?;
         let thread_netns = Some("/proc/thread-self/ns/net");
-        mount(thread_netns, file, None::<&str>, MsFlags::MS_BIND, None::<&str>).map_err(syscall_error("keep"))
+        mount(thread_netns, file, None::<&str>, MsFlags::MS_BIND, None::<&str>).map_err(syscall_error("bind-mount"))
     })
 }
 

@@ -34,8 +34,7 @@ pub(crate) fn run_for_stdout(binary: &str, arguments: &[&str]) -> Result<String,
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     let stderr = String::from_utf8_lossy(&output.stderr);
-    let last_stderr_line =
-        stderr.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("it gave no reason").to_owned();
+    let last_stderr_line = stderr.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("no error output").to_owned();
     Err(ProcessError::Failed { command_line: format!("{binary} {}", arguments.join(" ")), last_stderr_line })
 }
 

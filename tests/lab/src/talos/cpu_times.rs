@@ -6,10 +6,10 @@
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use super::{TalosLabError, UPTIME_OFFSET_S};
+use crate::exec::detached_exec_command;
 use crate::lab::Lab;
 use crate::layout::{LabLayout, LabNamespace};
 use crate::node_components::NodeFileError;
@@ -25,8 +25,7 @@ pub(super) fn proc_stat_file(layout: &LabLayout) -> PathBuf {
 /// Writes the file, and starts the process that updates it.
 pub(super) fn spawn_updater(lab: &Lab) -> Result<(), TalosLabError> {
     update(&proc_stat_file(lab.layout()))?;
-    let mut command = Command::new(lab.lab_binary_path());
-    command.args(["exec", "--detach", LabNamespace::Bridge.name(), "--"]);
+    let mut command = detached_exec_command(lab.lab_binary_path(), LabNamespace::Bridge, None);
     command.arg(lab.lab_binary_path()).arg("talos-cpu-times");
     spawn_detached(command, &lab.layout().run_dir().join("cpu-times.log"))?;
     Ok(())
@@ -60,6 +59,7 @@ fn node_proc_stat(host_proc_stat: &str) -> String {
         let mut values: Vec<u64> = fields.split_whitespace().filter_map(|field| field.parse().ok()).collect();
         match values.as_mut_slice() {
             [_, _, _, idle, _, _, _, steal, ..] if label.starts_with("cpu") => *idle += std::mem::take(steal),
+            // A node's time namespace adds this offset to its uptime.
             [boot_time] if label == "btime" => *boot_time = boot_time.saturating_sub(UPTIME_OFFSET_S.into()),
             // The number of interrupt sources can change.
             _ if label == "intr" => values.truncate(1),

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::{IMAGE_REGISTRY_EXEC_TARGET, TalosLabError};
+use super::TalosLabError;
 use crate::binaries::query_binary_version;
+use crate::exec::detached_exec_command;
 use crate::lab::Lab;
-use crate::layout::{GATEWAY_ADDRESS, LabLayout};
+use crate::layout::{GATEWAY_ADDRESS, LabLayout, LabNamespace};
 use crate::node_components::image::{ImageBuildError, OciImage};
 use crate::system::namespace;
 use crate::system::process::{ProcessError, spawn_detached};
@@ -44,18 +44,17 @@ pub enum ImageRegistryError {
     #[error("cannot read {}", path.display())]
     ReadBinary { path: PathBuf, source: std::io::Error },
     /// The port is in use, or the registry did not start.
-    #[error("no images are served on port {REGISTRY_PORT}")]
+    #[error("the image registry is not listening on port {REGISTRY_PORT}")]
     Serve(#[source] std::io::Error),
 }
 
 /// Starts the server in the bridge's namespace, and waits until it serves.
 pub(super) fn spawn_registry(lab: &Lab) -> Result<(), TalosLabError> {
-    let bridge_namespace = IMAGE_REGISTRY_EXEC_TARGET.namespace;
-    let mut command = Command::new(lab.lab_binary_path());
-    command.args(["exec", "--detach", bridge_namespace.name(), "--"]).arg(lab.lab_binary_path()).arg("talos-images");
+    let mut command = detached_exec_command(lab.lab_binary_path(), LabNamespace::Bridge, None);
+    command.arg(lab.lab_binary_path()).arg("talos-images");
     spawn_detached(command, &lab.layout().run_dir().join("images.log"))?;
     let started = Instant::now();
-    let bridge = lab.layout().namespace_file(bridge_namespace);
+    let bridge = lab.layout().namespace_file(LabNamespace::Bridge);
     loop {
         match namespace::run_in_namespace(&bridge, || TcpStream::connect((GATEWAY_ADDRESS, REGISTRY_PORT)))? {
             Ok(_) => return Ok(()),

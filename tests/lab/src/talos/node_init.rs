@@ -37,7 +37,7 @@ pub enum TalosNodeInitError {
     #[error(transparent)]
     Cgroup(#[from] CgroupError),
     /// This process is not PID 1 of its own namespace.
-    #[error("a node of Talos begins only as process 1 of a PID namespace: `defib-lab up --talos` starts it")]
+    #[error("a Talos node must be process 1 of a PID namespace; start it with `defib-lab up --talos`")]
     NotPid1,
 }
 
@@ -56,7 +56,7 @@ pub fn exec_machined(node: LabNode) -> Result<std::convert::Infallible, TalosNod
     let config = std::fs::read(&config).map_err(|source| ContainerRootError::File { path: config, source })?;
     let root = assemble_root(&layout, node, &cgroups)?;
     sethostname(node.name()).map_err(|source| ContainerRootError::Syscall {
-        operation: "name",
+        operation: "set the hostname of",
         path: root.0.clone(),
         source,
     })?;
@@ -126,7 +126,7 @@ fn install_init(root: &ContainerRoot, machined: &Path, node_dir: &Path) -> Resul
     create_dir(&init_dir)?;
     let none = None::<&str>;
     mount(Some("tmpfs"), &init_dir, Some("tmpfs"), MsFlags::empty(), none).map_err(|source| {
-        ContainerRootError::Syscall { operation: "mount memory at", path: init_dir.clone(), source }
+        ContainerRootError::Syscall { operation: "mount a tmpfs at", path: init_dir.clone(), source }
     })?;
     let init = init_dir.join("init");
     copy_file(machined, &init)?;

@@ -24,7 +24,7 @@ pub(super) enum VipAddressError {
         /// The last line of stderr.
         stderr: String,
     },
-    #[error("{command} did not end within {} s", COMMAND_TIMEOUT.as_secs())]
+    #[error("{command} did not exit within {} s", COMMAND_TIMEOUT.as_secs())]
     Timeout { command: String },
 }
 

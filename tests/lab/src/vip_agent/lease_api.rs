@@ -21,11 +21,11 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Why the Lease could not be read or written.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum VipLeaseError {
-    #[error("cannot ask for lease {LEASE_NAME}")]
+    #[error("the request for lease {LEASE_NAME} failed")]
     Request(#[from] LabHttpsError),
-    #[error("lease {LEASE_NAME}: answer {0}")]
+    #[error("the request for lease {LEASE_NAME} returned {0}")]
     Status(u16),
-    #[error("lease {LEASE_NAME} is not understood")]
+    #[error("cannot parse lease {LEASE_NAME}")]
     Body(#[from] serde_json::Error),
 }
 
@@ -80,8 +80,8 @@ impl VipLeaseClient {
         };
         match self.request(method, &path, serde_json::to_vec(&object)?).await?.status {
             200 | 201 => Ok(LeaseWriteOutcome::Stored),
-            409 => Ok(LeaseWriteOutcome::Rejected("lost the lease to a faster one".to_owned())),
-            404 => Ok(LeaseWriteOutcome::Rejected("there is no kube-system yet".to_owned())),
+            409 => Ok(LeaseWriteOutcome::Rejected("another node updated the lease first".to_owned())),
+            404 => Ok(LeaseWriteOutcome::Rejected("the namespace kube-system does not exist yet".to_owned())),
             status => Err(VipLeaseError::Status(status)),
         }
     }

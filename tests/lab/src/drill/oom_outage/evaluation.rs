@@ -79,11 +79,11 @@ pub(super) fn evaluate_memory_drill(input: &DrillEvaluationInput, observed: &Mem
     let journal = &input.journal;
     let memory_raised_at = input.fault_ended_at;
     let has_correct_root_cause = |incident: &DrillIncident| {
-        let killed_there = observed
+        let has_kill_on_root_cause_node = observed
             .oom_kills
             .iter()
             .any(|kill| incident.root_cause_node_or_cluster.as_deref() == Some(kill.node.name()));
-        killed_there
+        has_kill_on_root_cause_node
             && incident.root_cause.as_deref().is_some_and(|root_cause| ACCEPTED_ROOT_CAUSES.contains(&root_cause))
     };
     let first_correct = incidents(journal).find(|(_, incident)| has_correct_root_cause(incident));
@@ -111,8 +111,7 @@ pub(super) fn evaluate_memory_drill(input: &DrillEvaluationInput, observed: &Mem
     if input.vip_restored_at.is_none() {
         violations.push("the cluster was unhealthy after the memory was raised".to_owned());
     }
-    let was_defib_running = input.expected_actions.is_some();
-    if was_defib_running {
+    if input.was_defib_running() {
         let incident_ids: BTreeSet<&str> =
             incidents(journal).map(|(_, incident)| incident.incident_id.as_str()).collect();
         if incident_ids.len() != 1 {
@@ -122,7 +121,7 @@ pub(super) fn evaluate_memory_drill(input: &DrillEvaluationInput, observed: &Mem
             None => violations.push("no memory finding on a node with a kill was ever the root".to_owned()),
             Some(ms) if ms > ROOT_CAUSE_TIMEOUT_MS => {
                 violations.push(format!(
-                    "the root was named {ms} ms after the first kill (limit {ROOT_CAUSE_TIMEOUT_MS} ms)"
+                    "the root cause was identified {ms} ms after the first kill (limit {ROOT_CAUSE_TIMEOUT_MS} ms)"
                 ));
             }
             Some(_) if !last.is_some_and(has_correct_root_cause) => {
@@ -176,7 +175,7 @@ fn incidents(journal: &DrillJournal) -> impl Iterator<Item = (UnixMs, &DrillInci
 fn check_advice(observed: &MemoryDrillObservations) -> Result<(), String> {
     let step = observed.advice_steps.first().ok_or("defib gave no advice")?;
     let advice =
-        ParsedMemoryAdvice::parse(step).ok_or_else(|| format!("the first step has no figures of memory: {step}"))?;
+        ParsedMemoryAdvice::parse(step).ok_or_else(|| format!("the first step has no memory sizes: {step}"))?;
     let current_mib = initial_memory_mib(advice.node);
     if advice.current_mib != current_mib || !(current_mib + 1..=3 * current_mib).contains(&advice.advised_mib) {
         return Err(format!(
@@ -218,7 +217,7 @@ fn check_workers(journal: &DrillJournal, observed: &MemoryDrillObservations, vio
             .min();
         let calls = || observed.worker_talos_calls.iter().filter(|call| call.node == worker.name());
         if let Some(call) = calls().find(|call| unhealthy_since.is_none_or(|since| call.received_at_ms < since)) {
-            violations.push(format!("{worker} got the call {} while it was well", call.rpc));
+            violations.push(format!("{worker} got the call {} while it was healthy", call.rpc));
         }
         if let Some(call) = calls().find(|call| call.proxied_by.is_none()) {
             violations.push(format!("{worker} got the call {} directly, and not through a control plane", call.rpc));
@@ -228,7 +227,7 @@ fn check_workers(journal: &DrillJournal, observed: &MemoryDrillObservations, vio
             finding.change == RaisedOrCleared::Raised && finding.evidence.contains(worker.name())
         });
         match (is_reported, unhealthy_since) {
-            (true, None) => violations.push(format!("a finding names {worker}, which was well")),
+            (true, None) => violations.push(format!("a finding names {worker}, which was healthy")),
             (false, Some(_)) if change_times().count() > 2 => {
                 violations.push(format!("no finding names {worker}, which flapped"))
             }

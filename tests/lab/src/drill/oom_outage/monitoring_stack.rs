@@ -128,7 +128,7 @@ impl LogCollectors {
     }
 
     /// Whether a collector was started since the last [`Self::kill_all`].
-    pub(super) fn is_running(&self) -> bool {
+    pub(super) fn is_burst_active(&self) -> bool {
         !self.running.is_empty()
     }
 

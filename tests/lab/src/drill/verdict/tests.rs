@@ -2,7 +2,7 @@
 //!
 //! A *drill* is a scripted outage in the lab. Its *verdict* says whether defib took exactly the expected actions and
 //! the cluster recovered. An *intent* is the journal row that defib must write before it acts. A *blocker* (a "hold" in
-//! messages) is a failed safety check. The *contention* is the injected CPU starvation.
+//! messages) is a failed safety check. The *contention* is the injected fault.
 
 use super::*;
 use crate::drill::journal::{BlockedRepair, DrillFinding, DrillFindingRef, DrillIncident, DrillJournaledAction};
@@ -114,7 +114,7 @@ fn not_restored_is_not_ok_even_without_a_violation() {
 }
 
 #[test]
-fn a_call_needs_an_intent_reserved_before_it() {
+fn a_call_must_be_journaled_before_it_is_made() {
     let mut late = passing_input();
     late.journal.journaled_actions = vec![journaled_restart(202_001, "cp1", "failed")];
     assert_eq!(
@@ -169,7 +169,7 @@ fn missing_blocker_record_is_violation() {
 }
 
 #[test]
-fn contention_ending_actions_match_nodes() {
+fn root_cause_fixes_must_run_on_their_expected_nodes() {
     const RAISE_CPU_WEIGHT: &str = "prioritise-vm";
     const ALL_ACTIONS: &[ExpectedAction] = &[
         ExpectedAction { action: RAISE_CPU_WEIGHT, allowed_nodes: &["cp1"], is_root_cause_fix: true },
