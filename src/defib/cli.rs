@@ -39,11 +39,10 @@ use defib_engine::playbook::Playbook;
 use defib_formats::sanitize::{SingleLineWriter, format_error_chain};
 use defib_formats::yaml::{YamlErrors, suggest_or_list_candidates};
 use defib_journal::{JournalError, JournalReader};
-use defib_presentation::report::{TERMINAL_COLUMNS, wrap_words};
 pub use exit_code::CliExit;
 use invocation::program_name;
 use kubeconfig_args::KubeconfigArgs;
-use output::{print_error, print_line, print_styled_line, print_wrapped_text};
+use output::{print_error, print_line, print_styled_line, print_wrapped_lines, print_wrapped_text};
 pub use status::render_status;
 
 use crate::engine_settings_from_config;
@@ -413,15 +412,6 @@ fn run_with_config_and_warnings(file: &Path, command: impl FnOnce(Config, Vec<Pl
     })
 }
 
-/// Wraps and prints lines. Continuation lines are indented.
-fn print_wrapped_lines(lines: impl Iterator<Item = String>) {
-    lines.flat_map(|line| wrap_with_hanging_indent(&line)).for_each(|line| print_styled_line(&line));
-}
-
-fn wrap_with_hanging_indent(line: &str) -> Vec<String> {
-    wrap_words(line, line.len() - line.trim_start().len() + 4, TERMINAL_COLUMNS)
-}
-
 /// Returns the command line that invokes defib with the same configuration.
 fn defib_command_prefix(config: &Config) -> String {
     if config.file == default_config_path() {
@@ -563,7 +553,6 @@ fn init_logging(default_filter: &str) {
     }
 }
 
-/// Builds a single-threaded Tokio runtime.
 fn build_tokio_runtime() -> Result<tokio::runtime::Runtime, CliExit> {
     tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| {
         print_error_chain(&error);

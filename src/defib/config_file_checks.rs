@@ -23,7 +23,6 @@ use defib_transport::metrics_auth;
 use defib_transport::metrics_auth::MetricsAuthError;
 use defib_transport::tls::{PemCredentialLoader, TlsCredentialError};
 
-/// One problem with a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigFileProblem {
     /// Where the configuration names the file: `defib.yaml:12:25`.
@@ -79,7 +78,7 @@ pub fn check_referenced_files(config: &Config) -> Vec<ConfigFileProblem> {
             let problem = to_problem(cluster, purpose, &error_file(&error).unwrap_or(path), &error);
             problems.push(ConfigFileProblem { is_warning, cluster_with_repairs_disabled, ..problem });
         }
-        // An unresponsive Cluster API blocks nothing, so defib continues as it would without it.
+        // An unusable Cluster API credential does not disable repairs: defib continues as if none were configured.
         if let Some(user) = cluster.cluster_api.as_ref().map(|cluster_api| &cluster_api.management_cluster_user) {
             for error in ConfigFileCredential::from_kubeconfig_with_server(user).errors() {
                 let problem = to_problem(cluster, "cluster-api", &user.kubeconfig_file, &error);
@@ -90,16 +89,16 @@ pub fn check_referenced_files(config: &Config) -> Vec<ConfigFileProblem> {
             && let FallbackKubeconfigError::NotWrittenByDefib(file)
             | FallbackKubeconfigError::WriteDestination { file, .. } = error
         {
-            // The service creates its directory when it starts.
+            // Only a warning, because the directory may not exist until the service starts.
             problems.push(ConfigFileProblem { is_warning: true, ..to_problem(cluster, "API fallback", file, error) });
         }
         if let Some(error) = kubeconfig::source_kubeconfig_error(cluster) {
-            let from =
+            let source_file =
                 cluster.api_fallback.as_ref().and_then(|fallback| fallback.kubeconfig.as_ref()?.source_file.clone());
             let is_warning = matches!(error, FallbackKubeconfigError::PossiblyWrongCluster(_));
             problems.push(ConfigFileProblem {
                 is_warning,
-                ..to_problem(cluster, "API fallback", &from.unwrap_or_default(), &error)
+                ..to_problem(cluster, "API fallback", &source_file.unwrap_or_default(), &error)
             });
         }
     }
@@ -154,6 +153,7 @@ pub(crate) fn check_receiver_files(config: &Config, receiver: &NotificationRecei
     let check_ack_topic =
         |path: &Path| to_result(notify::find_ntfy_ack_topic_error(&read_secret(path, SecretKind::UnicodeText)?));
     let check_ca = |path: &Path| {
+        // A limit of zero bytes only tests that the file is readable.
         input_file::read_with_size_limit(path, 0).map_err(|error| unusable(error.into()))?;
         to_result(notify::find_ca_file_error(path))
     };

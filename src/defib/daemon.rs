@@ -1,4 +1,4 @@
-//! `defib run`: wires up the observer, the engine, the journal, the executor and the listener.
+//! `defib run`: wires up the probes, the engine, the journal, the step executor and the dashboard.
 //!
 //! The loop never blocks on the disk, a target or the terminal: all I/O is handed to another thread. One thread
 //! talks to the clusters and decodes their responses. Before each iteration, the loop drains all pending events.
@@ -10,7 +10,7 @@
 //! Without a usable journal, defib only observes, and says so everywhere. When the journal becomes usable again, defib
 //! exits, so that the next start reads its contents. defib does not start if another instance has the journal open.
 //! Without a daemon, `defib recover` runs the same loop ([`run_for_recover_command`]) for the duration of its run,
-//! without the listener.
+//! without the dashboard.
 //!
 //! The *journal* is defib's SQLite database. The *status hub* shares each cluster's latest status with the dashboard,
 //! the CLI and the notifier. The *API fallback* is a TCP proxy to the API servers that works while the VIP is down.
@@ -86,7 +86,6 @@ const JOURNAL_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Why the daemon failed to start.
 #[derive(Debug, Error)]
 pub enum DaemonError {
-    /// The journal cannot be opened.
     #[error(transparent)]
     OpenJournal(#[from] JournalError),
     /// The listener's address is in use, or does not belong to this host.
@@ -98,31 +97,23 @@ pub enum DaemonError {
     /// Another recorder for metrics is installed already.
     #[error("cannot install the metrics recorder")]
     Metrics(#[from] metrics_exporter_prometheus::BuildError),
-    /// The API fallback thread did not start.
     #[error("cannot start the API fallback")]
     ApiFallback(#[source] std::io::Error),
-    /// The thread that serves requests did not start.
     #[error("cannot start the server thread")]
     SpawnServerThread(#[source] std::io::Error),
-    /// The thread that talks to the clusters did not start.
     #[error("cannot start the probe thread")]
     SpawnProbeThread(#[source] std::io::Error),
-    /// The dashboard's token cannot be generated.
     #[error("cannot generate the dashboard token")]
     CreateDashboardToken(#[source] std::io::Error),
-    /// The handlers for signals cannot be installed.
     #[error("cannot install signal handlers")]
     InstallSignalHandlers(#[source] std::io::Error),
     /// The control socket cannot be created, so `defib recover` cannot send its command.
     #[error("cannot create socket {}", path.display())]
     BindUnixSocket { path: PathBuf, source: std::io::Error },
-    /// The thread that sends notifications did not start.
     #[error("cannot start the notification thread")]
     SpawnNotifierThread(#[source] std::io::Error),
-    /// The thread that receives the machines' logs did not start.
     #[error("cannot start the log receiver thread")]
     SpawnLogReceiverThread(#[source] std::io::Error),
-    /// The thread that prints records did not start.
     #[error("cannot start the output thread")]
     SpawnPrinterThread(#[source] std::io::Error),
 }
@@ -162,7 +153,7 @@ pub async fn run(
     run_loop(config, playbooks, print, startup, fallbacks, Some(web_server), signals).await
 }
 
-/// Runs for one cluster, without the listener, until `signals` receives a message. `defib recover` uses this if no
+/// Runs for one cluster, without the dashboard, until `signals` receives a message. `defib recover` uses this if no
 /// daemon is running, and sends its command over the journal's socket as usual.
 ///
 /// # Errors
@@ -210,10 +201,10 @@ async fn run_loop(
         clock,
         settings: &settings,
         hub_settings: status_hub_settings(&config, &settings, no_journal_reason.clone()),
-        constraints: startup.pauses_and_limits,
+        pauses_and_limits: startup.pauses_and_limits,
         journal,
         journal_dir: &config.journal_dir,
-        records_for_replay: true,
+        saves_recordings: true,
         dashboard_listener: web_server,
         printer_tx: spawn_printer_thread(print)?,
         start_record,
@@ -226,7 +217,6 @@ async fn run_loop(
         mut operator_command_rx,
         mut journal_ack_rx,
         engine_driver: mut driver,
-        started_at,
         _servers,
     } = AssembledDaemon::new(daemon_inputs, make_backend)?;
     driver.io.append_to_journal(startup.configured_machines_batch);
@@ -235,7 +225,7 @@ async fn run_loop(
     driver.io.systemd_notifier = if is_daemon { SystemdNotifier::from_env() } else { SystemdNotifier::default() };
     let notifier = NotifierThread::new(&status_hub, weak_journal, is_daemon);
     let loaded = ConfigWithPlaybooks { config, playbooks };
-    let mut config_manager = ConfigManager::start(loaded, (saved, started_at), no_journal_reason, notifier)?;
+    let mut config_manager = ConfigManager::start(loaded, saved, no_journal_reason, notifier)?;
     let _logs = if is_daemon_with_journal {
         log_receiver::spawn_log_receiver_thread(config_manager.subscribe_to_config(), &status_hub)?
     } else {
@@ -347,7 +337,7 @@ async fn run_until_exit(
     loop {
         let wake_at = run_loop_iteration(driver, pending.drain(..), clock.now());
         if clock.monotonic_now().duration_since(last_journal_check) >= JOURNAL_CHECK_INTERVAL {
-            // The batch is usually empty, and writes nothing. It fails if the journal was removed or replaced.
+            // Even an empty batch fails if the journal was removed or replaced, which triggers `journal_replaced`.
             last_journal_check = clock.monotonic_now();
             let unsaved = driver.io.pauses_and_limits.take_unsaved_node_identities();
             driver

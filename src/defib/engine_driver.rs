@@ -46,7 +46,6 @@ pub trait EngineIo {
 /// The engine together with its [`EngineIo`].
 pub struct EngineDriver<Io> {
     fleet: FleetEngine,
-    /// The engine's I/O interface.
     pub io: Io,
 }
 
@@ -62,7 +61,8 @@ impl<Io: EngineIo> EngineDriver<Io> {
         &mut self,
         settings: &FleetSettings,
         saved: &SavedState,
-        (readdressed_clusters, clusters_inheriting_state): (&BTreeSet<ClusterId>, &BTreeSet<ClusterId>),
+        readdressed_clusters: &BTreeSet<ClusterId>,
+        clusters_inheriting_state: &BTreeSet<ClusterId>,
         now: ClockReading,
     ) {
         self.fleet.inherit_safety_state(settings, saved, clusters_inheriting_state, now);
@@ -117,7 +117,6 @@ impl<Io: EngineIo> EngineDriver<Io> {
         }
     }
 
-    /// The engine's status of a cluster.
     pub fn cluster_status(&self, cluster: &ClusterId) -> Option<&ClusterStatus> {
         self.fleet.cluster_status(cluster)
     }

@@ -3,6 +3,7 @@
 //! The configuration key `arm` lists the playbooks that may run automatically. `arm-unproven` does the same for
 //! playbooks that were tested only in simulation.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::Path;
 
@@ -163,6 +164,11 @@ pub fn allowed_playbooks<'a>(
     playbooks: &'a [Playbook],
 ) -> impl Iterator<Item = &'a Playbook> {
     listed_playbooks(cluster, playbooks).filter(|(_, not_allowed)| not_allowed.is_none()).map(|(playbook, _)| playbook)
+}
+
+pub(crate) fn read_only_playbook_names(playbooks: &[Playbook]) -> BTreeSet<String> {
+    let is_read_only = |playbook: &&Playbook| playbook.test_evidence == PlaybookTestEvidence::NotNeededForReadOnly;
+    playbooks.iter().filter(is_read_only).map(|playbook| playbook.name.clone()).collect()
 }
 
 /// Returns whether the cluster has a hypervisor token that may act on VMs.

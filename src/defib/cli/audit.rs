@@ -36,8 +36,8 @@ pub(super) struct AuditArgs {
 
 pub(super) fn main(args: &AuditArgs, mut config: Config, playbooks: Vec<Playbook>) -> CliExit {
     let reports = reject_simulation_journal(&config).and_then(|()| {
-        let multi_cluster = check::retain_selected_cluster(args.cluster.as_deref(), &mut config)?;
-        Ok(build_tokio_runtime()?.block_on(check::probe_and_diagnose_once(&config, multi_cluster, playbooks)))
+        let has_multiple_clusters = check::retain_selected_cluster(args.cluster.as_deref(), &mut config)?;
+        Ok(build_tokio_runtime()?.block_on(check::probe_and_diagnose_once(&config, has_multiple_clusters, playbooks)))
     });
     let mut reports = match reports {
         Ok(reports) => reports,
@@ -64,9 +64,9 @@ pub(super) fn main(args: &AuditArgs, mut config: Config, playbooks: Vec<Playbook
 pub(super) fn main_with_kubeconfig(args: &AuditArgs) -> CliExit {
     let result = DiscoveredConfig::discover(&args.kubeconfig_args, args.cluster.as_deref()).and_then(|discovered| {
         let runtime = build_tokio_runtime()?;
-        let multi_cluster = false;
+        let has_multiple_clusters = false;
         let mut reports =
-            runtime.block_on(check::probe_and_diagnose_once(&discovered.config, multi_cluster, Vec::new()));
+            runtime.block_on(check::probe_and_diagnose_once(&discovered.config, has_multiple_clusters, Vec::new()));
         runtime.shutdown_background();
         reports.iter_mut().for_each(|report| discovered.adapt_suggestions_to_kubeconfig(report));
         let exit = print_reports(&reports, args.output, &discovered.command_prefix);
@@ -89,7 +89,6 @@ fn print_paragraph(text: &str) {
     wrap_words(text, 0, TERMINAL_COLUMNS).iter().for_each(|line| print_styled_line(line));
 }
 
-/// Prints the reports and returns the exit code.
 fn print_reports(reports: &[CheckReport], output: OutputFormat, command_prefix: &str) -> CliExit {
     let unknown = reports.iter().any(|report| report.state.headline.health_level == HealthLevel::Unknown);
     let exit = if unknown { CliExit::StateUnknown } else { CliExit::Success };
@@ -133,16 +132,17 @@ fn add_log_shipping_patch(report: &mut CheckReport, config: &Config) {
 fn local_address_for(node: IpAddr) -> Option<IpAddr> {
     let any: IpAddr = if node.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0)).ok()?;
-    socket.connect((node, 9)).ok()?;
+    let any_port = 9;
+    socket.connect((node, any_port)).ok()?;
     Some(socket.local_addr().ok()?.ip())
 }
 
 fn render_audit(report: &CheckReport, command_prefix: &str) -> Vec<String> {
     // There is no advice for a host that defib cannot query, so such findings are listed too.
-    let is_blind_spot = |finding: &&OpenFindingJson| diagnosis::finding_hides_cluster_state(&finding.key.finding);
-    let blind_spots: Vec<&OpenFindingJson> = report.state.open_findings.iter().filter(is_blind_spot).collect();
+    let is_monitoring_gap = |finding: &&OpenFindingJson| diagnosis::finding_hides_cluster_state(&finding.key.finding);
+    let monitoring_gaps: Vec<&OpenFindingJson> = report.state.open_findings.iter().filter(is_monitoring_gap).collect();
     let summary = match report.advice.len() {
-        0 if !blind_spots.is_empty() => "no recommendations, but some checks could not run".to_owned(),
+        0 if !monitoring_gaps.is_empty() => "no recommendations, but some checks could not run".to_owned(),
         0 => "no recommendations".to_owned(),
         1 => "1 recommendation".to_owned(),
         count => format!("{count} recommendations"),
@@ -153,7 +153,7 @@ fn render_audit(report: &CheckReport, command_prefix: &str) -> Vec<String> {
         let level = level.display_name().to_lowercase();
         lines.push(format!("  The cluster is not healthy ({level}). Run this first: {command_prefix} check"));
     }
-    for finding in blind_spots {
+    for finding in monitoring_gaps {
         let text =
             format!("  ! {} [{}]: {}", finding_title(&finding.key.finding, &[]), finding.key.finding, finding.evidence);
         lines.extend(wrap_words(&text, 4, TERMINAL_COLUMNS));

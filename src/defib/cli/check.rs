@@ -100,7 +100,7 @@ impl CheckArgs {
 
 pub(super) fn main(args: &CheckArgs, mut config: Config, playbooks: Vec<Playbook>) -> CliExit {
     let daemon_running = defib_journal::writer_pid(&config.journal_dir).is_some();
-    // The suggested next steps in a rehearsal also name this command.
+    // A rehearsal suggests this command as a next step, so it must not fail there.
     if daemon_running && args.output == OutputFormat::Text && args.wait.is_none() && has_simulation_journal(&config) {
         print_error("defib: a simulated cluster cannot be probed; showing `defib status` instead");
         return status::main(&status::StatusArgs::default(), &config);
@@ -138,7 +138,6 @@ pub(super) fn main_with_kubeconfig(args: &CheckArgs) -> CliExit {
     result.unwrap_or_else(|exit| exit)
 }
 
-/// Prints the reports and returns the exit code.
 fn print_reports(args: &CheckArgs, reports: &[CheckReport], command_prefix: &str, daemon_running: bool) -> CliExit {
     let worst = reports.iter().map(|report| args.exit_code(report)).max().unwrap_or(CliExit::Success);
     if args.output == OutputFormat::Json {
@@ -312,7 +311,7 @@ impl ClusterChecker<'_> {
         }
         let (remaining, mut failed_subsystems) = tokio::join!(probes.join_all(), fetch_failed_subsystems(config));
         observations.extend(remaining);
-        // The report omits risks when the screen is full, so print these separately.
+        // These failures are only risks, which the report omits if the screen is full. So print them separately.
         if first_pass {
             for text in BTreeSet::from_iter(failed_subsystems.values()) {
                 print_error(&format!("warning: {text}"));

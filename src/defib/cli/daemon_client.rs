@@ -14,6 +14,7 @@ use defib_presentation::api::{
     API_PATH_PREFIX, CommandOutcome, CommandResponse, OperatorCommandRequest, RELOAD_CONFIG_HINT,
 };
 use defib_system::operator_name;
+use defib_system::private_files::ROOT_UID;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Bytes;
 use hyper::{Method, Request, StatusCode};
@@ -72,8 +73,7 @@ pub(super) enum DaemonClientError {
 pub(super) struct DaemonClient {
     journal_dir: PathBuf,
     socket: PathBuf,
-    /// Suppresses the notice about a slow response.
-    quiet: bool,
+    hides_slow_notice: bool,
 }
 
 impl DaemonClient {
@@ -81,13 +81,13 @@ impl DaemonClient {
         DaemonClient {
             journal_dir: journal_dir.to_owned(),
             socket: api::control_socket_path(journal_dir),
-            quiet: false,
+            hides_slow_notice: false,
         }
     }
 
     /// Suppresses the notice about a slow response, for live views that show their own.
     pub(super) fn without_slow_response_notice(self) -> DaemonClient {
-        DaemonClient { quiet: true, ..self }
+        DaemonClient { hides_slow_notice: true, ..self }
     }
 
     pub(super) fn journal_dir(&self) -> &Path {
@@ -130,7 +130,8 @@ impl DaemonClient {
         let started = tokio::time::Instant::now();
         loop {
             let attempt = self.send_once(method.clone(), path, body.clone());
-            let attempt = async { if self.quiet { attempt.await } else { with_slow_notice(attempt).await } };
+            let attempt =
+                async { if self.hides_slow_notice { attempt.await } else { with_slow_notice(attempt).await } };
             match tokio::time::timeout(RESPONSE_TIMEOUT, attempt).await {
                 Ok(Err(DaemonClientError::NotListening(_))) if self.is_daemon_starting(started.elapsed()) => {
                     tokio::time::sleep(CONNECT_INTERVAL).await;
@@ -217,10 +218,12 @@ fn is_trusted_peer(peer_uid: u32, current_uid: Option<u32>, journal_dir: &Path) 
     let parent = dir.as_deref().ok().and_then(Path::parent).map(std::fs::metadata);
     let world_writable = parent.is_none_or(|parent| parent.is_ok_and(|parent| parent.mode() & 0o002 != 0));
     let owner = dir.and_then(std::fs::metadata).map(|dir| dir.uid());
-    peer_uid == 0 || current_uid == Some(peer_uid) || !world_writable && owner.is_ok_and(|owner| owner == peer_uid)
+    peer_uid == ROOT_UID
+        || current_uid == Some(peer_uid)
+        || !world_writable && owner.is_ok_and(|owner| owner == peer_uid)
 }
 
-fn current_uid() -> Option<u32> {
+pub(super) fn current_uid() -> Option<u32> {
     std::fs::metadata("/proc/self").ok().map(|metadata| metadata.uid())
 }
 
@@ -239,7 +242,7 @@ pub(super) fn report_daemon_unreachable(error: &DaemonClientError, config: &Conf
     match (error, defib_journal::writer_pid(&config.journal_dir)) {
         (DaemonClientError::NotListening(_), Some(pid)) => report_locked_journal(config, pid),
         (DaemonClientError::NotListening(_), None) if is_dashboard_port_in_use(config) => {
-            print_error(&format!("defib: {}", port_busy_journal_unlocked_message(config)));
+            print_error(&format!("defib: {}", daemon_without_journal_message(config)));
             CliExit::StateUnknown
         }
         (DaemonClientError::NotListening(socket), None) => {
@@ -261,8 +264,9 @@ pub(super) fn is_dashboard_port_in_use(config: &Config) -> bool {
     std::net::TcpStream::connect_timeout(&config.dashboard_address, CONNECT_INTERVAL).is_ok()
 }
 
-/// Returns the message for an unlocked journal while some process listens on the daemon's address.
-pub(super) fn port_busy_journal_unlocked_message(config: &Config) -> String {
+/// Returns the message for a process that listens on the dashboard address but has not locked the journal. That is
+/// probably a daemon that cannot use its journal.
+pub(super) fn daemon_without_journal_message(config: &Config) -> String {
     let journal = config.journal_dir.display();
     let listen = config.dashboard_address;
     format!(

@@ -1,7 +1,6 @@
 //! `defib pause`, `resume`, `reload`, `ack`, `approve`, `dashboard`: commands to the daemon. A command that changes
 //! something returns only when the change is in effect and persisted.
 
-use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 use defib_config::Config;
@@ -12,7 +11,7 @@ use defib_presentation::api::{
 use defib_system::clock::Clock;
 use defib_system::operator_name;
 
-use super::daemon_client::{DaemonClient, report_daemon_unreachable};
+use super::daemon_client::{DaemonClient, current_uid, report_daemon_unreachable};
 use super::{
     CliExit, OutputFormat, build_tokio_runtime, print_error, print_error_chain, print_json, print_line,
     require_configured_cluster,
@@ -212,17 +211,14 @@ fn acknowledge_journal_loss(output: OutputFormat, config: &Config) -> CliExit {
             output,
         )
     };
-    let user_name = match std::fs::metadata("/proc/self") {
-        Ok(metadata) => operator_name::user_at_host(metadata.uid()),
-        Err(_) => "unknown".to_owned(),
-    };
+    let user_name = current_uid().map_or_else(|| "unknown".to_owned(), operator_name::user_at_host);
     match Journal::acknowledge_loss(&config.journal_dir, Clock::start().now().wall, &user_name) {
         Ok(Some(loss)) => {
             let next = "a running daemon picks this up within a few seconds";
             respond(CommandOutcome::Done, format!("acknowledged: the journal {loss}; {next}"))
         }
         Ok(None) => respond(CommandOutcome::NothingToDo, "the journal has not lost any data".to_owned()),
-        // The process that has locked the journal found nothing missing.
+        // A daemon keeps the journal locked only if it has found no data loss.
         Err(error @ JournalError::Locked { .. }) => {
             respond(CommandOutcome::NothingToDo, format!("nothing to acknowledge: {error}"))
         }

@@ -42,7 +42,6 @@ pub(super) struct EvidenceArgs {
     output: OutputFormat,
 }
 
-/// A saved file.
 #[derive(Debug, Serialize)]
 struct EvidenceFile {
     #[serde(rename = "what")]
@@ -69,7 +68,6 @@ enum EvidenceKind {
     ReceivedLogs,
     #[serde(rename = "snapshot")]
     EtcdSnapshot,
-    /// The input of defib's decisions.
     #[serde(rename = "recording")]
     FlightRecording,
 }
@@ -84,6 +82,7 @@ pub(super) fn main(args: &EvidenceArgs, config: &Config) -> CliExit {
     let cluster = &incident.cluster;
     let command_prefix = defib_command_prefix(config);
     if args.output == OutputFormat::Json {
+        // Released keys: `model` means simulated, and `kept` lists the saved files.
         return print_json(&serde_json::json!({
             "version": API_VERSION, "model": incident.is_simulated, "cluster": cluster, "incident": id,
             "kept": evidence,
@@ -177,9 +176,11 @@ fn collect_evidence(incident: &LoadedIncident, journal_dir: &Path) -> Vec<Eviden
         })
     };
     let history = JournalHistory::from_rows(&incident.rows);
-    let runs = history.cluster(&incident.cluster).runs.iter();
-    for run in runs.filter(|run| run.decision.1.incident.as_ref() == Some(&incident.id)) {
+    for run in &history.cluster(&incident.cluster).runs {
         let (_, run_start) = &run.decision;
+        if run_start.incident.as_ref() != Some(&incident.id) {
+            continue;
+        }
         for (row, step) in &run.step_outcomes {
             let name = evidence_file_stem(&step.step);
             for file in files.iter().filter(|file| file.file_stem().is_some_and(|stem| *stem == *name)) {

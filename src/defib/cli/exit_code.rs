@@ -21,17 +21,12 @@ use defib_presentation::api::HealthLevel;
 /// The outcome of a command, in ascending order of precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CliExit {
-    /// 0
     Success,
-    /// 5
     Degraded,
-    /// 4
     StateUnknown,
-    /// 3
     Blocked,
-    /// 1
-    Unhealthy,
-    /// 2
+    /// An outage, an action that did not fix the problem, or a replay that differs.
+    Failure,
     UsageError,
 }
 
@@ -39,7 +34,7 @@ impl From<CliExit> for ExitCode {
     fn from(exit: CliExit) -> ExitCode {
         ExitCode::from(match exit {
             CliExit::Success => 0,
-            CliExit::Unhealthy => 1,
+            CliExit::Failure => 1,
             CliExit::UsageError => 2,
             CliExit::Blocked => 3,
             CliExit::StateUnknown => 4,
@@ -55,7 +50,7 @@ impl CliExit {
             HealthLevel::Risk if strict => CliExit::Degraded,
             HealthLevel::Healthy | HealthLevel::Risk => CliExit::Success,
             HealthLevel::Degraded => CliExit::Degraded,
-            HealthLevel::Outage => CliExit::Unhealthy,
+            HealthLevel::Outage => CliExit::Failure,
             HealthLevel::Unknown => CliExit::StateUnknown,
         }
     }
@@ -86,8 +81,8 @@ mod tests {
         };
         assert_eq!(exit_for(&[HealthLevel::Healthy], false), CliExit::Success);
         assert_eq!(exit_for(&[HealthLevel::Healthy], true), CliExit::StateUnknown);
-        assert_eq!(exit_for(&[HealthLevel::Healthy, HealthLevel::Outage], true), CliExit::Unhealthy);
-        assert_eq!(exit_for(&[HealthLevel::Unknown, HealthLevel::Outage], false), CliExit::Unhealthy);
+        assert_eq!(exit_for(&[HealthLevel::Healthy, HealthLevel::Outage], true), CliExit::Failure);
+        assert_eq!(exit_for(&[HealthLevel::Unknown, HealthLevel::Outage], false), CliExit::Failure);
         assert_eq!(exit_for(&[HealthLevel::Risk, HealthLevel::Degraded], false), CliExit::Degraded);
         assert_eq!(exit_for(&[], false), CliExit::StateUnknown);
         assert_eq!(

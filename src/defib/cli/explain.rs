@@ -4,8 +4,7 @@
 //! Queries the daemon first, because only the daemon knows when a finding began. Without a daemon it probes once and
 //! says so. After a rehearsal has ended there is no cluster to probe, so nothing is explained.
 //!
-//! A *plan* is what one playbook would do on one node if an operator started it. A *proposal* is a playbook run that is
-//! waiting for an operator's approval.
+//! A *plan* is what one playbook would do on one node if an operator started it.
 
 use defib_config::Config;
 use defib_engine::playbook::Playbook;
@@ -17,11 +16,11 @@ use defib_presentation::report::blocked_playbooks::{render_lines_by_blocker, ren
 use defib_presentation::report::status_screen;
 
 use super::daemon_client::{DaemonClient, DaemonClientError, report_daemon_unreachable, unmonitored_cluster_lines};
+use super::output::wrap_with_hanging_indent;
 use super::recover::plan_display::{self, PlanFilter};
 use super::{
     CliExit, OutputFormat, build_tokio_runtime, check, defib_command_prefix, print_error, print_json,
     print_wrapped_lines, reject_simulation_journal, require_configured_cluster, require_configured_node,
-    wrap_with_hanging_indent,
 };
 
 #[derive(Debug, clap::Args)]
@@ -217,7 +216,7 @@ async fn fetch_explanations(
 
 fn render_explanation(explanation: &ClusterExplanation, args: &ExplainArgs, command_prefix: &str) -> Vec<String> {
     let state = &explanation.state;
-    let mut notices = plan_display::no_repair_and_pending_approval_notices(state);
+    let mut notices = plan_display::render_daemon_notices(state);
     let may_repair = state.mode != "observe" && state.pauses.is_empty() && !state.lacks_node_access();
     if may_repair && state.headline.health_level != HealthLevel::Healthy {
         notices.push("  note    Run `defib pause --reason \"manual restart\"` before you restart a node.".to_owned());

@@ -31,9 +31,10 @@ pub(super) fn with_grouped_help(command: clap::Command) -> clap::Command {
     let name_width = commands.iter().map(|(_, subcommand)| subcommand.get_name().len()).max().unwrap_or(0);
     // The packaging script and the released-interface test parse this list: a command line starts with two spaces.
     let mut lines = vec!["Commands:".to_owned()];
-    for group in commands.chunk_by(|(previous, _), (next, _)| previous.0 == next.0) {
-        if let Some(((index, _), _)) = group.first() {
-            lines.push(format!(" {}", COMMAND_GROUPS[*index].0.to_uppercase()));
+    for group in commands.chunk_by(|((previous_group, _), _), ((next_group, _), _)| previous_group == next_group) {
+        if let Some(((group_index, _), _)) = group.first() {
+            let (title, _) = COMMAND_GROUPS[*group_index];
+            lines.push(format!(" {}", title.to_uppercase()));
         }
         for (_, subcommand) in group {
             let description = subcommand.get_about().map(ToString::to_string).unwrap_or_default();

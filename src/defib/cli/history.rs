@@ -15,7 +15,8 @@ use super::{
     resolve_journal_cluster_name,
 };
 
-/// Stored names of bookkeeping rows, which have no text form. They do not count against `--limit`.
+/// Stored names of the rows for per-layer health, the cluster state, a delivered notification and renames. They have no
+/// text form, and do not count against `--limit`.
 const HIDDEN_KINDS: [&str; 4] = ["layers", "state", "delivered", "heirs"];
 /// Stored names of the rows for a chosen repair, a step result, a finished run and a repair that made things worse.
 const ACTION_KINDS: [&str; 4] = ["decision", "outcome", "run", "harm"];
@@ -81,6 +82,7 @@ fn list_history(
     let mut records = reader.query_records(limit, &filter)?;
     let intents = reader.recent_step_intents(limit)?;
     records.rows.reverse();
+    // The arguments are the table and its ID column.
     let damaged =
         [records.unreadable_rows.describe("record", "seq"), intents.unreadable_rows.describe("intent", "rowid")];
     let damaged: Vec<String> = damaged.into_iter().flatten().collect();
@@ -199,6 +201,7 @@ fn print_row(seq: i64, output: OutputFormat, config: &Config) -> CliExit {
     print_json(&row.raw_body)
 }
 
+/// The released key `model` means that the cluster is simulated.
 fn history_json(records: &[RecordRow], intents: &[Value], is_simulated: bool) -> Value {
     serde_json::json!({
         "version": defib_presentation::api::API_VERSION, "model": is_simulated, "records": records, "intents": intents,

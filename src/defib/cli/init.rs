@@ -111,7 +111,7 @@ pub(super) struct InitArgs {
 /// The JSON Schema written next to the configuration, for editor completion and validation.
 const SCHEMA_FILE: &str = "defib.schema.json";
 const MAX_NODES: usize = 9;
-/// Shared by all endpoint queries.
+/// The total time for resolving and querying all endpoints.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -388,7 +388,8 @@ async fn query_members(
 /// Converts etcd members to nodes at their peer addresses. `None` if a member has no name or address.
 fn nodes_from_members(list: &EtcdMembers) -> Option<Vec<DiscoveredNode>> {
     let parse_host = |url: &String| {
-        let host = url.split_once("://")?.1.rsplit_once(':')?.0;
+        let (_scheme, authority) = url.split_once("://")?;
+        let (host, _port) = authority.rsplit_once(':')?;
         host.trim_matches(['[', ']']).parse::<IpAddr>().ok().map(|address| address.to_canonical())
     };
     let mut nodes = Vec::new();
@@ -439,7 +440,7 @@ fn api_access(file: &Path, context: Result<SelectedKubeContext, YamlErrors>) -> 
     })?;
     let user = KubeconfigUser { kubeconfig_file: file.to_owned(), context: Some(name) };
     match ConfigFileCredential::from_kubeconfig(&user).errors().first() {
-        Some(fault) => Err(format_error_chain(fault)),
+        Some(error) => Err(format_error_chain(error)),
         None => Ok(KubeApiAccess { user, server: server.ok().flatten() }),
     }
 }

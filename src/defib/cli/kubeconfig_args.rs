@@ -63,7 +63,8 @@ impl NodeArgument {
 
     async fn resolve(&self) -> Result<UserSpecifiedNode, String> {
         let host = &self.host;
-        let lookup = tokio::time::timeout(NODE_LOOKUP_TIMEOUT, resolve_host(host, 0)).await;
+        let any_port = 0;
+        let lookup = tokio::time::timeout(NODE_LOOKUP_TIMEOUT, resolve_host(host, any_port)).await;
         let addresses = lookup.unwrap_or_else(|elapsed| Err(elapsed.into()));
         let addresses = addresses.map_err(|error| format!("cannot resolve --node {host} ({error})"))?;
         let preferred = addresses.iter().map(SocketAddr::ip).min_by_key(IpAddr::is_ipv6);
@@ -133,9 +134,9 @@ impl KubeconfigArgs {
                 None
             })
         });
-        let cluster =
-            discovery::discover(&client, &explicit_nodes, cached_cluster.as_ref(), Clock::start().now().wall.0).await;
-        // A mistyped --node must not reappear in the next outage.
+        let now_ms = Clock::start().now().wall.0;
+        let cluster = discovery::discover(&client, &explicit_nodes, cached_cluster.as_ref(), now_ms).await;
+        // Nodes from --node are never cached: a mistyped address would be used again in the next outage.
         if explicit_nodes.is_empty()
             && let Some(cache) = &cache
             && let Err(error) = cache.store(&cluster)

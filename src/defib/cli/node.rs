@@ -105,10 +105,12 @@ pub(super) fn main(args: &NodeArgs, config: &Config) -> CliExit {
 fn select_supported_cluster<'a>(args: &NodeSetupArgs, config: &'a Config) -> Result<&'a ClusterConfig, CliExit> {
     super::reject_simulation_journal(config)?;
     let cluster = select_cluster(args.cluster.as_deref(), config)?;
-    if cluster.distribution.is_some_and(|platform| platform.kubelet_unit().is_some()) {
+    let supports_ssh = cluster.distribution.is_some_and(|platform| platform.kubelet_unit().is_some());
+    if supports_ssh {
         return Ok(cluster);
     }
-    let (name, file) = (&cluster.name, config.file.display());
+    let name = &cluster.name;
+    let file = config.file.display();
     Err(report_usage_error(&format!(
         "SSH access requires `distribution` to be kubeadm, k3s or rke2 for cluster {name} in {file}"
     )))

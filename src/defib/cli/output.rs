@@ -14,6 +14,12 @@ use defib_presentation::report::{TERMINAL_COLUMNS, substitute_cli_invocation, wr
 use super::CliExit;
 use super::invocation::program_name;
 
+// ANSI color codes.
+const RED: u8 = 31;
+const GREEN: u8 = 32;
+const YELLOW: u8 = 33;
+const CYAN: u8 = 36;
+
 /// Some output could not be written to stdout.
 static WRITE_FAILED: AtomicBool = AtomicBool::new(false);
 /// The reader of stdout has closed the pipe.
@@ -67,9 +73,17 @@ pub(super) fn print_line(text: &str) {
 
 /// Prints text wrapped to the terminal width.
 pub(super) fn print_wrapped_text(text: &str) {
-    let text = &substitute_cli_invocation(text, program_name());
-    let indent = text.len() - text.trim_start().len() + 4;
-    wrap_words(text, indent, TERMINAL_COLUMNS).iter().for_each(|line| print_line(line));
+    wrap_with_hanging_indent(&substitute_cli_invocation(text, program_name())).iter().for_each(|line| print_line(line));
+}
+
+/// Wraps lines to the terminal width and prints them with [`print_styled_line`].
+pub(super) fn print_wrapped_lines(lines: impl Iterator<Item = String>) {
+    lines.flat_map(|line| wrap_with_hanging_indent(&line)).for_each(|line| print_styled_line(&line));
+}
+
+/// Indents continuation lines four columns more than the first line.
+pub(super) fn wrap_with_hanging_indent(line: &str) -> Vec<String> {
+    wrap_words(line, line.len() - line.trim_start().len() + 4, TERMINAL_COLUMNS)
 }
 
 /// Prints a line with colored status symbols and bold leading words. The text is complete without the styling.
@@ -85,10 +99,10 @@ pub(super) fn print_styled_line(text: &str) {
 /// Adds ANSI styles to a line. Only symbols between spaces count, so that punctuation is not colored.
 fn colorize(line: &str) -> String {
     let color_code = |word: &str| match word {
-        "✗" => Some(31),
-        "▼" | "!" => Some(33),
-        "✓" => Some(32),
-        "?" => Some(36),
+        "✗" => Some(RED),
+        "▼" | "!" => Some(YELLOW),
+        "✓" => Some(GREEN),
+        "?" => Some(CYAN),
         _ => None,
     };
     // The duration in a headline such as `✗ OUTAGE (prod, 12s): …`. A time of day is not highlighted.

@@ -166,8 +166,10 @@ fn list_playbooks(output: OutputFormat, config: Option<&Config>, sources: &[Play
                 "on_failure": playbook.next_playbook_on_failure,
                 // The old name of `on-failure`, for programs that still read it.
                 "otherwise": playbook.next_playbook_on_failure,
+                // `proof` says how the playbook was tested. `unproven` is true if that was only in simulation.
                 "proof": playbook.test_evidence.to_string(),
                 "unproven": !playbook.test_evidence.is_lab_tested_or_read_only(),
+                // The clusters that allow the playbook to run automatically.
                 "armed": allowed_clusters(playbook),
             })
         };

@@ -36,20 +36,12 @@ use super::{
 use crate::daemon::{self, DaemonError};
 
 const DAEMON_POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Returns whether to wait for a blocker to clear. By default only time-based blockers qualify. With `--wait`, every
-/// blocker that clears without an operator does.
-fn should_wait_for_blocker(unblocked_by: UnblockCategory, wait_requested: bool) -> bool {
-    if wait_requested {
-        unblocked_by != UnblockCategory::OperatorActs
-    } else {
-        unblocked_by == UnblockCategory::TimePasses
-    }
-}
-
-/// Without a daemon: the time by which most findings have opened. Later ones are unknown until they open.
+/// Without a daemon, the command probes this long before it shows a diagnosis. Most findings open within this time.
 const WARMUP_TIME: Duration = Duration::from_secs(7);
-/// Without a daemon: a cluster that is not evaluated by then probably never will be.
+/// Without a daemon, how long to wait for enough probe results to tell whether anything has failed.
 const EVALUATION_TIMEOUT: Duration = Duration::from_secs(20);
+/// Without a daemon, how long to wait for blockers to clear unless `--wait` is given.
+const IN_PROCESS_BLOCKER_WAIT: Duration = Duration::from_secs(45);
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
@@ -155,9 +147,9 @@ struct RecoverResultJson {
     headline_after_run: Option<api::ClusterHeadline>,
 }
 
-/// A result with its exit code.
 struct RecoverOutcome {
     exit_code: CliExit,
+    /// The value of [`RecoverResultJson::result`].
     result_keyword: &'static str,
     message: String,
     state_after_run: Option<Box<ClusterStateJson>>,
@@ -245,6 +237,16 @@ fn validate_args(args: &RecoverArgs, cluster: &ClusterConfig, playbooks: &[Playb
     Ok(())
 }
 
+/// Returns whether to wait for a blocker to clear. By default only time-based blockers qualify. With `--wait`, every
+/// blocker that clears without an operator does.
+fn should_wait_for_blocker(unblocked_by: UnblockCategory, wait_requested: bool) -> bool {
+    if wait_requested {
+        unblocked_by != UnblockCategory::OperatorActs
+    } else {
+        unblocked_by == UnblockCategory::TimePasses
+    }
+}
+
 /// Whether there is a terminal on which the operator can read the plan and answer.
 fn is_interactive(args: &RecoverArgs) -> bool {
     let stdin_tty = std::io::stdin().is_terminal();
@@ -287,7 +289,7 @@ async fn recover_in_process(
         outcome = recovery => outcome,
     };
     let _ = stop_tx.send(reason).await;
-    // The loop may wait for Talos. A second signal ends that wait, too.
+    // The loop may wait for a Talos call to finish before it stops. As in the daemon, a second signal ends that wait.
     let forward_signals = async {
         while let Some(signal) = signals.recv().await {
             let _ = stop_tx.send(signal).await;
@@ -347,7 +349,7 @@ struct RecoverSession<'a> {
     in_process: bool,
     /// The command prefix for suggested `defib` invocations.
     command_prefix: &'a str,
-    /// A run was requested, so only the loop knows the result.
+    /// Once a run was requested, an interrupted command can no longer say that nothing was done.
     has_requested_run: Cell<bool>,
 }
 
@@ -384,13 +386,13 @@ impl<'a> RecoverSession<'a> {
     /// Returns the diagnosis and the plans, once the cluster has been evaluated.
     async fn wait_for_diagnosis(&self) -> Result<DiagnosisWithPlans, DaemonClientError> {
         let started = tokio::time::Instant::now();
-        let wait = self.args.wait.unwrap_or(Duration::from_secs(if self.in_process { 45 } else { 0 }));
+        let wait = self.args.wait.unwrap_or(if self.in_process { IN_PROCESS_BLOCKER_WAIT } else { Duration::ZERO });
         let mut last_message = String::new();
         loop {
             match self.fetch_diagnosis_with_plans().await {
                 Ok(diagnosis) => {
                     let elapsed = started.elapsed();
-                    let evaluated = !self.in_process || elapsed >= WARMUP_TIME;
+                    let is_warmed_up = !self.in_process || elapsed >= WARMUP_TIME;
                     let wait_requested = self.args.wait.is_some();
                     let may_unblock = |plan: &OnDemandPlanJson| {
                         plan.blockers
@@ -399,14 +401,14 @@ impl<'a> RecoverSession<'a> {
                     };
                     let ready = diagnosis.plans.iter().any(|plan| plan.is_runnable);
                     let worth_waiting = diagnosis.plans.iter().any(may_unblock) && elapsed < wait;
-                    let no_data =
+                    let needs_more_probes =
                         self.in_process && diagnosis.cluster_state.is_inconclusive() && elapsed < EVALUATION_TIMEOUT;
-                    if evaluated && (ready || !worth_waiting && !no_data) {
+                    if is_warmed_up && (ready || !worth_waiting && !needs_more_probes) {
                         return Ok(diagnosis);
                     }
                     self.print_progress_if_changed(
                         &mut last_message,
-                        plan_display::progress_message(&diagnosis.plans, evaluated),
+                        plan_display::progress_message(&diagnosis.plans, is_warmed_up),
                     );
                 }
                 // The loop has just started, and does not listen yet.
@@ -479,11 +481,11 @@ impl<'a> RecoverSession<'a> {
             let mut state = diagnosis.cluster_state.clone();
             // The plan follows, so drop next steps that suggest this command.
             state.headline.next_steps.retain(|step| !step.starts_with(api::RECOVER_SUGGESTION_PREFIX));
-            // The plan also shows what defib would do or is waiting for.
+            // Omit the line about what defib would do or is waiting for, because the plan shows that.
             let omit_activity = self.in_process || state.active_run.is_none() && state.repair_regression.is_none();
             status_screen::render_status_header(
                 &state,
-                &plan_display::no_repair_and_pending_approval_notices(&state),
+                &plan_display::render_daemon_notices(&state),
                 self.command_prefix,
                 omit_activity,
             )
@@ -554,7 +556,7 @@ impl<'a> RecoverSession<'a> {
             print_styled_line("");
             status_screen::render_status_header(
                 after,
-                &plan_display::no_repair_and_pending_approval_notices(after),
+                &plan_display::render_daemon_notices(after),
                 self.command_prefix,
                 self.in_process,
             )

@@ -14,7 +14,6 @@ use std::path::{Path, PathBuf};
 use defib_config::{NotificationReceiverConfig, playbook};
 use defib_engine::interface::settings::OperatingMode;
 use defib_engine::playbook::Playbook;
-use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
 use defib_engine::time::UnixMs;
 use defib_formats::yaml::did_you_mean;
 use defib_journal::RecordBody;
@@ -210,7 +209,7 @@ pub(super) fn main(args: &RehearseArgs, config_file: &Path) -> CliExit {
         dashboard_address,
         speed_factor,
         // At maximum speed, a temporary journal is removed before anyone could replay it.
-        records_for_replay: args.journal.is_some() || args.keep || speed_factor.is_some(),
+        saves_recordings: args.journal.is_some() || args.keep || speed_factor.is_some(),
         random_seed: args.seed,
         keep_running: args.keep,
         notification_receivers,
@@ -260,8 +259,8 @@ fn notify_receivers(args: &RehearseArgs, file: &Path) -> Result<Vec<Notification
     let receivers: Vec<NotificationReceiverConfig> =
         config.notification_receivers.iter().filter_map(NotificationReceiverConfig::for_rehearsal).collect();
     for receiver in &receivers {
-        if let Some(fault) = config_file_checks::check_receiver_files(&config, receiver).into_iter().next() {
-            return Err(fault.to_string());
+        if let Some(problem) = config_file_checks::check_receiver_files(&config, receiver).into_iter().next() {
+            return Err(problem.to_string());
         }
     }
     if receivers.is_empty() {
@@ -275,12 +274,8 @@ fn notify_receivers(args: &RehearseArgs, file: &Path) -> Result<Vec<Notification
 
 fn run_rehearsal(args: &RehearseArgs, rehearsal: &RehearsalConfig, dir: &RehearsalDir) -> CliExit {
     init_logging("warn");
-    let read_only_playbooks = rehearsal
-        .engine_settings
-        .playbooks
-        .iter()
-        .filter(|playbook| playbook.test_evidence == PlaybookTestEvidence::NotNeededForReadOnly);
-    let read_only_playbooks = read_only_playbooks.map(|playbook| playbook.name.clone()).collect();
+    let read_only_playbooks =
+        engine_settings_from_config::read_only_playbook_names(&rehearsal.engine_settings.playbooks);
     let mut printer = RehearsalPrinter {
         is_text: args.output == OutputFormat::Text,
         command_prefix: format!("defib --config {}", shell_quote(&dir.config_path())),
@@ -290,7 +285,7 @@ fn run_rehearsal(args: &RehearseArgs, rehearsal: &RehearsalConfig, dir: &Rehears
         verdict: None,
     };
     for line in render_header(rehearsal, dir) {
-        printer.print_raw(&line);
+        printer.print_if_text(&line);
     }
     let runtime = match build_tokio_runtime() {
         Ok(runtime) => runtime,
@@ -298,7 +293,7 @@ fn run_rehearsal(args: &RehearseArgs, rehearsal: &RehearsalConfig, dir: &Rehears
     };
     let result = runtime.block_on(rehearsal::run_rehearsal(rehearsal.clone(), |at, event| match event {
         RehearsalEvent::DashboardListening(address) => {
-            printer.print_raw(&format!("Simulation dashboard: http://{address}/\n"));
+            printer.print_if_text(&format!("Simulation dashboard: http://{address}/\n"));
         }
         RehearsalEvent::Finished(rehearsal_result) => {
             printer.verdict = Some(printer.finish(rehearsal, rehearsal_result, dir))
@@ -319,6 +314,7 @@ fn run_rehearsal(args: &RehearseArgs, rehearsal: &RehearsalConfig, dir: &Rehears
         print_styled_line(&format!("       defib --config {config} history"));
     }
     if args.output == OutputFormat::Json {
+        // Released keys: `model` means simulated, and `story` is the scenario.
         let mut value = json!({
             "version": defib_presentation::api::API_VERSION, "model": true, "story": rehearsal.scenario.name,
             "seed": rehearsal.random_seed, "mode": rehearsal.engine_settings.mode.to_string(),
@@ -434,24 +430,24 @@ impl RehearsalPrinter {
             timeline.drain_all().iter().for_each(|entry| print_timeline_entry(entry, &self.command_prefix));
             if timeline.omitted_event_count > 0 {
                 let hidden = pluralize(timeline.omitted_event_count, "minor event");
-                self.print_raw(&format!("{:>9}  ({hidden} hidden; use --all to show everything)", ""));
+                self.print_if_text(&format!("{:>9}  ({hidden} hidden; use --all to show everything)", ""));
             }
         }
         // A finished simulation takes no commands, and its directory may be gone. Show the steps for a real cluster.
         for line in verdict.render(if rehearsal.keep_running { &self.command_prefix } else { "defib" }) {
-            self.print_raw(&line);
+            self.print_if_text(&line);
         }
         if rehearsal.keep_running {
             let config = shell_quote(&dir.config_path());
-            self.print_raw("\nThe simulation continues in real time until you press Ctrl-C. Try:");
-            self.print_raw(&format!("  defib --config {config} top"));
-            self.print_raw(&format!("  defib --config {config} explain"));
-            self.print_raw(&format!("  defib --config {config} dashboard"));
+            self.print_if_text("\nThe simulation continues in real time until you press Ctrl-C. Try:");
+            self.print_if_text(&format!("  defib --config {config} top"));
+            self.print_if_text(&format!("  defib --config {config} explain"));
+            self.print_if_text(&format!("  defib --config {config} dashboard"));
         }
         verdict
     }
 
-    fn print_raw(&self, line: &str) {
+    fn print_if_text(&self, line: &str) {
         if self.is_text {
             print_styled_line(line);
         }
@@ -559,7 +555,7 @@ impl Drop for RehearsalDir {
 }
 
 /// Renders the configuration through which `status`, `history` and `explain` find the simulation's journal and socket.
-/// It has no credentials.
+/// It has no credentials. `arm-unproven` allows playbooks even if they were tested only in simulation.
 fn render_config(args: &RehearseArgs, allowed: &[String]) -> Result<String, String> {
     let mode = OperatingMode::from(args.mode);
     let mut text = format!(

@@ -22,7 +22,7 @@ use defib_system::wall_clock;
 use serde_json::{Value, json};
 
 use super::{CliExit, OutputFormat, print_error, print_error_chain, print_json, print_line, print_wrapped_text};
-use crate::daemon::replay::{self, DecisionDiff, ReplayDecision, ReplayResult};
+use crate::daemon::replay::{self, DecisionDiff, FailedCheck, PassedCheck, ReplayDecision, ReplayResult};
 
 /// The configuration key of the limit on rebooted machines.
 const DISRUPTION_LIMIT_KEY: &str = "disruptive";
@@ -98,7 +98,7 @@ pub(super) fn main(args: &ReplayArgs) -> CliExit {
     } else {
         print_replay(&recording, &changes, &replay_result);
     }
-    if replay_result.first_action_diff.is_some() { CliExit::Unhealthy } else { CliExit::Success }
+    if replay_result.first_action_diff.is_some() { CliExit::Failure } else { CliExit::Success }
 }
 
 struct ReplaySettings {
@@ -286,7 +286,7 @@ fn print_replay(recording: &Recording, changes: &[String], replay_result: &Repla
     let length = replay_result.last_iteration_at.monotonic.duration_since(header.first_iteration_at.monotonic);
     if let Some(DecisionDiff { diverged_at: at, recorded, replayed }) = &replay_result.first_action_diff {
         print_wrapped_text(&format!("  {} first difference", time(*at)));
-        let sides = [("recorded", describe_decision(recorded)), ("replayed", describe_decision(replayed))];
+        let sides = [describe_decision("recorded", recorded), describe_decision("replayed", replayed)];
         if terminal_columns() >= 2 * DECISION_COLUMN_WIDTH + 4 {
             render_side_by_side(&sides).iter().for_each(|line| print_line(line));
         } else {
@@ -335,37 +335,44 @@ fn describe_action(action: &RecordedAction) -> String {
     format!("{} {}: {}", action.playbook, action.node, action.action)
 }
 
-/// Returns a decision's summary and one line per check.
-fn describe_decision(decision: &ReplayDecision) -> (String, Vec<String>) {
-    match decision {
+struct DecisionText {
+    /// `recorded` or `replayed`.
+    label: &'static str,
+    summary: String,
+    /// One line per safety check.
+    checks: Vec<String>,
+}
+
+fn describe_decision(label: &'static str, decision: &ReplayDecision) -> DecisionText {
+    let (summary, checks) = match decision {
         ReplayDecision::Acted(action, passed) => {
-            (describe_action(action), passed.iter().map(|(check, text)| format!("{check}: {text}")).collect())
+            let describe = |check: &PassedCheck| format!("{}: {}", check.name, check.measured_values);
+            (describe_action(action), passed.iter().map(describe).collect())
         }
         ReplayDecision::Blocked(blockers) if blockers.is_empty() => {
             ("no playbook was triggered".to_owned(), Vec::new())
         }
         ReplayDecision::Blocked(blockers) => {
-            let describe = |(check, text, unblock): &(String, String, String)| format!("{check}: {text}; {unblock}");
+            let describe =
+                |check: &FailedCheck| format!("{}: {}; {}", check.name, check.reason, check.unblock_condition);
             ("blocked".to_owned(), blockers.iter().map(describe).collect())
         }
         ReplayDecision::NoSuchPlaybook(playbook) => (format!("playbook {playbook} not found"), Vec::new()),
-    }
+    };
+    DecisionText { label, summary, checks }
 }
 
-/// The recorded and the replayed decision, each as `(label, (summary, check lines))`.
-type DecisionPair = [(&'static str, (String, Vec<String>)); 2];
-
-fn render_stacked(sides: &DecisionPair) -> Vec<String> {
+fn render_stacked(sides: &[DecisionText; 2]) -> Vec<String> {
     let mut lines = Vec::new();
-    for (label, (summary, checks)) in sides {
+    for DecisionText { label, summary, checks } in sides {
         lines.push(format!("    {label:<9} {summary}"));
         lines.extend(checks.iter().map(|check| format!("                {check}")));
     }
     lines
 }
 
-fn render_side_by_side(sides: &DecisionPair) -> Vec<String> {
-    let [left, right] = sides.each_ref().map(|(label, (summary, checks))| {
+fn render_side_by_side(sides: &[DecisionText; 2]) -> Vec<String> {
+    let [left, right] = sides.each_ref().map(|DecisionText { label, summary, checks }| {
         let first = wrap_words(&format!("{label:<9} {summary}"), 10, DECISION_COLUMN_WIDTH);
         let rest = checks.iter().flat_map(|check| wrap_words(&format!("  {check}"), 4, DECISION_COLUMN_WIDTH));
         first.into_iter().chain(rest).collect::<Vec<_>>()
@@ -382,6 +389,8 @@ fn terminal_columns() -> usize {
     rustix::termios::tcgetwinsize(std::io::stdout()).map_or(0, |size| usize::from(size.ws_col))
 }
 
+/// The keys are released: `act` is an action, `held` lists the blockers, and `lifts` says what clears one. `then` is
+/// the recording, `now` is the replay, and `model` means simulated.
 fn replay_json(recording: &Recording, changes: &[String], replay_result: &ReplayResult) -> Value {
     let header = &recording.header;
     let action_json = |action: &RecordedAction| {
@@ -397,12 +406,13 @@ fn replay_json(recording: &Recording, changes: &[String], replay_result: &Replay
         .collect();
     let decision = |decision: &ReplayDecision| match decision {
         ReplayDecision::Acted(action, passed) => {
-            let passed = passed.iter().map(|(check, text)| json!({"check": check, "text": text}));
+            let passed = passed.iter().map(|check| json!({"check": check.name, "text": check.measured_values}));
             json!({"act": action_json(action), "passed": passed.collect::<Vec<_>>()})
         }
         ReplayDecision::Blocked(blockers) => {
-            let blockers =
-                blockers.iter().map(|(check, text, unblock)| json!({"check": check, "text": text, "lifts": unblock}));
+            let blockers = blockers
+                .iter()
+                .map(|check| json!({"check": check.name, "text": check.reason, "lifts": check.unblock_condition}));
             json!({"held": blockers.collect::<Vec<_>>()})
         }
         ReplayDecision::NoSuchPlaybook(playbook) => json!({"held": [], "no_playbook": playbook}),
@@ -434,10 +444,11 @@ mod tests {
 
     #[test]
     fn renders_decisions_stacked_and_side_by_side() {
-        let blocker = |text: &str| ("when".to_owned(), text.to_owned(), "in 19s".to_owned());
-        let blocked = describe_decision(&ReplayDecision::Blocked(vec![blocker(
-            "apiserver-down has been open for 1s, 20s are asked",
-        )]));
+        let blocker = FailedCheck {
+            name: "when".to_owned(),
+            reason: "apiserver-down has been open for 1s, 20s is needed".to_owned(),
+            unblock_condition: "in 19s".to_owned(),
+        };
         let action = RecordedAction {
             step_id: "prod/R-1/1".to_owned(),
             run_id: "R-1".to_owned(),
@@ -445,18 +456,18 @@ mod tests {
             node: "cp1".to_owned(),
             action: "restart-service kubelet".to_owned(),
         };
-        let done = describe_decision(&ReplayDecision::Acted(
-            action,
-            vec![("authority".to_owned(), "mode act, armed".to_owned())],
-        ));
-        let sides = [("then", blocked), ("now", done)];
+        let passed = PassedCheck { name: "authority".to_owned(), measured_values: "run is approved".to_owned() };
+        let sides = [
+            describe_decision("then", &ReplayDecision::Blocked(vec![blocker])),
+            describe_decision("now", &ReplayDecision::Acted(action, vec![passed])),
+        ];
         assert_eq!(
             render_stacked(&sides),
             [
                 "    then      blocked",
-                "                when: apiserver-down has been open for 1s, 20s are asked; in 19s",
+                "                when: apiserver-down has been open for 1s, 20s is needed; in 19s",
                 "    now       restart-kubelet cp1: restart-service kubelet",
-                "                authority: mode act, armed",
+                "                authority: run is approved",
             ]
         );
         let columns = render_side_by_side(&sides);
@@ -465,7 +476,7 @@ mod tests {
             [
                 "  then      blocked                                 now       restart-kubelet cp1: restart-service",
                 "    when: apiserver-down has been open for 1s, 20s            kubelet",
-                "      are asked; in 19s                               authority: mode act, armed",
+                "      is needed; in 19s                               authority: run is approved",
             ]
         );
         assert!(columns.iter().all(|line| line.chars().count() <= 100), "{columns:#?}");

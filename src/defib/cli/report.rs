@@ -2,12 +2,9 @@
 //!
 //! *Network checks* probe addresses outside the cluster to test defib's own connectivity.
 
-use std::collections::BTreeSet;
-
 use defib_config::Config;
 use defib_engine::diagnosis::ClusterEnvironment;
 use defib_engine::playbook::Playbook;
-use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
 use defib_journal::{heartbeat, writer_pid};
 use defib_presentation::api::MonitoredClusterInfo;
 use defib_presentation::report::postmortem::{PostmortemInput, build_postmortem, node_log_statements, render_markdown};
@@ -51,11 +48,7 @@ pub(super) fn main(args: &ReportArgs, config: &Config, playbooks: &[Playbook]) -
         if incident.is_simulated { ClusterEnvironment::TALOS_ON_PROXMOX } else { cluster_info.environment };
     let cluster_info = MonitoredClusterInfo { environment, ..cluster_info };
     let context = cluster_info.with_operating_mode(config.mode);
-    let read_only_playbooks = playbooks
-        .iter()
-        .filter(|playbook| playbook.test_evidence == PlaybookTestEvidence::NotNeededForReadOnly)
-        .map(|playbook| playbook.name.clone());
-    let read_only_playbooks: BTreeSet<String> = read_only_playbooks.collect();
+    let read_only_playbooks = engine_settings_from_config::read_only_playbook_names(playbooks);
     // A running daemon is the journal's only writer.
     let daemon_running = !incident.is_simulated && writer_pid(&config.journal_dir).is_some();
     let postmortem = build_postmortem(PostmortemInput {
@@ -69,7 +62,7 @@ pub(super) fn main(args: &ReportArgs, config: &Config, playbooks: &[Playbook]) -
         checks_own_connectivity: incident.is_simulated || !config.network_check_addresses.is_empty(),
         read_only_playbooks: &read_only_playbooks,
     });
-    // This always exists: the incident was found through its own row.
+    // `None` would mean that the rows lack the incident, but it was found in these rows.
     let Some(mut report) = postmortem else { return CliExit::StateUnknown };
     report.node_logs = node_log_statements(&config.journal_dir, &report);
     if args.output == OutputFormat::Json {

@@ -93,6 +93,7 @@ async fn take_snapshot(args: &SnapshotArgs, cluster: &ClusterConfig, credential:
     }
     let statuses: Vec<_> = members.iter().map(|(_, _, status)| status).collect();
     let node_requested = args.node.is_some() && !members.is_empty();
+    // With --node, that member is the only one in the list.
     let source = if node_requested { Some(0) } else { etcd_snapshot::select_snapshot_source_member(&statuses) };
     let Some((name, member, status)) = source.map(|index| &members[index]) else {
         print_error(&format!("defib: no etcd member in {} can provide a snapshot", cluster.name));

@@ -23,7 +23,7 @@ use defib_system::wall_clock;
 use serde_json::{Value, json};
 
 use super::daemon_client::{
-    DaemonClient, DaemonClientError, is_dashboard_port_in_use, port_busy_journal_unlocked_message,
+    DaemonClient, DaemonClientError, daemon_without_journal_message, is_dashboard_port_in_use,
     unmonitored_cluster_lines,
 };
 use super::{
@@ -56,7 +56,7 @@ pub(super) struct StatusArgs {
     watch: bool,
 }
 
-/// The daemon's response. `None` if the request could not be made.
+/// The daemon's response. `None` if the Tokio runtime did not start, so that no request was sent.
 type LiveStatus = Option<Result<Vec<ClusterStateJson>, DaemonClientError>>;
 
 pub(super) fn main(args: &StatusArgs, config: &Config) -> CliExit {
@@ -148,37 +148,50 @@ fn print_status(args: &StatusArgs, config: &Config, response: LiveStatus, before
         return exit;
     }
     // An idle daemon writes no row for days, but its heartbeat is recent.
-    let last_ms = rows.first().map(|row| row.at_ms).max(heartbeat::last_heartbeat_at_ms(&config.journal_dir));
+    let last_alive_ms = rows.first().map(|row| row.at_ms).max(heartbeat::last_heartbeat_at_ms(&config.journal_dir));
     let now_ms = Clock::start().now().wall.0;
     let command_prefix = defib_command_prefix(config);
     if let Some(states) = live {
         render_status(states, unmonitored, &history, &command_prefix).iter().for_each(|line| print_styled_line(line));
         return exit;
     }
-    let warning = if matches!(daemon_error, Some(DaemonClientError::VersionMismatch(_))) {
-        "? The daemon runs a different version of defib. Showing data from its journal.".to_owned()
-    } else if let Some(pid) = journal_writer_pid {
-        unresponsive_line(pid, last_ms, now_ms)
-    } else if history.simulated {
-        // The times in the journal are simulated, so no age is shown.
-        "? The rehearsal has ended. Showing its final state.".to_owned()
-    } else if is_dashboard_port_in_use(config) {
-        format!("? This data may be stale: {}", port_busy_journal_unlocked_message(config))
-    } else {
-        not_running_line(last_ms, now_ms)
-    };
+    let warning =
+        stale_data_warning(config, daemon_error.as_ref(), journal_writer_pid, history.simulated, last_alive_ms, now_ms);
     let monitored: Vec<_> = config
         .clusters
         .iter()
         .map(|cluster| engine_settings_from_config::to_monitored_cluster_info(cluster, config.clusters.len() > 1))
         .collect();
-    let states =
-        states_from_journal(&history, monitored, !config.network_check_addresses.is_empty(), last_ms.unwrap_or(now_ms));
+    let checks_own_connectivity = !config.network_check_addresses.is_empty();
+    let states = states_from_journal(&history, monitored, checks_own_connectivity, last_alive_ms.unwrap_or(now_ms));
     let footer = vec![format!("For past events, run `{command_prefix} history`.")];
     render_clusters(states, vec![warning], footer, &history, &command_prefix)
         .iter()
         .for_each(|line| print_styled_line(line));
     exit
+}
+
+/// Says why the state comes from the journal and not from the daemon.
+fn stale_data_warning(
+    config: &Config,
+    daemon_error: Option<&DaemonClientError>,
+    journal_writer_pid: Option<u32>,
+    is_simulated: bool,
+    last_alive_ms: Option<i64>,
+    now_ms: i64,
+) -> String {
+    if matches!(daemon_error, Some(DaemonClientError::VersionMismatch(_))) {
+        "? The daemon runs a different version of defib. Showing data from its journal.".to_owned()
+    } else if let Some(pid) = journal_writer_pid {
+        unresponsive_line(pid, last_alive_ms, now_ms)
+    } else if is_simulated {
+        // The times in the journal are simulated, so no age is shown.
+        "? The rehearsal has ended. Showing its final state.".to_owned()
+    } else if is_dashboard_port_in_use(config) {
+        format!("? This data may be stale: {}", daemon_without_journal_message(config))
+    } else {
+        not_running_line(last_alive_ms, now_ms)
+    }
 }
 
 /// Renders the output of `defib status` for a daemon's response. `notes` go below the clusters. `command_prefix` is the
@@ -205,6 +218,7 @@ pub fn render_status(
 
 /// Says whether defib repairs these clusters in `mode`.
 fn describe_mode(mode: &str, states: &[ClusterStateJson]) -> String {
+    // Repairs stop during a pause, without a journal, and while a credential is unreadable.
     let is_suspended = |state: &ClusterStateJson| {
         !state.pauses.is_empty() || state.no_journal_reason.is_some() || state.observe_only_reason.is_some()
     };
@@ -273,7 +287,7 @@ fn render_clusters(
     let render_cluster = |state: &ClusterStateJson| {
         status_screen::render_status_screen(
             state,
-            &recover::plan_display::no_repair_and_pending_approval_notices(state),
+            &recover::plan_display::render_daemon_notices(state),
             command_prefix,
             room,
         )
@@ -295,7 +309,8 @@ fn last_action_line(history: &JournalHistory) -> Option<String> {
         && end.seq == row.seq
         && result.outcome() == Some(RunOutcome::Recovered)
     {
-        format!("{} on {} succeeded", run.decision.1.playbook, run.decision.1.node)
+        let (_, run_start) = &run.decision;
+        format!("{} on {} succeeded", run_start.playbook, run_start.node)
     } else {
         let line = journal_record_line::render_record_line(body)?;
         format!("{} {}", line.label, line.text)
@@ -307,12 +322,12 @@ fn fetch_status(config: &Config) -> LiveStatus {
     Some(build_tokio_runtime().ok()?.block_on(DaemonClient::new(&config.journal_dir).get("status")))
 }
 
-/// Returns the warning for an unlocked journal, with the age of the data. Times are Unix milliseconds; `last_ms` is
-/// `None` for an empty journal.
-fn not_running_line(last_ms: Option<i64>, now_ms: i64) -> String {
-    match last_ms {
-        Some(last_ms) => {
-            format!("? defib is not running. Showing data from {}.", format_age(last_ms, now_ms))
+/// Returns the warning for an unlocked journal, with the age of the data. Times are Unix milliseconds.
+/// `last_alive_ms` is `None` for an empty journal.
+fn not_running_line(last_alive_ms: Option<i64>, now_ms: i64) -> String {
+    match last_alive_ms {
+        Some(last_alive_ms) => {
+            format!("? defib is not running. Showing data from {}.", format_age(last_alive_ms, now_ms))
         }
         None => "? defib is not running, and its journal is empty.".to_owned(),
     }
@@ -320,9 +335,9 @@ fn not_running_line(last_ms: Option<i64>, now_ms: i64) -> String {
 
 /// Returns the warning for a process that holds the journal lock but does not respond: it is still reading the journal,
 /// or it hangs.
-fn unresponsive_line(pid: u32, last_ms: Option<i64>, now_ms: i64) -> String {
-    let last = last_ms.map_or("The journal is empty.".to_owned(), |last_ms| {
-        format!("Showing data from {}.", format_age(last_ms, now_ms))
+fn unresponsive_line(pid: u32, last_alive_ms: Option<i64>, now_ms: i64) -> String {
+    let last = last_alive_ms.map_or("The journal is empty.".to_owned(), |last_alive_ms| {
+        format!("Showing data from {}.", format_age(last_alive_ms, now_ms))
     });
     format!(
         "? defib (PID {pid}) is not responding, so no cluster is monitored. Restart defib, for example with `sudo \
@@ -330,9 +345,9 @@ fn unresponsive_line(pid: u32, last_ms: Option<i64>, now_ms: i64) -> String {
     )
 }
 
-fn format_age(last_ms: i64, now_ms: i64) -> String {
-    let age = Duration::from_secs(u64::try_from(now_ms.saturating_sub(last_ms) / 1000).unwrap_or(0));
-    format!("{} ({} ago)", wall_clock::format_utc_date_time(last_ms), humantime::format_duration(age))
+fn format_age(last_alive_ms: i64, now_ms: i64) -> String {
+    let age = Duration::from_secs(u64::try_from(now_ms.saturating_sub(last_alive_ms) / 1000).unwrap_or(0));
+    format!("{} ({} ago)", wall_clock::format_utc_date_time(last_alive_ms), humantime::format_duration(age))
 }
 
 /// Builds the JSON document from the rows that still apply. `live` is `None` if the daemon does not respond.
@@ -351,6 +366,7 @@ fn status_json(
             .map(|(name, row)| json!({"at_ms": row.at_ms, "cluster": name, "body": raw_bodies.get(&row.seq)}))
             .collect::<Vec<_>>()
     };
+    // Released keys: `model` means simulated, `holds` lists the failed safety checks, and `harms` the regressions.
     json!({
         "version": defib_presentation::api::API_VERSION,
         "pid": journal_writer_pid,
@@ -437,7 +453,7 @@ mod tests {
 
     #[test]
     fn vip_bypass_persists_until_reverted() {
-        let route = |direct| json!({"direct": direct, "ready": ["cp2"], "text": "direct to cp2: lost"});
+        let route = |bypasses_vip| json!({"direct": bypasses_vip, "ready": ["cp2"], "text": "direct to cp2: lost"});
         let mut rows = vec![row(3, "start", json!({"mode": "observe"})), row(2, "route", route(true))];
         assert!(rendered(&rows, Platform::Talos).contains("route the API is reachable at cp2"));
         rows.insert(0, row(4, "route", route(false)));
@@ -448,19 +464,19 @@ mod tests {
     }
 
     #[test]
-    fn unacknowledged_harmful_repair_survives_restart() {
-        let harm = json!({"run": "R-1", "playbook": "restart-kubelet", "node": "cp1", "text": "fewer members"});
+    fn unacknowledged_regression_survives_restart() {
+        let regression = json!({"run": "R-1", "playbook": "restart-kubelet", "node": "cp1", "text": "fewer members"});
         let ack = |node: &str| json!({"command": "ack", "playbook": "restart-kubelet", "node": node, "by": "ann"});
-        let mut rows = vec![row(3, "start", json!({"mode": "act"})), row(2, "harm", harm)];
-        let shows_harm = |rows: &[RecordRow]| rendered(rows, Platform::Talos).contains("HAS STOPPED ACTING");
+        let mut rows = vec![row(3, "start", json!({"mode": "act"})), row(2, "harm", regression)];
+        let shows_regression = |rows: &[RecordRow]| rendered(rows, Platform::Talos).contains("HAS STOPPED ACTING");
         assert!(
-            shows_harm(&rows)
+            shows_regression(&rows)
                 && rendered(&rows, Platform::Talos).contains("`defib ack --cluster prod --playbook restart-kubelet")
         );
         rows.insert(0, row(4, "command", ack("cp2")));
-        assert!(shows_harm(&rows), "an ack for another node must not clear it");
+        assert!(shows_regression(&rows), "an ack for another node must not clear it");
         rows.insert(0, row(5, "command", ack("cp1")));
-        assert!(!shows_harm(&rows));
+        assert!(!shows_regression(&rows));
     }
 
     #[test]
@@ -490,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn harmful_repair_follows_renames() {
+    fn regression_follows_renames() {
         // `heirs` is the stored name of a rename record: cluster a becomes b, and node x becomes n.
         let successors = json!({"heirs": [{"from": "a", "to": "b", "sure": true, "nodes": {"x": ["n"]}}]});
         let rows = [
@@ -499,18 +515,18 @@ mod tests {
             ("a", "harm", json!({"run": "R-1", "playbook": "reboot", "node": "x"})),
         ];
         let rows = rows.map(|(cluster, kind, body)| RecordRow::from_columns(0, 0, cluster, kind, body));
-        let harms = |rows: &[RecordRow]| {
+        let regressions = |rows: &[RecordRow]| {
             let history = JournalHistory::from_rows(rows.iter().rev());
-            let harms_in = |name| {
+            let regressions_in = |name| {
                 history
                     .cluster(name)
                     .unacknowledged_regressions
                     .keys()
                     .map(move |[playbook, node]| format!("{name} {playbook} {node}"))
             };
-            Vec::from_iter(harms_in("a").chain(harms_in("b")))
+            Vec::from_iter(regressions_in("a").chain(regressions_in("b")))
         };
-        assert_eq!((harms(&rows[1..]), harms(&rows)), (vec!["b reboot n".to_owned()], Vec::new()));
+        assert_eq!((regressions(&rows[1..]), regressions(&rows)), (vec!["b reboot n".to_owned()], Vec::new()));
         assert!(rendered(&rows[1..], Platform::Talos).contains("`defib ack --cluster b --playbook reboot --node n`"));
     }
 }

@@ -6,7 +6,6 @@ use std::sync::mpsc::SyncSender;
 
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::event::EngineEvent;
-use defib_engine::time::ClockReading;
 use defib_formats::sanitize::format_error_chain;
 use defib_journal::record_body::ProcessStartBody;
 use defib_journal::recording::FlightRecorder;
@@ -22,19 +21,17 @@ use super::servers::{ServerThreads, start_servers};
 use super::{ClusterBackend, DaemonError, JOURNAL_ACK_QUEUE_CAPACITY};
 use crate::engine_driver::EngineDriver;
 
-/// The inputs of [`AssembledDaemon::new`].
 pub(super) struct DaemonInputs<'a> {
     pub(super) clock: Clock,
     pub(super) settings: &'a FleetSettings,
     pub(super) hub_settings: StatusHubSettings,
-    /// The pauses, rate limit counters and safety stops restored from the journal.
-    pub(super) constraints: PauseAndLimitStore,
+    /// The pauses, rate limit counters and disabled repairs restored from the journal.
+    pub(super) pauses_and_limits: PauseAndLimitStore,
     /// The journal, or why there is none.
     pub(super) journal: Result<Arc<Journal>, String>,
     pub(super) journal_dir: &'a Path,
     /// Whether to record the engine's input beside the journal, for `defib replay`.
-    pub(super) records_for_replay: bool,
-    /// The dashboard's listener, if there is one.
+    pub(super) saves_recordings: bool,
     pub(super) dashboard_listener: Option<WebServerSetup>,
     /// The queue of the thread that prints journal records for the operator.
     pub(super) printer_tx: SyncSender<UnsavedRecord>,
@@ -48,8 +45,6 @@ pub(super) struct AssembledDaemon<B> {
     /// Reports whether the journal has stored each batch of records.
     pub(super) journal_ack_rx: mpsc::Receiver<EngineEvent>,
     pub(super) engine_driver: EngineDriver<DaemonEngineIo<B>>,
-    /// When the engine started.
-    pub(super) started_at: ClockReading,
     /// Dropping this stops the socket and HTTP servers.
     pub(super) _servers: ServerThreads,
 }
@@ -66,10 +61,10 @@ impl<B: ClusterBackend> AssembledDaemon<B> {
             clock,
             settings,
             hub_settings,
-            mut constraints,
+            mut pauses_and_limits,
             journal,
             journal_dir,
-            records_for_replay,
+            saves_recordings,
             dashboard_listener,
             printer_tx,
             start_record,
@@ -89,29 +84,24 @@ impl<B: ClusterBackend> AssembledDaemon<B> {
         };
         let backend = make_backend(&status_hub)?;
         let started_at = clock.now();
-        let saved = &constraints.saved_state_at(started_at).clone();
-        let recorder = if records_for_replay && journal.is_ok() {
+        let saved = &pauses_and_limits.saved_state_at(started_at).clone();
+        let recorder = if saves_recordings && journal.is_ok() {
             FlightRecorder::start_beside_journal(journal_dir, settings, saved, started_at, simulated)
         } else {
             None
         };
         let (ack_tx, journal_ack_rx) = mpsc::channel(JOURNAL_ACK_QUEUE_CAPACITY);
         let engine_io = DaemonEngineIo::new(
-            (journal, ack_tx),
+            journal,
+            ack_tx,
             backend,
-            (Arc::clone(&status_hub), printer_tx),
+            Arc::clone(&status_hub),
+            printer_tx,
             recorder,
-            constraints,
+            pauses_and_limits,
         );
         engine_io.write_daemon_lifecycle_record(RecordBody::ProcessStart(start_record), clock);
         let engine_driver = EngineDriver::new(settings, saved, started_at, engine_io);
-        Ok(AssembledDaemon {
-            status_hub,
-            operator_command_rx,
-            journal_ack_rx,
-            engine_driver,
-            started_at,
-            _servers: servers,
-        })
+        Ok(AssembledDaemon { status_hub, operator_command_rx, journal_ack_rx, engine_driver, _servers: servers })
     }
 }

@@ -1,5 +1,5 @@
-//! An in-memory copy of the pauses, rate limits and safety stops that a restart would read from the journal. A safety
-//! stop disables repairs after one has made the cluster worse.
+//! An in-memory copy of the pauses, rate limits and disabled repairs that a restart would read from the journal.
+//! Repairs are disabled after one has made the cluster worse.
 //!
 //! A start and a reload transfer them to renamed clusters and nodes in the same way (see [`state_transfer_on_rename`]).
 //! This does not wait for the journal, and also works without one.
@@ -24,10 +24,10 @@ use super::ClusterBackend;
 use super::engine_ports::DaemonEngineIo;
 use crate::engine_driver::EngineDriver;
 
-/// The pauses, limits and stops of all clusters, and the machines to which they belong.
+/// The pauses, rate limits and disabled repairs of all clusters, and the machines to which they belong.
 pub(super) struct PauseAndLimitStore {
     saved: SavedState,
-    /// The reference time of the ages in `saved`.
+    /// Each entry in `saved` has an age (the time since its event), which was last updated at this time.
     ages_computed_at: ClockReading,
     known_machines: Vec<KnownNode>,
     /// Whether `known_machines` has a host name or UUID that the journal lacks.
@@ -87,7 +87,7 @@ impl PauseAndLimitStore {
         self.saved.last_run_number.values().copied().max().unwrap_or(0)
     }
 
-    /// Transfers pauses, limits and stops to the new names. Returns the journal batch.
+    /// Transfers pauses, rate limits and disabled repairs to the new names. Returns the journal batch.
     fn transfer_pauses_and_limits(&mut self, renames: &RenamesRecordBody, now: ClockReading) -> WriteBatch {
         state_transfer_on_rename::transfer_state_to_successors(&mut self.saved, renames);
         for ClusterRenameMapping { old_cluster, new_cluster, node_successors, .. } in &renames.successors {
@@ -137,7 +137,8 @@ fn configured_machines(cluster: &ClusterConfig) -> impl Iterator<Item = KnownNod
 }
 
 impl<B: ClusterBackend> EngineDriver<DaemonEngineIo<B>> {
-    /// Applies a new configuration and returns the detected renames. `readdressed_clusters` must have no active run.
+    /// Applies a new configuration and returns the detected renames. `readdressed_clusters` have new nodes or
+    /// addresses, and must have no active run.
     pub(super) fn apply_reloaded_config(
         &mut self,
         config: &Config,
@@ -147,10 +148,11 @@ impl<B: ClusterBackend> EngineDriver<DaemonEngineIo<B>> {
     ) -> RenamesRecordBody {
         let (renames, batch) = self.io.pauses_and_limits.apply_config(config, now);
         self.io.append_to_journal(batch);
-        // Any other cluster has the same machines as before, so it only passed constraints on and received none.
-        let is_changed = |id: &&ClusterId| readdressed_clusters.contains(*id) || self.cluster_status(id).is_none();
-        let changed: BTreeSet<ClusterId> = renames.affected_clusters().filter(is_changed).cloned().collect();
-        self.apply_settings(settings, (readdressed_clusters, &changed), now);
+        // Only a cluster with new machines, or one that the engine does not know, can be the target of a transfer.
+        let inherits_state = |id: &&ClusterId| readdressed_clusters.contains(*id) || self.cluster_status(id).is_none();
+        let clusters_inheriting_state: BTreeSet<ClusterId> =
+            renames.affected_clusters().filter(inherits_state).cloned().collect();
+        self.apply_settings(settings, readdressed_clusters, &clusters_inheriting_state, now);
         if renames.has_renames() {
             // The notification and log threads need the new names.
             let record = engine_output_to_rows::new_daemon_wide_record(
@@ -162,17 +164,18 @@ impl<B: ClusterBackend> EngineDriver<DaemonEngineIo<B>> {
         renames
     }
 
-    /// Passes the settings to the engine, with the current constraints of the `changed` clusters.
+    /// Passes the settings to the engine, with the pauses and limits that `clusters_inheriting_state` take over.
     fn apply_settings(
         &mut self,
         settings: &FleetSettings,
-        (readdressed_clusters, changed): (&BTreeSet<ClusterId>, &BTreeSet<ClusterId>),
+        readdressed_clusters: &BTreeSet<ClusterId>,
+        clusters_inheriting_state: &BTreeSet<ClusterId>,
         now: ClockReading,
     ) {
         let saved = self.io.pauses_and_limits.saved_state_at(now).clone();
         if let Some(recorder) = &mut self.io.flight_recorder {
-            recorder.reconfigure(settings, (&saved, now), changed);
+            recorder.reconfigure(settings, (&saved, now), clusters_inheriting_state);
         }
-        self.reconfigure(settings, &saved, (readdressed_clusters, changed), now);
+        self.reconfigure(settings, &saved, readdressed_clusters, clusters_inheriting_state, now);
     }
 }

@@ -47,11 +47,11 @@ pub(super) struct DaemonEngineIo<Backend> {
     journal: Result<Arc<Journal>, String>,
     /// Notified when the journal was removed or replaced.
     pub(super) journal_replaced_signal: Arc<Notify>,
-    /// Each batch gets exactly one acknowledgement.
+    /// Each batch gets exactly one acknowledgement, so a rehearsal can wait for this many.
     pub(super) journal_batches_sent: u64,
     ack_tx: mpsc::Sender<EngineEvent>,
     pub(super) cluster_backend: Backend,
-    print_tx: SyncSender<UnsavedRecord>,
+    printer_tx: SyncSender<UnsavedRecord>,
     gauges: ClusterGauges,
     pub(super) status_hub: Arc<StatusHub>,
     pending_replies: PendingReplies,
@@ -79,9 +79,11 @@ struct StepAwaitingOutcome {
 
 impl<Backend> DaemonEngineIo<Backend> {
     pub(super) fn new(
-        (journal, ack_tx): (Result<Arc<Journal>, String>, mpsc::Sender<EngineEvent>),
+        journal: Result<Arc<Journal>, String>,
+        ack_tx: mpsc::Sender<EngineEvent>,
         cluster_backend: Backend,
-        (status_hub, print_tx): (Arc<StatusHub>, SyncSender<UnsavedRecord>),
+        status_hub: Arc<StatusHub>,
+        printer_tx: SyncSender<UnsavedRecord>,
         flight_recorder: Option<FlightRecorder>,
         pauses_and_limits: PauseAndLimitStore,
     ) -> DaemonEngineIo<Backend> {
@@ -91,7 +93,7 @@ impl<Backend> DaemonEngineIo<Backend> {
             journal_batches_sent: 0,
             ack_tx,
             cluster_backend,
-            print_tx,
+            printer_tx,
             gauges: ClusterGauges::default(),
             status_hub,
             pending_replies: PendingReplies::default(),
@@ -209,7 +211,7 @@ impl<Backend> DaemonEngineIo<Backend> {
     /// Publishes a record to the status hub and the printer. If the print queue is full, the line is skipped.
     fn broadcast(&self, record: &UnsavedRecord) {
         self.status_hub.publish_record(record);
-        let _ = self.print_tx.try_send(record.clone());
+        let _ = self.printer_tx.try_send(record.clone());
     }
 
     /// Journals the shutdown. A step without an outcome is recorded as *unknown*: it may have been executed.
@@ -269,6 +271,7 @@ impl<Backend: ClusterBackend> EngineIo for DaemonEngineIo<Backend> {
         }
         let mut rows =
             engine_output_to_rows::to_write_batch(&batch, defib_system::clock::boot_id_and_uptime().as_ref());
+        // Store new host names and UUIDs with the intent, so that its rate limit usage can follow a later rename.
         if !rows.step_intents.is_empty() {
             rows.timestamp_and_configured_nodes = self.pauses_and_limits.take_unsaved_node_identities();
         }

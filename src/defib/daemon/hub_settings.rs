@@ -5,7 +5,6 @@
 
 use defib_config::{ClusterConfig, Config};
 use defib_engine::fleet::FleetSettings;
-use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
 use defib_journal::record_body::ProcessStartBody;
 use defib_presentation::api::MonitoredClusterInfo;
 use defib_presentation::plural::pluralize;
@@ -30,16 +29,11 @@ pub(super) fn status_hub_settings(
 
 /// Like [`status_hub_settings`], without the clusters.
 pub(super) fn hub_settings_without_clusters(settings: &FleetSettings) -> StatusHubSettings {
-    let read_only = settings
-        .playbooks
-        .iter()
-        .filter(|playbook| playbook.test_evidence == PlaybookTestEvidence::NotNeededForReadOnly)
-        .map(|playbook| playbook.name.clone());
     let checks_own_connectivity = !settings.network_check_addresses.is_empty();
     StatusHubSettings {
         mode: settings.mode,
         checks_own_connectivity,
-        read_only_playbooks: read_only.collect(),
+        read_only_playbooks: engine_settings_from_config::read_only_playbook_names(&settings.playbooks),
         ..StatusHubSettings::default()
     }
 }

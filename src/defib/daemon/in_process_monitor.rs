@@ -28,7 +28,7 @@ use crate::engine_driver::{EngineDriver, EngineIo};
 use crate::engine_settings_from_config;
 
 const PROBE_QUEUE_CAPACITY: usize = 256;
-const NO_JOURNAL_REASON: &str = "no daemon is running, so nothing is recorded or repaired";
+const MISSING_JOURNAL_REASON: &str = "no daemon is running, so nothing is recorded or repaired";
 
 /// Monitors the clusters on a thread of its own, so that a slow terminal delays no probe.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ impl InProcessMonitor {
         let clock = Clock::start();
         let settings = engine_settings_from_config::engine_settings(config, Vec::new());
         let (hub, _) =
-            StatusHub::new(clock, status_hub_settings(config, &settings, Some(NO_JOURNAL_REASON.to_owned())));
+            StatusHub::new(clock, status_hub_settings(config, &settings, Some(MISSING_JOURNAL_REASON.to_owned())));
         let hub = Arc::new(hub);
         let observer = ClusterObserver::new(&config.clusters, &config.network_check_addresses, clock);
         let thread = RuntimeThread::start("clusters", run_engine(settings, observer, Arc::clone(&hub)))
@@ -96,7 +96,7 @@ impl EngineIo for ObserveOnlyIo {
             self.hub.publish_record(record);
         }
         // The engine starts no step of a batch that was not stored.
-        let result = Err(NO_JOURNAL_REASON.to_owned());
+        let result = Err(MISSING_JOURNAL_REASON.to_owned());
         self.acknowledgements.push(EngineEvent::JournalBatchStored {
             cluster: batch.cluster,
             batch_id: batch.id,

@@ -71,7 +71,7 @@ pub struct RehearsalConfig {
     /// The journal's directory. It must not contain a journal yet.
     pub journal_dir: PathBuf,
     /// Whether to record the engine's input beside the journal, for `defib replay`.
-    pub records_for_replay: bool,
+    pub saves_recordings: bool,
     /// Where the dashboard is served. `None` disables the dashboard.
     pub dashboard_address: Option<SocketAddr>,
     /// Virtual seconds for each real second. `None`: as fast as possible.
@@ -157,17 +157,17 @@ pub async fn run_rehearsal(
     };
     let journal = Arc::new(journal);
     let weak_journal = Arc::downgrade(&journal);
-    let (print_tx, print_rx) = sync_channel(PRINT_QUEUE_CAPACITY);
+    let (printer_tx, printer_rx) = sync_channel(PRINT_QUEUE_CAPACITY);
     let inputs = DaemonInputs {
         clock,
         settings,
         hub_settings: hub_settings(settings),
-        constraints: PauseAndLimitStore::new(SavedState::default(), Vec::new(), clock.now()),
+        pauses_and_limits: PauseAndLimitStore::new(SavedState::default(), Vec::new(), clock.now()),
         journal: Ok(journal),
         journal_dir: &rehearsal.journal_dir,
-        records_for_replay: rehearsal.records_for_replay,
+        saves_recordings: rehearsal.saves_recordings,
         dashboard_listener,
-        printer_tx: print_tx,
+        printer_tx,
         start_record: start_record(&rehearsal),
     };
     let daemon = AssembledDaemon::new(inputs, |_| Ok(SimulatedBackend::default()))?;
@@ -190,7 +190,7 @@ pub async fn run_rehearsal(
         commands,
         journal_acks,
         acks_received: 0,
-        print_rx,
+        printer_rx,
         next_pause_file_check_at: DAEMON_STARTS_AT,
     };
     let signal = simulation.run(&mut signals, &mut on_event).await;
@@ -246,8 +246,7 @@ struct SimulationLoop<'a> {
     commands: mpsc::Receiver<QueuedCommand>,
     journal_acks: mpsc::Receiver<EngineEvent>,
     acks_received: u64,
-    print_rx: Receiver<UnsavedRecord>,
-    /// When to check the pause file next.
+    printer_rx: Receiver<UnsavedRecord>,
     next_pause_file_check_at: MonotonicTime,
 }
 
@@ -284,12 +283,14 @@ impl SimulationLoop<'_> {
                 on_event(now.wall, RehearsalEvent::SimulatedClusterChanged(&change));
             }
             let events = self.collect_events(command_event, now.monotonic);
+            // Wake at least a millisecond later, so that virtual time always advances.
             wake_at = run_loop_iteration(&mut self.driver, events, now)
                 .map(|wake_at| wake_at.max(MonotonicTime(now.monotonic.0 + 1)));
-            if let Some(status) = self.driver.cluster_status(&SIMULATED_CLUSTER_NAME.to_owned())
-                && let Some(run) = self.progress.detect_new_proposal(status, now.monotonic)
-            {
-                on_event(now.wall, RehearsalEvent::RunProposed(&run));
+            if let Some(status) = self.driver.cluster_status(&SIMULATED_CLUSTER_NAME.to_owned()) {
+                self.progress.track_monitoring_gap(status, now.monotonic);
+                if let Some(run) = self.progress.detect_new_proposal(status, now.monotonic) {
+                    on_event(now.wall, RehearsalEvent::RunProposed(&run));
+                }
             }
             self.wait_for_journal().await;
             self.dispatch_output(now.wall, on_event);
@@ -337,7 +338,7 @@ impl SimulationLoop<'_> {
         for (target, kind) in probe_requests {
             self.world.request_probe(&target, kind);
         }
-        for record in self.print_rx.try_iter() {
+        for record in self.printer_rx.try_iter() {
             on_event(now, RehearsalEvent::RecordWritten(&record));
             self.progress.push_record(record);
         }
@@ -374,7 +375,7 @@ impl SimulationLoop<'_> {
     }
 }
 
-/// Returns the first remedy for the scenario's risk finding, which existed before the outage.
+/// Returns the first suggested step for the risk that the scenario reports before its outage.
 fn prevention_step(
     scenario: &Scenario,
     nodes: &[NodeName],
@@ -392,7 +393,8 @@ fn prevention_step(
 /// [`RehearsalResult`], with the same end conditions as a rehearsal.
 pub fn simulate_without_defib(scenario: &Scenario, seed: u64) -> (Vec<(Duration, bool)>, Duration) {
     let mut model = scenario.build_model(seed);
-    let mut progress = RehearsalProgress::with_speed(scenario.clone(), None);
+    let maximum_speed = None;
+    let mut progress = RehearsalProgress::with_speed(scenario.clone(), maximum_speed);
     let mut now = MonotonicTime(0);
     let run_active = false;
     let is_healthy = true;

@@ -15,7 +15,6 @@ use defib_engine::interface::command::CommandReply;
 use defib_engine::interface::saved_state::SavedState;
 use defib_engine::observation::ClusterId;
 use defib_engine::playbook::Playbook;
-use defib_engine::time::ClockReading;
 use defib_formats::yaml::YamlErrors;
 use defib_journal::{Journal, RecordBody, record_body};
 use defib_node_logs::ReceivedLogsRoot;
@@ -131,8 +130,8 @@ fn list_playbook_changes(old: &[Playbook], new: &[Playbook]) -> Vec<String> {
 /// The current configuration, and the state at startup.
 pub(super) struct ConfigManager {
     current: watch::Sender<Arc<ConfigWithPlaybooks>>,
-    /// What an earlier process left, and the time of the start.
-    startup_state: (SavedState, ClockReading),
+    /// The state restored from the journal. An API fallback that a reload adds starts with the route in it.
+    startup_state: SavedState,
     no_journal_reason: Option<String>,
     notifier: NotifierThread,
 }
@@ -141,7 +140,7 @@ impl ConfigManager {
     /// Installs the initial configuration and starts the notification thread.
     pub(super) fn start(
         loaded: ConfigWithPlaybooks,
-        startup_state: (SavedState, ClockReading),
+        startup_state: SavedState,
         no_journal_reason: Option<String>,
         mut notifier: NotifierThread,
     ) -> Result<ConfigManager, DaemonError> {
@@ -260,7 +259,7 @@ impl ConfigManager {
             .io
             .cluster_backend
             .api_fallbacks
-            .with_new_config(&config.clusters, &self.startup_state.0.api_routes)
+            .with_new_config(&config.clusters, &self.startup_state.api_routes)
             .map_err(thread_error)?;
         self.notifier.start_if_needed(config).map_err(thread_error)?;
 
@@ -269,7 +268,7 @@ impl ConfigManager {
         driver.io.cluster_backend.api_fallbacks = fallbacks;
         driver.io.cluster_backend.reconfigure(config);
         let renames = driver.apply_reloaded_config(config, &settings, &readdressed_clusters, now);
-        // Otherwise the thread that receives logs moves them.
+        // A running log receiver moves the directories itself, because it must close its files first.
         if config.log_receiver.is_none() && renames.has_renames() {
             let log_dir = ReceivedLogsRoot::in_journal_dir(&config.journal_dir);
             tokio::task::spawn_blocking(move || move_renamed_log_dirs(&log_dir, &renames));

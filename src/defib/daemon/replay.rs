@@ -60,12 +60,23 @@ pub struct DecisionDiff {
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum ReplayDecision {
-    /// The action was taken after these checks passed: name and values.
-    Acted(RecordedAction, Vec<(String, String)>),
-    /// The action was blocked by these checks: name, reason and unblock condition.
-    Blocked(Vec<(String, String, String)>),
+    Acted(RecordedAction, Vec<PassedCheck>),
+    Blocked(Vec<FailedCheck>),
     /// There is no playbook with this name.
     NoSuchPlaybook(String),
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct PassedCheck {
+    pub name: String,
+    pub measured_values: String,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct FailedCheck {
+    pub name: String,
+    pub reason: String,
+    pub unblock_condition: String,
 }
 
 /// Two records at the same time. `None`: there was no record.
@@ -122,13 +133,13 @@ pub fn replay_recording(
         else {
             continue;
         };
-        let mut baseline = ReplayEngine::new(header, recorded_settings);
+        let mut unchanged_engine = ReplayEngine::new(header, recorded_settings);
         if recorded_action.is_none() {
             for (input, recorded_batches) in iterations.iter().take(result.engine_iteration_count) {
-                baseline.run_iteration(input, recorded_batches);
+                unchanged_engine.run_iteration(input, recorded_batches);
             }
         }
-        let recorded_decision = baseline.decision(
+        let recorded_decision = unchanged_engine.decision(
             recorded_action.as_ref().map(|action| engine.recorded.decision_for(action)),
             replayed_action.as_ref(),
             at,
@@ -145,7 +156,7 @@ pub fn replay_recording(
     result
 }
 
-/// Groups the records by iteration. Records before the first iteration belong to an iteration that was dropped.
+/// Groups the recorded batches by iteration. Ignores batches at the start whose iteration is not in the recording.
 fn group_by_iteration(lines: &[RecordingLine]) -> Vec<(&RecordedEngineInput, Vec<&RecordedBatch>)> {
     let mut iterations: Vec<(&RecordedEngineInput, Vec<&RecordedBatch>)> = Vec::new();
     for line in lines {
@@ -164,7 +175,8 @@ struct ReplayEngine<'a> {
     driver: EngineDriver<ReplayEngineIo>,
     recorded: EngineOutputLog,
     replayed: EngineOutputLog,
-    /// The latest observation per probe. `None` unless the recording predates a safety check.
+    /// The latest observation per probe, for [`repeat_observations`]. `None` unless the recording is from a version
+    /// that lacked one of today's safety checks.
     latest_observations: Option<BTreeMap<(ProbeTarget, ProbeKind), Observation>>,
 }
 
@@ -245,12 +257,10 @@ impl<'a> ReplayEngine<'a> {
             Some(CommandReply::Refused(_)) => return ReplayDecision::NoSuchPlaybook(action.playbook.clone()),
             _ => None,
         };
-        let describe = |blocker: &Blocker| {
-            (
-                blocker.check_name.to_owned(),
-                blocker.reason.to_string(),
-                blocker.unblock_condition.describe(at.monotonic),
-            )
+        let describe = |blocker: &Blocker| FailedCheck {
+            name: blocker.check_name.to_owned(),
+            reason: blocker.reason.to_string(),
+            unblock_condition: blocker.unblock_condition.describe(at.monotonic),
         };
         let status = self.driver.cluster_status(self.cluster);
         let run = status.and_then(|status| status.active_run.as_ref());
@@ -258,8 +268,11 @@ impl<'a> ReplayEngine<'a> {
             && run.playbook == action.playbook
             && run.node == action.node
         {
-            let text = format!("{} is in progress and {}", run.id, run.phase_description);
-            return ReplayDecision::Blocked(vec![("run".to_owned(), text, "clears automatically".to_owned())]);
+            return ReplayDecision::Blocked(vec![FailedCheck {
+                name: "run".to_owned(),
+                reason: format!("{} is in progress and {}", run.id, run.phase_description),
+                unblock_condition: "clears automatically".to_owned(),
+            }]);
         }
         let is_match = |decision: &&defib_engine::interface::status::PlaybookDecision| {
             decision.playbook == action.playbook && decision.node == action.node
@@ -306,7 +319,8 @@ fn remap_events(
     replayed: &mut EngineOutputLog,
 ) -> Vec<EngineEvent> {
     let mut events = Vec::new();
-    // Acknowledge batches that the recording lacks immediately, like the recorded ones.
+    // The replay may write batches that the recording lacks, and so has no acknowledgement for. Acknowledge them as
+    // soon as no recorded batch is waiting.
     if recorded.unacked_batch_ids.is_empty() {
         let ack = |batch_id| EngineEvent::JournalBatchStored { cluster: cluster.clone(), batch_id, result: Ok(()) };
         events.extend(std::mem::take(&mut replayed.unacked_batch_ids).into_iter().map(ack));
@@ -355,8 +369,7 @@ struct EngineOutputLog {
     /// The records and steps of this iteration.
     rows: Vec<RecordedRow>,
     actions: Vec<RecordedAction>,
-    /// The name and result text of each check.
-    passed_checks_by_run: BTreeMap<String, Vec<(String, String)>>,
+    passed_checks_by_run: BTreeMap<String, Vec<PassedCheck>>,
 }
 
 impl EngineOutputLog {
@@ -367,11 +380,10 @@ impl EngineOutputLog {
 
     fn extend(&mut self, rows: impl Iterator<Item = RecordedRow>, steps: impl Iterator<Item = RecordedAction>) {
         for row in rows {
-            if let RecordBody::RunStarting(decision) = RecordBody::from_kind_and_json(&row.kind, &row.body) {
-                self.passed_checks_by_run.insert(
-                    decision.run_id,
-                    decision.passed_checks.into_iter().map(|passed| (passed.check, passed.text)).collect(),
-                );
+            if let RecordBody::RunStarting(run_start) = RecordBody::from_kind_and_json(&row.kind, &row.body) {
+                let checks = run_start.passed_checks.into_iter();
+                let checks = checks.map(|passed| PassedCheck { name: passed.check, measured_values: passed.text });
+                self.passed_checks_by_run.insert(run_start.run_id, checks.collect());
             }
             self.rows.push(row);
         }

@@ -1,8 +1,8 @@
 //! Takes scheduled etcd snapshots in background tasks.
 //!
 //! One snapshot runs at a time across all clusters, from a follower that has every entry. A snapshot is read-only but
-//! slows the member down, so none is taken during an outage or a playbook run. A failed snapshot is retried later, and
-//! reported by the finding `backup-failed`. Does not restore snapshots.
+//! slows the member down, so none is taken while the cluster is degraded, in an outage or being repaired. A failed
+//! snapshot is retried later, and reported by the finding `backup-failed`. Does not restore snapshots.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,7 +58,7 @@ async fn run_schedule(
     loop {
         tokio::time::sleep(DUE_CHECK_INTERVAL).await;
         let backing_off = failed_at.is_some_and(|at| clock.monotonic_now().duration_since(at) < retry_after);
-        if backing_off || !has_no_failure_or_run(&hub, snapshot_dir.cluster_name()) {
+        if backing_off || !is_safe_to_snapshot(&hub, snapshot_dir.cluster_name()) {
             continue;
         }
         let dir = Arc::clone(&snapshot_dir);
@@ -66,7 +66,7 @@ async fn run_schedule(
         let result = match listing {
             Ok(existing) if !is_due(&existing, clock.now().wall) => continue,
             Ok(_) => {
-                let Some(_guard) = lock_if_healthy(&snapshot_lock, &hub, snapshot_dir.cluster_name()).await else {
+                let Some(_guard) = lock_if_safe(&snapshot_lock, &hub, snapshot_dir.cluster_name()).await else {
                     continue;
                 };
                 take_snapshot(
@@ -94,14 +94,15 @@ async fn run_schedule(
     }
 }
 
-/// Waits for the snapshots of other clusters. Returns `None` if an outage or a run has begun in the meantime.
-async fn lock_if_healthy<'a>(lock: &'a Mutex<()>, hub: &StatusHub, cluster: &str) -> Option<MutexGuard<'a, ()>> {
+/// Waits for the snapshots of other clusters. Returns `None` if a snapshot is no longer safe by then.
+async fn lock_if_safe<'a>(lock: &'a Mutex<()>, hub: &StatusHub, cluster: &str) -> Option<MutexGuard<'a, ()>> {
     let guard = lock.lock().await;
-    has_no_failure_or_run(hub, cluster).then_some(guard)
+    is_safe_to_snapshot(hub, cluster).then_some(guard)
 }
 
-/// Returns whether the cluster has no outage and no active run. False until its first status.
-fn has_no_failure_or_run(hub: &StatusHub, cluster: &str) -> bool {
+/// Returns whether the cluster is neither degraded nor in an outage, and no playbook is running. False until its first
+/// status.
+fn is_safe_to_snapshot(hub: &StatusHub, cluster: &str) -> bool {
     let (_, status) = hub.latest_status(cluster);
     status.is_some_and(|status| !status.has_failure() && status.active_run.is_none())
 }
@@ -170,8 +171,8 @@ mod tests {
         let (hub, _commands) = StatusHub::new(Clock::start(), StatusHubSettings::default());
         hub.publish_status("prod", &ClusterStatus::default());
         let lock = Mutex::new(());
-        let running_snapshot = lock_if_healthy(&lock, &hub, "prod").await.unwrap();
-        let mut queued_snapshot = std::pin::pin!(lock_if_healthy(&lock, &hub, "prod"));
+        let running_snapshot = lock_if_safe(&lock, &hub, "prod").await.unwrap();
+        let mut queued_snapshot = std::pin::pin!(lock_if_safe(&lock, &hub, "prod"));
         assert!(queued_snapshot.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
 
         let run = RunStatus {

@@ -159,6 +159,7 @@ fn simulate(scenario: &Scenario, mode: OperatingMode, playbooks: &[Playbook]) ->
         samples.push(StatusSample { now, status: status.clone(), row_count: rows.len() });
         let secs_since_last_event = now.monotonic.duration_since(first_fault + scenario.duration()).as_secs();
         writable_for_s = if secs_since_last_event > 0 && world.model.accepts_writes() { writable_for_s + 1 } else { 0 };
+        // End as a rehearsal does: after a recovery, waiting up to 6 minutes for full health, or after 20 minutes.
         if writable_for_s > 30 && status.active_run.is_none() && (!status.has_failure() || secs_since_last_event >= 360)
             || secs_since_last_event >= 1_200
         {
@@ -224,7 +225,7 @@ fn assert_screens_agree(live: &ClusterStateJson, from_journal: &ClusterStateJson
         let part = collapse_whitespace(part).to_lowercase();
         assert!(with_daemon.to_lowercase().contains(&part), "{context}: {part}\n{with_daemon}");
     }
-    // Two lines of the screen are about the daemon.
+    // Of a terminal's 24 rows, `defib status` needs two for its footer.
     let screen = status_screen::render_status_screen(live, &[], "defib", 22);
     assert!(defib_presentation::report::count_terminal_rows(&screen) <= 22, "{context}:\n{}", screen.join("\n"));
     let essentials = live.headline.impact.iter().chain(&live.headline.next_steps);
@@ -279,7 +280,7 @@ fn assert_report_agrees(
         checks_own_connectivity: true,
         read_only_playbooks: &read_only_playbooks,
     };
-    // The journal gets an incident after five seconds.
+    // An incident is journaled only after five seconds, so there may be no report yet.
     let Some(report) = postmortem::build_postmortem(source) else { return };
     let level = HealthLevel::from_status(status);
     let root = status.root_cause().map(FindingKeyJson::from);
@@ -321,7 +322,8 @@ fn assert_outputs_agree(scenario: &Scenario, mode: OperatingMode, playbooks: &[P
         // Rendering is slow, so compare screens and reports only when the state changes.
         if last_checked_state_seq.replace(row.seq) != Some(row.seq) {
             live = api::build_cluster_state(ClusterStateContext::without_daemon(cluster_info, now), Some(&status));
-            assert_screens_agree(&live, &cluster.state_at(cluster_info, true, now.wall.0), &context);
+            let checks_own_connectivity = true;
+            assert_screens_agree(&live, &cluster.state_at(cluster_info, checks_own_connectivity, now.wall.0), &context);
         }
         let report_key = (
             recorded.health_level.clone(),

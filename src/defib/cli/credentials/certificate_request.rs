@@ -83,9 +83,9 @@ pub(in crate::cli) fn read_server_ca(client: &KubectlClient) -> Result<String, C
     read_certificates_as_pem(&source).map_err(|error| report_usage_error(&format_error_chain(&error)))
 }
 
-/// Prints the error and what to do about it, and returns the exit code. `invocation` is the defib command line that
-/// selects the same cluster.
-pub(in crate::cli) fn report_credential_setup_error(error: &CredentialSetupError, invocation: &str) -> CliExit {
+/// Prints the error and what to do about it, and returns the exit code. `command_prefix` is the defib command line
+/// that selects the same cluster.
+pub(in crate::cli) fn report_credential_setup_error(error: &CredentialSetupError, command_prefix: &str) -> CliExit {
     let (exit, next_step) = match error {
         CredentialSetupError::Rejected { status: 401, .. } => {
             (CliExit::UsageError, "The API server does not accept the kubeconfig's credential.".to_owned())
@@ -112,11 +112,11 @@ pub(in crate::cli) fn report_credential_setup_error(error: &CredentialSetupError
             CliExit::StateUnknown,
             format!(
                 "kube-controller-manager signs for {SIGNER_NAME}, so it is probably down or has no CA key \
-                 (--cluster-signing-key-file). Run `{invocation} check`, then try again. If the cluster has no signer, \
-                 sign a certificate with the CA key (see `defib help credentials issue`)."
+                 (--cluster-signing-key-file). Run `{command_prefix} check`, then try again. If the cluster has no \
+                 signer, sign a certificate with the CA key (see `defib help credentials issue`)."
             ),
         ),
-        _ => (CliExit::StateUnknown, format!("Run `{invocation} check` to diagnose the cluster, then try again.")),
+        _ => (CliExit::StateUnknown, format!("Run `{command_prefix} check` to diagnose the cluster, then try again.")),
     };
     print_error(&format!("defib: {}", format_error_chain(error)));
     print_error(&next_step);

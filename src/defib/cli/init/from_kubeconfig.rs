@@ -3,9 +3,6 @@
 //!
 //! Nothing changes before the operator confirms the plan. The certificate comes first, because it fails most often and
 //! leaves nothing in the cluster. The RBAC objects follow, and the files are written last.
-//!
-//! `TimeoutInstant` is an instant on a clock that stops while defib is stalled. `invocation` is the start of a printed
-//! command, such as `defib --context prod`.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -65,12 +62,12 @@ pub(super) fn run(args: &InitArgs, kubeconfig: &KubeconfigArgs) -> Result<(), Cl
 async fn plan_and_apply(args: &InitArgs, kubeconfig: &KubeconfigArgs, files: SetupFiles) -> Result<(), CliExit> {
     let (client, mut cluster) = kubeconfig.discover_cluster().await?;
     cluster.endpoint_only = detect_indirect_access(&client).or(cluster.endpoint_only);
-    let invocation = &kubeconfig.command_prefix();
-    require_known_nodes(&cluster, invocation)?;
+    let command_prefix = &kubeconfig.command_prefix();
+    require_known_nodes(&cluster, command_prefix)?;
     let server_ca_pem = read_server_ca(&client)?;
     omit_unverifiable_vip(&client, &mut cluster).await;
     let rbac_changes =
-        rbac::plan_changes(&client).await.map_err(|error| report_credential_setup_error(&error, invocation))?;
+        rbac::plan_changes(&client).await.map_err(|error| report_credential_setup_error(&error, command_prefix))?;
     let plan = SetupPlan { args, files, client, cluster, server_ca_pem, rbac_changes };
     plan.print();
     if args.dry_run {
@@ -81,20 +78,21 @@ async fn plan_and_apply(args: &InitArgs, kubeconfig: &KubeconfigArgs, files: Set
         print_error("defib: canceled; nothing was changed");
         return Err(CliExit::Blocked);
     }
-    let issued = request_certificate(&plan.client, args.certificate.options(None)).await;
-    let issued = issued.map_err(|error| report_credential_setup_error(&error, invocation))?;
-    let result = plan.install(&issued, invocation).await;
+    let group = None;
+    let issued = request_certificate(&plan.client, args.certificate.options(group)).await;
+    let issued = issued.map_err(|error| report_credential_setup_error(&error, command_prefix))?;
+    let result = plan.install(&issued, command_prefix).await;
     plan.print_text("To revoke defib's permissions and remove its objects from the cluster, run:");
     plan.print_unwrapped(&format!("  {}", plan.removal_command()));
     result
 }
 
 /// Refuses a cluster whose API servers the daemon could not probe directly.
-fn require_known_nodes(cluster: &DiscoveredCluster, invocation: &str) -> Result<(), CliExit> {
+fn require_known_nodes(cluster: &DiscoveredCluster, command_prefix: &str) -> Result<(), CliExit> {
     let Some(reason) = cluster.endpoint_only else { return Ok(()) };
     let next_step = match reason {
         EndpointOnlyReason::ManagedCluster(_) | EndpointOnlyReason::HostedControlPlane => {
-            &format!("Use `{invocation} check` instead, which needs no setup.")
+            &format!("Use `{command_prefix} check` instead, which needs no setup.")
         }
         EndpointOnlyReason::Proxy(ProxyKind::ForwardProxy) => {
             "The daemon uses no proxy. Run this command on a host that reaches the nodes, without proxy-url and \
@@ -112,7 +110,7 @@ fn require_known_nodes(cluster: &DiscoveredCluster, invocation: &str) -> Result<
             "Run this command on a host that reaches the nodes, or specify other addresses with --node ADDRESS."
         }
         EndpointOnlyReason::ApiUnavailable => {
-            &format!("Run `{invocation} check` to diagnose the cluster, then try again.")
+            &format!("Run `{command_prefix} check` to diagnose the cluster, then try again.")
         }
     };
     let name = &cluster.name;
@@ -186,10 +184,10 @@ impl SetupPlan<'_> {
     }
 
     /// Creates the RBAC objects, tests the certificate and writes the files.
-    async fn install(&self, issued: &IssuedCertificate, invocation: &str) -> Result<(), CliExit> {
+    async fn install(&self, issued: &IssuedCertificate, command_prefix: &str) -> Result<(), CliExit> {
         rbac::apply_changes(&self.client, &self.rbac_changes)
             .await
-            .map_err(|error| report_credential_setup_error(&error, invocation))?;
+            .map_err(|error| report_credential_setup_error(&error, command_prefix))?;
         let nodes = self.cluster.nodes.iter().filter(|node| node.runs_apiserver);
         let addresses = Vec::from_iter(nodes.map(|node| SocketAddr::new(node.address, self.cluster.apiserver_port)));
         let report = verify_certificate(&self.server_ca_pem, issued, &addresses, RBAC_PROTECTED_API_PATH).await;
@@ -212,20 +210,21 @@ impl SetupPlan<'_> {
     }
 
     fn print_next_steps(&self) {
-        let invocation = match &self.files.config_file {
+        let command_prefix = match &self.files.config_file {
             Some(file) if file != Path::new(DEFAULT_CONFIG_FILE) => {
                 format!("{} --config {}", program_name(), shell_quote(file))
             }
             _ => program_name().to_owned(),
         };
         self.print_text("To check the cluster once, and then monitor it, run:");
-        self.print_unwrapped(&format!("  {invocation} check\n  {invocation} run"));
-        if self.cluster.platform.kubelet_unit().is_some() {
+        self.print_unwrapped(&format!("  {command_prefix} check\n  {command_prefix} run"));
+        let supports_ssh = self.cluster.platform.kubelet_unit().is_some();
+        if supports_ssh {
             self.print_text("To let defib also read the nodes' services and logs over SSH, run:");
-            self.print_unwrapped(&format!("  {invocation} node install"));
+            self.print_unwrapped(&format!("  {command_prefix} node install"));
         }
         self.print_text("To renew the certificate before it expires, run:");
-        self.print_unwrapped(&format!("  {invocation} credentials renew {}", self.kubeconfig_flags()));
+        self.print_unwrapped(&format!("  {command_prefix} credentials renew {}", self.kubeconfig_flags()));
     }
 
     fn removal_command(&self) -> String {

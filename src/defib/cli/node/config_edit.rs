@@ -70,7 +70,7 @@ fn edit_text(config: &Config, updated: &ClusterConfig, changes: &[KeyChange]) ->
     }
     let edited = UnvalidatedConfig::new(&config.file, &text).into_validated().ok()?;
     let is_intended = |(old, new): (&ClusterConfig, &ClusterConfig)| {
-        // An etcd credential enables the etcd metrics.
+        // `etcd_metrics` may differ, because adding an etcd credential enables it.
         if old.name == updated.name {
             *new == ClusterConfig { etcd_metrics: new.etcd_metrics, ..updated.clone() }
         } else {
@@ -89,8 +89,12 @@ fn apply_change(config: &Config, text: &str, cluster_name: &str, (key, value): &
     let cluster = clusters.iter().find(|cluster| cluster.get_str("name") == Some(cluster_name))?;
     let YamlValue::Map(entries) = &cluster.value else { return None };
     let position_of = |key: &str| entries.iter().find(|entry| entry.key == key).map(|entry| entry.position);
-    let name = position_of("name")?;
-    let replaced = position_of(key).map_or(name.line..name.line, |position| position.line - 1..position.line);
+    let name_position = position_of("name")?;
+    // Line numbers start at 1, and indices at 0. A missing key replaces the empty range after the name.
+    let replaced = match position_of(key) {
+        Some(position) => position.line - 1..position.line,
+        None => name_position.line..name_position.line,
+    };
     let newline = if text.contains("\r\n") { "\r\n" } else { "\n" };
     let mut lines: Vec<&str> = text.split(newline).collect();
     let comment = lines
@@ -98,7 +102,8 @@ fn apply_change(config: &Config, text: &str, cluster_name: &str, (key, value): &
         .first()
         .and_then(|line| Some(&line[line.find(YAML_COMMENT_START)?..]))
         .unwrap_or_default();
-    let new_line = value.as_ref().map(|value| format!("{}{key}: {value}{comment}", " ".repeat(name.column - 1)));
+    let new_line =
+        value.as_ref().map(|value| format!("{}{key}: {value}{comment}", " ".repeat(name_position.column - 1)));
     lines.splice(replaced, new_line.as_deref());
     Some(lines.join(newline))
 }

@@ -148,7 +148,7 @@ pub(super) fn is_read_only(plan: &OnDemandPlanJson) -> bool {
 /// Returns whether the operator must type the node name. Unknown risk levels require it too.
 fn requires_node_name(args: &RecoverArgs, plan: &OnDemandPlanJson) -> bool {
     let low_risk = [ActionRiskLevel::ReadOnly, ActionRiskLevel::AffectsOneService, ActionRiskLevel::ModifiesEtcdData];
-    args.ignore_limits || low_risk.iter().all(|class| class.name() != plan.risk_level)
+    args.ignore_limits || low_risk.iter().all(|level| level.name() != plan.risk_level)
 }
 
 /// Returns the other plans that consent to `first_plan` covers. Typing a node name confirms only one action.
@@ -157,14 +157,14 @@ pub(super) fn follow_up_plans(
     first_plan: &OnDemandPlanJson,
     plans: &[OnDemandPlanJson],
 ) -> Vec<OnDemandPlanJson> {
-    let is_routine = |plan: &OnDemandPlanJson| !requires_node_name(args, plan) && !is_read_only(plan);
-    let continues = args.allows_follow_up_actions() && args.confirm.is_none() && is_routine(first_plan);
+    let is_low_risk_repair = |plan: &OnDemandPlanJson| !requires_node_name(args, plan) && !is_read_only(plan);
+    let continues = args.allows_follow_up_actions() && args.confirm.is_none() && is_low_risk_repair(first_plan);
     if !continues {
         return Vec::new();
     }
     plans
         .iter()
-        .filter(|plan| plan.is_runnable && is_routine(plan) && !is_same_plan(plan, first_plan))
+        .filter(|plan| plan.is_runnable && is_low_risk_repair(plan) && !is_same_plan(plan, first_plan))
         .cloned()
         .collect()
 }
@@ -204,10 +204,10 @@ impl RecoverSession<'_> {
             return Ok(());
         }
         if !is_interactive(args) {
-            let class = &plan.risk_level;
+            let level = &plan.risk_level;
             let node = &plan.node;
             return Err(format!(
-                "this action has risk class `{class}` and must be confirmed with the node name (add --confirm {node})"
+                "this action has risk class `{level}` and must be confirmed with the node name (add --confirm {node})"
             ));
         }
         let prompt = format!("Run {} on {} in cluster {}", plan.playbook, plan.node, self.cluster);
@@ -241,10 +241,11 @@ mod tests {
 
     use super::*;
 
-    fn runnable_plan(playbook: &str, node: &str, class: &str) -> OnDemandPlanJson {
+    fn runnable_plan(playbook: &str, node: &str, risk_level: &str) -> OnDemandPlanJson {
+        // The API's keys: `called_for` is the trigger, `would` means runnable, and `holds` lists the blockers.
         let fields = json!({
-            "playbook": playbook, "node": node, "called_for": null, "steps": ["restart"], "class": class, "would": true,
-            "passed": [], "holds": [], "limits": "", "verify": "", "fingerprint": "",
+            "playbook": playbook, "node": node, "called_for": null, "steps": ["restart"], "class": risk_level,
+            "would": true, "passed": [], "holds": [], "limits": "", "verify": "", "fingerprint": "",
         });
         serde_json::from_value(fields).unwrap()
     }
@@ -279,6 +280,7 @@ mod tests {
     #[test]
     fn wait_message_names_the_plan_blocked_only_by_time() {
         let blocked_plan = |node, unblocked_by| {
+            // `lifts` and `lifted_by` describe what clears the blocker.
             let blocker = json!({"check": "when", "text": "", "lifts": "", "lifted_by": unblocked_by});
             OnDemandPlanJson {
                 blockers: vec![serde_json::from_value(blocker).unwrap()],
@@ -297,8 +299,9 @@ mod tests {
 
     #[test]
     fn consent_excludes_reboot_and_erase_and_plain_yes_covers_one_action() {
+        // Each plan is named after its risk level. `harmless` means read-only, and `novel` is an unknown level.
         let plans = ["service", "data", "harmless", "disruptive", "erasing", "novel"]
-            .map(|class| runnable_plan(class, "cp1", class));
+            .map(|risk_level| runnable_plan(risk_level, "cp1", risk_level));
         let follow_ups = |line, first: usize| {
             Vec::from_iter(
                 follow_up_plans(&parse_args(line), &plans[first], &plans).into_iter().map(|plan| plan.playbook),

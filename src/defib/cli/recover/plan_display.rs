@@ -18,15 +18,16 @@ use defib_system::wall_clock;
 use super::RecoverOutcome;
 use crate::cli::CliExit;
 
-/// Returns notices about the daemon: why it does not act, and which proposal awaits approval.
-pub(crate) fn no_repair_and_pending_approval_notices(state: &ClusterStateJson) -> Vec<String> {
+/// Returns the lines that say why the daemon does not act, which run awaits approval, and whether the VIP is bypassed.
+pub(crate) fn render_daemon_notices(state: &ClusterStateJson) -> Vec<String> {
     let observe_reasons = state.no_journal_reason.iter().chain(&state.observe_only_reason);
     let mut lines: Vec<String> = observe_reasons.map(|reason| format!("  observing only: {reason}")).collect();
     // If the cluster was never evaluated, the journal's state is unknown too.
     if state.is_evaluated() && !state.journal_writable && state.no_journal_reason.is_none() {
         lines.push("  ! the journal is not responding, so no action can start".to_owned());
     }
-    // An outage would hide this finding, just when notifications and the API fallback are needed.
+    // Always show this finding. The screen omits it during an outage, when notifications and the API fallback matter
+    // most.
     let broken = state
         .open_findings
         .iter()
@@ -46,7 +47,8 @@ pub(crate) fn no_repair_and_pending_approval_notices(state: &ClusterStateJson) -
             Some(until_ms) => wall_clock::format_utc_date_time(until_ms),
             None => "the pause file is removed".to_owned(),
         };
-        let hint = if pause.kind == "command" { ". To resume, run `defib resume`" } else { "" };
+        let is_from_pause_command = pause.kind == "command";
+        let hint = if is_from_pause_command { ". To resume, run `defib resume`" } else { "" };
         lines.push(format!("  PAUSED  by {} until {until}: {}{hint}", pause.requested_by, pause.reason));
     }
     if let Some(proposal) = &state.proposed_run {
@@ -251,13 +253,14 @@ fn blocked_message(plans: &[OnDemandPlanJson]) -> String {
     format!("nothing was done. {} on {} is blocked because {reason}{hint}", plan.playbook, plan.node)
 }
 
-/// Returns the progress message. It has no countdown, so that it does not change every second.
-pub(super) fn progress_message(plans: &[OnDemandPlanJson], evaluated: bool) -> String {
-    let next = plans.iter().find(|plan| {
-        plan.blockers.iter().all(|blocker| super::should_wait_for_blocker(blocker.unblock_category, false))
-    });
+/// Returns the progress message. It has no countdown, so that it does not change every second. `is_warmed_up` is false
+/// during the first seconds of probing.
+pub(super) fn progress_message(plans: &[OnDemandPlanJson], is_warmed_up: bool) -> String {
+    let next = plans
+        .iter()
+        .find(|plan| plan.blockers.iter().all(|blocker| blocker.unblock_category == UnblockCategory::TimePasses));
     match next.or(plans.first()) {
-        Some(plan) if evaluated => waiting_for_plan_message(plan),
+        Some(plan) if is_warmed_up => waiting_for_plan_message(plan),
         _ => "probing all nodes".to_owned(),
     }
 }
@@ -299,7 +302,7 @@ mod tests {
                 mode: defib_engine::interface::settings::OperatingMode::Act,
                 ..ClusterStateContext::default()
             };
-            no_repair_and_pending_approval_notices(&build_cluster_state(state_context, status))
+            render_daemon_notices(&build_cluster_state(state_context, status))
                 .iter()
                 .any(|line| line.contains("the journal is not responding"))
         };

@@ -23,13 +23,14 @@ const MAX_STEP_INTENTS_SEARCHED: usize = 200;
 const RUN_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 impl RecoverSession<'_> {
-    /// The revision of the newest record; 0 if it is unknown.
+    /// Returns the sequence number (revision) of the daemon's newest record, or 0 if it is unknown.
     pub(super) async fn latest_record_revision(&self) -> u64 {
         let records: Result<Vec<EventRecordJson>, DaemonClientError> = self.daemon_client.get("history").await;
         records.ok().and_then(|records| records.last().map(|last| last.revision)).unwrap_or(0)
     }
 
-    /// Follows a run that this process started until it has ended. Returns the result, and whether the run helped.
+    /// Follows a run that this process started until it has ended. Returns the result, and whether the run helped:
+    /// the cluster recovered fully or partially.
     pub(super) async fn follow_run_to_end(
         &self,
         run: &str,
@@ -39,7 +40,7 @@ impl RecoverSession<'_> {
         let started = tokio::time::Instant::now();
         let mut phase = String::new();
         loop {
-            // The state must be read first: once a run is missing in it, the run's last record is available.
+            // Read the state before the records. If the state no longer has the run, the records then include its end.
             let polled = async {
                 let state = self.fetch_cluster_state().await?;
                 let records: Vec<EventRecordJson> =
@@ -102,7 +103,7 @@ impl RecoverSession<'_> {
             }
             Some(RunOutcome::Recovered) => RecoverOutcome::new(CliExit::Success, "recovered", text),
             Some(RunOutcome::PartiallyRecovered) => RecoverOutcome::new(
-                CliExit::Unhealthy,
+                CliExit::Failure,
                 "not-recovered",
                 format!("{text}. The problem is only partially fixed"),
             ),
@@ -114,7 +115,7 @@ impl RecoverSession<'_> {
                 RecoverOutcome::unknown(text)
             }
             Some(RunOutcome::Failed | RunOutcome::FindingRecurred) | None => {
-                RecoverOutcome::new(CliExit::Unhealthy, "not-recovered", format!("{text}; operator action is required"))
+                RecoverOutcome::new(CliExit::Failure, "not-recovered", format!("{text}; operator action is required"))
             }
         })
     }
@@ -203,6 +204,7 @@ mod tests {
             let outcome = outcome_from_journal(dir.path(), "prod", run);
             (outcome.exit_code, outcome.result_keyword, outcome.message)
         };
+        // In the JSON output, `cannot-tell` means unknown and `held` means blocked.
         let (exit, result, text) = outcome_of("R-7");
         assert_eq!((exit, result), (CliExit::StateUnknown, "cannot-tell"));
         assert!(text.contains("The result of the attempt to restart the kubelet on cp1 is unknown"), "{text}");

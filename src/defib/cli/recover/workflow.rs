@@ -20,6 +20,7 @@ const MAX_PLAN_CHANGES: usize = 20;
 // Values of `result` in the JSON output.
 const RESULT_BLOCKED: &str = "held";
 const RESULT_DRY_RUN: &str = "would";
+const RESULT_UNKNOWN: &str = "cannot-tell";
 pub(super) const RESULT_READ_ONLY_STEPS_RAN: &str = "told";
 
 /// What the command has done so far.
@@ -40,16 +41,13 @@ enum RecoverStep {
     Finish(RecoverOutcome),
 }
 
-/// The result of requesting a run.
 enum RunRequestResult {
     /// `helped` is set if the cluster recovered fully or partially.
-    Finished {
-        outcome: RecoverOutcome,
-        helped: bool,
-    },
+    Finished { outcome: RecoverOutcome, helped: bool },
     /// Nothing was started, and these are the plans now.
     PlanChanged(Vec<OnDemandPlanJson>),
-    Blocked(RecoverOutcome, Vec<OnDemandPlanJson>),
+    /// The daemon refused the run or found nothing to do, and these are the plans now.
+    NotStarted(RecoverOutcome, Vec<OnDemandPlanJson>),
 }
 
 impl RecoverProgress {
@@ -130,7 +128,7 @@ impl RecoverSession<'_> {
             );
             return Ok(RecoverStep::Finish(RecoverOutcome::new(CliExit::Success, RESULT_DRY_RUN, text)));
         }
-        // Consent given on the command line applied to the earlier plan.
+        // --yes applied to the earlier plan, so only a prompt can confirm the changed one.
         if plan_changed && (self.args.yes || !is_interactive(self.args)) {
             let text = "the plan changed after it was selected, so nothing was done; run the command again";
             return Ok(RecoverStep::Finish(RecoverOutcome::blocked(text)));
@@ -142,7 +140,7 @@ impl RecoverSession<'_> {
             let exit = if is_interactive(self.args) { CliExit::Blocked } else { CliExit::UsageError };
             return Ok(RecoverStep::Finish(progress.stop_outcome(exit, "declined", &reason)));
         }
-        // The prompt may have been open for a long time.
+        // The cluster may have changed, or the consent may have expired, while the prompt was open.
         if self.args.allows_follow_up_actions()
             && let Some(revocation) = consent.revocation_reason(&self.fetch_cluster_state().await?)
         {
@@ -157,7 +155,7 @@ impl RecoverSession<'_> {
                 diagnosis: Box::new(self.replace_plans(diagnosis, plans)),
                 plan_changed: true,
             }),
-            RunRequestResult::Blocked(outcome, plans) => {
+            RunRequestResult::NotStarted(outcome, plans) => {
                 if !plans.is_empty() {
                     self.print_plan(&self.replace_plans(diagnosis, plans), None, true);
                 }
@@ -205,7 +203,7 @@ impl RecoverSession<'_> {
                         progress.last_outcome = Some(outcome);
                         idle_since = None;
                     }
-                    RunRequestResult::PlanChanged(_) | RunRequestResult::Blocked(..) => progress.plan_changes += 1,
+                    RunRequestResult::PlanChanged(_) | RunRequestResult::NotStarted(..) => progress.plan_changes += 1,
                 }
                 continue;
             }
@@ -283,7 +281,7 @@ impl RecoverSession<'_> {
                 (CliExit::Success, "nothing-to-do")
             }
         };
-        Ok(RunRequestResult::Blocked(RecoverOutcome::new(exit, result, response.text), response.plans))
+        Ok(RunRequestResult::NotStarted(RecoverOutcome::new(exit, result, response.text), response.plans))
     }
 }
 
@@ -293,7 +291,7 @@ impl RecoverOutcome {
     }
 
     pub(super) fn unknown(message: impl Into<String>) -> RecoverOutcome {
-        RecoverOutcome::new(CliExit::StateUnknown, "cannot-tell", message)
+        RecoverOutcome::new(CliExit::StateUnknown, RESULT_UNKNOWN, message)
     }
 
     /// Adjusts the outcome to the current cluster state. In multi-step mode the state decides. After a single action, a
@@ -304,12 +302,10 @@ impl RecoverOutcome {
         let (exit_code, result_keyword) = match level {
             _ if self.exit_code == CliExit::StateUnknown => (self.exit_code, self.result_keyword),
             Some(HealthLevel::Healthy | HealthLevel::Risk) if multi_step => (CliExit::Success, "recovered"),
-            Some(HealthLevel::Unknown) | None if multi_step => (CliExit::StateUnknown, "cannot-tell"),
+            Some(HealthLevel::Unknown) | None if multi_step => (CliExit::StateUnknown, RESULT_UNKNOWN),
             Some(level) if multi_step => (CliExit::from_health_level(level, risk_counts_as_degraded), "not-recovered"),
-            Some(HealthLevel::Outage) if self.result_keyword == "recovered" => (CliExit::Unhealthy, "not-recovered"),
-            Some(HealthLevel::Outage) if self.exit_code == CliExit::Success => {
-                (CliExit::Unhealthy, self.result_keyword)
-            }
+            Some(HealthLevel::Outage) if self.result_keyword == "recovered" => (CliExit::Failure, "not-recovered"),
+            Some(HealthLevel::Outage) if self.exit_code == CliExit::Success => (CliExit::Failure, self.result_keyword),
             _ => (self.exit_code, self.result_keyword),
         };
         let suffix = if level == Some(HealthLevel::Outage) { ". The outage continues" } else { "" };
@@ -340,7 +336,7 @@ mod tests {
         };
         for multi_step in [false, true] {
             assert_eq!(result_for(HealthLevel::Healthy, multi_step), (CliExit::Success, "recovered"));
-            assert_eq!(result_for(HealthLevel::Outage, multi_step), (CliExit::Unhealthy, "not-recovered"));
+            assert_eq!(result_for(HealthLevel::Outage, multi_step), (CliExit::Failure, "not-recovered"));
         }
         assert_eq!(result_for(HealthLevel::Degraded, false), (CliExit::Success, "recovered"));
         assert_eq!(result_for(HealthLevel::Degraded, true), (CliExit::Degraded, "not-recovered"));

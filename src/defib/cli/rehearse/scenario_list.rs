@@ -75,6 +75,7 @@ pub(super) fn main(output: OutputFormat) -> CliExit {
         .collect();
     scenarios.sort_by_key(|(impact, _)| *impact);
     if output == OutputFormat::Json {
+        // Released keys: `story` is a scenario, `looks` is its impact, and `model` means simulated.
         let mut rows = Vec::new();
         for (impact, scenario) in &scenarios {
             rows.push(json!({"story": scenario.name, "about": scenario.description, "looks": impact}));

@@ -32,7 +32,7 @@ pub(super) struct RehearsalVerdict {
     /// When the first finding opened.
     #[serde(rename = "found_ms")]
     time_to_first_finding_ms: Option<u64>,
-    /// When the first service-affecting finding opened.
+    /// When the first finding with the severity outage or degraded opened.
     #[serde(rename = "detected_ms")]
     time_to_failure_detection_ms: Option<u64>,
     /// The root causes of all incidents, in order, without duplicates.
@@ -236,12 +236,12 @@ impl RehearsalVerdict {
             RecordBody::PlaybookBlocker(blocker) if blocker.change == ConditionChange::Raised => {
                 *self.blocker_counts.entry(blocker.check.clone()).or_default() += 1;
             }
-            RecordBody::RunStarting(decision) => {
-                let playbook = format!("{} on {}", decision.playbook, decision.node);
-                if decision.is_only_tested_in_simulation {
+            RecordBody::RunStarting(run_start) => {
+                let playbook = format!("{} on {}", run_start.playbook, run_start.node);
+                if run_start.is_only_tested_in_simulation {
                     self.simulation_only_playbooks.insert(playbook.clone());
                 }
-                self.playbook_by_run.insert(decision.run_id.clone(), playbook);
+                self.playbook_by_run.insert(run_start.run_id.clone(), playbook);
             }
             RecordBody::RunScheduled(_) => self.was_run_announced = true,
             RecordBody::StepOutcome(step_outcome) if !step_outcome.is_log_collection_step() => {
@@ -266,7 +266,7 @@ impl RehearsalVerdict {
         match (self.completed, self.has_passed) {
             (false, _) => CliExit::StateUnknown,
             (true, true) => CliExit::Success,
-            (true, false) => CliExit::Unhealthy,
+            (true, false) => CliExit::Failure,
         }
     }
 
@@ -328,12 +328,13 @@ impl RehearsalVerdict {
         lines
     }
 
-    /// Returns the expected cause if it was a root; otherwise the first root, or the root that underlies it.
+    /// Prefers a root cause that the scenario expects, unless that is only the outage itself. Otherwise returns the
+    /// underlying cause of the first root cause, or else the first one.
     fn main_root_cause(&self) -> Option<&RehearsalRootCause> {
         let is_expected = |root: &&RehearsalRootCause| {
-            let outage =
+            let is_outage =
                 defib_engine::diagnosis::find_rule(&root.finding).is_some_and(|rule| rule.severity == Severity::Outage);
-            self.expected_findings.contains(&root.finding.as_str()) && !outage
+            self.expected_findings.contains(&root.finding.as_str()) && !is_outage
         };
         let first = self.root_causes.first();
         let underlies_first =
@@ -379,14 +380,14 @@ impl RehearsalVerdict {
                 Some(0) => format!("recovered immediately after {since}"),
                 Some(ms) => format!("recovered {} after {since}", format_seconds(ms)),
             };
-            let ratio = match (self.recovery_without_defib_ms.map(format_seconds), self.recovery_speedup) {
+            let without_defib = match (self.recovery_without_defib_ms.map(format_seconds), self.recovery_speedup) {
                 (None, _) => "without defib, it did not recover".to_owned(),
                 (Some(baseline), Some(ratio)) if ratio >= MIN_SIGNIFICANT_SPEEDUP => {
                     format!("without defib, it took {baseline} ({ratio:.1} times as long)")
                 }
                 (Some(baseline), _) => format!("without defib, it took {baseline}"),
             };
-            rows.push(("API", format!("{with_defib}; {ratio}")));
+            rows.push(("API", format!("{with_defib}; {without_defib}")));
         }
         // For a single outage measured from its start, the total downtime equals the recovery time.
         if (self.api_recovery_ms, self.recovery_without_defib_ms)
@@ -576,7 +577,7 @@ mod tests {
             &rehearsal_result(RehearsalEndReason::Recovered, &[], Vec::new()),
             &baseline,
         );
-        assert!(missed.exit_code() == CliExit::Unhealthy && missed.summary().contains("vip-lost"), "{missed:?}");
+        assert!(missed.exit_code() == CliExit::Failure && missed.summary().contains("vip-lost"), "{missed:?}");
         let scenario = scenario::find_scenario("kill-etcd").unwrap();
         let unrecovered = RehearsalVerdict::new(
             &scenario,
@@ -585,7 +586,7 @@ mod tests {
             &baseline,
         );
         assert!(
-            unrecovered.exit_code() == CliExit::Unhealthy
+            unrecovered.exit_code() == CliExit::Failure
                 && unrecovered.api_recovery_ms.is_none()
                 && unrecovered.summary().contains("did NOT recover")
         );

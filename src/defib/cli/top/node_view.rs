@@ -16,6 +16,10 @@ const VALUE_WIDTH: usize = 6;
 const MIN_SPARKLINE_WIDTH: usize = VALUE_WIDTH + 4;
 /// Fits the common status texts, so that the table does not shift when they change.
 const MIN_LAYER_WIDTH: usize = 11;
+/// A narrower table has no sparklines, because the layer statuses matter more.
+const MIN_WIDTH_FOR_SPARKLINES: usize = 76;
+/// Passed in place of a node name, to mean the cluster as a whole.
+const CLUSTER_SCOPE: &str = "cluster";
 /// Limits the node name in a graph.
 const MAX_NAME_WIDTH: usize = 16;
 
@@ -79,10 +83,10 @@ pub(super) fn render_node_table(
         })
     };
     columns.extend(state.per_node_stack_layers().into_iter().map(layer));
-    // The layer statuses matter more than sparklines.
-    let with_sparklines = with_sparklines && inner_width >= 76;
+    let with_sparklines = with_sparklines && inner_width >= MIN_WIDTH_FOR_SPARKLINES;
     let room =
         inner_width - if with_sparklines { PLOTTED_LATENCY_METRICS.len() * (MIN_SPARKLINE_WIDTH + 1) } else { 0 };
+    // Shrink the widest column until the table fits. Columns that only lose padding go first.
     while total_width(&columns) > room {
         let has_slack = |column: &TopTableColumn| column.cells.iter().all(|cell| cell.width() < column.width);
         let widest = columns
@@ -95,10 +99,11 @@ pub(super) fn render_node_table(
     if with_sparklines {
         let cell_width = (inner_width - total_width(&columns)) / PLOTTED_LATENCY_METRICS.len() - 1;
         for (index, plotted) in PLOTTED_LATENCY_METRICS.iter().enumerate() {
-            if !state.topology.has_layer(plotted.layer, "cluster") {
+            if !state.topology.has_layer(plotted.layer, CLUSTER_SCOPE) {
                 continue;
             }
-            let cell = |node: &str| concat_lines(metric_sparkline(daemon_data, state, node, index, cell_width, 1));
+            let rows = 1;
+            let cell = |node: &str| concat_lines(metric_sparkline(daemon_data, state, node, index, cell_width, rows));
             columns.push(TopTableColumn::new(state, plotted.short_title, 0, cell));
         }
     }
@@ -134,7 +139,7 @@ pub(super) fn render_node_table(
 /// Renders the cluster-wide status: VIP and quorum.
 fn cluster_footer(state: &ClusterStateJson) -> StyledLine {
     let vip = match &state.vip {
-        Some(_) => state.status_cell(StackLayer::Vip, "cluster").to_string(),
+        Some(_) => state.status_cell(StackLayer::Vip, CLUSTER_SCOPE).to_string(),
         None => "- not configured".to_owned(),
     };
     let is_quorum_lost = state.open_findings.iter().any(|finding| {

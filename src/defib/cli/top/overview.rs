@@ -18,16 +18,17 @@ use super::widgets::{
     health_level_style, indent, labeled_paragraph, pad_or_truncate, render_large_digits, side_by_side, styled_line,
     wrap_paragraph,
 };
-use crate::cli::recover::plan_display::no_repair_and_pending_approval_notices;
+use crate::cli::recover::plan_display::render_daemon_notices;
 
 /// Minimum rows for the cause and the next steps. With fewer, the whole view scrolls.
 const MIN_TEXT_ROWS: usize = 6;
-/// A box with one line.
-const MIN_BOX_ROWS: usize = 3;
+/// The top and bottom border of a box.
+const BORDER_ROWS: usize = 2;
 const MAX_GRAPH_ROWS_PER_NODE: usize = 3;
 /// The minimum width at which rate limits are shown next to the events.
 const WIDE_LAYOUT_WIDTH: usize = 120;
 const RATE_LIMIT_PANEL_WIDTH: usize = 60;
+const MIN_WIDTH_FOR_LARGE_DIGITS: usize = 72;
 /// Longer durations are not shown in large digits.
 const MAX_LARGE_DIGITS_DURATION: Duration = Duration::from_secs(100 * 3600);
 
@@ -55,10 +56,11 @@ impl ClusterRenderer<'_> {
         let fixed_top = self.banner();
         let mut fixed_bottom = self.render_defib_activity();
         let node_count = self.cluster_state.nodes.len().max(1);
-        let mut middle =
-            self.fitting_diagnosis(rows.saturating_sub(fixed_top.len() + fixed_bottom.len() + node_count + 2));
-        let mut spare_rows = rows.saturating_sub(fixed_top.len() + middle.len() + fixed_bottom.len() + node_count + 2);
-        let show_graphs = spare_rows >= node_count + 2;
+        let mut middle = self
+            .fitting_diagnosis(rows.saturating_sub(fixed_top.len() + fixed_bottom.len() + node_count + BORDER_ROWS));
+        let mut spare_rows =
+            rows.saturating_sub(fixed_top.len() + middle.len() + fixed_bottom.len() + node_count + BORDER_ROWS);
+        let show_graphs = spare_rows >= node_count + BORDER_ROWS;
         fixed_bottom.extend(node_view::render_node_table(
             self.daemon_data,
             self.cluster_state,
@@ -66,17 +68,19 @@ impl ClusterRenderer<'_> {
             self.width,
         ));
         if show_graphs {
-            let graph_rows = (spare_rows.saturating_sub(2) / 2 / node_count).clamp(1, MAX_GRAPH_ROWS_PER_NODE);
+            // The graphs take at most half of the spare rows, and the events take the rest.
+            let graph_rows =
+                (spare_rows.saturating_sub(BORDER_ROWS) / 2 / node_count).clamp(1, MAX_GRAPH_ROWS_PER_NODE);
             fixed_bottom.extend(node_view::render_metric_graphs(
                 self.daemon_data,
                 self.cluster_state,
                 graph_rows,
                 self.width,
             ));
-            spare_rows -= graph_rows * node_count + 2;
+            spare_rows -= graph_rows * node_count + BORDER_ROWS;
         }
-        if spare_rows >= MIN_BOX_ROWS {
-            fixed_bottom.extend(self.recent_events(spare_rows - 2));
+        if spare_rows > BORDER_ROWS {
+            fixed_bottom.extend(self.recent_events(spare_rows - BORDER_ROWS));
         }
         if rows < fixed_top.len() + middle.len().min(MIN_TEXT_ROWS) + fixed_bottom.len() {
             middle.append(&mut fixed_bottom);
@@ -88,7 +92,8 @@ impl ClusterRenderer<'_> {
     fn banner(&self) -> Vec<StyledLine> {
         let (level, title, sentence) = self.cluster_state.headline.level_title_and_sentence();
         let duration = self.daemon_data.time_in_current_state(self.cluster_state, self.now);
-        let urgent = level.urgency_rank() >= HealthLevel::Degraded.urgency_rank() && self.width >= 72;
+        let urgent =
+            level.urgency_rank() >= HealthLevel::Degraded.urgency_rank() && self.width >= MIN_WIDTH_FOR_LARGE_DIGITS;
         let digits = match duration {
             Some(duration) if urgent && duration < MAX_LARGE_DIGITS_DURATION => {
                 render_large_digits(&format_stopwatch(duration), health_level_style(level))
@@ -172,15 +177,13 @@ impl ClusterRenderer<'_> {
     /// Renders defib's next action, what blocks it, and the most used limit.
     fn render_defib_activity(&self) -> Vec<StyledLine> {
         let mut lines = self.labeled_text("defib", &self.cluster_state.headline.current_activity_text);
-        // A proposal is shown once.
+        // Omit the notice about a run that awaits approval if the activity text already has its command.
         let proposal =
             self.cluster_state.proposed_run.clone().filter(|proposal| {
                 !self.cluster_state.headline.current_activity_text.contains(&proposal.approve_command)
             });
-        for notice in no_repair_and_pending_approval_notices(&ClusterStateJson {
-            proposed_run: proposal,
-            ..self.cluster_state.clone()
-        }) {
+        for notice in render_daemon_notices(&ClusterStateJson { proposed_run: proposal, ..self.cluster_state.clone() })
+        {
             let notice = wrap_paragraph(
                 &substitute_cli_invocation(notice.trim_start(), self.command_prefix),
                 health_level_style(HealthLevel::Risk),

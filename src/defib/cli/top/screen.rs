@@ -16,11 +16,13 @@ use super::widgets::{
     concat_lines, health_level_from_leading_symbol, health_level_style, indent, pad_or_truncate, side_by_side,
     styled_line, wrap_paragraph,
 };
-use crate::cli::recover::plan_display::no_repair_and_pending_approval_notices;
+use crate::cli::recover::plan_display::render_daemon_notices;
 
 /// On a smaller screen only the states are shown.
 const MIN_SCREEN_WIDTH: usize = 40;
 const MIN_SCREEN_HEIGHT: usize = 10;
+const HELP_KEYS_WIDTH: usize = 12;
+const EVENT_TIME_AND_KIND_WIDTH: usize = 20;
 
 /// What the middle of the screen shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -200,8 +202,12 @@ impl TopScreen {
                 let row = |(keys, text): &(&str, &str)| {
                     side_by_side(
                         vec![styled_line(format!(" {keys}"), BOLD)],
-                        12,
-                        wrap_paragraph(&substitute_cli_invocation(text, &self.command_prefix), PLAIN_STYLE, width - 12),
+                        HELP_KEYS_WIDTH,
+                        wrap_paragraph(
+                            &substitute_cli_invocation(text, &self.command_prefix),
+                            PLAIN_STYLE,
+                            width - HELP_KEYS_WIDTH,
+                        ),
                     )
                 };
                 HELP.iter().chain(self.command_help).flat_map(row).collect()
@@ -213,13 +219,14 @@ impl TopScreen {
                 let event_lines = |event: &TopEvent| {
                     side_by_side(
                         vec![event_time_and_kind(event)],
-                        20,
-                        wrap_paragraph(&event.line.text, PLAIN_STYLE, width - 21),
+                        EVENT_TIME_AND_KIND_WIDTH,
+                        wrap_paragraph(&event.line.text, PLAIN_STYLE, width - EVENT_TIME_AND_KIND_WIDTH - 1),
                     )
                 };
                 indent(1, renderer.events_newest_first().flat_map(event_lines).collect())
             }
             (TopView::Clusters, Some(_)) => {
+                // Keep the selected row visible, between the title row and the scroll hint.
                 self.scroll_offset = (self.selected_index(daemon_data) + 3).saturating_sub(rows);
                 return clusters_view(daemon_data, self.selected_index(daemon_data), now, width);
             }
@@ -337,7 +344,7 @@ fn findings_view(renderer: &ClusterRenderer<'_>) -> Vec<StyledLine> {
     };
     let mut lines: Vec<StyledLine> = status_screen::render_explain_screen(
         renderer.cluster_state,
-        &no_repair_and_pending_approval_notices(renderer.cluster_state),
+        &render_daemon_notices(renderer.cluster_state),
         renderer.command_prefix,
         usize::MAX,
     )
@@ -376,7 +383,7 @@ fn clusters_view(daemon_data: &TopDaemonData, selected: usize, now: Instant, wid
         let name = styled_line(&state.cluster, if index == selected { BOLD_REVERSED_STYLE } else { BOLD });
         let duration =
             styled_line(daemon_data.time_in_current_state(state, now).map(format_seconds).unwrap_or_default(), BOLD);
-        // The cause of a risk does not name the risk.
+        // For a risk, the cause alone would not say what is at risk, so show the state description.
         let cause = match &state.headline.cause_description {
             Some(cause) if state.headline.health_level != HealthLevel::Risk => cause,
             _ => &state.headline.state_description,

@@ -202,7 +202,8 @@ pub(super) fn format_stopwatch(duration: Duration) -> String {
 /// The digits and colons of a [`format_stopwatch`], three rows high.
 pub(super) fn render_large_digits(text: &str, style: Style) -> Vec<StyledLine> {
     let row = |glyphs: &[&str; 11]| {
-        let glyph = |letter: char| [glyphs[letter.to_digit(10).unwrap_or(10) as usize], " "];
+        let colon_index = 10;
+        let glyph = |letter: char| [glyphs[letter.to_digit(10).unwrap_or(colon_index) as usize], " "];
         styled_line(text.chars().flat_map(glyph).collect::<String>(), style)
     };
     LARGE_DIGITS.iter().map(row).collect()

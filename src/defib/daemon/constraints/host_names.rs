@@ -87,7 +87,8 @@ fn pin_and_replace_host_name(mut nodes: Vec<&mut KnownNode>, node: &str, identit
     }
     let has_reported =
         |entry: &KnownNode| entry.host_name.as_ref().is_some_and(|name| identity.has_hostname_of_node(name));
-    // The configuration comes first: an operator accepts another machine by giving the node its host name.
+    // A match with a node name takes precedence over a stored host name. That is how an operator accepts a replacement
+    // machine: by naming the node after its host name.
     let index_by_node_name = nodes.iter().position(|entry| identity.has_hostname_of_node(&entry.node_name));
     let known_index = index_by_node_name.or_else(|| nodes.iter().position(|entry| has_reported(entry)));
     let index_without_host_name =
@@ -138,9 +139,9 @@ mod tests {
         assert!(!config.journal_dir.exists());
 
         let with_host_name = |machine| KnownNode { host_name: Some("talos-7f1".to_owned()), ..machine };
-        let watched = Some((0, configured_machines(&config.clusters[0]).map(with_host_name).collect()));
+        let configured = Some((0, configured_machines(&config.clusters[0]).map(with_host_name).collect()));
         let journal = Journal::open(&config.journal_dir, UnixMs(0)).unwrap().journal;
-        journal.append(WriteBatch { timestamp_and_configured_nodes: watched, ..WriteBatch::default() }, drop);
+        journal.append(WriteBatch { timestamp_and_configured_nodes: configured, ..WriteBatch::default() }, drop);
         drop(journal);
         assert_eq!(map_host_names_to_nodes(&config, &observe("talos-7f1")), observe("cp1"));
         assert_eq!(map_host_names_to_nodes(&config, &observe("talos-000")), observe("talos-000"));

@@ -63,11 +63,11 @@ impl<Backend: ClusterBackend> EngineDriver<DaemonEngineIo<Backend>> {
         }
         let batch = pauses_and_limits.transfer_pauses_and_limits(&renames, now);
         self.io.append_to_journal(batch);
-        // A cluster that is still monitored only passed its pauses and limits on, and inherited none.
+        // Any other cluster that is still monitored was only the source of a transfer, so its own state is unchanged.
         let inherits_state = |id: &&ClusterId| *id == cluster || self.cluster_status(id).is_none();
         let clusters_inheriting_state = renames.affected_clusters().filter(inherits_state).cloned().collect();
-        let clusters_with_new_addresses = BTreeSet::new();
-        self.apply_settings(&settings(), (&clusters_with_new_addresses, &clusters_inheriting_state), now);
+        let readdressed_clusters = BTreeSet::new();
+        self.apply_settings(&settings(), &readdressed_clusters, &clusters_inheriting_state, now);
     }
 }
 
@@ -130,14 +130,10 @@ mod tests {
             let settings = engine_settings_from_config::engine_settings(&config, Vec::new());
             let saved = pauses_and_limits.saved_state_at(clock.now()).clone();
             let hub = Arc::new(StatusHub::new(clock, status_hub_settings(&config, &settings, None)).0);
-            let journal = (Ok(Arc::new(journal.unwrap())), mpsc::channel(1).0);
-            let io = DaemonEngineIo::new(
-                journal,
-                NoopBackend,
-                (hub, std::sync::mpsc::sync_channel(0).0),
-                None,
-                pauses_and_limits,
-            );
+            let journal = Ok(Arc::new(journal.unwrap()));
+            let (ack_tx, _) = mpsc::channel(1);
+            let (printer_tx, _) = std::sync::mpsc::sync_channel(0);
+            let io = DaemonEngineIo::new(journal, ack_tx, NoopBackend, hub, printer_tx, None, pauses_and_limits);
             io.append_to_journal(configured_machines_batch);
             TestDaemon { driver: EngineDriver::new(&settings, &saved, clock.now(), io), config, clock }
         }

@@ -11,6 +11,7 @@ use defib_node_logs::ReceivedLogsRoot;
 /// Moves the directories. A failure is logged and deletes nothing.
 pub(in crate::daemon) fn move_renamed_log_dirs(log_dir: &ReceivedLogsRoot, renames: &RenamesRecordBody) {
     let cluster_dir = |parent: &str, cluster: &str| {
+        // Names are escaped in paths, so take the cluster's directory name from the path of an arbitrary node.
         let node = log_dir.node_log(cluster, "node");
         Some(log_dir.as_ref().join(parent).join(node.as_ref().parent()?.file_name()?))
     };
@@ -84,7 +85,9 @@ mod tests {
         };
         let before = [["a", "x", "1"], ["b", "y", "2"]];
         let after = [["b", "z", "1"], ["a", "y", "2"]];
-        move_renamed_log_dirs(&log_dir, &detect_renames(&before.map(machine), &after.map(machine), 0).0);
+        let highest_run_number = 0;
+        let (renames, _) = detect_renames(&before.map(machine), &after.map(machine), highest_run_number);
+        move_renamed_log_dirs(&log_dir, &renames);
         for (from, to) in moves {
             assert_eq!(fs::read_to_string(path(to)).unwrap(), from);
             assert!(!path(from).exists(), "{from}");

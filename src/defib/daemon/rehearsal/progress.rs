@@ -30,6 +30,7 @@ const MIN_SLEEP: Duration = Duration::from_millis(2);
 
 pub(super) struct RehearsalProgress {
     scenario: Scenario,
+    /// Virtual seconds per real second. `None` means as fast as possible.
     speed: Option<f64>,
     /// An operator is watching, and needs time to approve a run.
     is_interactive: bool,
@@ -53,7 +54,7 @@ pub(super) struct RehearsalProgress {
 
 impl RehearsalProgress {
     pub(super) fn new(rehearsal: &RehearsalConfig) -> RehearsalProgress {
-        // Messages about the end are sent half a minute after the findings have closed.
+        // Run longer with receivers, because the recovery notification is sent half a minute after the findings close.
         let steady_period = if rehearsal.notification_receivers.is_empty() { STEADY_PERIOD } else { STEADY_PERIOD * 2 };
         RehearsalProgress {
             steady_period,
@@ -96,7 +97,7 @@ impl RehearsalProgress {
     }
 
     /// Records the first check whose result has been unknown for [`MIN_REPORTED_MONITORING_GAP`].
-    fn track_monitoring_gap(&mut self, status: &ClusterStatus, now: MonotonicTime) {
+    pub(super) fn track_monitoring_gap(&mut self, status: &ClusterStatus, now: MonotonicTime) {
         if self.first_monitoring_gap.is_some() {
             return;
         }
@@ -113,9 +114,8 @@ impl RehearsalProgress {
         }
     }
 
-    /// Updates the progress from the engine's status. Returns the ID of a run that was just proposed.
+    /// Returns the ID of a run that has just started to wait for an operator's approval.
     pub(super) fn detect_new_proposal(&mut self, status: &ClusterStatus, now: MonotonicTime) -> Option<String> {
-        self.track_monitoring_gap(status, now);
         let proposed = status.proposed_run.as_ref().map(|proposal| &proposal.run_id);
         if proposed == self.proposed_run_id.as_ref() {
             return None;
