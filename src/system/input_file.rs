@@ -53,6 +53,7 @@ pub fn read_with_size_limit(path: &Path, max_bytes: u64) -> Result<Vec<u8>> {
 /// # Errors
 /// The valid text before the first invalid byte.
 pub fn decode_utf8_or_utf16(bytes: &[u8]) -> std::result::Result<String, String> {
+    // UTF-16 starts with a byte order mark, or with ASCII characters in which every other byte is zero.
     let decode_unit: Option<fn([u8; 2]) -> u16> = match bytes {
         [0xff, 0xfe, ..] | [1..=0x7f, 0, 1..=0x7f, 0, ..] => Some(u16::from_le_bytes),
         [0xfe, 0xff, ..] | [0, 1..=0x7f, 0, 1..=0x7f, ..] => Some(u16::from_be_bytes),
@@ -87,7 +88,7 @@ pub fn is_sops_encrypted(text: &str) -> bool {
     text.contains("ENC[AES256_GCM,")
 }
 
-/// Reads the trimmed first line of a file. For a manually written line, see [`crate::secret`].
+/// Reads the trimmed first line of a file. [`crate::secret`] also detects copy-and-paste mistakes.
 ///
 /// # Errors
 /// As [`read_with_size_limit`]; or the first line is not text, too long, or empty.

@@ -55,7 +55,7 @@ pub enum SecretError {
 const HEADER_PREFIXES: [&str; 4] = ["Authorization:", "Bearer ", "Basic ", "PVEAPIToken="];
 /// A lowercase name counts as a variable name only if it contains one of these words.
 const VARIABLE_KEYWORDS: [&str; 5] = ["token", "secret", "key", "password", "url"];
-/// A random secret may begin with a capital or two and an equals sign.
+/// A shorter name does not count, because a random secret such as `K=8f!a` may look like an assignment.
 const MIN_VARIABLE_NAME_BYTES: usize = 3;
 
 /// Returns the trimmed first line of the file.
@@ -80,7 +80,8 @@ fn find_error(line: &str, kind: SecretKind) -> Option<SecretError> {
     let is_invalid = |c: char| {
         c.is_control() || input_file::is_invisible_character(c) || kind == SecretKind::HttpHeaderToken && !c.is_ascii()
     };
-    if line.starts_with(|c| ('\u{2500}'..='\u{257f}').contains(&c)) || line.starts_with("+---") {
+    let is_box_drawing = |c: char| ('\u{2500}'..='\u{257f}').contains(&c);
+    if line.starts_with(is_box_drawing) || line.starts_with("+---") {
         Some(SecretError::Table)
     } else if line.starts_with("# ") {
         Some(SecretError::Comment)

@@ -49,7 +49,7 @@ struct SubsystemFailure {
 }
 
 impl SubsystemFailure {
-    /// Returns whether the failure affects this cluster. Receivers and `metrics-listen` serve all clusters.
+    /// Returns whether the failure affects this cluster. Only the API fallback belongs to a single cluster.
     fn affects(&self, cluster: &str) -> bool {
         !matches!(self.kind, SubsystemKind::ApiFallback | SubsystemKind::FallbackKubeconfig) || self.name == cluster
     }

@@ -40,6 +40,7 @@ struct ClockSample {
 impl ClockSample {
     /// Returns the state after sampling at `now`.
     fn advance(self, now: std::time::Instant) -> ClockSample {
+        // Time counts only until the next heartbeat was due, unless the heartbeat has stopped for good.
         let counted_until = |beat: std::time::Instant| {
             let is_running = now.saturating_duration_since(beat) < HEARTBEAT_LOST_AFTER;
             if is_running { now.min(beat + HEARTBEAT_INTERVAL + TIMER_SLACK) } else { now }
@@ -142,7 +143,7 @@ pub fn timeout_at<F: Future>(
     deadline: TimeoutInstant,
     future: F,
 ) -> impl Future<Output = Result<F::Output, TimeoutError>> {
-    // Boxed: waits are nested, and each would store its inner ones twice.
+    // Boxed to keep futures small: an async block stores a captured future twice, and timeouts are often nested.
     let mut future = Box::pin(future);
     async move {
         tokio::select! {
