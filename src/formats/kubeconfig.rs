@@ -79,7 +79,8 @@ pub fn list_contexts(root: &YamlNode) -> impl Iterator<Item = (&str, Option<&str
 
 /// Returns the first key whose value kubectl has redacted. A token is irrelevant if there is a certificate.
 fn find_redacted(context: &KubeconfigContext<'_>) -> Option<(&'static str, yaml::SourcePosition)> {
-    if let Some(found) = find_placeholder(context.cluster.1, "certificate-authority-data") {
+    let (_, cluster) = context.cluster;
+    if let Some(found) = find_placeholder(cluster, "certificate-authority-data") {
         return Some(found);
     }
     let (_, user) = context.user?;

@@ -10,6 +10,8 @@ use defib_system::input_file;
 
 const BEGIN: &str = "-----BEGIN ";
 const DASHES: &str = "-----";
+/// The first byte of a DER certificate or key.
+const DER_SEQUENCE_TAG: u8 = 0x30;
 
 /// One PEM block. May hold a key, so it is never printed.
 pub struct PemBlock {
@@ -46,7 +48,7 @@ pub enum PemError {
 /// # Errors
 /// [`PemError`]: there is no block, or a block is broken.
 pub fn parse_blocks(text: &[u8]) -> Result<Vec<PemBlock>, PemError> {
-    let is_der = text.starts_with(&[0x30]) && std::str::from_utf8(text).is_err();
+    let is_der = text.starts_with(&[DER_SEQUENCE_TAG]) && std::str::from_utf8(text).is_err();
     let text = unwrap_encodings(text);
     let mut blocks = Vec::new();
     let mut rest = text.as_str();
@@ -87,7 +89,8 @@ fn parse_block(label: &str, body: &str) -> Result<PemBlock, PemError> {
 
 /// Removes the encodings that other tools added.
 fn unwrap_encodings(bytes: &[u8]) -> String {
-    // Text between the blocks may be in any encoding. UTF-16 contains zeros and may end with a stray byte.
+    // If decoding fails, zero bytes indicate UTF-16 with a stray byte at the end, so keep the part that was decoded.
+    // Otherwise assume that only the text between the blocks is not UTF-8.
     let lossy = |valid_prefix: String| {
         if bytes.contains(&0) && valid_prefix.contains(BEGIN) {
             valid_prefix

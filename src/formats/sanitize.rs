@@ -61,9 +61,10 @@ fn is_printable(c: char) -> bool {
     if c.is_ascii() {
         return !c.is_ascii_control() || matches!(c, '\n' | '\t');
     }
+    // Uses the table of `str::escape_debug`, which leaves a printable character as it is. That method escapes a
+    // combining accent at the start of a string, so `c` is tested after a letter.
     let mut pair = [b'a', 0, 0, 0, 0];
     let end = 1 + c.encode_utf8(&mut pair[1..]).len();
-    // Uses the standard library's own table. An accent after a letter belongs to that letter, and is printed.
     std::str::from_utf8(&pair[..end]).is_ok_and(|pair| pair.escape_debug().nth(2).is_none())
 }
 

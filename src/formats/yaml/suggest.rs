@@ -29,7 +29,7 @@ pub fn unknown_value_message(input: &str, candidates: &[&str]) -> String {
     suggest_or_list_candidates(input, candidates, "expected one of")
 }
 
-/// How many letters must be inserted, removed, replaced, or swapped with their neighbour.
+/// How many letters must be inserted, removed, replaced, or swapped with their neighbor.
 fn edit_distance(a: &str, b: &str) -> usize {
     let a: Vec<char> = a.chars().take(MAX_CHARS).collect();
     let b: Vec<char> = b.chars().take(MAX_CHARS).collect();
