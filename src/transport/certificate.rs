@@ -33,7 +33,7 @@ const MAX_ATTRIBUTE_VALUES: usize = 16;
 
 /// The end of a certificate's validity. None if the bytes are not a certificate.
 pub fn not_after(certificate: &[u8]) -> Option<SystemTime> {
-    Some(validity_period(certificate)?.1)
+    validity_period(certificate).map(|(_, not_after)| not_after)
 }
 
 /// Converts a certificate time to the engine's representation. `None` before 1970.

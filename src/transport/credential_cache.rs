@@ -3,8 +3,8 @@
 //! A credential is cached for [`CREDENTIAL_TTL`]. After that, the next caller starts a reload and waits for it only
 //! briefly. If the disk hangs or the files are unusable (most likely a half-finished rotation), the previous credential
 //! stays in use until its certificate expires, and the credentials probe reports the problem. Each credential has at
-//! most one reader thread, however long it hangs, and that thread does not block process exit. File contents are parsed
-//! in `tls` and `talos`.
+//! most one reader thread, however long it hangs, and that thread does not block process exit. Each
+//! [`CredentialSource`] parses its own files.
 
 use std::fmt::Debug;
 use std::path::PathBuf;
@@ -223,6 +223,7 @@ impl CredentialCache {
     /// Starts a read unless one is in progress, and returns its start time.
     fn start_read(&self, now: Instant) -> Result<Instant, ProbeError> {
         let mut started_at = None;
+        // Returning false updates the state without waking the callers that wait for a result.
         self.state.send_if_modified(|state| {
             started_at = state.reading_since;
             state.reading_since = Some(started_at.unwrap_or(now));

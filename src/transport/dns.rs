@@ -52,6 +52,7 @@ pub async fn dial_first_reachable(addresses: &[SocketAddr], deadline: TimeoutIns
         if let Some(address) = untried.next() {
             attempts.spawn(dial(*address, deadline));
         }
+        // After the last address, wait beyond the deadline, so that the attempts report their own timeouts.
         let next_at =
             if untried.len() == 0 { deadline + NEXT_ADDRESS_AFTER } else { TimeoutInstant::now() + NEXT_ADDRESS_AFTER };
         match timeout_at(next_at, attempts.join_next()).await {

@@ -96,7 +96,8 @@ mod tests {
 
     #[test]
     fn local_descriptor_exhaustion_is_not_a_server_failure() {
-        let error = Error::from_raw_os_error(24);
+        const EMFILE: i32 = 24;
+        let error = Error::from_raw_os_error(EMFILE);
         assert!(matches!(probe_error_from_io(&error, TimeoutStage::Connect), ProbeError::ServerStateUnknown(_)));
     }
 }

@@ -139,22 +139,23 @@ impl ProxyClient {
         deadline: TimeoutInstant,
     ) -> Result<BoxedStream, ProbeError> {
         let mut tunnel = std::pin::pin!(self.open_tunnel(target, tls_config, deadline));
-        let test_proxy = || self.reaches_other_host(target.0, tls_config, deadline);
+        let (host, _) = target;
+        let test_proxy = || self.reaches_other_host(host, tls_config, deadline);
         let delayed_test = async {
             tokio::time::sleep(PROXY_TEST_DELAY).await;
             test_proxy().await
         };
-        let (result, has_passed_test) = tokio::select! {
+        let (result, passed_delayed_test) = tokio::select! {
             result = &mut tunnel => (result, false),
-            has_passed = delayed_test => (tunnel.await, has_passed),
+            is_working = delayed_test => (tunnel.await, is_working),
         };
         let error = match result {
             Ok(stream) => return Ok(stream),
             Err(error) => error,
         };
-        if error.may_be_caused_by_target() && (has_passed_test || test_proxy().await) {
-            // An HTTP proxy has no status for a closed port, but reports one without delay.
-            let is_refused = !has_passed_test && matches!(error, TunnelError::HttpStatus(500 | 502 | 503));
+        if error.may_be_caused_by_target() && (passed_delayed_test || test_proxy().await) {
+            // HTTP has no status for a closed port. But a proxy reports one at once, before the delayed test runs.
+            let is_refused = !passed_delayed_test && matches!(error, TunnelError::HttpStatus(500 | 502 | 503));
             let failure = if is_refused { ProbeFailure::ConnectionRefused } else { ProbeFailure::Unreachable };
             return Err(failure.into());
         }

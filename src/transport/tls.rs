@@ -36,7 +36,7 @@ pub use errors::{
 pub use pem_source::PemSource;
 
 /// Maximum size of a PEM file.
-const PEM_BYTES_MAX: u64 = 1024 * 1024;
+const MAX_PEM_BYTES: u64 = 1024 * 1024;
 
 /// Why a TLS credential is unusable. The problem is always local to defib.
 #[derive(Debug, thiserror::Error)]
@@ -45,7 +45,7 @@ pub enum TlsCredentialError {
     #[error("cannot read {}", .file.display())]
     Read { file: PathBuf, source: std::io::Error },
     /// The file is larger than any such file should be.
-    #[error("{} is larger than {} KiB", .0.display(), PEM_BYTES_MAX / 1024)]
+    #[error("{} is larger than {} KiB", .0.display(), MAX_PEM_BYTES / 1024)]
     TooLarge(PathBuf),
     /// The file has no PEM block.
     #[error("{} is not a PEM file", .0.display())]

@@ -14,7 +14,7 @@ use x509_parser::asn1_rs::{Any, FromDer, Oid, Tag};
 use crate::certificate::public_key;
 
 /// At most this many keys of one file are tried.
-const KEYS_MAX: usize = 16;
+const MAX_KEYS: usize = 16;
 
 /// Why there is no usable certificate and key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub(super) fn match_key_pair(
     blocks: Vec<PemBlock>,
 ) -> Result<CertifiedKey, KeyPairError> {
     let mut last_error = KeyPairError::NoKey;
-    for block in blocks.into_iter().filter(|block| block.label.ends_with("PRIVATE KEY")).take(KEYS_MAX) {
+    for block in blocks.into_iter().filter(|block| block.label.ends_with("PRIVATE KEY")).take(MAX_KEYS) {
         let key = match parse_key(block) {
             Ok(key) => key,
             Err(error) => {

@@ -8,7 +8,7 @@ use defib_system::input_file;
 use defib_system::input_file::FileMtimeAndSize;
 use rustls::pki_types::CertificateDer;
 
-use super::{PEM_BYTES_MAX, TlsCredentialError};
+use super::{MAX_PEM_BYTES, TlsCredentialError};
 use crate::certificate;
 
 /// The source of one PEM text.
@@ -45,9 +45,9 @@ impl PemSource {
             PemSource::Inline(_, text) => return Ok(text.clone()),
             PemSource::File(file) => file.clone(),
         };
-        match input_file::read_with_size_limit(&file, PEM_BYTES_MAX) {
+        match input_file::read_with_size_limit(&file, MAX_PEM_BYTES) {
             Err(source) => Err(TlsCredentialError::Read { file, source }),
-            Ok(bytes) if bytes.len() as u64 > PEM_BYTES_MAX => Err(TlsCredentialError::TooLarge(file)),
+            Ok(bytes) if bytes.len() as u64 > MAX_PEM_BYTES => Err(TlsCredentialError::TooLarge(file)),
             Ok(bytes) => Ok(bytes),
         }
     }
