@@ -44,7 +44,7 @@ pub use headline::{
     next_steps_for_finding,
 };
 pub(crate) use headline::{
-    UNKNOWN_IMPACT_TEXT, cause_heading_and_detail, is_symptom_only_finding, is_within_debounce_delay,
+    UNKNOWN_IMPACT_TEXT, cause_heading_and_detail, is_top_level_symptom, is_within_debounce_delay,
 };
 pub use health_level::HealthLevel;
 pub use missing_credentials::{MissingCredential, describe_missing_access, missing_credentials};
@@ -69,6 +69,9 @@ pub const API_VERSION: u32 = 1;
 
 /// The notice shown with all output about a simulated cluster.
 pub const SIMULATION_NOTICE: &str = "SIMULATION: this is a rehearsal, not a real cluster";
+
+/// The scope of a finding about the whole cluster. Any other scope is a node name.
+pub(crate) const CLUSTER_SCOPE: &str = "cluster";
 
 /// Identifies a finding by its name and its scope: a node, or `cluster`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]

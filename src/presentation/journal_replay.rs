@@ -33,6 +33,13 @@ pub struct RecordSeqAndTime {
     pub at_ms: i64,
 }
 
+impl RecordSeqAndTime {
+    /// Returns the position of a record that has no sequence number yet.
+    pub(crate) fn unsaved(at_ms: i64) -> RecordSeqAndTime {
+        RecordSeqAndTime { seq: 0, at_ms }
+    }
+}
+
 impl From<&RecordRow> for RecordSeqAndTime {
     fn from(row: &RecordRow) -> RecordSeqAndTime {
         RecordSeqAndTime { seq: row.seq, at_ms: row.at_ms }
@@ -103,15 +110,29 @@ pub struct ClusterHistory {
     pub runs: Vec<RunHistory>,
 }
 
-/// A run, from its decision to its end.
+/// A playbook run, from its start to its end.
 #[derive(Debug)]
 pub struct RunHistory {
+    /// The record that started the run.
     pub decision: WithSeqAndTime<RunStartingBody>,
     /// Its actions and their outcomes.
     pub step_outcomes: Vec<WithSeqAndTime<StepOutcomeBody>>,
     /// `None` if the run is in progress or was interrupted.
     pub result: Option<WithSeqAndTime<record_body::RunEndBody>>,
     pub(crate) repair_regression: Option<WithSeqAndTime<PostStepRegressionBody>>,
+}
+
+impl RunHistory {
+    /// Returns the record that started the run.
+    pub fn start(&self) -> &RunStartingBody {
+        let (_, start) = &self.decision;
+        start
+    }
+
+    pub(crate) fn start_position(&self) -> RecordSeqAndTime {
+        let (position, _) = &self.decision;
+        *position
+    }
 }
 
 impl JournalHistory {
@@ -133,7 +154,7 @@ impl JournalHistory {
         let mut now_ms = i64::MIN;
         while let Some(row) = rows.next() {
             if let RecordBody::ProcessStart(start) = &row.body {
-                // Only the liveness timestamp shows how long a killed process ran after its last record.
+                // A killed process writes no exit record, so assume that it ran until its last heartbeat.
                 history.mark_stopped();
                 on_change(
                     &history,
@@ -397,7 +418,7 @@ impl ClusterHistory {
     }
 
     fn run_mut(&mut self, id: &str) -> Option<&mut RunHistory> {
-        self.runs.iter_mut().rfind(|run| run.decision.1.run_id == id)
+        self.runs.iter_mut().rfind(|run| run.start().run_id == id)
     }
 
     /// Returns the open findings whose rules this version knows.
@@ -429,8 +450,9 @@ impl ClusterHistory {
             && recorded.worst_incident.as_deref() == Some(incident)
         {
             let root = FindingKeyJson::from(recorded.root_cause.as_ref()?);
-            // Just before defib detects that it is isolated, it sees an outage. Isolation must not rank above that.
-            let level = if root.finding == state::DEFIB_ISOLATED_FINDING {
+            // defib sees an outage just before it detects that its own network is down. Both get the same level, so
+            // that the network failure can replace that outage as the root cause.
+            let level = if root.finding == state::OWN_NETWORK_DOWN_FINDING {
                 Some(HealthLevel::Outage)
             } else {
                 HealthLevel::from_name(&recorded.health_level)

@@ -192,7 +192,7 @@ fn record_observation(observation: &Observation) {
     {
         gauge!(PROBE_DURATION, "cluster" => cluster.clone(), "target" => target.clone(), "kind" => kind).set(seconds);
     }
-    // Never both: a sum would count each probe twice.
+    // Publish only one of the two label sets. With both, a sum over the metric would count each probe twice.
     if is_high_cardinality_enabled() {
         counter!(PROBE_OUTCOME, "cluster" => cluster, "target" => target, "kind" => kind, "outcome" => outcome)
             .increment(1);
@@ -201,7 +201,7 @@ fn record_observation(observation: &Observation) {
     }
 }
 
-/// Records a histogram as individual series, because a gauge has the histogram's base name.
+/// Records a histogram as individual series, because the gauge [`PROBE_DURATION`] already has the histogram's name.
 fn record_latency(labels: &[(&'static str, String); 3], seconds: f64) {
     for (upper_bound, le) in DURATION_BUCKETS {
         let labels: Vec<_> = labels.iter().cloned().chain([("le", le.to_owned())]).collect();
@@ -247,10 +247,10 @@ struct PublishedGauges {
 }
 
 impl ClusterGauges {
-    /// Removes the clusters that are no longer watched. Prometheus would keep showing their last values, so each of
+    /// Removes the clusters that are no longer monitored. Prometheus would keep showing their last values, so each of
     /// their gauges is set to 0 first.
-    pub fn retain_clusters(&mut self, is_watched: impl Fn(&ClusterId) -> bool) {
-        let removed: Vec<ClusterId> = self.0.keys().filter(|cluster| !is_watched(cluster)).cloned().collect();
+    pub fn retain_clusters(&mut self, is_monitored: impl Fn(&ClusterId) -> bool) {
+        let removed: Vec<ClusterId> = self.0.keys().filter(|cluster| !is_monitored(cluster)).cloned().collect();
         for cluster in removed {
             self.update(&cluster, &ClusterStatus { is_journal_available: true, ..ClusterStatus::default() });
             for level in HealthLevel::ALL {

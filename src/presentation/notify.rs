@@ -59,15 +59,25 @@ pub use receiver::{
 };
 use tokio::sync::watch;
 
-use crate::api::{HealthLevel, MonitoredClusterInfo};
+use crate::api::MonitoredClusterInfo;
 use crate::journal_replay::{JournalHistory, RecordSeqAndTime};
-use crate::status_hub::StatusHub;
+use crate::status_hub::{ALL_CLUSTERS, StatusHub};
 
 /// How often the clusters' states are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The journal row kinds for earlier messages, renames, and events that may need a message. `heirs` is the stored name
-/// of a rename, and `harm` that of a regression after a repair.
-const JOURNAL_ROW_KINDS: [&str; 8] = ["notice", "delivered", "heirs", "decision", "outcome", "run", "harm", "incident"];
+/// If the main loop has not run for this long, a healthy status is stale, so no cluster is skipped as idle.
+const MAX_IDLE_LOOP_LAG: Duration = Duration::from_secs(5);
+/// The stored kinds of the journal rows for earlier messages, renames, and events that may need a message.
+const JOURNAL_ROW_KINDS: [&str; 8] = [
+    "notice",    // a notification
+    "delivered", // a receiver accepted a notification
+    "heirs",     // clusters or nodes were renamed
+    "decision",  // a run started
+    "outcome",   // a step ended
+    "run",       // a run ended
+    "harm",      // a regression after a repair
+    "incident",
+];
 /// Maximum number of rows read at startup.
 const MAX_ROWS: usize = 10_000;
 
@@ -103,8 +113,7 @@ async fn send_notifications(
     journal_dir: &Path,
 ) {
     // Everything up to now is read from the journal, together with the messages about it.
-    let all_clusters = "";
-    let mut last_revision = hub.latest_status_revision(all_clusters);
+    let mut last_revision = hub.latest_status_revision(ALL_CLUSTERS);
     let journal_rows = load_rows(journal, journal_dir).await;
     let now = hub.clock().now();
     let mut threads = NotificationThreads::default();
@@ -118,7 +127,7 @@ async fn send_notifications(
         let now = hub.clock().now();
         for (revision, record) in hub.records_after_revision(last_revision) {
             last_revision = revision;
-            threads.apply_row(RecordSeqAndTime { seq: 0, at_ms: record.at_ms }, &record.cluster, &record.body, now);
+            threads.apply_row(RecordSeqAndTime::unsaved(record.at_ms), &record.cluster, &record.body, now);
             if let RecordBody::ConfigReload(reload) = &record.body {
                 due.extend(threads.close_unmonitored(&reload.watched_clusters, now));
             }
@@ -146,6 +155,7 @@ async fn send_notifications(
         }
         due.extend(due_notifications(hub, threads, now, &[]));
         if !due.is_empty() {
+            // Also send what other clusters would report within seconds, so that it is grouped into one message.
             let events_to_send_early: Vec<NotificationEvent> =
                 due.iter().map(|notification| notification.event).collect();
             due.extend(due_notifications(hub, threads, now, &events_to_send_early));
@@ -195,7 +205,7 @@ fn monitored_cluster_names(hub: &StatusHub) -> Vec<String> {
     hub.settings().clusters.iter().map(|cluster| cluster.name.clone()).collect()
 }
 
-/// Returns the latest notification of each watched cluster with an open outage.
+/// Returns the latest notification of each monitored cluster with an open outage.
 fn unresolved_notifications(
     hub: &StatusHub,
     threads: &BTreeMap<String, ClusterNotificationState>,
@@ -216,9 +226,8 @@ fn due_notifications(
 ) -> Vec<NotificationBody> {
     let due = |cluster: &MonitoredClusterInfo| {
         let thread = threads.entry(cluster.name.clone()).or_default();
-        let level =
-            hub.latest_status(&cluster.name).1.map_or(HealthLevel::Unknown, |status| HealthLevel::from_status(&status));
-        let is_idle = thread.is_idle(level) && hub.time_since_main_loop_ran() <= POLL_INTERVAL * 10;
+        let is_idle =
+            thread.is_idle(hub.health_level(&cluster.name)) && hub.time_since_main_loop_ran() <= MAX_IDLE_LOOP_LAG;
         if is_idle {
             None
         } else {

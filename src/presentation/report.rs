@@ -19,6 +19,7 @@ use std::ops::RangeInclusive;
 use defib_engine::diagnosis;
 use defib_engine::finding::{Severity, StackLayer};
 use defib_journal::{RecordBody, RecordRow};
+pub(crate) use status_screen::finding_title_for_scopes;
 pub use status_screen::{finding_title, substitute_cli_invocation};
 pub use terminal_page::{TERMINAL_COLUMNS, count_terminal_rows, wrap_words};
 
@@ -26,7 +27,7 @@ use crate::api::{self, HealthLevel};
 
 /// Formats the root finding's `title` as a cause. If it is only a symptom, the cause is "not identified".
 fn cause_text(finding: &str, title: String) -> String {
-    if api::is_symptom_only_finding(finding) { format!("not identified (symptom: {title})") } else { title }
+    if api::is_top_level_symptom(finding) { format!("not identified (symptom: {title})") } else { title }
 }
 
 /// Returns the user impact that lasted longest at the worst health level, and the sequence number of its first record.
@@ -40,10 +41,9 @@ fn longest_lasting_impact(rows: &[RecordRow], period_ms: RangeInclusive<i64>) ->
     while let Some((row, state)) = states.next() {
         let until_ms = states.peek().map_or(*period_ms.end(), |(next, _)| next.at_ms);
         if let Some(impact) = &state.impact {
-            durations
-                .entry((HealthLevel::from_name(&state.health_level), impact.as_str()))
-                .or_insert((0, row.seq))
-                .0 += until_ms - row.at_ms;
+            let level = HealthLevel::from_name(&state.health_level);
+            let (total_ms, _) = durations.entry((level, impact.as_str())).or_insert((0_i64, row.seq));
+            *total_ms += until_ms - row.at_ms;
         }
     }
     durations.into_iter().max_by_key(|((level, _), (ms, _))| (*level, *ms)).map(|((_, text), (_, seq))| (text, seq))

@@ -22,6 +22,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
 use crate::api::{self, ClusterStateJson, HealthLevel, MonitoredClusterInfo};
 
+/// The cluster name that selects every cluster in [`StatusHub::latest_status_revision`].
+pub(crate) const ALL_CLUSTERS: &str = "";
 /// Number of records buffered for streaming readers. Older ones are in the journal.
 const MAX_RECORDS: usize = 500;
 /// Capacity of the command queue.
@@ -103,7 +105,9 @@ pub struct StatusHub {
 
 #[derive(Debug, Default)]
 struct PublishedState {
+    /// Each cluster's newest status, with its revision.
     statuses: BTreeMap<String, (u64, Arc<ClusterStatus>)>,
+    /// The recent records, each with its revision.
     records: VecDeque<(u64, Arc<UnsavedRecord>)>,
     /// The outages for which notifications were sent, by cluster.
     notified_outages: BTreeMap<String, NotifiedOutage>,
@@ -235,6 +239,12 @@ impl StatusHub {
         published.statuses.get(cluster).map_or((0, None), |(revision, status)| (*revision, Some(Arc::clone(status))))
     }
 
+    /// Returns the level of the newest status, or `Unknown` if there is none yet.
+    pub(crate) fn health_level(&self, cluster: &str) -> HealthLevel {
+        let (_, status) = self.latest_status(cluster);
+        status.as_deref().map_or(HealthLevel::Unknown, HealthLevel::from_status)
+    }
+
     /// The state of a monitored cluster, in the form that readers get.
     pub fn cluster_state(&self, cluster: &MonitoredClusterInfo) -> ClusterStateJson {
         let now = self.clock.now();
@@ -251,7 +261,8 @@ impl StatusHub {
             evaluation_age_ms,
             now: now.monotonic,
         };
-        let mut state = api::build_cluster_state(state_context, self.latest_status(&cluster.name).1.as_deref());
+        let (_, status) = self.latest_status(&cluster.name);
+        let mut state = api::build_cluster_state(state_context, status.as_deref());
         if !matches!(state.headline.health_level, HealthLevel::Healthy | HealthLevel::Risk) {
             state.outage_ack = self
                 .lock_published()
@@ -316,28 +327,28 @@ impl StatusHub {
 
     /// Whether the state of every cluster is known.
     pub fn all_cluster_states_known(&self) -> bool {
-        let known = |name: &str| {
-            self.latest_status(name).1.is_some_and(|status| HealthLevel::from_status(&status) != HealthLevel::Unknown)
-        };
-        self.settings().clusters.iter().all(|cluster| known(&cluster.name))
+        self.settings().clusters.iter().all(|cluster| self.health_level(&cluster.name) != HealthLevel::Unknown)
     }
 
     /// Returns the state of the worst cluster on one line: `prod (Outage): The Kubernetes API is down.`
     pub fn worst_cluster_state_line(&self) -> String {
         let settings = self.settings();
-        let latest = settings.clusters.iter().map(|cluster| (cluster, self.latest_status(&cluster.name).1));
-        let level = |status: &Option<Arc<ClusterStatus>>| {
-            status.as_deref().map_or(HealthLevel::Unknown, HealthLevel::from_status)
-        };
-        let worst = latest.rev().max_by_key(|(_, status)| level(status).urgency_rank());
-        let Some((cluster, status)) = worst else { return String::new() };
+        // `max_by_key` returns the last of equals, so reverse to get the first in the configuration.
+        let worst =
+            settings.clusters.iter().rev().max_by_key(|cluster| self.health_level(&cluster.name).urgency_rank());
+        let Some(cluster) = worst else { return String::new() };
+        let (_, status) = self.latest_status(&cluster.name);
         let headline = api::build_headline(cluster.with_operating_mode(settings.mode), status.as_deref());
         format!("{} ({}): {}", cluster.name, headline.health_level.display_name(), headline.state_description)
     }
 
-    /// The newest revision of a cluster's status, or of everything if `cluster` is empty.
+    /// The newest revision of a cluster's status, or of all statuses and records for [`ALL_CLUSTERS`].
     pub fn latest_status_revision(&self, cluster: &str) -> u64 {
-        if cluster.is_empty() { *self.revision_tx.borrow() } else { self.latest_status(cluster).0 }
+        if cluster == ALL_CLUSTERS {
+            return *self.revision_tx.borrow();
+        }
+        let (revision, _) = self.latest_status(cluster);
+        revision
     }
 
     /// The records after this revision, each with its own revision, the oldest first.
@@ -420,9 +431,9 @@ mod tests {
     #[test]
     fn readers_get_latest_status_and_resume_from_revision() {
         let (hub, _commands_rx) = test_hub();
-        assert_eq!((hub.latest_status_revision(""), hub.latest_status("prod").0), (0, 0));
+        assert_eq!((hub.latest_status_revision(ALL_CLUSTERS), hub.latest_status("prod").0), (0, 0));
         hub.publish_status("prod", &ClusterStatus::default());
-        let revision = hub.latest_status_revision("");
+        let revision = hub.latest_status_revision(ALL_CLUSTERS);
         for number in 0..MAX_RECORDS + 5 {
             hub.publish_record(&engine_output_to_rows::new_daemon_wide_record(
                 RecordBody::ShuttingDown(TextBody { text: number.to_string() }),

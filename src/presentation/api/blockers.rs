@@ -28,7 +28,7 @@ pub(super) fn playbooks_closest_to_running_first(
             ..converted
         }
     };
-    // When a cause ends, its consequences end, too.
+    // A playbook for a cause ranks above one for its consequence, because repairing the cause ends both.
     let is_consequence = |decision: &PlaybookDecision| {
         status
             .findings
@@ -119,6 +119,7 @@ fn blocker_cause(blocker: &BlockerJson, no_quorum: bool) -> &str {
             ETCD_QUORUM_LOST_FINDING
         }
         UnblockConditionJson::ProbeSucceeds { probe } | UnblockConditionJson::ProbeConfigured { probe } => {
+            // Probe names start with their source, as in `etcd.status`.
             probe.split('.').next().unwrap_or(probe)
         }
         _ => &blocker.safety_check_name,

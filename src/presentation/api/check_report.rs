@@ -70,7 +70,7 @@ pub fn build_check_report(
         journal_writable: false,
         ..build_cluster_state(state_context, Some(status))
     };
-    // A check prints its own follow-up command.
+    // Drop the step that suggests `defib recover`, because the check screen ends with its own next command.
     state.headline.next_steps.retain(|step| !step.starts_with(super::RECOVER_SUGGESTION_PREFIX));
     state.headline.current_activity_text = headline::describe_one_off_check_activity(cluster_and_mode, status);
     state.headline.activity_sentences.clear();

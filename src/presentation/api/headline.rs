@@ -10,8 +10,8 @@ mod state_sentence;
 use activity::describe_defib_activity;
 pub(super) use activity::{describe_one_off_check_activity, describe_run_phase};
 pub use cause::CauseConfidence;
-pub(crate) use cause::{cause_heading_and_detail, is_symptom_only_finding, is_within_debounce_delay};
-use cause::{cause_text, describe_cause};
+pub(crate) use cause::{cause_heading_and_detail, is_top_level_symptom, is_within_debounce_delay};
+use cause::{cause_text, describe_cause, describe_risk};
 use defib_engine::diagnosis::{self, Component, DiagnosisRule, FailureMode};
 use defib_engine::finding::{FindingKey, Severity};
 use defib_engine::incident::Incident;
@@ -152,42 +152,29 @@ const MAX_OTHER_PROBLEMS: usize = 2;
 
 /// Builds a cluster's headline. `status` is `None` if the cluster has not been evaluated yet.
 pub fn build_headline(context: ClusterWithOperatingMode<'_>, status: Option<&ClusterStatus>) -> ClusterHeadline {
-    let Some(status) = status else {
-        return ClusterHeadline {
-            health_level: HealthLevel::Unknown,
-            state_description: "Waiting for the first probe results.".to_owned(),
-            headline_text_parts: None,
-            impact: None,
-            since_ms: None,
-            recent_outage: None,
-            unconfirmed_fault: None,
-            cause_description: None,
-            cause_text_parts: None,
-            cause_confidence: None,
-            recent_changes: None,
-            current_activity_text: "is monitoring the cluster.".to_owned(),
-            activity_sentences: vec!["defib is monitoring the cluster.".to_owned()],
-            other_problems: Vec::new(),
-            next_steps: Vec::new(),
-            owner_contact: context.cluster.owner_contact.clone(),
-            runbook: context.cluster.runbook.clone(),
-        };
-    };
+    let Some(status) = status else { return unevaluated_headline(context) };
     let health_level = HealthLevel::from_status(status);
-    let root = root_cause(status);
+    let risks = risk_findings_by_priority(status);
+    let top_risk = risks.first().copied();
+    // Without an incident, the top risk takes the place of the root cause.
+    let (root, cause) = match status.root_cause() {
+        Some(root) => (Some(root), describe_cause(status)),
+        None => (top_risk.map(|risk| &risk.key), top_risk.and_then(|risk| describe_risk(status, risk))),
+    };
     let other_problems = match root {
         Some(root) => independent_problems(status, root),
         None => Vec::new(),
     };
-    let (cause_text_parts, confidence) = describe_cause(status).unzip();
+    let (cause_text_parts, confidence) = cause.unzip();
     let problem_started_ms = problem_start_ms(health_level, status);
-    // The state dates from the end of the last outage. Changes made after the problem began are not suspects.
+    // A milder state that follows an outage begins when the outage ends. Recent changes still count back from the start
+    // of the problem, so that the repair is not listed as a possible trigger.
     let outage_ended_at = if health_level == HealthLevel::Outage {
         None
     } else {
         status.latest_outage.and_then(|outage| outage.ended_at)
     };
-    let description = describe_state(context, health_level, status);
+    let description = describe_state(context, health_level, status, &risks);
     let (current_activity_text, activity_sentences) = describe_defib_activity(context, status);
     ClusterHeadline {
         health_level,
@@ -214,8 +201,30 @@ pub fn build_headline(context: ClusterWithOperatingMode<'_>, status: Option<&Clu
         other_problems: other_problems
             .iter()
             .map(|keys| finding_title(keys))
-            .chain(describe_worker_fault(status))
+            .chain(describe_worker_fault(status, top_risk))
             .collect(),
+        owner_contact: context.cluster.owner_contact.clone(),
+        runbook: context.cluster.runbook.clone(),
+    }
+}
+
+fn unevaluated_headline(context: ClusterWithOperatingMode<'_>) -> ClusterHeadline {
+    ClusterHeadline {
+        health_level: HealthLevel::Unknown,
+        state_description: "Waiting for the first probe results.".to_owned(),
+        headline_text_parts: None,
+        impact: None,
+        since_ms: None,
+        recent_outage: None,
+        unconfirmed_fault: None,
+        cause_description: None,
+        cause_text_parts: None,
+        cause_confidence: None,
+        recent_changes: None,
+        current_activity_text: "is monitoring the cluster.".to_owned(),
+        activity_sentences: vec!["defib is monitoring the cluster.".to_owned()],
+        other_problems: Vec::new(),
+        next_steps: Vec::new(),
         owner_contact: context.cluster.owner_contact.clone(),
         runbook: context.cluster.runbook.clone(),
     }
@@ -233,18 +242,25 @@ pub(super) fn finding_title(keys: &[&FindingKey]) -> String {
 
 /// Describes the unconfirmed fault that is lowest in the stack, on all nodes that have it.
 fn describe_unconfirmed_fault(status: &ClusterStatus) -> Option<String> {
-    let first = status
-        .pending_findings
-        .iter()
-        .min_by_key(|key| diagnosis::find_rule(key.rule_name).map(|rule| rule.component))?;
+    let first = status.pending_findings.iter().min_by_key(|key| component_of(key))?;
     let keys: Vec<&FindingKey> =
         status.pending_findings.iter().filter(|key| key.rule_name == first.rule_name).collect();
     Some(format!("Checking whether {}.", finding_title(&keys)))
 }
 
-/// Returns the root cause of the worst incident, or the first risk if there is no incident.
-fn root_cause(status: &ClusterStatus) -> Option<&FindingKey> {
-    status.root_cause().or_else(|| risk_findings_by_priority(status).first().map(|finding| &finding.key))
+fn component_of(key: &FindingKey) -> Option<Component> {
+    diagnosis::find_rule(key.rule_name).map(|rule| rule.component)
+}
+
+/// Returns whether the finding is `apiserver-oom-killed`, the only rule about an API server's memory.
+fn is_apiserver_oom_kill(key: &FindingKey) -> bool {
+    component_of(key) == Some(Component::ApiserverMemory)
+}
+
+/// Returns the nodes whose API server was OOM-killed.
+fn oom_killed_nodes(status: &ClusterStatus) -> Vec<&str> {
+    let kills = status.findings.iter().filter(|finding| is_apiserver_oom_kill(&finding.key));
+    kills.filter_map(|finding| finding.key.subject.node()).map(String::as_str).collect()
 }
 
 /// Ranks the open risks; the title, cause and steps describe the first. Worker faults affect pods now, so they rank
@@ -254,10 +270,10 @@ fn risk_findings_by_priority(status: &ClusterStatus) -> Vec<&Finding> {
         status.findings.iter().filter(|finding| finding.severity == Severity::Risk).collect();
     risks.sort_by_key(|finding| {
         let worker_rule = diagnosis::find_rule(finding.key.rule_name).filter(|rule| is_worker_rule(rule));
-        // The causal graph has no edges between worker findings, but lists causes first.
+        // Worker findings never explain each other, so use their order in `ALL_RULES`, which has causes first.
         let rule_index = worker_rule
             .and_then(|worker_rule| diagnosis::ALL_RULES.iter().position(|rule| rule.name == worker_rule.name));
-        // A weak control plane makes healthy workers flap.
+        // `nodes-flapping` gets no priority, because an unstable control plane also makes healthy workers flap.
         let affects_pods = worker_rule.is_some_and(|rule| rule.name != "nodes-flapping");
         (
             !affects_pods,
@@ -270,12 +286,12 @@ fn risk_findings_by_priority(status: &ClusterStatus) -> Vec<&Finding> {
 }
 
 /// Describes a worker fault during an incident. It explains why pods are affected, but adds no next steps.
-fn describe_worker_fault(status: &ClusterStatus) -> Option<String> {
+fn describe_worker_fault(status: &ClusterStatus, top_risk: Option<&Finding>) -> Option<String> {
     status.root_cause()?;
-    let first = *risk_findings_by_priority(status).first()?;
-    let rule = diagnosis::find_rule(first.key.rule_name)?;
-    let is_known_worker_fault = is_worker_rule(rule) && rule.failure_mode == FailureMode::UnrelatedToOtherFindings;
-    if is_known_worker_fault { Some(rule.render_title(&[])) } else { None }
+    let rule = diagnosis::find_rule(top_risk?.key.rule_name)?;
+    let is_independent_worker_fault =
+        is_worker_rule(rule) && rule.failure_mode == FailureMode::UnrelatedToOtherFindings;
+    if is_independent_worker_fault { Some(rule.render_title(&[])) } else { None }
 }
 
 fn is_worker_rule(rule: &DiagnosisRule) -> bool {
@@ -288,18 +304,13 @@ fn independent_problems<'a>(status: &'a ClusterStatus, root: &FindingKey) -> Vec
     let causes = status.independent_failures().filter(|finding| {
         finding.severity != Severity::Outage && !is_explained_by(status, &finding.key, root.rule_name)
     });
-    // An OOM kill frees memory, so that root cause is absent while the killed process is down.
-    let component = |key: &FindingKey| diagnosis::find_rule(key.rule_name).map(|rule| rule.component);
-    let has_oom_kill = |node| {
-        status
-            .findings
-            .iter()
-            .any(|finding| component(&finding.key) == Some(Component::ApiserverMemory) && finding.key.subject == node)
-    };
+    // An OOM kill frees memory, so the memory finding may have closed and no longer explains the dead API server.
+    // That API server is still an effect of the root cause.
+    let killed_nodes = oom_killed_nodes(status);
     let follows_kill = |key: &FindingKey| {
-        component(root) == Some(Component::Memory)
-            && matches!(component(key), Some(Component::ApiserverMemory | Component::Apiserver))
-            && has_oom_kill(key.subject.clone())
+        component_of(root) == Some(Component::Memory)
+            && (is_apiserver_oom_kill(key) || component_of(key) == Some(Component::Apiserver))
+            && key.subject.node().is_some_and(|node| killed_nodes.contains(&node.as_str()))
     };
     let causes = causes.filter(|finding| !follows_kill(&finding.key));
     let by_finding = group_by_key(causes.map(|finding| (finding.key.rule_name, &finding.key)));
@@ -329,7 +340,7 @@ fn problem_start_ms(health_level: HealthLevel, status: &ClusterStatus) -> Option
     let find_finding = |key: &FindingKey| status.findings.iter().find(|finding| finding.key == *key);
     let earliest = |findings: &mut dyn Iterator<Item = &Finding>| findings.map(|finding| finding.started_at.0).min();
     if health_level == HealthLevel::Outage {
-        // A status that was rebuilt from an older journal has only its findings.
+        // A status that was rebuilt from an older journal has no `latest_outage`, so fall back to its findings.
         return status
             .latest_outage
             .map(|outage| outage.started_at)

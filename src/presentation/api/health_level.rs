@@ -37,7 +37,7 @@ impl HealthLevel {
     pub const ALL: [HealthLevel; 5] =
         [HealthLevel::Healthy, HealthLevel::Unknown, HealthLevel::Risk, HealthLevel::Degraded, HealthLevel::Outage];
 
-    /// Returns the name used in the journal, in JSON, in metric labels and in the style sheet.
+    /// Returns the name used in the journal, in JSON, in metric labels and in the style sheet. `well` means healthy.
     pub fn name(self) -> &'static str {
         match self {
             HealthLevel::Healthy => "well",
@@ -232,8 +232,8 @@ mod tests {
     fn flapping_outage_counts_only_while_present() {
         let mut status = status_with(&[("etcd-quorum-lost", ""), ("apiserver-down", "cp1")], &[]);
         assert_eq!(HealthLevel::from_status(&status), HealthLevel::Outage);
-        let cut_off = ClusterStatus { is_own_network_down: true, ..status.clone() };
-        assert_eq!(HealthLevel::from_status(&cut_off), HealthLevel::Unknown, "defib's own network is down");
+        let own_network_down = ClusterStatus { is_own_network_down: true, ..status.clone() };
+        assert_eq!(HealthLevel::from_status(&own_network_down), HealthLevel::Unknown, "defib's own network is down");
         status.currently_clear_flapping_findings.insert(status.findings[0].key.clone());
         assert_eq!(HealthLevel::from_status(&status), HealthLevel::Degraded);
     }

@@ -102,5 +102,5 @@ pub struct ReportStatement {
     pub text: String,
     /// The numbers of the journal's rows that support the statement. A long list is reduced to its first and last rows.
     #[serde(rename = "rows")]
-    pub cited_journal_row_numbers: Vec<i64>,
+    pub cited_row_seqs: Vec<i64>,
 }

@@ -56,7 +56,8 @@ pub struct RestoreCommand {
     pub command: String,
 }
 
-/// Builds the restore plan. `addresses` maps node names to addresses.
+/// Builds the restore plan. Its *source copy* is the copy of the data to restore from.
+/// `addresses` maps node names to addresses.
 pub(crate) fn build_restore_plan(
     plan: &etcd_restore_plan::EtcdRestorePlan,
     addresses: &BTreeMap<&str, &str>,
@@ -69,7 +70,7 @@ pub(crate) fn build_restore_plan(
         source: copy.retrieval_method.name().to_owned(),
     };
     let source_copy =
-        plan.source_node.as_ref().ok().and_then(|source| plan.data_copies.iter().find(|copy| copy.node == *source));
+        plan.source_node.as_ref().ok().and_then(|node| plan.data_copies.iter().find(|copy| copy.node == *node));
     RestorePlanJson {
         step_before_restore: describe_first_step(plan),
         copies: plan.data_copies.iter().map(to_json).collect(),
@@ -79,7 +80,7 @@ pub(crate) fn build_restore_plan(
             Some(source_copy) if environment.etcd_platform() == Platform::Talos => {
                 talos_commands(source_copy, &plan.data_copies, addresses)
             }
-            Some(source_copy) => manual_commands(source_copy, environment),
+            Some(source_copy) => non_talos_commands(source_copy, environment),
             None => Vec::new(),
         },
     }
@@ -148,17 +149,17 @@ fn talos_commands(
     commands
 }
 
-/// Returns the commands for clusters without Talos. They begin with a backup.
-fn manual_commands(
+/// Returns a backup command, followed by the restore commands if defib knows those of the distribution.
+fn non_talos_commands(
     source_copy: &etcd_restore_plan::EtcdDataCopy,
     environment: ClusterEnvironment,
 ) -> Vec<RestoreCommand> {
     let node = &source_copy.node;
-    let responds = source_copy.retrieval_method == EtcdCopySource::MemberSnapshot;
+    let etcd_responds = source_copy.retrieval_method == EtcdCopySource::MemberSnapshot;
     let snapshot =
         |purpose: String| RestoreCommand { purpose, command: format!("defib snapshot --node {node} ./etcd-{node}.db") };
     match environment.etcd_platform() {
-        Platform::Kubeadm if responds => {
+        Platform::Kubeadm if etcd_responds => {
             vec![snapshot(format!(
                 "Back up the etcd data on {node} (read-only). See docs/kubeadm.md for the next steps"
             ))]
@@ -173,7 +174,7 @@ fn manual_commands(
         ))],
         _ => {
             let mut commands = Vec::new();
-            if responds {
+            if etcd_responds {
                 commands.push(snapshot(format!("On defib's host, back up the etcd data of {node} (read-only)")));
             }
             let vars = TemplateVars { node: Some(node), ..TemplateVars::default() };
@@ -201,9 +202,11 @@ impl RestorePlanJson {
     pub fn render_without_commands(&self, format_time: impl Fn(i64) -> String) -> Vec<String> {
         let mut lines = vec![format!("defib never restores etcd automatically. {}", self.step_before_restore)];
         for copy in &self.copies {
-            let source = match copy.source.as_str() {
-                "member" => "etcd responds",
-                "machine" => "etcd is not responding, but the node is reachable",
+            let availability = match copy.source.as_str() {
+                name if name == EtcdCopySource::MemberSnapshot.name() => "etcd responds",
+                name if name == EtcdCopySource::DatabaseFile.name() => {
+                    "etcd is not responding, but the node is reachable"
+                }
                 _ => "neither etcd nor the node responds",
             };
             let last_report = match (copy.last_raft_index, copy.index_reported_at_ms) {
@@ -212,7 +215,7 @@ impl RestorePlanJson {
                 }
                 _ => "raft index unknown".to_owned(),
             };
-            lines.push(format!("    {}: {last_report}; {source}", copy.node));
+            lines.push(format!("    {}: {last_report}; {availability}", copy.node));
         }
         match (&self.source_node, &self.refusal) {
             (Some(source_node), _) => lines.push(format!(
@@ -235,17 +238,17 @@ mod tests {
 
     const TALOS: ClusterEnvironment = ClusterEnvironment::TALOS_ON_PROXMOX;
 
-    fn engine_plan(source_node: Result<&str, &str>, source: EtcdCopySource) -> etcd_restore_plan::EtcdRestorePlan {
-        let copy = |node: &str, index, source| etcd_restore_plan::EtcdDataCopy {
+    fn engine_plan(source_node: Result<&str, &str>, cp1_method: EtcdCopySource) -> etcd_restore_plan::EtcdRestorePlan {
+        let copy = |node: &str, index, retrieval_method| etcd_restore_plan::EtcdDataCopy {
             node: node.to_owned(),
             last_raft_index: Some((index, UnixMs(1_000))),
-            retrieval_method: source,
+            retrieval_method,
         };
         etcd_restore_plan::EtcdRestorePlan {
             voters_short_of_quorum: 1,
             unresponsive_nodes: vec!["cp2".to_owned(), "cp3".to_owned()],
             data_copies: vec![
-                copy("cp1", 1_200, source),
+                copy("cp1", 1_200, cp1_method),
                 copy("cp2", 1_100, EtcdCopySource::DatabaseFile),
                 copy("cp3", 900, EtcdCopySource::Unavailable),
             ],
@@ -300,9 +303,9 @@ mod tests {
 
     #[test]
     fn each_distribution_has_its_own_procedure() {
-        let commands = |platform, datastore_location, source| {
+        let commands = |platform, datastore_location, retrieval_method| {
             let environment = ClusterEnvironment { platform, datastore_location, ..ClusterEnvironment::default() };
-            let plan = build_restore_plan(&engine_plan(Ok("cp1"), source), &BTreeMap::new(), environment);
+            let plan = build_restore_plan(&engine_plan(Ok("cp1"), retrieval_method), &BTreeMap::new(), environment);
             assert!(plan.commands.iter().all(|step| !step.purpose.contains('{')));
             plan.commands.into_iter().map(|step| step.command).collect::<Vec<_>>()
         };

@@ -68,7 +68,7 @@ pub struct ClusterStateJson {
     /// defib has lost network connectivity, so its probe results say nothing about the cluster.
     #[serde(default)]
     #[serde(rename = "cut_off")]
-    pub is_defib_isolated: bool,
+    pub is_own_network_down: bool,
     /// The root cause of the worst incident.
     #[serde(rename = "root")]
     pub root_cause: Option<FindingKeyJson>,
@@ -464,7 +464,7 @@ pub fn build_cluster_state(state_context: ClusterStateContext, status: Option<&C
         run_limits,
         no_journal_reason: state_context.no_journal_reason,
         observe_only_reason: status.unreadable_credentials.as_ref().map(ToString::to_string),
-        is_defib_isolated: status.is_own_network_down,
+        is_own_network_down: status.is_own_network_down,
         root_cause: status.root_cause().map(FindingKeyJson::from),
         incidents: status.open_incidents.iter().map(incident_to_json).collect(),
         open_findings,

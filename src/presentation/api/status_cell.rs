@@ -10,7 +10,8 @@ use defib_engine::diagnosis::{self, Component};
 use defib_engine::finding::StackLayer;
 
 use super::{
-    ClusterStateJson, ClusterStateSource, HealthLevel, OpenFindingJson, UnevaluatedFindingJson, UnknownReasonJson,
+    CLUSTER_SCOPE, ClusterStateJson, ClusterStateSource, HealthLevel, OpenFindingJson, UnevaluatedFindingJson,
+    UnknownReasonJson,
 };
 
 /// While one of these is open, no etcd member works: a working member would prove that there is quorum.
@@ -58,7 +59,7 @@ impl ClusterStateJson {
                 || self.open_findings.iter().any(|finding| finding.layer == host)
                 || self.unevaluated_findings.iter().any(|unknown| unknown.layer == host);
         let mut layers = vec![StackLayer::Machine, StackLayer::Etcd, StackLayer::Apiserver];
-        layers.retain(|layer| self.topology.has_layer(*layer, "cluster"));
+        layers.retain(|layer| self.topology.has_layer(*layer, CLUSTER_SCOPE));
         if has_hypervisor {
             layers.insert(0, StackLayer::Host);
         }
@@ -77,7 +78,7 @@ impl ClusterStateJson {
             let label = if label == LEGACY_NOT_MONITORED { NOT_MONITORED } else { label.as_str() };
             return StatusCell::new(HealthLevel::from_name(level).unwrap_or(HealthLevel::Unknown), label, "");
         }
-        if self.is_defib_isolated {
+        if self.is_own_network_down {
             return StatusCell::new(HealthLevel::Unknown, "unknown", "defib has lost network connectivity");
         }
         if !self.is_evaluated() {
@@ -119,7 +120,8 @@ impl ClusterStateJson {
         ))
     }
 
-    /// Returns the cell for a failure that cannot be ruled out. Ignores those that need another, unconfigured probe.
+    /// Returns the cell for a failure that cannot be ruled out. An unconfigured probe counts only if it is the layer's
+    /// main health probe.
     fn unknown_cell(&self, layer: StackLayer, scope: &str) -> Option<StatusCell> {
         let in_scope = |unknown: &&UnevaluatedFindingJson| {
             unknown.layer == layer.name() && unknown.key.scope == scope && unknown.is_degraded_or_worse()

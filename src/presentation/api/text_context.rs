@@ -43,9 +43,9 @@ impl MonitoredClusterInfo {
             node,
             node_address: node.and_then(|node| self.node_address(node)),
             control_plane_addresses: if addresses.is_empty() { None } else { Some(addresses) },
-            apiserver_port: self.apiserver_addresses.first().and_then(|server| split_port(server).1),
-            vip: self.vip.as_deref().map(|vip| split_port(vip).0),
-            vip_port: self.vip.as_deref().and_then(|vip| split_port(vip).1),
+            apiserver_port: self.apiserver_addresses.first().map(String::as_str).and_then(port_of),
+            vip: self.vip.as_deref().map(host_of),
+            vip_port: self.vip.as_deref().and_then(port_of),
             ..TemplateVars::default()
         }
     }
@@ -64,7 +64,7 @@ impl MonitoredClusterInfo {
     pub(super) fn control_plane_endpoint(&self, status: &ClusterStatus) -> Option<String> {
         let vip = self.vip.as_deref()?;
         match status.load_balancer_port {
-            Some(port) => Some(format!("{}:{port}", split_port(vip).0)),
+            Some(port) => Some(format!("{}:{port}", host_of(vip))),
             None => Some(vip.to_owned()),
         }
     }
@@ -75,8 +75,12 @@ impl MonitoredClusterInfo {
     }
 }
 
-fn split_port(address: &str) -> (&str, Option<u16>) {
-    address.rsplit_once(':').map_or((address, None), |(host, port)| (host, port.parse().ok()))
+fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host)
+}
+
+fn port_of(address: &str) -> Option<u16> {
+    address.rsplit_once(':').and_then(|(_, port)| port.parse().ok())
 }
 
 /// The cluster that a text describes, and the global mode.
@@ -113,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn adds_cluster_flag_if_several_clusters_are_watched() {
+    fn adds_cluster_flag_if_several_clusters_are_monitored() {
         let single = MonitoredClusterInfo { name: "prod".to_owned(), ..MonitoredClusterInfo::default() };
         let several = MonitoredClusterInfo { has_other_clusters: true, ..single.clone() };
         let qualify = |cluster: &MonitoredClusterInfo, text: &str| {

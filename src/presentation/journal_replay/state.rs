@@ -29,8 +29,8 @@ use crate::api::{
     HealthLevel,
 };
 
-/// While this finding is open, the failures may be on defib's side only.
-pub(super) const DEFIB_ISOLATED_FINDING: &str = "observer-isolated";
+/// defib's own network is down, so failed probes say nothing about the cluster.
+pub(super) const OWN_NETWORK_DOWN_FINDING: &str = "observer-isolated";
 /// This must not say that all is healthy: a condition that defib could not check opens no finding.
 const NO_FINDINGS_NOTE: &str = "It does not record checks that could not run, so run `defib check` to confirm.";
 
@@ -64,7 +64,7 @@ impl ClusterHistory {
             findings: open.iter().filter_map(|(key, raised)| to_engine_finding(key, raised, Vec::new())).collect(),
             currently_clear_flapping_findings: intermittent.collect(),
             is_own_network_down: checks_own_connectivity
-                && open.keys().any(|key| key.rule_name == DEFIB_ISOLATED_FINDING),
+                && open.keys().any(|key| key.rule_name == OWN_NETWORK_DOWN_FINDING),
             ..self.status_without_findings(context, at_ms)
         }
     }

@@ -36,8 +36,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const INITIAL_BACKOFF: Duration = Duration::from_secs(10);
 const MAX_BACKOFF: Duration = Duration::from_secs(5 * 60);
 
-/// Returns a new token, or an empty string if the system RNG fails. Grouped notifications must share one, so `status`
-/// is the title without the cluster and the root cause.
+/// Returns a new token, or an empty string if the system RNG fails. `status` is the title without the cluster and the
+/// root cause, so that simultaneous outages, which are grouped into one message, get the same token.
 pub(super) fn new_ack_token(at_ms: i64, status: &str) -> String {
     static SECRET: OnceLock<Option<Key>> = OnceLock::new();
     let secret = SECRET.get_or_init(|| Key::generate(HMAC_SHA256, &SystemRandom::new()).ok());

@@ -26,7 +26,7 @@ pub(super) fn base_url(address: &str) -> String {
 }
 
 pub(super) fn build_request(
-    notice: &NotificationBody,
+    notification: &NotificationBody,
     is_silent: bool,
     ack_link: Option<&str>,
 ) -> NotificationHttpRequest {
@@ -35,18 +35,18 @@ pub(super) fn build_request(
         TextSpan::Code(text) => format!("`{text}`"),
         TextSpan::Link(url) => format!("<{}>", to_ascii_href(url)),
     };
-    let lines: Vec<String> = spans_by_line(notice).map(|line| line.into_iter().map(span).collect()).collect();
+    let lines: Vec<String> = spans_by_line(notification).map(|line| line.into_iter().map(span).collect()).collect();
     let ack_link = ack_link.map_or_else(String::new, |url| format!("\n[{ACK_BUTTON_LABEL}]({url})"));
     let description = truncate_lines(&lines.join("\n"), MAX_EMBED_DESCRIPTION_LEN - ack_link.len()) + &ack_link;
-    let color = if matches!(notice.event, NotificationEvent::Recovered | NotificationEvent::Test) {
+    let color = if matches!(notification.event, NotificationEvent::Recovered | NotificationEvent::Test) {
         GREEN
-    } else if notice.is_outage() {
+    } else if notification.is_outage() {
         RED
     } else {
         AMBER
     };
     let message = json!({
-        "content": truncate(&escape_markdown(&notice.title), MAX_CONTENT_LEN),
+        "content": truncate(&escape_markdown(&notification.title), MAX_CONTENT_LEN),
         "embeds": [{ "description": description, "color": color }],
         "allowed_mentions": { "parse": [] },
         "flags": if is_silent { SUPPRESS_NOTIFICATIONS } else { 0 },

@@ -19,6 +19,8 @@ use super::receiver::{NotificationSendError, send_request};
 use crate::status_hub::StatusHub;
 
 const START_PATH: &str = "/start";
+const SUCCESS_PATH: &str = "";
+const FAIL_PATH: &str = "/fail";
 const PING_INTERVAL: Duration = Duration::from_secs(60);
 /// Delay after a failed ping. Healthchecks counts at most five pings per minute.
 const RETRY_DELAY: Duration = Duration::from_secs(15);
@@ -71,8 +73,8 @@ async fn ping_loop(receiver: NotificationReceiverConfig, hub: Arc<StatusHub>, jo
 
 /// Returns the delay between a ping to `path` and the next ping.
 fn delay_after(path: &str, error: Option<&NotificationSendError>) -> Duration {
-    // `/start` does not count as a ping, and a restarted defib must send one soon. After this delay, a loop that has
-    // never iterated counts as hung.
+    // The service does not count `/start` as a success, so the first real ping must follow soon. It waits just longer
+    // than `MAX_LOOP_LAG`, so that a main loop that hangs from the start is not reported as running.
     if path == START_PATH {
         return MAX_LOOP_LAG + Duration::from_secs(2);
     }
@@ -87,7 +89,7 @@ fn ping_path(loop_lag: Duration, journal_ok: bool) -> Option<&'static str> {
     if loop_lag > MAX_LOOP_LAG {
         return None;
     }
-    Some(if journal_ok { "" } else { "/fail" })
+    Some(if journal_ok { SUCCESS_PATH } else { FAIL_PATH })
 }
 
 #[cfg(test)]
@@ -103,7 +105,7 @@ mod tests {
 
     #[test]
     fn failed_ping_is_retried_soon() {
-        let seconds = |error: Option<NotificationSendError>| delay_after("", error.as_ref()).as_secs();
+        let seconds = |error: Option<NotificationSendError>| delay_after(SUCCESS_PATH, error.as_ref()).as_secs();
         let status_error =
             |status, retry_after| Some(NotificationSendError::HttpStatus { status, body: String::new(), retry_after });
         assert_eq!([None, Some(NotificationSendError::Timeout), status_error(502, None)].map(seconds), [60, 15, 15]);

@@ -1,7 +1,7 @@
 //! Decides which notification about a cluster is due, as a pure function of the previous notifications, the current
 //! state and the time.
 //!
-//! A *thread* is a series of related notifications (*notices*). One outage is one thread, however often its cause
+//! A *thread* is a series of related notifications, not an OS thread. One outage is one thread, however often its cause
 //! returns within an hour. A deterioration is reported after a short delay. An improvement must last longer after each
 //! relapse, so a flapping cluster causes a handful of notifications, not hundreds. Simultaneous events produce one
 //! notification, because each notification shows the whole state.
@@ -17,7 +17,7 @@ use super::recovery_summary::RecoverySummary;
 use super::text::{self, CAUSE_SEPARATOR};
 use crate::api::{ClusterStateJson, HealthLevel};
 use crate::journal_replay::RecordSignificance;
-use crate::report::finding_title;
+use crate::report::finding_title_for_scopes;
 
 /// Milliseconds on the monotonic clock. Negative values are before the process started.
 pub(crate) type MonotonicMs = i64;
@@ -30,7 +30,7 @@ const HOUR: MonotonicMs = 60 * MINUTE;
 const OUTAGE_DELAY: MonotonicMs = 3 * SECOND + SECOND / 2;
 const DEGRADED_DELAY: MonotonicMs = 5 * MINUTE;
 /// After a restart, defib's probes complete within seconds.
-const UNKNOWN_HEALTH_NOTICE_DELAY: MonotonicMs = MINUTE;
+const UNKNOWN_HEALTH_DELAY: MonotonicMs = MINUTE;
 /// How long an improvement must last before it is reported. Each relapse quadruples this, at most three times.
 const RECOVERY_DELAY: MonotonicMs = 30 * SECOND;
 /// A notification due within this time can be grouped with an identical one about another cluster.
@@ -68,8 +68,8 @@ pub struct ClusterNotificationState {
     unreported_action_updates: Option<(NotificationEvent, Vec<NotificationLine>)>,
     /// The cluster's state, and since when.
     health_level_and_since: Option<(HealthLevel, MonotonicMs)>,
-    /// The root cause, and since when.
-    root_cause: (Option<FindingRef>, MonotonicMs),
+    root_cause: Option<FindingRef>,
+    root_cause_since: MonotonicMs,
     /// The root cause and the actions that the final "recovered" notification lists.
     recovery_summary: RecoverySummary,
 }
@@ -86,7 +86,7 @@ impl ClusterNotificationState {
         let acted = matches!(significance, Some(RecordSignificance::ActionTaken | RecordSignificance::RunFailed));
         self.recovery_summary.apply_record(body, acted.then_some(at));
         let event = match (body, significance) {
-            (RecordBody::Notification(notice), _) => return self.replay_notification(at, notice),
+            (RecordBody::Notification(notification), _) => return self.replay_notification(at, notification),
             (_, Some(RecordSignificance::ActionTaken)) => NotificationEvent::ActionTaken,
             (_, Some(RecordSignificance::RunFailed)) => NotificationEvent::RepairFailed,
             (_, Some(RecordSignificance::NeedsOperator)) => NotificationEvent::NeedsOperator,
@@ -103,36 +103,38 @@ impl ClusterNotificationState {
     }
 
     /// Applies a notification from the journal. After a restart, it is the only source of the root cause.
-    fn replay_notification(&mut self, at: MonotonicMs, notice: &NotificationBody) {
-        let is_known =
-            self.last_notification.as_ref().is_some_and(|(_, last)| last.idempotency_key == notice.idempotency_key);
-        if !is_known && let Some(FindingRef { finding, scope }) = &notice.root_cause {
-            let node = if scope == "cluster" { "" } else { scope.as_str() };
-            self.recovery_summary.note_cause(finding, finding_title(finding, &[node]), notice.is_outage());
+    fn replay_notification(&mut self, at: MonotonicMs, notification: &NotificationBody) {
+        let is_known = self
+            .last_notification
+            .as_ref()
+            .is_some_and(|(_, last)| last.idempotency_key == notification.idempotency_key);
+        if !is_known && let Some(FindingRef { finding, scope }) = &notification.root_cause {
+            let title = finding_title_for_scopes(finding, [scope.as_str()]);
+            self.recovery_summary.note_cause(finding, title, notification.is_outage());
         }
-        self.record_sent(at, notice);
+        self.record_sent(at, notification);
     }
 
     /// Returns the latest notification, unless the thread is resolved.
     pub(super) fn unresolved_notification(&self) -> Option<&NotificationBody> {
-        let (_, notice) = self.last_notification.as_ref()?;
-        if notice.is_recovery_or_test() { None } else { Some(notice) }
+        let (_, notification) = self.last_notification.as_ref()?;
+        if notification.is_recovery_or_test() { None } else { Some(notification) }
     }
 
     /// Continues the thread under the cluster's new name.
     pub(super) fn rename_cluster(&mut self, name: &str) {
-        if let Some((_, notice)) = &mut self.last_notification {
-            let earlier = std::mem::replace(&mut notice.cluster, name.to_owned());
-            notice.renamed_from.get_or_insert(earlier);
+        if let Some((_, notification)) = &mut self.last_notification {
+            let earlier = std::mem::replace(&mut notification.cluster, name.to_owned());
+            notification.renamed_from.get_or_insert(earlier);
         }
     }
 
-    /// Returns the final notification of an open thread whose cluster is no longer watched. Nothing else would resolve
-    /// its alert.
+    /// Returns the final notification of an open thread whose cluster is no longer monitored. Nothing else would
+    /// resolve its alert.
     pub(super) fn close_with_final_notification(&mut self, now: ClockReading) -> Option<NotificationBody> {
         let open = self.unresolved_notification()?;
         let cluster = &open.cluster;
-        let notice = NotificationBody {
+        let notification = NotificationBody {
             idempotency_key: format!("{}/{}/{}", open.cluster_name_at_outage_start(), open.outage_id, now.wall.0),
             event: NotificationEvent::Recovered,
             at_ms: now.wall.0,
@@ -147,8 +149,8 @@ impl ClusterNotificationState {
             lines: Vec::new(),
             ..open.clone()
         };
-        self.record_sent(wall_to_monotonic_ms(now.wall.0, now), &notice);
-        Some(notice)
+        self.record_sent(wall_to_monotonic_ms(now.wall.0, now), &notification);
+        Some(notification)
     }
 
     /// Whether the cluster is still healthy and there is nothing to report.
@@ -159,13 +161,13 @@ impl ClusterNotificationState {
         is_still_healthy && self.unreported_action_updates.is_none() && self.unresolved_notification().is_none()
     }
 
-    /// Returns the notification that is due now, or due soon with an event in `other_clusters_due_events`, and records
+    /// Returns the notification that is due now, or due soon with an event in `events_to_send_early`, and records
     /// it as sent.
     pub fn take_due_notification(
         &mut self,
         state: &ClusterStateJson,
         now: ClockReading,
-        other_clusters_due_events: &[NotificationEvent],
+        events_to_send_early: &[NotificationEvent],
     ) -> Option<NotificationBody> {
         let at = MonotonicMs::try_from(now.monotonic.0).unwrap_or(MonotonicMs::MAX);
         let level = paging_level(state.headline.health_level);
@@ -181,34 +183,35 @@ impl ClusterNotificationState {
             self.recovery_summary.note_cause(&root.finding, title, level == HealthLevel::Outage);
         }
         let root = root.map(|root| FindingRef { finding: root.finding.clone(), scope: root.scope.clone() });
-        if self.root_cause.0 != root {
-            self.root_cause = (root, at);
+        if self.root_cause != root {
+            self.root_cause = root;
+            self.root_cause_since = at;
         }
         let event = match self.due_event(state, at) {
             Some(event) => event,
             None => {
                 let due_soon = self.due_event(state, at + CROSS_CLUSTER_GROUPING_WINDOW)?;
-                if !other_clusters_due_events.contains(&due_soon) {
+                if !events_to_send_early.contains(&due_soon) {
                     return None;
                 }
                 due_soon
             }
         };
-        let notice = self.build_notification(event, state, at, now.wall);
-        self.record_sent(at, &notice);
-        Some(notice)
+        let notification = self.build_notification(event, state, at, now.wall);
+        self.record_sent(at, &notification);
+        Some(notification)
     }
 
     fn due_event(&self, state: &ClusterStateJson, now: MonotonicMs) -> Option<NotificationEvent> {
         let (level, since) = self.health_level_and_since?;
         let open = self.unresolved_notification();
         let reported = open
-            .and_then(|notice| HealthLevel::from_name(&notice.health_level))
+            .and_then(|notification| HealthLevel::from_name(&notification.health_level))
             .map_or(HealthLevel::Healthy, paging_level);
         let (level_event, delay) = self.event_and_delay(level, reported);
         let is_stable = now - since >= delay;
         let unhealthy = matches!(level, HealthLevel::Degraded | HealthLevel::Outage);
-        let unacknowledged = open.is_some_and(|notice| notice.ack.is_none());
+        let unacknowledged = open.is_some_and(|notification| notification.ack.is_none());
 
         let mut due = Vec::new();
         if is_stable && reported != level && level_event != NotificationEvent::Recovered {
@@ -240,6 +243,7 @@ impl ClusterNotificationState {
 
     /// Returns the event that reports a change from `reported` to `level`, and how long `level` must last first.
     fn event_and_delay(&self, level: HealthLevel, reported: HealthLevel) -> (NotificationEvent, MonotonicMs) {
+        // Each relapse quadruples the delay, up to 64 times the base.
         let with_backoff = |base: MonotonicMs| base << (2 * self.deteriorations.saturating_sub(1)).min(6);
         match level {
             HealthLevel::Healthy | HealthLevel::Risk => (NotificationEvent::Recovered, with_backoff(RECOVERY_DELAY)),
@@ -248,7 +252,7 @@ impl ClusterNotificationState {
                 (NotificationEvent::Degraded, with_backoff(RECOVERY_DELAY))
             }
             HealthLevel::Degraded => (NotificationEvent::Degraded, with_backoff(DEGRADED_DELAY)),
-            HealthLevel::Unknown => (NotificationEvent::HealthUnknown, with_backoff(UNKNOWN_HEALTH_NOTICE_DELAY)),
+            HealthLevel::Unknown => (NotificationEvent::HealthUnknown, with_backoff(UNKNOWN_HEALTH_DELAY)),
         }
     }
 
@@ -266,10 +270,9 @@ impl ClusterNotificationState {
     }
 
     fn is_cause_change_due(&self, now: MonotonicMs) -> bool {
-        let Some(notice) = self.unresolved_notification() else { return false };
-        let (root, since) = &self.root_cause;
-        let has_changed = root.is_some() && notice.root_cause != *root;
-        has_changed && now - since >= CAUSE_CHANGE_DELAY && self.cause_changes < MAX_CAUSE_CHANGES
+        let Some(notification) = self.unresolved_notification() else { return false };
+        let has_changed = self.root_cause.is_some() && notification.root_cause != self.root_cause;
+        has_changed && now - self.root_cause_since >= CAUSE_CHANGE_DELAY && self.cause_changes < MAX_CAUSE_CHANGES
     }
 
     fn is_reminder_due(&self, now: MonotonicMs) -> bool {
@@ -279,8 +282,12 @@ impl ClusterNotificationState {
 
     /// Returns the latest notification, if one sent at `at` would continue its thread.
     fn previous_in_thread(&self, at: MonotonicMs) -> Option<&NotificationBody> {
-        let (sent_at, notice) = self.last_notification.as_ref()?;
-        if notice.is_recovery_or_test() && at - sent_at > THREAD_REOPEN_WINDOW { None } else { Some(notice) }
+        let (sent_at, notification) = self.last_notification.as_ref()?;
+        if notification.is_recovery_or_test() && at - sent_at > THREAD_REOPEN_WINDOW {
+            None
+        } else {
+            Some(notification)
+        }
     }
 
     fn build_notification(
@@ -293,9 +300,9 @@ impl ClusterNotificationState {
         let previous = self.previous_in_thread(at);
         let incident = state.incidents.iter().find(|incident| Some(&incident.root_cause) == state.root_cause.as_ref());
         let incident_id = incident.map_or("unknown", |incident| incident.incident.as_str());
-        let outage_id = previous.map_or(incident_id, |notice| notice.outage_id.as_str()).to_owned();
+        let outage_id = previous.map_or(incident_id, |notification| notification.outage_id.as_str()).to_owned();
         let outage_started_at_ms =
-            previous.map(|notice| notice.outage_started_at_ms).or(state.headline.since_ms).unwrap_or(wall.0);
+            previous.map(|last| last.outage_started_at_ms).or(state.headline.since_ms).unwrap_or(wall.0);
         let outage = state.headline.recent_outage.as_ref();
         let ongoing_since_ms = outage.filter(|outage| outage.ended_at_ms.is_none()).map(|outage| outage.began_at_ms);
         let api_failed_at_ms =
@@ -306,9 +313,9 @@ impl ClusterNotificationState {
         let is_severe = state.headline.health_level == HealthLevel::Outage || event == NotificationEvent::NeedsOperator;
         let is_critical = is_severe || self.unresolved_notification().is_some_and(|open| open.is_critical);
         // Acknowledging a degraded cluster does not acknowledge its outage.
-        let notice_sharing_ack_token =
+        let previous_with_token =
             self.unresolved_notification().filter(|open| open.is_critical == is_critical && !open.ack_token.is_empty());
-        let ack = notice_sharing_ack_token.and_then(|open| open.ack.clone().or_else(|| state.outage_ack.clone()));
+        let ack = previous_with_token.and_then(|open| open.ack.clone().or_else(|| state.outage_ack.clone()));
         let suffix = match event {
             NotificationEvent::Reminder => {
                 format!(" for {}", duration_between(state.headline.since_ms.unwrap_or(outage_started_at_ms), wall.0))
@@ -321,7 +328,7 @@ impl ClusterNotificationState {
         let (title_cause, lines) = if event == NotificationEvent::Recovered {
             (None, text::recovery_lines(state, &self.recovery_summary.lines(level == HealthLevel::Healthy), updates))
         } else {
-            (text::title_cause(state), text::notice_lines(state, ack.as_ref(), updates))
+            (text::title_cause(state), text::state_lines(state, ack.as_ref(), updates))
         };
         let cause = title_cause.as_ref().map(|cause| format!("{CAUSE_SEPARATOR}{cause}")).unwrap_or_default();
         let status = format!("{}{suffix}", text::title_status(level));
@@ -341,43 +348,43 @@ impl ClusterNotificationState {
             api_failed_at_ms,
             at_ms: wall.0,
             health_level: level.name().to_owned(),
-            root_cause: self.root_cause.0.clone(),
+            root_cause: self.root_cause.clone(),
             proposed_run,
             title: format!("{title_prefix}{}: {status}{cause}", state.cluster),
             title_cause,
             is_critical,
-            ack_token: notice_sharing_ack_token.map_or_else(new_ack_token, |open| open.ack_token.clone()),
+            ack_token: previous_with_token.map_or_else(new_ack_token, |open| open.ack_token.clone()),
             ack,
             ..NotificationBody::default()
         }
         .with_lines(lines)
     }
 
-    fn record_sent(&mut self, at: MonotonicMs, notice: &NotificationBody) {
+    fn record_sent(&mut self, at: MonotonicMs, notification: &NotificationBody) {
         let opens_thread = self.unresolved_notification().is_none();
         if self
             .last_notification
             .as_ref()
-            .is_none_or(|(_, last)| last.outage_started_at_ms != notice.outage_started_at_ms)
+            .is_none_or(|(_, last)| last.outage_started_at_ms != notification.outage_started_at_ms)
         {
             self.started_at = at;
             self.deteriorations = 0;
             self.cause_changes = 0;
             self.action_reports = 0;
         }
-        if notice.is_recovery_or_test() {
+        if notification.is_recovery_or_test() {
             self.recovery_summary.forget_cause();
             self.recovery_summary.forget_actions_before(MonotonicMs::MAX);
         } else if opens_thread {
             self.recovery_summary.forget_actions_before(at - MAX_ACTION_UPDATE_AGE);
         }
         self.deteriorations += u32::from(
-            opens_thread || matches!(notice.event, NotificationEvent::Outage | NotificationEvent::HealthUnknown),
+            opens_thread || matches!(notification.event, NotificationEvent::Outage | NotificationEvent::HealthUnknown),
         );
-        self.cause_changes += u32::from(notice.event == NotificationEvent::CauseChanged);
-        self.action_reports += u32::from(notice.event == NotificationEvent::ActionTaken);
+        self.cause_changes += u32::from(notification.event == NotificationEvent::CauseChanged);
+        self.action_reports += u32::from(notification.event == NotificationEvent::ActionTaken);
         self.unreported_action_updates = None;
-        self.last_notification = Some((at, notice.clone()));
+        self.last_notification = Some((at, notification.clone()));
     }
 }
 

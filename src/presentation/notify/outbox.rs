@@ -29,6 +29,8 @@ use crate::status_hub::StatusHub;
 
 /// Maximum number of queued notifications per receiver. Further ones are dropped.
 const QUEUE_CAPACITY: usize = 1024;
+/// In a delivery record, this key marks all earlier notifications as delivered.
+const ALL_DELIVERED_KEY: &str = "";
 /// Timeout for the journal write. After it, the notification is sent unsaved rather than not at all.
 const JOURNAL_WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 /// First retry delay. It doubles after each failure.
@@ -96,8 +98,8 @@ impl NotificationOutbox {
                         let _ = queue.try_send(notification);
                     }
                 }
-                // The empty key marks all earlier messages as delivered, so a new receiver gets only later ones.
-                None => initial_delivery_records.push(delivery_record(&receiver.name, "", self.clock)),
+                // A new receiver gets only later messages.
+                None => initial_delivery_records.push(delivery_record(&receiver.name, ALL_DELIVERED_KEY, self.clock)),
             }
             let mut open_alerts = BTreeMap::new();
             if receiver.kind == NotificationReceiverKind::Alertmanager {
@@ -184,7 +186,7 @@ fn undelivered_notifications(rows: &[RecordRow], receiver: &str) -> Option<Vec<N
             RecordBody::Notification(notification) => pending.push(notification.clone()),
             RecordBody::NotificationDelivered(delivery) if delivery.receiver == receiver => {
                 is_known_receiver = true;
-                if delivery.idempotency_key.is_empty() {
+                if delivery.idempotency_key == ALL_DELIVERED_KEY {
                     pending.clear();
                 } else if let Some(index) =
                     pending.iter().position(|notification| notification.idempotency_key == delivery.idempotency_key)

@@ -20,7 +20,7 @@ pub(super) fn build_requests(
     ack_link: Option<&str>,
     routing_key: &str,
 ) -> Vec<NotificationHttpRequest> {
-    // The key without its timestamp identifies the cluster and the outage, and distinguishes rehearsals.
+    // The idempotency key is `CLUSTER/OUTAGE/TIMESTAMP`. Without the timestamp it identifies the outage.
     let outage_key = notification
         .idempotency_key
         .rsplit_once('/')

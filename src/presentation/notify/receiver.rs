@@ -306,6 +306,7 @@ impl ReceiverSecrets {
 
     /// Returns the start of a response, with any echoed secrets removed.
     fn redact(&self, body: &str) -> String {
+        // Any part of the URL after `SCHEME://HOST` may be a secret.
         let parts = self.url.split(['/', '?', '&', '=']).skip(3);
         let login = BasicAuth::from_url(&self.url);
         let parts = login.iter().flat_map(|login| [login.base64_credentials.as_str(), &login.password]).chain(parts);

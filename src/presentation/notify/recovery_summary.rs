@@ -4,7 +4,7 @@ use defib_engine::interface::record::RunOutcome;
 use defib_journal::RecordBody;
 
 use super::notification_thread::MonotonicMs;
-use crate::api::{group_by_key, is_symptom_only_finding};
+use crate::api::{group_by_key, is_top_level_symptom};
 
 /// Only the newest runs are remembered.
 const MAX_RUNS: usize = 32;
@@ -26,7 +26,7 @@ struct RootCause {
 #[derive(Clone, Debug, Default)]
 struct PlaybookRunSummary {
     id: String,
-    /// `None` if the decision is older than the records that were read.
+    /// `None` if the run started before the records that were read.
     playbook_and_node: Option<(String, String)>,
     /// When the run last acted or failed. `None` if it has not done so during this outage.
     acted_at: Option<MonotonicMs>,
@@ -37,7 +37,7 @@ impl RecoverySummary {
     /// Notes the current root cause. The cause of an outage outranks that of a degradation, and a cause outranks a
     /// symptom. Among equals, the newest wins.
     pub(super) fn note_cause(&mut self, finding: &str, title: String, during_outage: bool) {
-        let is_more_than_symptom = !is_symptom_only_finding(finding);
+        let is_more_than_symptom = !is_top_level_symptom(finding);
         if self.cause.as_ref().is_none_or(|known| {
             (during_outage, is_more_than_symptom) >= (known.during_outage, known.is_more_than_symptom)
         }) {

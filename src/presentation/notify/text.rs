@@ -16,11 +16,10 @@ use percent_encoding::{CONTROLS, utf8_percent_encode};
 use super::length_limit::MAX_MESSAGE_CHARS;
 use super::sentences::to_sentence;
 use crate::api::{
-    CauseConfidence, ClusterStateJson, HealthLevel, RECOVER_SUGGESTION_PREFIX, SIMULATION_NOTICE,
-    is_symptom_only_finding,
+    CauseConfidence, ClusterStateJson, HealthLevel, RECOVER_SUGGESTION_PREFIX, SIMULATION_NOTICE, is_top_level_symptom,
 };
 use crate::report::journal_record_line::describe_action;
-use crate::report::{finding_title, journal_record_line};
+use crate::report::{finding_title_for_scopes, journal_record_line};
 
 /// The limit for accumulated lines, before `length_limit` selects among them.
 pub(super) const MAX_TEXT_BYTES: usize = 3_000;
@@ -40,12 +39,11 @@ pub(super) fn root_cause_title(state: &ClusterStateJson) -> Option<String> {
         .open_findings
         .iter()
         .filter(|finding| finding.key.finding == root.finding && finding.explained_by.is_empty());
-    let mut nodes: Vec<&str> = same_rule.map(|finding| finding.key.scope.as_str()).collect();
-    if nodes.is_empty() {
-        nodes.push(&root.scope);
+    let mut scopes: Vec<&str> = same_rule.map(|finding| finding.key.scope.as_str()).collect();
+    if scopes.is_empty() {
+        scopes.push(&root.scope);
     }
-    nodes.retain(|scope| *scope != "cluster");
-    Some(finding_title(&root.finding, &nodes))
+    Some(finding_title_for_scopes(&root.finding, scopes))
 }
 
 /// Returns the start of the title, after the cluster's name.
@@ -57,7 +55,7 @@ pub(super) fn title_status(level: HealthLevel) -> &'static str {
 pub(super) fn title_cause(state: &ClusterStateJson) -> Option<String> {
     let has_confidence =
         |confidence: CauseConfidence| state.headline.cause_confidence.as_deref() == Some(confidence.name());
-    let only_symptom = state.root_cause.as_ref().is_some_and(|root| is_symptom_only_finding(&root.finding));
+    let only_symptom = state.root_cause.as_ref().is_some_and(|root| is_top_level_symptom(&root.finding));
     Some(match (state.headline.health_level, root_cause_title(state)) {
         (HealthLevel::Healthy, _) | (HealthLevel::Risk | HealthLevel::Unknown, None) => return None,
         (_, None) => "root cause unknown".to_owned(),
@@ -84,7 +82,7 @@ fn with_note(title: &str, note: &str) -> String {
 }
 
 /// Builds the lines of the notification for `state`. `updates` holds lines about actions and their results.
-pub(super) fn notice_lines(
+pub(super) fn state_lines(
     state: &ClusterStateJson,
     ack: Option<&NotificationAck>,
     updates: &[NotificationLine],
@@ -163,7 +161,8 @@ fn evidence_line(state: &ClusterStateJson) -> Option<NotificationLine> {
     Some(defanged_line(NotificationLineKind::Evidence, &facts))
 }
 
-/// Labels a step. The step that starts a playbook is reduced to its command, because it refers to the steps after it.
+/// Labels a step. The step that starts a playbook is reduced to its command, because its text also refers to the
+/// manual steps, which a notification omits.
 fn step_line(step: &str) -> String {
     match step.rsplit('`').nth(1) {
         Some(command) if step.starts_with(RECOVER_SUGGESTION_PREFIX) => {
@@ -290,9 +289,10 @@ mod tests {
     use super::super::length_limit;
     use super::*;
     use crate::api::{self, ClusterHeadline, ClusterStateContext, FindingKeyJson, MonitoredClusterInfo};
+    use crate::report::finding_title;
 
     fn notification(state: &ClusterStateJson) -> NotificationBody {
-        NotificationBody::default().with_lines(notice_lines(state, None, &[]))
+        NotificationBody::default().with_lines(state_lines(state, None, &[]))
     }
 
     fn outage(evidence: &str, step_count: usize) -> ClusterStateJson {

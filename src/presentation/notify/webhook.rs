@@ -1,4 +1,7 @@
-//! Generic webhook receiver: the notification as signed JSON, with an idempotency key.
+//! Generic webhook receiver: POSTs the notification as JSON.
+//!
+//! A retry repeats the `idempotency-key` header, so that the receiver can drop duplicates. If a signing secret is
+//! configured, `x-defib-signature` has the HMAC-SHA256 of the body. The `command` receiver uses the same JSON.
 
 use defib_journal::NotificationBody;
 use ring::hmac::{HMAC_SHA256, Key, sign};
@@ -14,7 +17,7 @@ struct WebhookPayload<'a> {
     /// The receiver is in its quiet hours, so the notification should make no sound.
     #[serde(rename = "quiet")]
     is_quiet_hours: bool,
-    /// The acknowledgement link.
+    /// The link with which an operator acknowledges the outage and stops its reminders.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "seen_link")]
     ack_link: Option<&'a str>,

@@ -17,7 +17,7 @@ use defib_engine::safety::pause::PauseKind;
 use defib_engine::time::{ClockReading, MonotonicTime};
 use defib_journal::{RecordBody, UnsavedRecord, record_body};
 
-use crate::api::{self, ClusterStateContext, ClusterWithOperatingMode, FindingKeyJson};
+use crate::api::{self, CLUSTER_SCOPE, ClusterStateContext, ClusterWithOperatingMode, FindingKeyJson};
 use crate::status_hub::StatusHubSettings;
 
 /// Sustained rate limit: one record per cluster in this interval, so that a flapping cluster cannot fill the journal.
@@ -65,7 +65,8 @@ impl ClusterStateRecorder {
         self.dirty.insert(cluster.to_owned());
     }
 
-    /// Forgets the clusters that are no longer watched, and marks the others dirty: new settings may change their text.
+    /// Forgets the clusters that are no longer monitored, and marks the others dirty: new settings may change their
+    /// text.
     pub fn reconfigure(&mut self, config: &StatusHubSettings) {
         self.clusters.retain(|name, _| config.clusters.iter().any(|cluster| cluster.name == *name));
         self.dirty = self.clusters.keys().cloned().collect();
@@ -181,7 +182,7 @@ fn state_record(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -
     let playbook_decision_lines =
         api::build_cluster_state(ClusterStateContext::without_daemon(context, status.evaluated_at), Some(status))
             .playbook_decision_lines();
-    // defib's runs end with the process, so the operator's steps must not rely on them.
+    // The record is shown when no daemon runs, so its steps must not tell the operator to wait for a repair.
     let idle = ClusterStatus { active_run: None, playbook_decisions: Vec::new(), ..status.clone() };
     let state =
         api::build_cluster_state(ClusterStateContext::without_daemon(context, status.evaluated_at), Some(&idle));
@@ -192,7 +193,7 @@ fn state_record(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -
         (scope.to_owned(), (cell.level.name().to_owned(), cell.label))
     };
     let node_cells = |layer: StackLayer| (layer, state.nodes.iter().map(|node| cell(layer, node)).collect());
-    let vip = (StackLayer::Vip, BTreeMap::from([cell(StackLayer::Vip, "cluster")]));
+    let vip = (StackLayer::Vip, BTreeMap::from([cell(StackLayer::Vip, CLUSTER_SCOPE)]));
     let cells = state.per_node_stack_layers().into_iter().map(node_cells).chain([vip]);
     record_body::ClusterStateBody {
         health_level: state.headline.health_level.name().to_owned(),

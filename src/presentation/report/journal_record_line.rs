@@ -12,12 +12,13 @@ use defib_journal::{RecordBody, StepIntentOutcome};
 use defib_system::wall_clock;
 use serde_json::Value;
 
-use crate::api::ClusterHeadline;
+use crate::api::{CLUSTER_SCOPE, ClusterHeadline};
 
 /// A journal record rendered as a label and a text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordLine {
-    /// The kind of event, in a word.
+    /// The kind of event, in a word. `decision` is the start of a run, `harm` a regression after a repair, and `notice`
+    /// a notification.
     pub label: Cow<'static, str>,
     /// What happened.
     pub text: String,
@@ -60,7 +61,7 @@ pub fn render_record_line(body: &RecordBody) -> Option<RecordLine> {
         RecordBody::RunScheduled(record) => {
             ("announced", format!("{} {} on {}: {}", record.run_id, record.playbook, record.node, record.text))
         }
-        RecordBody::RunStarting(record) => ("decision", describe_decision(record)),
+        RecordBody::RunStarting(record) => ("decision", describe_run_start(record)),
         RecordBody::StepOutcome(record) => ("action", format!("{} {}", record.run_id, describe_step(record))),
         RecordBody::RunEnd(record) => {
             ("run", format!("{} {}: {}", record.run_id, describe_run_outcome(record), record.text))
@@ -210,7 +211,7 @@ fn describe_allowed(allowed: &BTreeSet<String>, simulation_tested: &BTreeSet<Str
 }
 
 /// Shows only the number of checks: the record has each check with its values.
-fn describe_decision(decision: &RunStartingBody) -> String {
+fn describe_run_start(start: &RunStartingBody) -> String {
     let RunStartingBody {
         run_id: run,
         incident,
@@ -219,7 +220,7 @@ fn describe_decision(decision: &RunStartingBody) -> String {
         requested_by,
         is_only_tested_in_simulation,
         passed_checks,
-    } = decision;
+    } = start;
     let incident = incident.as_ref().map_or(String::new(), |incident| format!(" for {incident}"));
     let requester = requested_by.as_ref().map_or(String::new(), |operator| format!(", requested by {operator}"));
     let caveat = if *is_only_tested_in_simulation { ". This playbook has been tested only in simulation" } else { "" };
@@ -263,7 +264,7 @@ pub fn cluster_state_line(headline: &ClusterHeadline) -> String {
 
 /// `apiserver-down on cp1`, or `vip-lost` for a finding about the cluster.
 pub fn finding_label(finding: &str, scope: &str) -> String {
-    if scope == "cluster" { finding.to_owned() } else { format!("{finding} on {scope}") }
+    if scope == CLUSTER_SCOPE { finding.to_owned() } else { format!("{finding} on {scope}") }
 }
 
 #[cfg(test)]
@@ -278,6 +279,7 @@ mod tests {
 
     #[test]
     fn start_lists_clusters_and_allowed_playbooks() {
+        // `armed` lists the allowed playbooks, and `unproven` those tested only in simulation.
         let body = json!({
             "version": "0.1.0", "mode": "act", "clusters": ["prod (3 nodes, no vip)"], "armed": ["restart-kubelet"],
             "journal": "journal", "listen": "127.0.0.1:9870",
@@ -306,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn a_decision_counts_its_checks() {
+    fn run_start_counts_its_checks() {
         let body = json!({
             "run": "R-1", "playbook": "restart-kubelet", "node": "cp2", "incident": "I-4",
             "passed": [{"check": "fresh", "text": "x"}, {"check": "budget", "text": "y"}],

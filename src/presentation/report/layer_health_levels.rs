@@ -35,7 +35,7 @@ pub fn layer_health_level(status: &ClusterStatus, layer: StackLayer) -> HealthLe
     worst.unwrap_or(HealthLevel::Healthy).max(floor)
 }
 
-/// Every layer's level as a record's body: `{"machine": "well", "etcd": "outage", …}`.
+/// Every layer's level as a record's body: `{"machine": "well", "etcd": "outage", …}`. `well` means healthy.
 pub fn layer_levels_record(status: &ClusterStatus) -> RecordBody {
     let name_and_level =
         |layer: StackLayer| (layer.name().to_owned(), layer_health_level(status, layer).name().to_owned());

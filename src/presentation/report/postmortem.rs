@@ -32,7 +32,7 @@ use time_format::{format_duration, format_timestamp};
 use super::is_underlying_cause;
 use super::status_screen::{CauseTree, finding_title};
 use crate::api::{
-    self, ClusterStateContext, ClusterStateJson, ClusterWithOperatingMode, FindingKeyJson, HealthLevel,
+    self, CLUSTER_SCOPE, ClusterStateContext, ClusterStateJson, ClusterWithOperatingMode, FindingKeyJson, HealthLevel,
     IncidentKeyFacts, IncidentReport, ReportStatement,
 };
 use crate::journal_replay::{self, ClusterHistory, JournalHistory, RaisedFinding};
@@ -72,6 +72,7 @@ struct PostmortemBuilder<'a> {
     input: PostmortemInput<'a>,
     /// The cluster after the last row.
     history: &'a ClusterHistory,
+    /// The sequence numbers of the incident's first and last record.
     first_and_last_row_seq: [i64; 2],
     last_incident_record: &'a record_body::IncidentRecordBody,
     incident_began_at_ms: i64,
@@ -148,22 +149,22 @@ fn summary(key_facts: &IncidentKeyFacts, action_items: &[ReportStatement]) -> Ve
     if let Some(first) = action_items.first() {
         let item_count =
             pluralize(action_items.iter().filter(|item| item.indent_level == 0).count() as u64, "action item");
-        statements.push(statement_citing_journal_rows(
+        statements.push(cited_statement(
             format!("Follow-up: {item_count} at the end of this report"),
-            first.cited_journal_row_numbers.clone(),
+            first.cited_row_seqs.clone(),
         ));
     }
     statements
 }
 
 /// Builds a sentence that cites `rows`. Of many rows, only the first few and the last are kept.
-fn statement_citing_journal_rows(text: String, rows: impl IntoIterator<Item = i64>) -> ReportStatement {
+fn cited_statement(text: String, rows: impl IntoIterator<Item = i64>) -> ReportStatement {
     let mut rows = Vec::from_iter(BTreeSet::from_iter(rows));
     if rows.len() > MAX_CITED_ROWS {
         rows.drain(MAX_CITED_ROWS - 1..rows.len() - 1);
     }
     let text = if text.ends_with(['.', '!', '?']) { text } else { text + "." };
-    ReportStatement { text, cited_journal_row_numbers: rows, ..ReportStatement::default() }
+    ReportStatement { text, cited_row_seqs: rows, ..ReportStatement::default() }
 }
 
 impl<'a> PostmortemBuilder<'a> {
@@ -236,7 +237,12 @@ impl<'a> PostmortemBuilder<'a> {
         })
     }
 
-    /// The end of the incident, or of what the journal knows.
+    fn last_row_seq(&self) -> i64 {
+        let [_, last] = self.first_and_last_row_seq;
+        last
+    }
+
+    /// The end of the incident, or of the journal if the incident is still open.
     fn report_end_ms(&self) -> i64 {
         self.ended_at_ms.unwrap_or(self.input.journal_end_ms)
     }
@@ -260,7 +266,7 @@ impl<'a> PostmortemBuilder<'a> {
     fn root_cause_title(&self, root: &FindingKeyJson) -> String {
         let matching = self.findings.keys().filter(|key| key.rule_name == root.finding);
         let nodes: Vec<&str> = matching.map(|key| node_name(key).unwrap_or("")).collect();
-        let root_node = if root.scope == "cluster" { "" } else { root.scope.as_str() };
+        let root_node = if root.scope == CLUSTER_SCOPE { "" } else { root.scope.as_str() };
         finding_title(&root.finding, &if nodes.is_empty() { vec![root_node] } else { nodes })
     }
 
@@ -276,31 +282,30 @@ impl<'a> PostmortemBuilder<'a> {
                     .iter()
                     .max_by_key(|outage| outage.downtime_ms)
                     .map_or("", OutageSpan::longest_state_description);
-                let rows = first.cited_journal_row_numbers.iter().take(1).chain(last.cited_journal_row_numbers.last());
-                statement_citing_journal_rows(
+                let rows = first.cited_row_seqs.iter().take(1).chain(last.cited_row_seqs.last());
+                cited_statement(
                     format!("{}: {}", self.describe_outage(&OutageSpan::merge(outages)), quoted(longest)),
                     rows.copied(),
                 )
             }
             _ => match longest_period(periods, HealthLevel::Degraded) {
-                Some(period) => statement_citing_journal_rows(
+                Some(period) => cited_statement(
                     format!("Cluster degraded, with no outage: {}", quoted(&period.state_description)),
-                    period.cited_journal_row_numbers.clone(),
+                    period.cited_row_seqs.clone(),
                 ),
-                None if was_observed(periods) => {
-                    statement_citing_journal_rows("No outage".to_owned(), self.first_and_last_row_seq)
-                }
-                None => statement_citing_journal_rows(AVAILABILITY_UNKNOWN.to_owned(), self.first_and_last_row_seq),
+                None if was_observed(periods) => cited_statement("No outage".to_owned(), self.first_and_last_row_seq),
+                None => cited_statement(AVAILABILITY_UNKNOWN.to_owned(), self.first_and_last_row_seq),
             },
         };
         let impact = super::longest_lasting_impact(self.input.rows, self.incident_began_at_ms..=self.report_end_ms());
         let cause = |root: &FindingKeyJson| super::cause_text(&root.finding, self.root_cause_title(root));
         IncidentKeyFacts {
             what_happened,
-            impact: impact.map(|(text, seq)| statement_citing_journal_rows(text.to_owned(), [seq])),
-            cause: self.root_cause.as_ref().map(|root| {
-                statement_citing_journal_rows(cause(root), self.row_seqs_that_raised_finding(&root.finding))
-            }),
+            impact: impact.map(|(text, seq)| cited_statement(text.to_owned(), [seq])),
+            cause: self
+                .root_cause
+                .as_ref()
+                .map(|root| cited_statement(cause(root), self.row_seqs_that_raised_finding(&root.finding))),
             suspect_change: self.suspect_change_statement(),
             resolution: vec![
                 actions::summarize_runs(runs, self.first_and_last_row_seq),
@@ -312,15 +317,14 @@ impl<'a> PostmortemBuilder<'a> {
     /// Whether the incident is over, and the last state of the cluster.
     fn closing_statement(&self, periods: &[ClusterStatePeriod]) -> ReportStatement {
         if let Some(ended_ms) = self.ended_at_ms {
-            return statement_citing_journal_rows(
+            return cited_statement(
                 format!("The incident was resolved by {} UTC", self.format_time(ended_ms)),
-                [self.first_and_last_row_seq[1]],
+                [self.last_row_seq()],
             );
         }
         let last = periods.iter().rfind(|period| period.level.is_some());
-        let (sentence, rows) = last.map_or(("", &[][..]), |period| {
-            (period.state_description.as_str(), period.cited_journal_row_numbers.as_slice())
-        });
+        let (sentence, rows) =
+            last.map_or(("", &[][..]), |period| (period.state_description.as_str(), period.cited_row_seqs.as_slice()));
         let is_available = last.is_some_and(|period| period.level != Some(HealthLevel::Outage));
         let when = format!("when monitoring stopped at {} UTC", self.format_time(self.input.journal_end_ms));
         let verdict = match (is_available, self.input.daemon_running) {
@@ -329,9 +333,9 @@ impl<'a> PostmortemBuilder<'a> {
             (false, true) => "The incident is still open".to_owned(),
             (false, false) => format!("The incident was still open {when}"),
         };
-        statement_citing_journal_rows(
+        cited_statement(
             format!("{verdict}. {sentence}").trim_end().to_owned(),
-            rows.iter().copied().chain([self.first_and_last_row_seq[1]]),
+            rows.iter().copied().chain([self.last_row_seq()]),
         )
     }
 
@@ -351,23 +355,23 @@ impl<'a> PostmortemBuilder<'a> {
     fn impact(&self, periods: &[ClusterStatePeriod], outages: &[OutageSpan]) -> Vec<ReportStatement> {
         let lines = outages.iter().take(MAX_LISTED_OUTAGES);
         let lines = lines.map(|outage| {
-            statement_citing_journal_rows(
+            cited_statement(
                 format!("{}: {}", self.describe_outage(outage), quoted(outage.longest_state_description())),
-                outage.cited_journal_row_numbers.clone(),
+                outage.cited_row_seqs.clone(),
             )
         });
         let mut lines: Vec<ReportStatement> = lines.collect();
         if outages.len() > MAX_LISTED_OUTAGES {
             let merged = OutageSpan::merge(&outages[MAX_LISTED_OUTAGES..]);
-            lines.push(statement_citing_journal_rows(
+            lines.push(cited_statement(
                 format!("Not listed individually: {}", self.describe_outage(&merged)),
-                merged.cited_journal_row_numbers,
+                merged.cited_row_seqs,
             ));
         }
         let flapping_rows = self.findings.iter().filter(|(key, raised)| raised.is_flapping && fails_requests(key));
         let flapping_rows: Vec<i64> = flapping_rows.map(|(_, raised)| raised.journal_row_seq).collect();
         if outages.is_empty() && !flapping_rows.is_empty() {
-            lines.push(statement_citing_journal_rows(
+            lines.push(cited_statement(
                 "No sustained outage, but requests repeatedly failed for a few seconds".to_owned(),
                 flapping_rows,
             ));
@@ -375,7 +379,7 @@ impl<'a> PostmortemBuilder<'a> {
             let gaps =
                 if periods.iter().any(|period| period.level.is_none()) { " while defib was monitoring it" } else { "" };
             let available = format!("The cluster remained available{gaps}");
-            lines.push(statement_citing_journal_rows(
+            lines.push(cited_statement(
                 if was_observed(periods) { available } else { AVAILABILITY_UNKNOWN.to_owned() },
                 self.first_and_last_row_seq,
             ));
@@ -388,7 +392,7 @@ impl<'a> PostmortemBuilder<'a> {
                 format_duration(degraded_ms),
                 quoted(&period.state_description)
             );
-            lines.push(statement_citing_journal_rows(text, period.cited_journal_row_numbers.clone()));
+            lines.push(cited_statement(text, period.cited_row_seqs.clone()));
         }
         lines
     }
@@ -422,14 +426,14 @@ impl<'a> PostmortemBuilder<'a> {
     /// Describes the root cause with its evidence.
     fn cause(&self) -> ReportStatement {
         let Some(root) = &self.root_cause else {
-            return statement_citing_journal_rows(
+            return cited_statement(
                 "The root cause is no longer in the journal".to_owned(),
                 self.first_and_last_row_seq,
             );
         };
         let cause =
             self.state_with_all_findings().headline.cause_description.unwrap_or_else(|| self.root_cause_title(root));
-        statement_citing_journal_rows(capitalize_plain_word(cause), self.row_seqs_that_raised_finding(&root.finding))
+        cited_statement(capitalize_plain_word(cause), self.row_seqs_that_raised_finding(&root.finding))
     }
 
     /// The tree of causes; empty if there is only one finding.
@@ -448,7 +452,7 @@ impl<'a> PostmortemBuilder<'a> {
         let text = capitalize_plain_word(format!("{because}{}{above}", subtree.title));
         lines.push(ReportStatement {
             indent_level: depth,
-            ..statement_citing_journal_rows(text, self.row_seqs_that_raised_finding(subtree.finding))
+            ..cited_statement(text, self.row_seqs_that_raised_finding(subtree.finding))
         });
         subtree.causes.iter().for_each(|cause| self.push_subtree(cause, depth + 1, lines));
     }
@@ -460,15 +464,12 @@ impl<'a> PostmortemBuilder<'a> {
             let from = self.format_time(period.from_ms);
             let until = self.format_time(period.until_ms);
             let text = format!("defib has no data from {from} to {until} UTC");
-            lines.push(statement_citing_journal_rows(text, period.cited_journal_row_numbers.clone()));
+            lines.push(cited_statement(text, period.cited_row_seqs.clone()));
         }
         if !self.input.unreadable_journal_row_ids.is_empty() {
             let text = "These journal entries are corrupt and were skipped. Run `defib history` to see the \
                         surrounding entries";
-            lines.push(statement_citing_journal_rows(
-                text.to_owned(),
-                self.input.unreadable_journal_row_ids.iter().copied(),
-            ));
+            lines.push(cited_statement(text.to_owned(), self.input.unreadable_journal_row_ids.iter().copied()));
         }
         lines
     }
@@ -499,7 +500,7 @@ fn pick_root_cause(input: PostmortemInput<'_>) -> Option<FindingKeyJson> {
     {
         return Some(newest);
     }
-    // A cause that was the root only for a moment does not explain a long outage.
+    // Prefer a deeper cause of the longest root, but only if it was the root for at least a quarter as long.
     let is_underlying = |(root, _, lasted_ms): &&(FindingKeyJson, Option<HealthLevel>, i64)| {
         is_underlying_cause(&root.finding, &longest.finding) && lasted_ms.saturating_mul(4) >= *longest_ms
     };

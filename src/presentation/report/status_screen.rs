@@ -28,7 +28,7 @@ use defib_system::wall_clock;
 use super::blocked_playbooks;
 use super::terminal_page::{TerminalPage, TitledList};
 use crate::api::{
-    CheckReport, ClusterStateJson, ClusterStateSource, FindingKeyJson, HealthLevel, OpenFindingJson,
+    CLUSTER_SCOPE, CheckReport, ClusterStateJson, ClusterStateSource, FindingKeyJson, HealthLevel, OpenFindingJson,
     PlaybookDecisionJson, RestorePlanJson, SIMULATION_NOTICE, UnevaluatedFindingJson, UnknownReasonJson, group_by_key,
 };
 use crate::report::journal_record_line;
@@ -131,7 +131,7 @@ impl ClusterStateJson {
 
     fn push_activity(&self, invocation: &str, page: &mut TerminalPage) {
         let visible = match self.source {
-            // No daemon is running. A harmful repair is still shown, because it will also block the next daemon.
+            // No daemon is running. A regression is still shown, because it will also block the next daemon.
             ClusterStateSource::Journal(_) => self.repair_regression.is_some(),
             ClusterStateSource::Daemon | ClusterStateSource::OneShotCheck => {
                 self.headline.health_level != HealthLevel::Healthy || self.active_run.is_some()
@@ -283,7 +283,7 @@ impl ClusterStateJson {
         if let Some(recorded) = self.state_from_journal() {
             return recorded.outages_not_ruled_out.clone();
         }
-        if self.is_defib_isolated {
+        if self.is_own_network_down {
             return vec!["no checks can run while defib has no network connectivity".to_owned()];
         }
         let unknowns = self
@@ -293,8 +293,9 @@ impl ClusterStateJson {
         let text = |(reason, group): (&str, Vec<&UnevaluatedFindingJson>)| {
             let scopes: BTreeSet<&str> = group.iter().map(|unknown| unknown.key.scope.as_str()).collect();
             let findings: BTreeSet<&str> = group.iter().map(|unknown| unknown.key.finding.as_str()).collect();
-            let nodes = scopes.iter().copied().filter(|scope| *scope != "cluster");
-            let scopes = Vec::from_iter(nodes.chain(scopes.contains("cluster").then_some("cluster-wide"))).join(", ");
+            let nodes = scopes.iter().copied().filter(|scope| *scope != CLUSTER_SCOPE);
+            let scopes =
+                Vec::from_iter(nodes.chain(scopes.contains(CLUSTER_SCOPE).then_some("cluster-wide"))).join(", ");
             match (findings.len(), findings.first()) {
                 (1, Some(finding)) => format!("the {finding} check could not run ({scopes}): {}", group[0].message),
                 (count, _) => format!("{count} checks could not run ({scopes}): {reason}"),
@@ -550,7 +551,7 @@ fn with_label(label: &str, text: &str, invocation: &str) -> String {
 
 /// The node; empty for a finding about the cluster.
 fn node_name_or_empty(key: &FindingKeyJson) -> &str {
-    if key.scope == "cluster" { "" } else { &key.scope }
+    if key.scope == CLUSTER_SCOPE { "" } else { &key.scope }
 }
 
 /// Returns a finding's title for these nodes, or only its name if this version does not know the rule.
@@ -560,9 +561,14 @@ pub fn finding_title(finding: &str, nodes: &[&str]) -> String {
         Some(rule) => rule.render_title(&nodes),
         None => journal_record_line::finding_label(
             finding,
-            if nodes.is_empty() { "cluster".to_owned() } else { nodes.join(" ") }.as_str(),
+            if nodes.is_empty() { CLUSTER_SCOPE.to_owned() } else { nodes.join(" ") }.as_str(),
         ),
     }
+}
+
+/// Like [`finding_title`], for scopes: node names, or [`CLUSTER_SCOPE`] for a finding about the whole cluster.
+pub(crate) fn finding_title_for_scopes<'a>(finding: &str, scopes: impl IntoIterator<Item = &'a str>) -> String {
+    finding_title(finding, &scopes.into_iter().filter(|scope| *scope != CLUSTER_SCOPE).collect::<Vec<_>>())
 }
 
 /// Replaces `defib ` in backticked commands with the actual invocation, so that they run as printed.

@@ -17,6 +17,7 @@ use defib_engine::time::{HumanDuration, UnixMs};
 use defib_journal::record_body::{BlockerRecordBody, ConditionChange, RunEndBody, RunStartingBody};
 use defib_journal::{RecordBody, RecordRow, UnsavedRecord};
 
+use crate::api::{CLUSTER_SCOPE, is_top_level_symptom};
 use crate::journal_replay::{JournalHistory, RecordSeqAndTime, RecordSignificance};
 use crate::report::{finding_title, journal_record_line};
 
@@ -54,7 +55,7 @@ pub struct TimelineBuilder {
     longest_backoff: Duration,
     /// The layer (such as host, machine or etcd) of the last cause. A later cause in a higher layer is not reported.
     cause_layer: Option<StackLayer>,
-    /// The layer of the last cause that was printed.
+    /// The layer of the last cause that was printed. `Some(None)` if this version does not know its rule.
     emitted_cause_layer: Option<Option<StackLayer>>,
     /// Number of entries about defib starting or ceasing to bypass the VIP.
     route_entry_count: u8,
@@ -189,7 +190,7 @@ impl TimelineBuilder {
     /// Applies a record that has no sequence number yet.
     pub fn apply_new_record(&mut self, record: &UnsavedRecord) {
         self.current_seq = None;
-        self.apply(RecordSeqAndTime { seq: 0, at_ms: record.at_ms }, &record.cluster, &record.body);
+        self.apply(RecordSeqAndTime::unsaved(record.at_ms), &record.cluster, &record.body);
     }
 
     /// Applies a stored record.
@@ -215,13 +216,13 @@ impl TimelineBuilder {
                 // A root cause that is only a symptom, or explains no other finding, is shown as a plain finding.
                 if let (Some(root), Some(node_or_cluster)) = (&incident.root_finding, &incident.root_scope)
                     && incident.open_findings.iter().any(|named| named.finding != *root)
-                    && !crate::api::is_symptom_only_finding(root)
+                    && !is_top_level_symptom(root)
                 {
                     self.on_root_cause(at, root, node_or_cluster);
                 }
             }
             RecordBody::ProcessStart(_) => {}
-            // Reports list changes separately, with the suspects marked.
+            // Only for a rehearsal, whose records are unsaved. An incident report lists changes in its own section.
             RecordBody::ClusterChange(change) if change.kind == "workloads" && self.current_seq.is_none() => {
                 self.push_defib_entry(at, format!("detected a change: {}", change.text))
             }
@@ -253,7 +254,7 @@ impl TimelineBuilder {
                     }
                     _ => "confirmed that the VIP has been healthy for 30s".to_owned(),
                 };
-                // The change to the direct route gets one sentence, and so does the change back.
+                // Report only the first switch to the direct route (entry 0) and the first switch back (entry 1).
                 let is_first =
                     !route.ready_apiservers.is_empty() && self.route_entry_count == u8::from(!route.bypasses_vip);
                 self.route_entry_count += u8::from(is_first);
@@ -268,7 +269,7 @@ impl TimelineBuilder {
     }
 
     fn on_finding(&mut self, at: UnixMs, finding: &str, node_or_cluster: &str, intermittent: bool) {
-        let node = if node_or_cluster == "cluster" { None } else { Some(node_or_cluster.to_owned()) };
+        let node = if node_or_cluster == CLUSTER_SCOPE { None } else { Some(node_or_cluster.to_owned()) };
         let matching_entry = self.pending.iter_mut().find_map(|entry| match &mut entry.event {
             TimelineEvent::Finding(name, nodes)
             | TimelineEvent::IntermittentFinding(name, nodes)
@@ -304,7 +305,7 @@ impl TimelineBuilder {
             return;
         }
         self.cause_layer = layer;
-        let mut nodes = if node_or_cluster == "cluster" { Vec::new() } else { vec![node_or_cluster.to_owned()] };
+        let mut nodes = if node_or_cluster == CLUSTER_SCOPE { Vec::new() } else { vec![node_or_cluster.to_owned()] };
         let mut cited_row_seqs: Vec<i64> = Vec::new();
         self.pending.retain(|entry| match &entry.event {
             TimelineEvent::RootCause { .. } => false,
@@ -475,6 +476,7 @@ mod tests {
         entries.into_iter().map(|entry| format!("{} {}", entry.actor, entry.text)).collect()
     }
 
+    /// The kind `hold` is a blocker, and its check `authority` is the operator's permission.
     fn record(at: i64, kind: &str, body: Value) -> UnsavedRecord {
         UnsavedRecord { at_ms: at, cluster: "prod".to_owned(), body: RecordBody::from_kind_and_json(kind, &body) }
     }

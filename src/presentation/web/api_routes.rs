@@ -11,7 +11,7 @@
 //! | `POST /api/v1/dashboard` (socket only) | an `api::CommandResponse` whose text is a login link |
 //!
 //! A command is a JSON object. Slow responses are built off the server's event loop (`blocking_pool`). Callers check
-//! access: the file mode protects the socket, and the TCP listener's guard runs before [`handle_get`].
+//! access: the file mode protects the socket, and the TCP listener checks the host before [`handle_get`].
 //!
 //! The *status hub* shares each cluster's latest status and the recent journal records between threads. Its *revision*
 //! is a counter of these updates.
@@ -38,10 +38,8 @@ use crate::api::{
     self, API_PATH_PREFIX, ClusterStateJson, CommandOutcome, CommandResponse, OperatorCommandRequest,
     RELOAD_CONFIG_HINT,
 };
-use crate::status_hub::{CommandReplyError, StatusHub};
+use crate::status_hub::{ALL_CLUSTERS, CommandReplyError, StatusHub};
 
-/// The cluster name that selects every cluster in [`StatusHub::latest_status_revision`].
-const ALL_CLUSTERS: &str = "";
 pub const MAX_COMMAND_BYTES: usize = 16 * 1024;
 /// An event stream sends an event at least this often.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);

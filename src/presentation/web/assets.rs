@@ -17,7 +17,7 @@ const SVG: &str = "image/svg+xml";
 /// The favicon while the page shows outdated data.
 pub(super) const STALE_PAGE_ICON: &str = "stale.svg";
 
-/// Name, type and content.
+/// Name, type and content. The favicons are named after the health levels, of which `well` means healthy.
 const FILES: [(&str, &str, &str); 8] = [
     ("page.css", "text/css; charset=utf-8", include_str!("assets/page.css")),
     ("page.js", "text/javascript; charset=utf-8", include_str!("assets/page.js")),

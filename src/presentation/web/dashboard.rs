@@ -14,7 +14,7 @@
 //! | `/open?key=KEY` | the login link, see `login` |
 //! | `/seen/TOKEN` | the acknowledgement link in a notification, see `ack` |
 //! | `POST /clusters/NAME/{pause,resume,recover}` | a dashboard form, see `forms` |
-//! | `/clusters/NAME/recover?waive_for=yes&pass_limits=yes` | what a recovery would do |
+//! | `/clusters/NAME/recover?waive_for=yes&pass_limits=yes` | what a recovery would do (the options skip checks) |
 //!
 //! Everything except the first row is served only under the dashboard's own host names, see `request_guard`.
 
@@ -53,6 +53,8 @@ const TEXT: &str = "text/plain; charset=utf-8";
 const FORM_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum length of a form's nonce in bytes: 64 random ones and the form's position on the page.
 const MAX_NONCE_BYTES: usize = 96;
+/// The query parameter with the nonce of a submitted form, whose result the page then shows.
+const RESULT_PARAMETER: &str = "said";
 /// The message for a form whose result is no longer kept.
 const RESULT_EXPIRED_TEXT: &str = "The request was submitted. See Events below for the result.";
 
@@ -62,7 +64,8 @@ const MAX_TIMELINE_ROWS: usize = 400;
 const MAX_LAYER_HISTORY_ROWS: usize = 20_000;
 /// With more clusters, the overview omits the uptime charts: a live page gets the whole list on every change.
 const MAX_CLUSTERS_WITH_UPTIME: usize = 24;
-/// The kinds of row in the timeline.
+/// The stored kinds of the journal rows in the timeline. `announced`, `decision`, `outcome` and `run` record a run's
+/// scheduling, its start, a step's end and the run's end. `harm` is a regression after a repair.
 const TIMELINE_KINDS: [&str; 11] =
     ["start", "reload", "stop", "finding", "announced", "decision", "outcome", "run", "harm", "command", "route"];
 
@@ -185,7 +188,7 @@ impl DashboardSite {
             }
             ["", "clusters", name] => {
                 let window = HistoryWindow::from_name(query.get_or_empty("window"));
-                let result_nonce = query.get_or_empty("said").to_owned();
+                let result_nonce = query.get_or_empty(RESULT_PARAMETER).to_owned();
                 let token = self.form_token(headers);
                 let subscription =
                     PageSubscription { cluster: url_decode(name), window, can_submit_commands: token.is_some() };
@@ -402,10 +405,7 @@ impl DashboardSite {
                 ))
             } else {
                 site.with_page_context(&subscription, |ctx| {
-                    page::render_cluster_page_update(&ClusterPageContext {
-                        has_times_updated_by_javascript: true,
-                        ..ctx
-                    })
+                    page::render_cluster_page_update(&ClusterPageContext { is_updated_by_script: true, ..ctx })
                 })
             }
         };
@@ -444,7 +444,7 @@ impl DashboardSite {
             node_log_links: &logs,
             cluster_summaries: &self.cluster_summaries(),
             can_submit_commands: subscription.can_submit_commands,
-            has_times_updated_by_javascript: false,
+            is_updated_by_script: false,
             form_token: None,
             form_result_message: None,
         }))
@@ -530,7 +530,7 @@ impl DashboardSite {
             }
             Err(message) => return reject(StatusCode::UNPROCESSABLE_ENTITY, message),
         };
-        let nonce = form.get_or_empty("number");
+        let nonce = form.get_or_empty(forms::NONCE_FIELD);
         if nonce.is_empty() || nonce.len() > MAX_NONCE_BYTES {
             return reject(StatusCode::UNPROCESSABLE_ENTITY, "the form has no valid ID; reload the page".to_owned());
         }
@@ -541,7 +541,7 @@ impl DashboardSite {
             };
             self.submissions.set_result(nonce, &result_message);
         }
-        redirect(&format!("{back_url}?said={}", url_encode(nonce)))
+        redirect(&format!("{back_url}?{RESULT_PARAMETER}={}", url_encode(nonce)))
     }
 
     fn read_rows(&self, cluster: &str, window: HistoryWindow) -> LayerHistoryAndTimelineRows {

@@ -12,6 +12,8 @@ use defib_engine::interface::command::{CommandReply, OperatorCommandPayload, Rec
 
 use super::request_guard::FormData;
 
+/// The hidden form field that holds the nonce.
+pub(super) const NONCE_FIELD: &str = "number";
 /// Appended to the user's name in the journal.
 pub(super) const DASHBOARD_USER_SUFFIX: &str = "on the dashboard";
 /// Appended to the ID of a run that a form started.

@@ -8,7 +8,7 @@ use crate::api::HealthLevel;
 use crate::journal_replay::JournalHistory;
 use crate::report::journal_record_line;
 
-/// The record kinds that the chart is built from.
+/// The stored kinds of the records behind the chart: the layers' levels, defib's starts and stops, and finished steps.
 pub(super) const LAYER_HISTORY_RECORD_KINDS: [&str; 4] = ["layers", "start", "stop", "outcome"];
 
 /// The kinds of row that show the state before a window began.
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn withdrawn_actions_are_not_listed() {
+    fn canceled_actions_are_not_listed() {
         let outcome =
             |at, result| row(at, "outcome", json!({"action": "restart-service kubelet on cp1", "outcome": result}));
         let rows = [outcome(30, "withdrawn"), outcome(20, "unknown"), outcome(1, "done")];

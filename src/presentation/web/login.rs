@@ -18,7 +18,7 @@ use hyper::header::{COOKIE, HeaderMap};
 use super::request_guard::{constant_time_eq, random_token};
 
 const LINK_TTL: Duration = Duration::from_secs(5 * 60);
-/// How long a session lasts: one long night shift.
+/// Long enough for one on-call shift.
 const SESSION_TTL: Duration = Duration::from_secs(12 * 60 * 60);
 /// Maximum number of unused links.
 const MAX_LINKS: usize = 8;
@@ -80,7 +80,7 @@ impl LoginTokens {
         let name = self.cookie_name();
         let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
         let mut pairs = cookies.flat_map(|value| value.split(';')).filter_map(|pair| pair.trim().split_once('='));
-        let secret = pairs.find(|(key, _)| *key == name)?.1;
+        let (_, secret) = pairs.find(|(key, _)| *key == name)?;
         let now = Instant::now();
         let state = self.lock();
         let session = state

@@ -33,7 +33,9 @@ pub(super) fn read_incidents(
     reader: &JournalReader,
     cluster: &MonitoredClusterInfo,
 ) -> Result<Vec<IncidentListEntry>, JournalError> {
-    Ok(incidents::list_incidents(reader, Some(&cluster.name), |_| Some(cluster.clone()))?.0)
+    let (entries, _unreadable_rows) =
+        incidents::list_incidents(reader, Some(&cluster.name), |_| Some(cluster.clone()))?;
+    Ok(entries)
 }
 
 /// Builds the report that `defib report` would write at `now_ms`.

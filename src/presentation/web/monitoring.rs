@@ -26,7 +26,7 @@ pub struct MonitoringEndpoints {
     /// Holds the latest status that the main loop published for each cluster.
     hub: Arc<StatusHub>,
     metrics: PrometheusHandle,
-    /// The last rendered metrics, and when they were made.
+    /// When the metrics were last rendered, and their text.
     cached: Mutex<(Option<Instant>, Bytes)>,
 }
 
@@ -76,10 +76,12 @@ impl MonitoringEndpoints {
     /// little.
     fn render_metrics(&self) -> Bytes {
         let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
-        if cached.0.is_none_or(|at| at.elapsed() >= METRICS_CACHE_TTL) {
-            *cached = (Some(Instant::now()), Bytes::from(drop_closed_series(&self.metrics.render())));
+        let (rendered_at, text) = &mut *cached;
+        if rendered_at.is_none_or(|at| at.elapsed() >= METRICS_CACHE_TTL) {
+            *rendered_at = Some(Instant::now());
+            *text = Bytes::from(drop_closed_series(&self.metrics.render()));
         }
-        cached.1.clone()
+        text.clone()
     }
 }
 

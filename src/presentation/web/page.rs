@@ -106,8 +106,8 @@ pub(super) struct ClusterPageContext<'a> {
     pub(super) cluster_summaries: &'a [ClusterSummary],
     /// Whether this browser may submit commands.
     pub(super) can_submit_commands: bool,
-    /// Whether the script displays this and updates the times itself.
-    pub(super) has_times_updated_by_javascript: bool,
+    /// Whether this is rendered for a live update, in which the page's script fills in the elapsed times.
+    pub(super) is_updated_by_script: bool,
     /// For the page's forms. `None` in sections that the script replaces, and for a read-only browser.
     pub(super) form_token: Option<&'a FormToken>,
     /// The result of a form that was sent from this page.
@@ -142,7 +142,7 @@ pub fn render_page_without_history_or_forms(cluster: &MonitoredClusterInfo, stat
         node_log_links: &[],
         cluster_summaries: &[],
         can_submit_commands: false,
-        has_times_updated_by_javascript: false,
+        is_updated_by_script: false,
         form_token: None,
         form_result_message: None,
     })
@@ -157,6 +157,7 @@ pub(super) fn render_cluster_page(ctx: &ClusterPageContext<'_>) -> String {
     let sections = sections(ctx);
     let sections_with_ids =
         |ids: &[&str]| html! { @for (id, section) in &sections { @if ids.contains(id) { (section) } } };
+    // `p.said` is the flash message, and `data-said-of` its run. `sections` shows what each section ID contains.
     let main = html! {
         @if let Some(message) = message { p.said role="status" data-said-of=[run_id] { (message) } }
         (sections_with_ids(&["headline", "pauses"]))
@@ -188,7 +189,7 @@ pub(super) fn render_cluster_page_update(ctx: &ClusterPageContext<'_>) -> PageUp
     layout::render_page_update(name, name, ctx.cluster_summaries, ctx.timestamps, sections(ctx))
 }
 
-/// Every section that a script updates, in the order of the page.
+/// Every section that the script updates, with its HTML `id`, in the order of the page.
 fn sections(ctx: &ClusterPageContext<'_>) -> Vec<(&'static str, Markup)> {
     vec![
         ("headline", headline::render_section(ctx)),

@@ -1,6 +1,6 @@
 //! Server-sent events that keep an open page up to date.
 //!
-//! A `beat` event is sent every second, with the time of the main loop's last iteration. If something changed, a
+//! A `beat` (heartbeat) event is sent every second, with the time of the main loop's last iteration. After a change, a
 //! `parts` event precedes it, with the changed sections of the page and the tab's appearance. Only one event is
 //! buffered per client. A client that has not read it when the next is due is disconnected, and reconnects
 //! automatically. At most [`MAX_EVENT_STREAMS`] streams run at once, each for at most [`MAX_STREAM_AGE`].
@@ -23,7 +23,7 @@ use crate::status_hub::StatusHub;
 pub(super) const MAX_EVENT_STREAMS: usize = 16;
 /// Much shorter than the time after which a page calls itself stale.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a beat waits for the page to render. A slower result is sent with the next beat.
+/// How long a heartbeat waits for the page to render. A slower result is sent with the next one.
 const RENDER_WAIT: Duration = Duration::from_millis(500);
 /// The health history chart advances even if nothing changes.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);

@@ -1,7 +1,7 @@
 //! Describes what defib is doing about a cluster, or why it does nothing.
 //!
-//! A *plan* is a playbook evaluated for one node, and its *blockers* are the checks that failed. A playbook is *proven*
-//! if it was tested on real components.
+//! A *plan* is a playbook evaluated for one node, and its *blockers* are the checks that failed. A playbook is
+//! *lab-tested* if it was tested on real components, not only in simulation.
 
 use std::time::Duration;
 
@@ -97,7 +97,7 @@ fn describe_plans(mode: OperatingMode, status: &ClusterStatus) -> ActivityAndNot
     let unblocked = format_matching_plans(|plan| plan.blockers.is_empty() && !is_read_only(plan));
     let runnable = format_matching_plans(|plan| plan.lacks_only_operator_permission && !is_read_only(plan));
     let ready = plans.iter().find(|plan| plan.lacks_only_operator_permission && !is_read_only(plan));
-    // For a proven playbook, the command is already the operator's first step.
+    // For a lab-tested playbook, the headline's first step already has this command.
     let recover_hint = playbook_awaiting_recover_command(mode, status)
         .is_none()
         .then(|| "To start the repair, use `defib recover`.".to_owned());
@@ -122,7 +122,7 @@ fn describe_plans(mode: OperatingMode, status: &ClusterStatus) -> ActivityAndNot
     }
 }
 
-/// Returns the proven playbook that would repair a failure now and only needs `defib recover`. `None` during a pause.
+/// Returns the lab-tested playbook that only needs `defib recover` to repair a failure now. `None` during a pause.
 pub(super) fn playbook_awaiting_recover_command(mode: OperatingMode, status: &ClusterStatus) -> Option<String> {
     let busy = status.active_run.is_some() || status.proposed_run.is_some();
     if busy
@@ -181,7 +181,7 @@ fn describe_plan_closest_to_running(plans: &[PlaybookDecisionJson]) -> ActivityA
         [TRIGGER_FINDING_CHECK_NAME, OPERATOR_PERMISSION_CHECK_NAME].contains(&blocker.safety_check_name.as_str())
     });
     let label = format_plan(plan);
-    // Prefer a blocker that time alone does not clear: the end of a wait starts nothing while it remains.
+    // Prefer a blocker that time alone does not clear. Otherwise the text would promise a run after the wait.
     let lasting_blocker = plan.blockers.iter().find(|blocker| {
         blocker.unblock_category != UnblockCategory::TimePasses
             && blocker.safety_check_name != OPERATOR_PERMISSION_CHECK_NAME
@@ -190,7 +190,7 @@ fn describe_plan_closest_to_running(plans: &[PlaybookDecisionJson]) -> ActivityA
     let blocker = if is_lasting { blocker } else { lasting_blocker.or(blocker) };
     match blocker {
         Some(blocker) if blocker.unblock_category == UnblockCategory::TimePasses => {
-            // defib does not suggest an unproven playbook.
+            // defib does not suggest a playbook that was tested only in simulation.
             let skip_wait_hint = (needs_only_wait_or_permission && !plan.is_only_tested_in_simulation)
                 .then(|| "To skip the wait, run `defib recover --waive-for`.".to_owned());
             let wait = match blocker.unblock_condition {
@@ -210,7 +210,7 @@ fn describe_plan_closest_to_running(plans: &[PlaybookDecisionJson]) -> ActivityA
                 Some(format!("Repair {node} manually, then run {ack_command}.")),
             )
         }
-        // Omits the label's note about simulation, which would read as the reason.
+        // Does not use `label`, because its "(tested only in simulation)" would read as the reason.
         Some(blocker) => (format!("cannot run {} on {} because {}.", plan.playbook, plan.node, blocker.text), None),
         None => (format!("cannot run {label} now."), None),
     }

@@ -5,6 +5,7 @@
 //! A *finding* is a problem that a diagnosis rule detected. An *incident* groups related findings, and its *root* is
 //! the one that explains the others. A *risk* is a finding that warns of a failure before it happens.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use defib_engine::diagnosis::{self, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag, causal_map};
@@ -16,7 +17,7 @@ use defib_engine::reason::{UnknownVerdictReason, join_with_and};
 use defib_engine::time::HumanDuration;
 use defib_journal::CauseTextParts;
 
-use super::{finding_title, is_worker_rule, risk_findings_by_priority};
+use super::{component_of, finding_title, is_worker_rule, oom_killed_nodes};
 use crate::api::health_level::{self, HealthLevel};
 
 /// Confidence that the root finding is the cause.
@@ -42,22 +43,22 @@ impl CauseConfidence {
 
     /// Returns the confidence in the worst incident's root cause, or `None` if there is no incident.
     pub fn from_status(status: &ClusterStatus) -> Option<CauseConfidence> {
-        status.root_cause().and_then(|_| describe_cause(status)).map(|(_, confidence)| confidence)
+        describe_cause(status).map(|(_, confidence)| confidence)
     }
 }
 
-/// Describes the worst incident's root cause with its evidence. Without an incident, gives the reason for the first
-/// risk.
+/// Describes the worst incident's root cause with its evidence. Returns `None` if there is no incident.
 pub(super) fn describe_cause(status: &ClusterStatus) -> Option<(CauseTextParts, CauseConfidence)> {
-    let Some(root) = status.root_cause() else { return describe_risk(status) };
+    let root = status.root_cause()?;
     let rule = diagnosis::find_rule(root.rule_name)?;
     let unchecked_hint = unchecked_cause_hint(status, root, rule);
-    // The failure of all API servers is a symptom too, unless one exited: it may have logged the reason.
+    // If all API servers fail, they probably share a cause that defib has not found, so the finding is only a symptom.
+    // An API server that exited is the exception, because the evidence may include the reason that it logged.
     let all_apiservers_down = rule.component == Component::Apiserver
         && rule.severity.is_failure()
         && rule.failure_mode != FailureMode::Exited
         && health_level::all_apiservers_down(status);
-    if is_symptom_only_finding(rule.name) || all_apiservers_down {
+    if is_top_level_symptom(rule.name) || all_apiservers_down {
         let hint = unchecked_hint.unwrap_or_else(|| symptom_hint(rule).to_owned());
         return Some(unidentified_cause(describe_root_cause(status, root), hint));
     }
@@ -104,14 +105,13 @@ pub(super) fn cause_text(cause: &CauseTextParts) -> String {
     format!("{heading}{separator} {detail}")
 }
 
-/// Describes the evidence for the first risk, which the troubleshooting steps refer to. The headline already names the
-/// risk, so the title is not repeated as the reason.
-fn describe_risk(status: &ClusterStatus) -> Option<(CauseTextParts, CauseConfidence)> {
-    let top_risk = *risk_findings_by_priority(status).first()?;
+/// Describes the evidence for the top risk, which the troubleshooting steps refer to. Omits the risk's title if the
+/// headline already names it.
+pub(super) fn describe_risk(status: &ClusterStatus, top_risk: &Finding) -> Option<(CauseTextParts, CauseConfidence)> {
     let rule = diagnosis::find_rule(top_risk.key.rule_name)?;
     let in_headline = HealthLevel::from_status(status) == HealthLevel::Risk;
     if !in_headline && !is_worker_rule(rule) && !rule.has_tag(RuleTag::PreventsObservingCluster) {
-        // No other risk explains why defib cannot evaluate the cluster.
+        // The headline is about another state, usually `Unknown`, and this risk does not explain that state.
         return None;
     }
     let title = finding_title(&[&top_risk.key]);
@@ -158,8 +158,9 @@ fn risk_hint(rule: &DiagnosisRule) -> Option<&'static str> {
     })
 }
 
-/// Returns whether the finding only restates the cluster's state, so that it explains nothing as a root cause.
-pub(crate) fn is_symptom_only_finding(finding: &str) -> bool {
+/// Returns whether the finding only says that the cluster or defib's network is down, without saying why. As a root
+/// cause it would repeat the headline. `vip-lost` is such a symptom; `etcd-no-space` states its own reason.
+pub(crate) fn is_top_level_symptom(finding: &str) -> bool {
     let restates_state =
         |rule: &DiagnosisRule| rule.severity == Severity::Outage || rule.component == Component::DefibNetwork;
     diagnosis::find_rule(finding)
@@ -189,13 +190,14 @@ fn symptom_hint(rule: &DiagnosisRule) -> &'static str {
     }
 }
 
-/// Returns how to check the nearest unknown finding that could explain the root cause, if there is one.
+/// Returns how to check a possible cause of `root` that defib could not evaluate, if there is one.
 fn unchecked_cause_hint(status: &ClusterStatus, root: &FindingKey, rule: &DiagnosisRule) -> Option<String> {
     let in_scope = |unknown: &&UnevaluableRule| match (unknown.key.subject.node(), root.subject.node()) {
         (Some(node), Some(root_node)) => node == root_node,
         _ => true,
     };
-    // A fault of etcd that stops the scheduler or the controller manager also stops an API server or the node leases.
+    // An etcd fault that stops the scheduler or the controller manager would also affect an API server or the node
+    // leases. If neither has a finding, etcd is not the cause, even if defib has no probe for it.
     let mut open_rules = status.findings.iter().filter_map(|finding| diagnosis::find_rule(finding.key.rule_name));
     let rules_out_etcd = matches!(rule.component, Component::ControllerManager | Component::Scheduler)
         && open_rules.all(|open| !matches!(open.component, Component::Apiserver | Component::NodeLeases));
@@ -206,13 +208,12 @@ fn unchecked_cause_hint(status: &ClusterStatus, root: &FindingKey, rule: &Diagno
             return None;
         }
         causal_map::causal_link(cause, rule)?;
-        Some((
-            !is_within_debounce_delay(&unknown.reason),
-            std::cmp::Reverse(cause.component),
-            how_to_check(unknown, cause, status.topology.distribution)?,
-        ))
+        // The lowest rank wins. Prefer a cause that defib is about to confirm, then the one nearest to `root`.
+        // Components are ordered from the bottom of the stack up, so the nearest is the highest.
+        let rank = (!is_within_debounce_delay(&unknown.reason), Reverse(cause.component));
+        Some((rank, how_to_check(unknown, cause, status.topology.distribution)?))
     };
-    status.findings_with_unknown_state.iter().filter(in_scope).filter_map(could_explain).min().map(|(.., hint)| hint)
+    status.findings_with_unknown_state.iter().filter(in_scope).filter_map(could_explain).min().map(|(_, hint)| hint)
 }
 
 /// Returns what the operator can do so that defib can evaluate `rule`. Returns `None` if the rule is only a risk, or if
@@ -235,7 +236,7 @@ fn how_to_check(unknown: &UnevaluableRule, rule: &DiagnosisRule, distribution: O
                 _ => format!("log in to an affected node and check {component}"),
             }
         }
-        // A check from a kubeconfig has no defib.yaml.
+        // This hint names no file, because `defib check` may run with only a kubeconfig.
         UnknownVerdictReason::NotConfigured(probe)
             if probe.spec().config_prerequisite == ProbeConfigPrerequisite::EtcdOrTalosCredential
                 && distribution != Some(Platform::Talos) =>
@@ -269,7 +270,7 @@ fn describe_root_cause(status: &ClusterStatus, root: &FindingKey) -> CauseTextPa
         .filter(|finding| finding.key.rule_name == root.rule_name && finding.explained_by.is_empty());
     let mut keys: Vec<&FindingKey> = keys.map(|finding| &finding.key).collect();
     let root_finding = status.findings.iter().find(|finding| finding.key == *root);
-    // A cause also counts while it is absent, if it keeps returning or if its effects last.
+    // An incident keeps its root cause after that finding has closed, if the finding recurs or its effects last.
     let is_absent = keys.is_empty() && root_finding.is_none();
     let absence_note = match status.worst_incident() {
         Some(incident) if is_absent && incident.times_opened > 1 => {
@@ -290,7 +291,7 @@ fn describe_root_cause(status: &ClusterStatus, root: &FindingKey) -> CauseTextPa
     }
     let evidence = root_finding.map(|finding| root_cause_evidence(status, finding, &keys)).unwrap_or_default();
     let title = match status.api_route.ready_apiserver_nodes.len() {
-        // The rule's title is already the first sentence. Saying what still works narrows down the cause.
+        // The headline already says that the VIP is unreachable. Saying what still works narrows down the cause.
         ready @ 1.. if outage_impact_of(root.rule_name) == Some(OutageImpact::VipUnreachable) => {
             let ready_servers = match (ready, status.apiserver_nodes().count()) {
                 (1, 1) => "the API server is".to_owned(),
@@ -340,16 +341,12 @@ fn evidence_wording(finding: &Finding) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Describes the OOM kills of a memory shortage. Precedes the metrics, which look harmless after a kill frees memory.
+/// Names the OOM-killed API servers if `root` is a memory shortage on one of their nodes. This is listed before the
+/// memory metrics, which look harmless once a kill has freed memory.
 fn describe_oom_kills(status: &ClusterStatus, root: &FindingKey) -> Option<String> {
-    let has_component = |key: &FindingKey, component| {
-        diagnosis::find_rule(key.rule_name).is_some_and(|rule| rule.component == component)
-    };
-    let killed =
-        status.findings.iter().map(|finding| &finding.key).filter(|key| has_component(key, Component::ApiserverMemory));
-    let nodes: Vec<&str> = killed.filter_map(|key| key.subject.node()).map(String::as_str).collect();
+    let nodes = oom_killed_nodes(status);
     let killed_on_root_node = root.subject.node().is_some_and(|root_node| nodes.contains(&root_node.as_str()));
-    if !has_component(root, Component::Memory) || !killed_on_root_node {
+    if component_of(root) != Some(Component::Memory) || !killed_on_root_node {
         return None;
     }
     Some(match nodes[..] {

@@ -62,13 +62,14 @@ fn pod_impact(status: &ClusterStatus, active_rules: &[&DiagnosisRule]) -> Option
     if has_impact(active_rules, OutageImpact::NodesNotReady) {
         return Some("pods on the NotReady nodes receive no traffic".to_owned());
     }
-    // A flapping worker finding still means that pods are affected.
+    // Searches all open findings, not only the active ones: a worker fault that comes and goes still affects pods.
     let workers =
         WORKER_IMPACTS.iter().find(|(rule, _)| status.findings.iter().any(|finding| finding.key.rule_name == *rule));
     if let Some((_, pods)) = workers {
         return Some((*pods).to_owned());
     }
-    // Small clusters run applications on their control-plane nodes. In an outage, the outage matters more.
+    // Small clusters run applications on their control plane nodes. Mention those pods only if the control plane
+    // itself works, because its failure matters more.
     let is_machine = |layer| matches!(layer, StackLayer::Host | StackLayer::Machine);
     let machine_failures = status
         .currently_occurring_findings()

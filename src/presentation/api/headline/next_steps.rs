@@ -40,13 +40,12 @@ pub(super) fn build_next_steps(
         Some(root_cause) => steps_for(root_cause),
         None => Vec::new(),
     };
-    // If the root cause has cleared, its remaining effects come first. Except for memory: a kill frees it only until
-    // the next start.
-    let component =
-        root_cause.and_then(|root_cause| diagnosis::find_rule(root_cause.rule_name)).map(|rule| rule.component);
+    // If the root cause has cleared, the steps for its remaining effects come first. A memory shortage stays first,
+    // because an OOM kill frees memory only until the process restarts.
+    let component = root_cause.and_then(super::component_of);
     let is_root_open = status.findings.iter().any(|finding| Some(&finding.key) == root_cause);
     let root_comes_first = is_root_open || component == Some(Component::Memory);
-    // The root's own step may name the playbook.
+    // Do not suggest `defib recover` twice: the root cause's first step may already have that command.
     let names_playbook = root_comes_first && root_steps.first().is_some_and(|step| step.contains("--playbook"));
 
     let mut steps: Vec<String> = Vec::new();

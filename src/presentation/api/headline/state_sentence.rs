@@ -11,14 +11,16 @@ use defib_engine::observation::{ProbeFailure, ProbeKind};
 use defib_engine::reason::{UnknownVerdictReason, join_with_and};
 use defib_journal::HeadlineTextParts;
 
-use super::{finding_title, is_explained_by, risk_findings_by_priority};
+use super::{finding_title, is_explained_by};
 use crate::api::health_level::{self, HealthLevel};
 use crate::api::{ClusterWithOperatingMode, group_by_key};
 
+/// `risks` are the open risks, most important first.
 pub(super) fn describe_state(
     context: ClusterWithOperatingMode<'_>,
     level: HealthLevel,
     status: &ClusterStatus,
+    risks: &[&Finding],
 ) -> HeadlineTextParts {
     let names_flapping_nodes = level == HealthLevel::Degraded && !flapping_nodes(status).is_empty();
     let instability_note = if status.recent_outage_count > 1 {
@@ -43,8 +45,8 @@ pub(super) fn describe_state(
         HealthLevel::Unknown => {
             let unknown_outages =
                 status.findings_with_unknown_state.iter().filter(|unknown| unknown.severity == Severity::Outage);
-            // A probe that ran and failed says more than a probe that is not configured.
-            // A failure on defib's side is what the operator must fix.
+            // Show the most useful reason: first a failure on defib's side, which the operator can fix, then any other
+            // failed probe, and last a probe that is not configured.
             let unknown = unknown_outages.min_by_key(|unknown| {
                 let reason = super::cause::innermost_reason(&unknown.reason);
                 (
@@ -58,7 +60,7 @@ pub(super) fn describe_state(
             parts
         }
         HealthLevel::Risk => {
-            let (top_risk, other_risks_note) = describe_risks(status).unzip();
+            let (top_risk, other_risks_note) = describe_risks(status, risks).unzip();
             api_is_up(top_risk, [other_risks_note.flatten(), instability_note])
         }
         HealthLevel::Degraded => {
@@ -130,6 +132,15 @@ fn describe_redundancy(status: &ClusterStatus) -> Option<String> {
     })
 }
 
+/// One way in which the cluster currently fails its users.
+struct ActiveImpact {
+    impact: OutageImpact,
+    /// The clause after "because". May be empty.
+    reason: &'static str,
+    /// `None` for the loss of all API servers, which has no finding of its own.
+    rule_name: Option<&'static str>,
+}
+
 /// Describes the impact that users notice first, and its reason. The reason is never an effect of that impact.
 fn describe_outage(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus) -> HeadlineTextParts {
     let is_open = |rule: &&&DiagnosisRule| {
@@ -138,28 +149,31 @@ fn describe_outage(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus
     // Of two reasons for one impact, the higher component is closer to what users see.
     let mut open_rules: Vec<&DiagnosisRule> = diagnosis::ALL_RULES.iter().rev().filter(is_open).copied().collect();
     open_rules.sort_by_key(|rule| Reverse(rule.component));
-    let mut impacts: Vec<_> =
-        open_rules.into_iter().filter_map(|rule| Some((rule.outage_impact()?, rule.name))).collect();
-    // The loss of all API servers has no finding of its own, so its reason and rule name are empty.
-    if health_level::all_apiservers_down(status) {
-        impacts.push(((OutageImpact::NoApiServer, ""), ""));
+    let mut impacts = Vec::new();
+    for rule in open_rules {
+        if let Some((impact, reason)) = rule.outage_impact() {
+            impacts.push(ActiveImpact { impact, reason, rule_name: Some(rule.name) });
+        }
     }
-    impacts.sort_by_key(|((impact, _), _)| *impact);
-    let Some(&((impact, _), primary_rule)) = impacts.first() else {
+    if health_level::all_apiservers_down(status) {
+        impacts.push(ActiveImpact { impact: OutageImpact::NoApiServer, reason: "", rule_name: None });
+    }
+    impacts.sort_by_key(|active| active.impact);
+    let Some(primary) = impacts.first() else {
         return HeadlineTextParts::from_statement(&finding_titles(status, HealthLevel::Outage).join("; "));
     };
-    let is_primary = |finding: &&Finding| match primary_rule {
-        "" => finding.severity == Severity::Degraded(NodeImpact::LosesApiServer),
-        rule => finding.key.rule_name == rule,
+    let is_primary = |finding: &&Finding| match primary.rule_name {
+        None => finding.severity == Severity::Degraded(NodeImpact::LosesApiServer),
+        Some(rule) => finding.key.rule_name == rule,
     };
-    let is_cause = |rule| {
+    let is_cause = |rule: &str| {
         status
             .currently_occurring_findings()
             .filter(is_primary)
             .any(|finding| is_explained_by(status, &finding.key, rule))
     };
     let vip = context.cluster.control_plane_endpoint(status).unwrap_or_else(|| "the VIP".to_owned());
-    let impact = match impact {
+    let impact = match primary.impact {
         OutageImpact::ClientsRejectApiServers => "The Kubernetes API is unusable",
         OutageImpact::VipUnreachable => &format!("The Kubernetes API is unreachable at {vip}"),
         OutageImpact::NoApiServer => "The Kubernetes API is down",
@@ -169,8 +183,8 @@ fn describe_outage(context: ClusterWithOperatingMode<'_>, status: &ClusterStatus
         OutageImpact::NoControllers => "Workloads are not being reconciled",
         OutageImpact::NoScheduling => "New pods are not being scheduled",
     };
-    match impacts.iter().find(|((_, reason), rule)| !reason.is_empty() && is_cause(rule)) {
-        Some(((_, reason), _)) => HeadlineTextParts {
+    match impacts.iter().find(|active| !active.reason.is_empty() && active.rule_name.is_some_and(is_cause)) {
+        Some(ActiveImpact { reason, .. }) => HeadlineTextParts {
             full_sentence: format!("{impact} because {reason}"),
             reason: Some((*reason).to_owned()),
             ..HeadlineTextParts::from_statement(impact)
@@ -224,11 +238,10 @@ fn flapping_nodes(status: &ClusterStatus) -> BTreeSet<&str> {
 }
 
 /// Returns a clause that names the first risk, and a sentence that counts the others.
-fn describe_risks(status: &ClusterStatus) -> Option<(String, Option<String>)> {
+fn describe_risks(status: &ClusterStatus, risks: &[&Finding]) -> Option<(String, Option<String>)> {
     let by_finding =
         |finding: &'_ Finding| (finding.key.rule_name, status.currently_clear_flapping_findings.contains(&finding.key));
-    let risks =
-        group_by_key(risk_findings_by_priority(status).into_iter().map(|finding| (by_finding(finding), &finding.key)));
+    let risks = group_by_key(risks.iter().copied().map(|finding| (by_finding(finding), &finding.key)));
     let ((_, is_intermittent), keys) = risks.first()?;
     let others = match risks.len() {
         1 => None,

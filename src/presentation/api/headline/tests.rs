@@ -261,7 +261,7 @@ fn unchecked_possible_cause_lowers_confidence_and_adds_hint() {
     let (confidence, hint) =
         cause_with("machine-memory-short cp1", UnknownVerdictReason::PendingDebounce(String::new()));
     assert!(confidence == CauseConfidence::Unsure && hint.ends_with("confirms that cp1 is low on memory"), "{hint}");
-    // A finding on another node, a risk without any evidence, and an effect.
+    // These do not lower the confidence: a finding on another node, a risk, and an effect of the root cause.
     for unknown in ["kubelet-down cp2", "machine-memory-short cp1", "scheduler-down"] {
         let reason = UnknownVerdictReason::NotConfigured(ProbeKind::NodeServices);
         assert_eq!(cause_with(unknown, reason), (CauseConfidence::Likely, String::new()), "{unknown}");
@@ -338,7 +338,7 @@ fn title_and_steps_use_the_same_risk_and_workers_rank_first() {
 }
 
 #[test]
-fn the_approval_of_a_proven_playbook_is_the_first_step() {
+fn approving_a_lab_tested_playbook_is_the_first_step() {
     let playbook = "revive-vip".to_owned();
     let node = "cp1".to_owned();
     let trigger_finding = finding_key("vip-lost");
@@ -426,7 +426,7 @@ fn memory_shortage_names_oom_kills_and_affected_workers() {
 }
 
 #[test]
-fn advises_against_restart_while_defib_is_cut_off() {
+fn advises_against_restart_while_own_network_is_down() {
     let activity = headline_of(&ClusterStatus { is_own_network_down: true, ..incident_status(&["vip-lost"]) })
         .current_activity_text;
     assert!(

@@ -9,6 +9,7 @@ use serde_json::json;
 use super::*;
 use crate::api::{self, ClusterStateContext, MonitoredClusterInfo};
 use crate::journal_replay::{JournalHistory, RecordSeqAndTime};
+use crate::report::finding_title;
 
 /// A simulated cluster and its notification thread.
 struct ThreadFixture {
@@ -61,7 +62,8 @@ impl ThreadFixture {
         self.thread.take_due_notification(&self.state, self.now(), &[])
     }
 
-    /// Adds a row to the journal now.
+    /// Adds a row to the journal now. The kinds `decision`, `outcome` and `run` record a run's start, a step's end and
+    /// the run's end.
     fn append_record(&mut self, kind: &str, body: serde_json::Value) {
         let at = wall_to_monotonic_ms(self.now().wall.0, self.now());
         let body = RecordBody::from_kind_and_json(kind, &body);
@@ -234,7 +236,7 @@ fn acknowledgement_stops_reminders_until_next_outage() {
     assert!(outage.is_critical && outage.ack.is_none() && outage.ack_token != notification.ack_token, "{outage:?}");
     fixture.state.outage_ack = None;
     assert_eq!(
-        Vec::from_iter(fixture.run_at_health_level(4 * 3_600, HealthLevel::Outage).iter().map(|entry| entry.1)),
+        Vec::from_iter(fixture.run_at_health_level(4 * 3_600, HealthLevel::Outage).iter().map(|(_, event)| *event)),
         [NotificationEvent::Reminder]
     );
     fixture.state.outage_ack = operator_ack;

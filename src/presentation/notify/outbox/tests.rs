@@ -4,6 +4,7 @@ use serde_json::json;
 
 use super::*;
 
+/// `notice` is the stored kind of a notification.
 fn notification_row(key: &str) -> RecordRow {
     RecordRow::from_columns(0, 0, "prod", "notice", json!({ "key": key }))
 }

@@ -125,8 +125,9 @@ fn quiet_hours_do_not_silence_outages_or_operator_requests() {
         (NotificationEvent::Degraded, "degraded", false),
         (NotificationEvent::Recovered, "well", false),
     ] {
-        let notice = NotificationBody { event, health_level: health_level.to_owned(), ..NotificationBody::default() };
-        assert_eq!(!should_send_silently(&receiver, &notice), is_audible, "{event:?}");
+        let notification =
+            NotificationBody { event, health_level: health_level.to_owned(), ..NotificationBody::default() };
+        assert_eq!(!should_send_silently(&receiver, &notification), is_audible, "{event:?}");
     }
 }
 

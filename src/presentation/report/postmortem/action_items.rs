@@ -6,7 +6,7 @@ use defib_engine::interface::record::IncidentState;
 use defib_engine::interface::status::ClusterStatus;
 use defib_journal::{restore, vm_metrics};
 
-use super::{PostmortemBuilder, node_name, statement_citing_journal_rows};
+use super::{PostmortemBuilder, cited_statement, node_name};
 use crate::api::{self, HealthLevel, ReportStatement, group_by_key};
 use crate::journal_replay::{self, RaisedFinding};
 use crate::report::status_screen::finding_title;
@@ -18,15 +18,15 @@ impl<'a> PostmortemBuilder<'a> {
         let recorded = self.history.status_without_findings(self.input.context, self.incident_began_at_ms);
         let status = ClusterStatus { node_metrics, ..recorded };
         let mut lines: Vec<ReportStatement> = Vec::new();
-        let mut push_item =
-            |text: String, key: &FindingKey, rows: Vec<i64>| {
-                lines.push(statement_citing_journal_rows(text, rows.clone()));
-                let steps = api::next_steps_for_finding(self.input.context, &status, key);
-                lines.extend(steps.into_iter().map(|step| ReportStatement {
-                    indent_level: 1,
-                    ..statement_citing_journal_rows(step, rows.clone())
-                }));
-            };
+        let mut push_item = |text: String, key: &FindingKey, rows: Vec<i64>| {
+            lines.push(cited_statement(text, rows.clone()));
+            let steps = api::next_steps_for_finding(self.input.context, &status, key);
+            lines.extend(
+                steps
+                    .into_iter()
+                    .map(|step| ReportStatement { indent_level: 1, ..cited_statement(step, rows.clone()) }),
+            );
+        };
         let unresolved = self.unresolved_findings();
         for (_, group) in group_by_key(unresolved.iter().map(|(key, raised)| (key.rule_name, (key, raised)))) {
             let Some((first, _)) = group.first() else { continue };
@@ -48,18 +48,18 @@ impl<'a> PostmortemBuilder<'a> {
         }
         if self.last_incident_record.has_state(IncidentState::PlaybookExhausted) {
             let text = "defib has no more repairs to try. Run `defib explain` to see which playbook needs `defib ack`";
-            lines.push(statement_citing_journal_rows(text.to_owned(), [self.first_and_last_row_seq[1]]));
+            lines.push(cited_statement(text.to_owned(), [self.last_row_seq()]));
         }
-        lines.extend(self.harmful_repair_action_item());
+        lines.extend(self.regression_action_item());
         lines
     }
 
     /// Returns the item that asks for an acknowledgement, if an action made things worse.
-    fn harmful_repair_action_item(&self) -> Option<ReportStatement> {
+    fn regression_action_item(&self) -> Option<ReportStatement> {
         let (row, repair_regression) =
             self.history.unacknowledged_regressions.values().find(|(row, _)| row.at_ms >= self.incident_began_at_ms)?;
         let text = format!("defib has stopped acting. Check the cluster, then run `{}`", repair_regression.ack_command);
-        Some(statement_citing_journal_rows(text, [row.seq]))
+        Some(cited_statement(text, [row.seq]))
     }
 
     /// Returns the outages and degradations that are still open and that no other one explains.

@@ -1,8 +1,7 @@
 //! Postmortem sections on what defib did and did not do: the runs with their steps and results, and what blocked the
 //! other playbooks.
 //!
-//! A *run* is one execution of a playbook on a node. Its `decision` is the journal record that started it. A `seq` is a
-//! journal row's sequence number.
+//! A *run* is one execution of a playbook on a node. A `seq` is a journal row's sequence number.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,9 +11,9 @@ use defib_engine::safety::blocker::{RATE_LIMIT_CHECK_NAME, TRIGGER_FINDING_CHECK
 use defib_journal::StepIntentOutcome;
 use defib_journal::record_body::BlockerRecordBody;
 
-use super::statement_citing_journal_rows;
+use super::cited_statement;
 use super::time_format::format_duration;
-use super::would_have_run::lacks_operator_opt_in;
+use super::would_have_run::is_permission_blocker;
 use crate::api::{ReportStatement, group_by_key};
 use crate::journal_replay::{ClusterHistory, RecordSeqAndTime, RunHistory};
 use crate::report::journal_record_line::{describe_run_outcome, describe_step};
@@ -32,11 +31,11 @@ pub(super) struct IncidentRun<'a> {
 
 impl IncidentRun<'_> {
     pub(super) fn playbook(&self) -> &str {
-        &self.history.decision.1.playbook
+        &self.history.start().playbook
     }
 
     pub(super) fn node(&self) -> &str {
-        &self.history.decision.1.node
+        &self.history.start().node
     }
 
     /// Whether the run resolved its finding. `None` if the run is in progress or was interrupted.
@@ -51,7 +50,7 @@ impl IncidentRun<'_> {
 
     /// Returns the sequence numbers of the journal rows that started and ended the run.
     pub(super) fn row_seqs(&self) -> Vec<i64> {
-        let mut rows = vec![self.history.decision.0.seq];
+        let mut rows = vec![self.history.start_position().seq];
         if let Some((row, _)) = &self.history.result {
             rows.push(row.seq);
         }
@@ -60,27 +59,25 @@ impl IncidentRun<'_> {
 
     /// Describes the run in one statement, with its actions and result nested below.
     fn statements(&self, incident: &str) -> Vec<ReportStatement> {
-        let (row, decision) = &self.history.decision;
-        let prefix = match &decision.requested_by {
+        let row = &self.history.start_position();
+        let start = self.history.start();
+        let prefix = match &start.requested_by {
             Some(by) => format!("At the request of {by}, defib ran"),
             None => "defib ran".to_owned(),
         };
-        let other_incident = match &decision.incident {
+        let other_incident = match &start.incident {
             Some(other_incident) if other_incident != incident => format!(" for {other_incident}"),
             _ => String::new(),
         };
-        let checks = decision.passed_checks.len();
+        let checks = start.passed_checks.len();
         let text = format!(
             "{prefix} playbook {} on {}{other_incident} (all {checks} safety checks passed)",
             self.playbook(),
             self.node()
         );
-        let mut lines =
-            vec![ReportStatement { at_ms: Some(row.at_ms), ..statement_citing_journal_rows(text, [row.seq]) }];
-        let nested = |text, row: &RecordSeqAndTime| ReportStatement {
-            indent_level: 1,
-            ..statement_citing_journal_rows(text, [row.seq])
-        };
+        let mut lines = vec![ReportStatement { at_ms: Some(row.at_ms), ..cited_statement(text, [row.seq]) }];
+        let nested =
+            |text, row: &RecordSeqAndTime| ReportStatement { indent_level: 1, ..cited_statement(text, [row.seq]) };
         for (row, step) in self.history.step_outcomes.iter().filter(|(_, step)| !step.is_log_collection_step()) {
             lines.push(nested(format!("defib {}", describe_step(step)), row));
         }
@@ -115,8 +112,8 @@ pub(super) fn runs_since<'a>(
     from_ms: i64,
     read_only_playbooks: &BTreeSet<String>,
 ) -> Vec<IncidentRun<'a>> {
-    let runs = cluster.runs.iter().filter(|run| run.decision.0.at_ms >= from_ms);
-    runs.map(|run| IncidentRun { history: run, is_mutating: !read_only_playbooks.contains(&run.decision.1.playbook) })
+    let runs = cluster.runs.iter().filter(|run| run.start_position().at_ms >= from_ms);
+    runs.map(|run| IncidentRun { history: run, is_mutating: !read_only_playbooks.contains(&run.start().playbook) })
         .collect()
 }
 
@@ -149,9 +146,9 @@ pub(super) fn summarize_runs(runs: &[IncidentRun<'_>], fallback_row_seqs: [i64; 
         rows.extend(matching.iter().flat_map(|run| run.row_seqs()));
     }
     if clauses.is_empty() {
-        return statement_citing_journal_rows("defib made no changes to the cluster".to_owned(), fallback_row_seqs);
+        return cited_statement("defib made no changes to the cluster".to_owned(), fallback_row_seqs);
     }
-    statement_citing_journal_rows(format!("defib ran {}", clauses.join(". It also ran ")), rows)
+    cited_statement(format!("defib ran {}", clauses.join(". It also ran ")), rows)
 }
 
 /// Lists what defib did. `fallback_row_seqs` are the rows to cite if it did nothing.
@@ -163,7 +160,7 @@ pub(super) fn run_statements(
     let mut lines: Vec<ReportStatement> =
         runs.iter().filter(|run| run.is_mutating).flat_map(|run| run.statements(incident)).collect();
     if lines.is_empty() {
-        lines.push(statement_citing_journal_rows("defib made no changes to the cluster".to_owned(), fallback_row_seqs));
+        lines.push(cited_statement("defib made no changes to the cluster".to_owned(), fallback_row_seqs));
     }
     let mut nodes = BTreeSet::new();
     let mut rows = Vec::new();
@@ -177,7 +174,7 @@ pub(super) fn run_statements(
     }
     if !nodes.is_empty() {
         let nodes = join_with_and(&Vec::from_iter(nodes));
-        lines.push(statement_citing_journal_rows(
+        lines.push(cited_statement(
             format!("defib saved logs from {nodes}. Run `defib evidence {incident}` to view them"),
             rows,
         ));
@@ -253,7 +250,7 @@ pub(super) fn blocked_playbook_statements(
         let labels: Vec<String> =
             blocked.iter().map(|(playbook, summary)| format!("{playbook} on {}", nodes(summary))).collect();
         let row_seqs = blocked.iter().flat_map(|(_, summary)| summary.row_seqs.clone());
-        statement_citing_journal_rows(
+        cited_statement(
             format!("{}: blocked for {} because {text}", labels.join("; "), format_duration(max_duration(blocked))),
             row_seqs,
         )
@@ -276,10 +273,10 @@ fn timed_blockers<'a>(
     (from_ms, until_ms): (i64, i64),
     read_only_playbooks: &BTreeSet<String>,
 ) -> Vec<TimedBlocker<'a>> {
-    // A repair in progress counts against its own limit. If it succeeded, that blocked nothing.
+    // A run counts against its own rate limit, which raises a blocker. If that run succeeded, no repair was prevented.
     let is_self_blocked = |row: &RecordSeqAndTime, blocker: &BlockerRecordBody| {
         let is_same_playbook_and_node =
-            |run: &&RunHistory| (&run.decision.1.playbook, &run.decision.1.node) == (&blocker.playbook, &blocker.node);
+            |run: &&RunHistory| (&run.start().playbook, &run.start().node) == (&blocker.playbook, &blocker.node);
         let mut ends = cluster.runs.iter().filter(is_same_playbook_and_node).filter_map(|run| run.result.as_ref());
         blocker.check == RATE_LIMIT_CHECK_NAME
             && ends.any(|(end, run)| {
@@ -295,7 +292,7 @@ fn timed_blockers<'a>(
         let is_relevant = blocker.check != TRIGGER_FINDING_CHECK_NAME
             && !is_not_applicable(blocker)
             && !read_only_playbooks.contains(&blocker.playbook);
-        if is_relevant && !lacks_operator_opt_in(blocker) && duration_ms > 0 && !is_self_blocked(row, blocker) {
+        if is_relevant && !is_permission_blocker(blocker) && duration_ms > 0 && !is_self_blocked(row, blocker) {
             timed.push(TimedBlocker { duration_ms, seq: row.seq, blocker });
         }
     }

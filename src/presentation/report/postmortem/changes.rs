@@ -4,7 +4,7 @@ use defib_engine::observation::{ClusterChange, ClusterChangeKind};
 use defib_engine::time::UnixMs;
 use defib_journal::{RecordBody, RecordRow, StepIntentOutcome};
 
-use super::{PostmortemBuilder, node_name, statement_citing_journal_rows};
+use super::{PostmortemBuilder, cited_statement, node_name};
 use crate::api::ReportStatement;
 use crate::changes_before_fault::FaultOnset;
 use crate::plural::pluralize;
@@ -67,7 +67,7 @@ impl PostmortemBuilder<'_> {
         };
         ReportStatement {
             at_ms: Some(change.latest_at.0),
-            ..statement_citing_journal_rows(format!("{prefix}{}{since}", change.description), [*seq])
+            ..cited_statement(format!("{prefix}{}{since}", change.description), [*seq])
         }
     }
 
@@ -89,7 +89,7 @@ impl PostmortemBuilder<'_> {
             first.description,
             onset.format_time_before_fault(first)
         );
-        Some(statement_citing_journal_rows(text, [*seq]))
+        Some(cited_statement(text, [*seq]))
     }
 
     /// Lists the changes of the hour before. If there are too many, the latest possible triggers are kept.
@@ -101,9 +101,10 @@ impl PostmortemBuilder<'_> {
         let mut lines = Vec::new();
         if !omitted.is_empty() {
             let text = format!("{} not shown; see `defib history`", pluralize(omitted.len() as u64, "more change"));
-            lines.push(statement_citing_journal_rows(text, omitted.iter().map(|(seq, _)| *seq)));
+            lines.push(cited_statement(text, omitted.iter().map(|(seq, _)| *seq)));
         }
-        lines.extend(changes.iter().map(|row| self.change_statement(row, onset.may_be_caused_by(&row.1))));
+        lines
+            .extend(changes.iter().map(|row @ (_, change)| self.change_statement(row, onset.may_be_caused_by(change))));
         lines
     }
 

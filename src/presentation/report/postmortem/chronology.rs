@@ -7,7 +7,7 @@ use defib_engine::time::UnixMs;
 use defib_journal::{RecordBody, RecordRow};
 
 use super::state_periods::{ClusterStatePeriod, OutageSpan};
-use super::{CHANGE_LOOKBACK_MS, PostmortemBuilder, node_name, statement_citing_journal_rows};
+use super::{CHANGE_LOOKBACK_MS, PostmortemBuilder, cited_statement, node_name};
 use crate::api::{HealthLevel, ReportStatement, group_by_key};
 use crate::journal_replay::{JournalHistory, RaisedFinding};
 use crate::plural::pluralize;
@@ -38,7 +38,7 @@ impl PostmortemBuilder<'_> {
             let (nodes, raised): (Vec<&str>, Vec<&RaisedFinding>) = instances.into_iter().unzip();
             let since = raised.iter().map(|finding| finding.raised_at_ms).min().unwrap_or(from_ms);
             let text = format!("Open since {} UTC: {}", self.format_time(since), finding_title(rule, &nodes));
-            statement_citing_journal_rows(text, raised.iter().map(|finding| finding.journal_row_seq))
+            cited_statement(text, raised.iter().map(|finding| finding.journal_row_seq))
         });
         let last_hour_rows = earlier.iter().copied().filter(|row| row.at_ms >= from_ms);
         let mut lines =
@@ -46,11 +46,9 @@ impl PostmortemBuilder<'_> {
         lines.sort_by_key(|line| line.at_ms);
         lines.splice(..0, long_open);
         if lines.is_empty() {
-            let last_seq = earlier.last().map_or(self.first_and_last_row_seq[0], |row| row.seq);
-            lines.push(statement_citing_journal_rows(
-                "No changes were recorded".to_owned(),
-                [last_seq, self.first_and_last_row_seq[0]],
-            ));
+            let [first_seq, _] = self.first_and_last_row_seq;
+            let previous_seq = earlier.last().map_or(first_seq, |row| row.seq);
+            lines.push(cited_statement("No changes were recorded".to_owned(), [previous_seq, first_seq]));
         }
         lines
     }
@@ -70,14 +68,12 @@ impl PostmortemBuilder<'_> {
             let subject = if entry.actor == "defib" { "defib " } else { "" };
             ReportStatement {
                 at_ms: Some(entry.at.0),
-                ..statement_citing_journal_rows(format!("{subject}{}", entry.text), entry.cited_row_seqs)
+                ..cited_statement(format!("{subject}{}", entry.text), entry.cited_row_seqs)
             }
         };
         for row in rows {
-            let statement_at_row = |text: String| ReportStatement {
-                at_ms: Some(row.at_ms),
-                ..statement_citing_journal_rows(text, [row.seq])
-            };
+            let statement_at_row =
+                |text: String| ReportStatement { at_ms: Some(row.at_ms), ..cited_statement(text, [row.seq]) };
             match &row.body {
                 RecordBody::ProcessStart(start) => {
                     lines.push(statement_at_row(format!("defib {} started in {} mode", start.version, start.mode)))
@@ -111,7 +107,7 @@ impl PostmortemBuilder<'_> {
         lines.extend(self.changes_during_incident());
         let statement_at = |ms: i64, text: String, rows: &[i64]| ReportStatement {
             at_ms: Some(ms),
-            ..statement_citing_journal_rows(text, rows.iter().copied())
+            ..cited_statement(text, rows.iter().copied())
         };
         for outage in outages {
             let repeat_note = if outage.outage_count > 1 { " (first of several)" } else { "" };
@@ -121,7 +117,7 @@ impl PostmortemBuilder<'_> {
                 lines.push(statement_at(
                     outage.from_ms,
                     format!("✗ Outage started{repeat_note}. {}", first.state_description),
-                    &first.cited_journal_row_numbers,
+                    &first.cited_row_seqs,
                 ));
             }
             let period_after =
@@ -130,7 +126,7 @@ impl PostmortemBuilder<'_> {
                 lines.push(statement_at(
                     outage.until_ms,
                     format!("✓ {ended} ended. {}", next.state_description),
-                    &next.cited_journal_row_numbers,
+                    &next.cited_row_seqs,
                 ));
             }
         }
@@ -138,21 +134,18 @@ impl PostmortemBuilder<'_> {
             lines.push(statement_at(
                 ended_ms,
                 format!("Incident {} closed", self.input.incident),
-                &self.first_and_last_row_seq[1..],
+                &[self.last_row_seq()],
             ));
         }
         lines.sort_by_key(|line| line.at_ms);
         if lines.len() > MAX_TIMELINE_LINES {
             let omitted: Vec<ReportStatement> =
                 lines.drain(MAX_TIMELINE_LINES / 2..lines.len() - MAX_TIMELINE_LINES / 2).collect();
-            let rows = omitted.iter().flat_map(|line| line.cited_journal_row_numbers.clone());
+            let rows = omitted.iter().flat_map(|line| line.cited_row_seqs.clone());
             let text = format!("{} not shown; see `defib history`", pluralize(omitted.len() as u64, "more event"));
             lines.insert(
                 MAX_TIMELINE_LINES / 2,
-                ReportStatement {
-                    at_ms: omitted.first().and_then(|line| line.at_ms),
-                    ..statement_citing_journal_rows(text, rows)
-                },
+                ReportStatement { at_ms: omitted.first().and_then(|line| line.at_ms), ..cited_statement(text, rows) },
             );
         }
         lines

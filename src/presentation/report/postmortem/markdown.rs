@@ -54,7 +54,7 @@ pub fn render_markdown(report: &IncidentReport, invocation: &str) -> Vec<String>
 fn bullet(statement: &ReportStatement, is_log: bool, began_at_ms: i64, invocation: &str) -> Vec<String> {
     let indent = 2 * statement.indent_level;
     let at = statement.at_ms.map_or_else(String::new, |ms| format!("{} ", format_timestamp(ms, began_at_ms)));
-    let rows: Vec<String> = statement.cited_journal_row_numbers.iter().map(|seq| format!("#{seq}")).collect();
+    let rows: Vec<String> = statement.cited_row_seqs.iter().map(|seq| format!("#{seq}")).collect();
     let text = escape_markdown(&substitute_cli_invocation(&statement.text, invocation));
     let rows = if rows.is_empty() { String::new() } else { format!(" [{}]", rows.join(", ")) };
     let text = format!("{at}{text}{rows}");

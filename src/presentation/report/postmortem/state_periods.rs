@@ -25,7 +25,7 @@ pub(super) struct ClusterStatePeriod {
     /// defib was running and had evaluated the cluster.
     is_monitored: bool,
     /// The rows that raised the findings behind this state, and the row that ended the period.
-    pub(super) cited_journal_row_numbers: Vec<i64>,
+    pub(super) cited_row_seqs: Vec<i64>,
 }
 
 /// An outage, or several in close succession.
@@ -38,7 +38,7 @@ pub(super) struct OutageSpan {
     pub(super) outage_count: u32,
     /// How long `defib status` showed each state description.
     duration_ms_by_description: BTreeMap<String, i64>,
-    pub(super) cited_journal_row_numbers: Vec<i64>,
+    pub(super) cited_row_seqs: Vec<i64>,
 }
 
 impl OutageSpan {
@@ -58,10 +58,7 @@ impl OutageSpan {
             downtime_ms: outages.iter().map(|outage| outage.downtime_ms).sum(),
             outage_count: outages.iter().map(|outage| outage.outage_count).sum(),
             duration_ms_by_description: BTreeMap::new(),
-            cited_journal_row_numbers: outages
-                .iter()
-                .flat_map(|outage| outage.cited_journal_row_numbers.clone())
-                .collect(),
+            cited_row_seqs: outages.iter().flat_map(|outage| outage.cited_row_seqs.clone()).collect(),
         }
     }
 }
@@ -132,7 +129,7 @@ fn observed_period(cluster: &ClusterHistory, input: PostmortemInput<'_>, at_ms: 
         state_description,
         is_own_network_down: status.is_own_network_down,
         is_monitored: true,
-        cited_journal_row_numbers: rows,
+        cited_row_seqs: rows,
     }
 }
 
@@ -145,7 +142,7 @@ fn unobserved_period(at_ms: i64, seq: i64) -> ClusterStatePeriod {
         state_description: String::new(),
         is_own_network_down: false,
         is_monitored: false,
-        cited_journal_row_numbers: vec![seq],
+        cited_row_seqs: vec![seq],
     }
 }
 
@@ -169,7 +166,7 @@ fn start_period(periods: &mut Vec<ClusterStatePeriod>, mut next: ClusterStatePer
             return;
         }
         last.until_ms = next.from_ms;
-        last.cited_journal_row_numbers.push(seq);
+        last.cited_row_seqs.push(seq);
     }
     periods.push(next);
 }
@@ -195,14 +192,14 @@ pub(super) fn find_outages(periods: &[ClusterStatePeriod]) -> Vec<OutageSpan> {
                 downtime_ms: 0,
                 outage_count: 0,
                 duration_ms_by_description: BTreeMap::new(),
-                cited_journal_row_numbers: Vec::new(),
+                cited_row_seqs: Vec::new(),
             });
         }
         let Some(outage) = outages.last_mut() else { continue };
         outage.outage_count += u32::from(outage.outage_count == 0 || period.from_ms > outage.until_ms);
         outage.until_ms = period.until_ms;
         outage.downtime_ms += period.until_ms - period.from_ms;
-        outage.cited_journal_row_numbers.extend(&period.cited_journal_row_numbers);
+        outage.cited_row_seqs.extend(&period.cited_row_seqs);
         *outage.duration_ms_by_description.entry(period.state_description.clone()).or_default() +=
             period.until_ms - period.from_ms;
     }

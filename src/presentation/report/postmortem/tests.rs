@@ -1,4 +1,8 @@
 //! Unusual journals. `tests/cli/report.rs` tests the journals of whole outages.
+//!
+//! Rows use the journal's stored names. The kinds `decision`, `outcome` and `run` record a run's start, a step's end
+//! and the run's end, and `harm` a regression after a repair. A `helped` run partially succeeded, and a `cut-off` run
+//! was interrupted. The finding `observer-isolated` means that defib's own network is down.
 
 use defib_engine::diagnosis::ClusterEnvironment;
 use defib_engine::interface::settings::OperatingMode;
@@ -22,7 +26,7 @@ fn finding_row(seq: i64, at_s: i64, finding: &str, scope: &str, change: &str) ->
 fn incident_row(seq: i64, at_s: i64, findings: &[(&str, &str)]) -> RecordRow {
     let named: Vec<Value> = findings.iter().map(|(name, scope)| json!({"finding": name, "scope": scope})).collect();
     let (state, root) = if findings.is_empty() { ("closed", None) } else { ("open", findings.first()) };
-    let (root, scope) = (root.map(|first| first.0), root.map(|first| first.1));
+    let (root, scope) = root.copied().unzip();
     let body = json!({"incident": "I-1", "state": state, "root": root, "root_scope": scope, "findings": named, "text": "over after 9s"});
     row(seq, at_s, "incident", body)
 }
@@ -63,8 +67,7 @@ fn postmortem_from_rows(rows: &[RecordRow], corrupt_row_seqs: &[i64]) -> Option<
         &postmortem.follow_ups,
         &postmortem.journal_gaps,
     ]);
-    let cited =
-        sections.flatten().all(|statement| !statement.cited_journal_row_numbers.is_empty() && statement.text.len() > 1);
+    let cited = sections.flatten().all(|statement| !statement.cited_row_seqs.is_empty() && statement.text.len() > 1);
     assert!(cited, "{postmortem:#?}");
     Some(postmortem)
 }
@@ -105,7 +108,7 @@ fn reports_gap_when_defib_crashes_during_outage() {
 }
 
 #[test]
-fn observer_isolation_is_a_gap_not_an_outage() {
+fn own_network_failure_is_a_gap_not_an_outage() {
     let isolated = ("observer-isolated", "cluster");
     let rows = [
         finding_row(1, 1_000, "vip-lost", "cluster", "raised"),
@@ -134,7 +137,7 @@ fn reports_missing_start_of_journal() {
     );
     assert!(
         joined_text(&postmortem.journal_gaps).contains("corrupt")
-            && postmortem.journal_gaps[0].cited_journal_row_numbers == [3, 4],
+            && postmortem.journal_gaps[0].cited_row_seqs == [3, 4],
         "{postmortem:#?}"
     );
     assert!(postmortem.follow_ups.is_empty() && postmortem.causal_chain.is_empty(), "{postmortem:#?}");
@@ -251,8 +254,8 @@ fn unfinished_run_is_unknown_and_last_run_is_always_listed() {
         for (number, outcome) in (0..).zip(run_outcomes) {
             let run = format!("R-{number}");
             let seq = 3 + 2 * number;
-            let decided = json!({"run": run, "incident": "I-1", "playbook": format!("p{number}"), "node": "cp1"});
-            rows.push(row(seq, 110 + seq, "decision", decided));
+            let start = json!({"run": run, "incident": "I-1", "playbook": format!("p{number}"), "node": "cp1"});
+            rows.push(row(seq, 110 + seq, "decision", start));
             if !outcome.is_empty() {
                 rows.push(row(seq + 1, 111 + seq, "run", json!({"run": run, "state": outcome})));
             }
@@ -304,10 +307,7 @@ fn lists_changes_and_marks_suspects() {
     let suspect = "Possible trigger (unconfirmed): new Helm release a/b, 12m before the problem. \"Events before the \
         incident\" lists 2 more possible triggers.";
     assert!(
-        postmortem
-            .summary
-            .iter()
-            .any(|statement| statement.text == suspect && statement.cited_journal_row_numbers == [3]),
+        postmortem.summary.iter().any(|statement| statement.text == suspect && statement.cited_row_seqs == [3]),
         "{:#?}",
         postmortem.summary
     );

@@ -9,18 +9,18 @@ use defib_engine::reason::join_with_and;
 use defib_engine::safety::blocker::OPERATOR_PERMISSION_CHECK_NAME;
 use defib_journal::record_body::BlockerRecordBody;
 
-use super::statement_citing_journal_rows;
+use super::cited_statement;
 use crate::api::{ReportStatement, group_by_key};
 use crate::journal_replay::ClusterHistory;
 
 /// The checks must have passed for this long: defib repeats them before it acts.
 const MIN_PASSING_MS: i64 = 1_000;
-/// Text prefixes of the blockers in older journals, which lack the `lacks_permission` field.
+/// Text prefixes of the blockers in older journals, which do not record `is_missing_config_permission`.
 const LEGACY_MODE_BLOCKER_PREFIXES: [&str; 2] = ["the mode is `observe`", "the mode is `ask`"];
 const LEGACY_UNBLOCK_CONDITIONS: [&str; 1] = ["until it is allowed"];
 
 /// Whether mode `act` and a permission in the configuration would clear this blocker.
-pub(super) fn lacks_operator_opt_in(blocker: &BlockerRecordBody) -> bool {
+pub(super) fn is_permission_blocker(blocker: &BlockerRecordBody) -> bool {
     let is_legacy = LEGACY_MODE_BLOCKER_PREFIXES.iter().any(|text| blocker.text.starts_with(text))
         || LEGACY_UNBLOCK_CONDITIONS.contains(&&*blocker.unblock_condition);
     blocker.is_missing_config_permission || blocker.check == OPERATOR_PERMISSION_CHECK_NAME && is_legacy
@@ -37,7 +37,7 @@ struct BlockedInterval<'a> {
 /// Returns the first time at which only a missing permission blocked, and that blocker.
 fn first_opportunity<'a>(intervals: &'a [BlockedInterval<'a>]) -> Option<(i64, &'a BlockedInterval<'a>)> {
     let (permission_intervals, safety_intervals): (Vec<_>, Vec<_>) =
-        intervals.iter().partition(|interval| lacks_operator_opt_in(interval.blocker));
+        intervals.iter().partition(|interval| is_permission_blocker(interval.blocker));
     let opportunities = permission_intervals.into_iter().flat_map(|interval| {
         let starts = safety_intervals.iter().map(|safety_interval| safety_interval.until_ms).chain([interval.from_ms]);
         let fits = move |at_ms: &i64| interval.from_ms <= *at_ms && at_ms + MIN_PASSING_MS <= interval.until_ms;
@@ -69,8 +69,8 @@ pub(super) fn would_have_run_statements(
         intervals.entry((&blocker.playbook, &blocker.node)).or_default().push(interval);
     }
     let has_run = |playbook: &str, node: &str| {
-        let mut decisions = cluster.runs.iter().map(|run| &run.decision);
-        decisions.any(|(row, run)| row.at_ms >= from_ms && run.playbook == playbook && run.node == node)
+        let mut runs = cluster.runs.iter().filter(|run| run.start_position().at_ms >= from_ms);
+        runs.any(|run| run.start().playbook == playbook && run.start().node == node)
     };
     intervals.retain(|(playbook, node), _| !read_only_playbooks.contains(*playbook) && !has_run(playbook, node));
     let mut opportunities: Vec<_> = intervals.values().filter_map(|intervals| first_opportunity(intervals)).collect();
@@ -85,7 +85,7 @@ pub(super) fn would_have_run_statements(
         let text = format!("{playbook} on {nodes} passed all safety checks, but {}", first.blocker.text);
         Some(ReportStatement {
             at_ms: Some(*at_ms),
-            ..statement_citing_journal_rows(text, opportunities.iter().map(|(_, interval)| interval.journal_seq))
+            ..cited_statement(text, opportunities.iter().map(|(_, interval)| interval.journal_seq))
         })
     };
     playbooks.into_iter().filter_map(describe).collect()

@@ -6,7 +6,7 @@ use defib_engine::diagnosis;
 use defib_engine::finding::StackLayer;
 
 use super::TerminalPage;
-use crate::api::{ClusterStateJson, HealthLevel, is_finding_in_layer};
+use crate::api::{CLUSTER_SCOPE, ClusterStateJson, HealthLevel, is_finding_in_layer};
 use crate::report::{TERMINAL_COLUMNS, wrap_words};
 
 /// With more nodes than this, or with names that are too long for a column, nodes are shown as rows.
@@ -68,19 +68,20 @@ impl ClusterStateJson {
         if self.is_present(diagnosis::ETCD_QUORUM_LOST_FINDING) {
             rows.push((false, format!("{:<10} ✗ lost", "quorum")));
         } else if let Some(root) = &self.root_cause
-            && root.scope == "cluster"
+            && root.scope == CLUSTER_SCOPE
         {
             // A cluster-scoped root cause has no column, and a ✓ on every node would contradict it.
             let root_cause_layer =
                 layers().find(|layer| is_finding_in_layer(&root.finding, *layer) && self.is_present(&root.finding));
             if let Some(layer) = root_cause_layer {
-                rows.push((false, format!("{:<10} {}", "cluster", self.status_cell(layer, "cluster"))));
+                rows.push((false, format!("{:<10} {}", "cluster", self.status_cell(layer, CLUSTER_SCOPE))));
             }
         }
         let (healthy, vip) = match self.vip {
-            Some(_) => {
-                (is_healthy(StackLayer::Vip, "cluster"), self.status_cell(StackLayer::Vip, "cluster").to_string())
-            }
+            Some(_) => (
+                is_healthy(StackLayer::Vip, CLUSTER_SCOPE),
+                self.status_cell(StackLayer::Vip, CLUSTER_SCOPE).to_string(),
+            ),
             None => (true, "- not configured".to_owned()),
         };
         rows.push((healthy, format!("{:<10} {vip}", StackLayer::Vip.name())));

@@ -3,12 +3,14 @@
 use defib_engine::action::{self, ActionRiskLevel};
 use defib_engine::interface::command::RecoveryPlan;
 
+/// The action that only saves logs.
+const COLLECT_LOGS_ACTION: &str = "collect-evidence";
 const NOTHING_TO_UNDO: &str = "Nothing to undo. No settings or data are changed.";
 const REBOOT_UNDO: &str = "No. The node is down until it has rebooted. No data on its disks is erased.";
 
 /// For each action: the text that its playbook step starts with, its title, and whether it can be undone.
 const ACTION_TEXTS: [(&str, &str, &str); 13] = [
-    ("collect-evidence", "Collect logs from {node}", "Nothing to undo. This action is read-only."),
+    (COLLECT_LOGS_ACTION, "Collect logs from {node}", "Nothing to undo. This action is read-only."),
     ("restart-service", "Restart the kubelet on {node}", NOTHING_TO_UNDO),
     ("start-service", "Start the kubelet on {node}", NOTHING_TO_UNDO),
     ("restart-container kube-vip", "Restart kube-vip on {node}", NOTHING_TO_UNDO),
@@ -56,7 +58,7 @@ impl PlanDescription {
     /// Omits the step that saves logs, unless the plan does nothing else.
     pub(super) fn new(plan: &RecoveryPlan) -> PlanDescription {
         let is_relevant =
-            |step: &&String| plan.risk_level == ActionRiskLevel::ReadOnly || !step.starts_with(ACTION_TEXTS[0].0);
+            |step: &&String| plan.risk_level == ActionRiskLevel::ReadOnly || !step.starts_with(COLLECT_LOGS_ACTION);
         let steps = || plan.steps.iter().filter(is_relevant);
         let texts = || steps().filter_map(|step| ACTION_TEXTS.iter().find(|(name, ..)| step.starts_with(name)));
         let titles: Vec<String> = texts().map(|(_, title, _)| title.replace("{node}", &plan.node)).collect();

@@ -4,6 +4,7 @@
 use defib_engine::safety::pause::PauseKind;
 use maud::{Markup, html};
 
+use super::super::forms::NONCE_FIELD;
 use super::{ClusterPageContext, components, empty_section_placeholder, urls};
 
 /// The hidden fields that authenticate a form.
@@ -86,7 +87,8 @@ pub(super) fn command_form(cluster: &str, action: &str, token: &FormToken, conte
 
 /// `action` is part of the nonce, so that two forms on one page differ.
 fn token_fields(action: &str, token: &FormToken) -> Markup {
-    html! { (hidden_input("token", &token.csrf_token)) (hidden_input("number", &format!("{}-{action}", token.nonce))) }
+    let nonce = format!("{}-{action}", token.nonce);
+    html! { (hidden_input("token", &token.csrf_token)) (hidden_input(NONCE_FIELD, &nonce)) }
 }
 
 pub(super) fn hidden_input(name: &str, value: &str) -> Markup {

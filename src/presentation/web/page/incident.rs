@@ -147,7 +147,7 @@ fn summary_card(report: &IncidentReport) -> Markup {
 
 fn statement_list(class: &str, statements: &[ReportStatement]) -> Markup {
     let rows = |statement: &ReportStatement| {
-        statement.cited_journal_row_numbers.iter().map(|seq| format!("#{seq}")).collect::<Vec<_>>().join(", ")
+        statement.cited_row_seqs.iter().map(|seq| format!("#{seq}")).collect::<Vec<_>>().join(", ")
     };
     html! {
         ul class={ "statements " (class) } {

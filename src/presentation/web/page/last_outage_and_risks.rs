@@ -9,7 +9,7 @@ use super::super::long_term_history::DAY_MS;
 use super::{ClusterPageContext, components, empty_section_placeholder, urls};
 use crate::api::{ClusterStateJson, IncidentReport, OpenFindingJson};
 use crate::plural::pluralize;
-use crate::report::finding_title;
+use crate::report::finding_title_for_scopes;
 
 pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
     let Some(history) = ctx.uptime_history else { return empty_section_placeholder("outlook") };
@@ -33,21 +33,22 @@ fn last_outage(report: Option<&IncidentReport>, ctx: &ClusterPageContext<'_>) ->
         return fact_card(HEADING, &html! { "None" }, &html! { "No outages recorded." });
     };
     let value = html! {
-        (components::render_time_ago(report.began_at_ms, ctx.timestamps, ctx.has_times_updated_by_javascript)) " ago"
+        (components::render_time_ago(report.began_at_ms, ctx.timestamps, ctx.is_updated_by_script)) " ago"
         @if report.outage_duration_ms > 0 {
             ", lasted " (components::format_whole_seconds(Duration::from_millis(report.outage_duration_ms)))
         }
     };
     let detail = html! {
         @if let Some(root) = &report.root_cause {
-            "Root cause: " (finding_title_with_nodes(&root.finding, [root.scope.as_str()])) ". "
+            "Root cause: " (finding_title_for_scopes(&root.finding, [root.scope.as_str()])) ". "
         }
         a href=(urls::incident_url(&report.cluster, &report.incident)) { "Incident report " (report.incident) }
     };
     fact_card(HEADING, &value, &detail)
 }
 
-/// Other certificates are not among the metrics. They open a finding a week before they expire.
+/// Shows the API server certificate that expires first. Other certificates have no metric, but open a finding a week
+/// before they expire.
 fn next_certificate(state: &ClusterStateJson, now_ms: i64) -> Markup {
     let expiries =
         state.node_metrics.iter().filter_map(|(node, metrics)| Some((metrics.certificate_not_after_ms?, node)));
@@ -70,7 +71,7 @@ fn next_risk(state: &ClusterStateJson) -> Markup {
         |severity: Severity| state.open_findings.iter().filter(move |finding| finding.severity == severity.name());
     let title_of = |finding: &OpenFindingJson| {
         let same_rule = state.open_findings.iter().filter(|open| open.key.finding == finding.key.finding);
-        finding_title_with_nodes(&finding.key.finding, same_rule.map(|open| open.key.scope.as_str()))
+        finding_title_for_scopes(&finding.key.finding, same_rule.map(|open| open.key.scope.as_str()))
     };
     let risks = findings_with_severity(Severity::Risk)
         .filter(|finding| !state.headline.state_description.contains(&title_of(finding)));
@@ -85,8 +86,4 @@ fn next_risk(state: &ClusterStateJson) -> Markup {
     };
     let detail = html! { a href={ "/findings#" (first.key.finding) } { "How to fix it" } };
     fact_card(HEADING, &html! { span.long { (components::capitalize(&title_of(first))) } }, &detail)
-}
-
-fn finding_title_with_nodes<'a>(finding: &str, scopes: impl IntoIterator<Item = &'a str>) -> String {
-    finding_title(finding, &scopes.into_iter().filter(|scope| *scope != "cluster").collect::<Vec<_>>())
 }

@@ -14,7 +14,7 @@ use maud::{Markup, html};
 
 use super::super::layer_health_history::{self, HealthLevelPeriod, HistoryWindow};
 use super::{ClusterPageContext, auto_updated_section, components, urls};
-use crate::api::HealthLevel;
+use crate::api::{CLUSTER_SCOPE, HealthLevel};
 
 /// The strips of a live page advance only this often, so that they need not be sent every second.
 const ADVANCE_INTERVAL_MS: i64 = 10_000;
@@ -80,7 +80,7 @@ fn span_ms(ctx: &ClusterPageContext<'_>, rows: &[RecordRow]) -> i64 {
 fn render_layer_timelines(ctx: &ClusterPageContext<'_>, rows: &[RecordRow]) -> Markup {
     let span_ms = span_ms(ctx, rows);
     let as_of_ms = ctx.timestamps.evaluated_at_ms;
-    let lag_ms = if ctx.has_times_updated_by_javascript {
+    let lag_ms = if ctx.is_updated_by_script {
         as_of_ms.rem_euclid(ADVANCE_INTERVAL_MS.min(span_ms / MIN_ADVANCES_PER_WINDOW))
     } else {
         0
@@ -93,7 +93,7 @@ fn render_layer_timelines(ctx: &ClusterPageContext<'_>, rows: &[RecordRow]) -> M
     actions.drain(..actions.len().saturating_sub(MAX_MARKERS));
     let layers =
         StackLayer::DISPLAYED_LAYERS.into_iter().filter(|layer| *layer != StackLayer::Vip || ctx.cluster.vip.is_some());
-    let layers = layers.filter(|layer| ctx.state.topology.has_layer(*layer, "cluster"));
+    let layers = layers.filter(|layer| ctx.state.topology.has_layer(*layer, CLUSTER_SCOPE));
     let layers: Vec<_> =
         layers.map(|layer| (layer, layer_health_history::layer_health_periods(layer, rows, from_ms, now_ms))).collect();
     html! {
@@ -123,20 +123,21 @@ fn draw_layer_timeline(layer: StackLayer, periods: &[HealthLevelPeriod], from_ms
     html! {
         svg role="img" aria-label=(aria_label(layer, periods)) height="22" width="100%" {
             @for period in &worst_last {
-                @let (name, y, height) = match period.level {
-                    None => ("gap", 11, 1),
-                    Some(HealthLevel::Healthy) => ("well", 9, 5),
-                    Some(HealthLevel::Unknown) => ("unknown", 5, 12),
-                    Some(HealthLevel::Risk) => ("risk", 6, 11),
-                    Some(HealthLevel::Degraded) => ("degraded", 4, 15),
-                    Some(HealthLevel::Outage) => ("outage", 1, 20),
+                @let (y, height) = match period.level {
+                    None => (11, 1),
+                    Some(HealthLevel::Healthy) => (9, 5),
+                    Some(HealthLevel::Unknown) => (5, 12),
+                    Some(HealthLevel::Risk) => (6, 11),
+                    Some(HealthLevel::Degraded) => (4, 15),
+                    Some(HealthLevel::Outage) => (1, 20),
                 };
                 @let is_unhealthy = period.level >= Some(HealthLevel::Degraded);
                 @let min_ms = if is_unhealthy { span_ms / MIN_BAR_WIDTH_DIVISOR } else { 0 };
                 @let length_ms = min_ms.max(period.until_ms - period.from_ms);
                 @let x = percent((period.from_ms - from_ms).min(span_ms - length_ms), span_ms);
                 @let width = percent(length_ms, span_ms);
-                rect class=(name) x=(x) width=(width) y=(y) height=(height) rx="2" { title { (tooltip(period)) } }
+                @let class = css_class(period.level);
+                rect class=(class) x=(x) width=(width) y=(y) height=(height) rx="2" { title { (tooltip(period)) } }
             }
         }
     }
@@ -167,6 +168,10 @@ fn tooltip(period: &HealthLevelPeriod) -> String {
     let until = wall_clock::format_utc_time_of_day(period.until_ms);
     let length = HumanDuration(components::saturating_duration_between(period.from_ms, period.until_ms));
     format!("{} from {from} to {until} ({length})", level_name(period.level))
+}
+
+fn css_class(level: Option<HealthLevel>) -> &'static str {
+    level.map_or("gap", HealthLevel::name)
 }
 
 fn level_name(level: Option<HealthLevel>) -> String {
@@ -200,7 +205,7 @@ fn legend(levels: &BTreeSet<Option<HealthLevel>>) -> Markup {
     html! {
         p.legend {
             @for level in levels.iter().rev() {
-                span { i class=(level.map_or("gap", HealthLevel::name)) aria-hidden="true" {} (level_name(*level)) }
+                span { i class=(css_class(*level)) aria-hidden="true" {} (level_name(*level)) }
             }
         }
     }

@@ -151,7 +151,7 @@ fn brand() -> Markup {
     }
 }
 
-/// The banner on every page of a simulated cluster.
+/// The banner on every page of a simulated cluster. The style sheet calls it `model`.
 fn simulation_banner(simulated: bool) -> Markup {
     html! { @if simulated { p #model.model { (SIMULATION_NOTICE) } } }
 }

@@ -9,8 +9,9 @@ use super::{ClusterPageContext, components, empty_section_placeholder, urls};
 use crate::api::{
     ApiRouteJson, CauseConfidence, ClusterHeadline, ClusterStateJson, HealthLevel, cause_heading_and_detail,
 };
-use crate::report::finding_title;
+use crate::report::finding_title_for_scopes;
 
+/// The HTML `id` of the section with the next steps.
 pub(super) const SECTION_ID: &str = "now";
 /// The causal chain further down lists all consequences.
 const MAX_CONSEQUENCES: usize = 3;
@@ -76,8 +77,7 @@ fn consequences(state: &ClusterStateJson) -> Markup {
                 b.label { "Consequences: " }
                 ul {
                     @for effect in effects.iter().take(MAX_CONSEQUENCES) {
-                        @let node = if effect.scope == "cluster" { "" } else { effect.scope.as_str() };
-                        li { (finding_title(&effect.finding, &[node])) " " }
+                        li { (finding_title_for_scopes(&effect.finding, [effect.scope.as_str()])) " " }
                     }
                 }
             }

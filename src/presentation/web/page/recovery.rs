@@ -58,7 +58,7 @@ pub(in super::super) fn render_recovery_page(
     let (triggered, untriggered): (Vec<IndexedPlan<'_>>, Vec<IndexedPlan<'_>>) =
         rest.partition(|(_, plan)| plan.trigger_finding.is_some());
     let headline = build_headline(recovery_page.cluster_with_mode, status);
-    // The top card replaces the step that invokes defib.
+    // Omit the step that suggests `defib recover`, because the top card offers the same repair.
     let manual_steps =
         headline.next_steps.iter().filter(|step| recommended.is_none() || !step.starts_with(RECOVER_SUGGESTION_PREFIX));
     let manual_steps: Vec<&String> = manual_steps.collect();
@@ -251,7 +251,7 @@ impl RecoveryPage<'_> {
     }
 }
 
-/// Renders the checks that passed, and the playbook's steps, limits and success condition.
+/// Renders the checks that passed (CSS class `holds`), and the playbook's steps, limits and success condition.
 fn passed_checks(plan: &RecoveryPlan) -> Markup {
     html! {
         ul.holds {

@@ -8,7 +8,7 @@ use defib_system::wall_clock;
 use maud::{Markup, html};
 
 use super::{ClusterPageContext, auto_updated_section};
-use crate::api::{CauseConfidence, ClusterStateJson, HealthLevel, StatusCell, is_finding_in_layer};
+use crate::api::{CLUSTER_SCOPE, CauseConfidence, ClusterStateJson, HealthLevel, StatusCell, is_finding_in_layer};
 
 pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
     // Without the API, nodes cannot report, so the worker status is stale.
@@ -39,7 +39,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
 fn layer_row(ctx: &ClusterPageContext<'_>, layer: StackLayer) -> Markup {
     let nodes = &ctx.cluster.nodes;
     // A finding about the whole cluster belongs to no node's column.
-    let cluster_cell = ctx.state.status_cell(layer, "cluster");
+    let cluster_cell = ctx.state.status_cell(layer, CLUSTER_SCOPE);
     let has_cluster_row = cluster_cell.level != HealthLevel::Healthy && ctx.state.is_evaluated();
     let is_cause = cause_layer(ctx.state) == Some(layer);
     html! {
@@ -94,7 +94,7 @@ fn logs_row(ctx: &ClusterPageContext<'_>) -> Markup {
 
 fn vip_row(ctx: &ClusterPageContext<'_>) -> Markup {
     let Some(vip) = &ctx.state.vip else { return html! {} };
-    let vip_cell = ctx.state.status_cell(StackLayer::Vip, "cluster");
+    let vip_cell = ctx.state.status_cell(StackLayer::Vip, CLUSTER_SCOPE);
     let nodes = &ctx.cluster.nodes;
     let holder = ctx.state.vip_holder.as_ref().filter(|holder| nodes.contains(holder));
     html! {

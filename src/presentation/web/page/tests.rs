@@ -1,4 +1,8 @@
 //! Tests the pages of a healthy, a degraded and an unevaluated cluster, and of a cluster whose names all contain HTML.
+//!
+//! Stored names in the fixtures: the level `well` means healthy, a `hold` row is a blocker, and an `outcome` row is a
+//! finished step. The checks `authority`, `budget` and `when` are the operator's permission, the rate limit and the
+//! wait before a run.
 
 mod above_the_fold;
 
@@ -228,7 +232,7 @@ fn with_page_context<T>(
         node_log_links: &[],
         cluster_summaries: &cluster_summaries,
         can_submit_commands: true,
-        has_times_updated_by_javascript: false,
+        is_updated_by_script: false,
         form_token: None,
         form_result_message: None,
     })
@@ -714,7 +718,7 @@ fn live_sections_are_stable_and_contain_no_token() {
         with_page_context(&prod_cluster(), Some(&status), &sample_journal_rows(), Duration::ZERO, |ctx| {
             let timestamps = PageTimestamps { evaluated_at_ms: NOW_MS + seconds * 1_000, ..ctx.timestamps };
             render_cluster_page_update(&ClusterPageContext {
-                has_times_updated_by_javascript: true,
+                is_updated_by_script: true,
                 timestamps,
                 form_token: Some(&token),
                 ..ctx

@@ -11,7 +11,7 @@ use maud::{Markup, html};
 
 use super::{ClusterPageContext, auto_updated_collapsed_section, components};
 use crate::journal_replay::{JournalHistory, RecordSignificance};
-use crate::report::{finding_title, journal_record_line};
+use crate::report::{finding_title_for_scopes, journal_record_line};
 
 const MAX_LINES: usize = 30;
 /// A finding that was already reported within this time is not shown again.
@@ -22,8 +22,8 @@ const MERGE_WINDOW_MS: i64 = 10_000;
 struct EventListEntry<'a> {
     at_ms: i64,
     label: Cow<'static, str>,
-    /// The finding that was raised, with its nodes.
-    raised_finding_and_nodes: Option<(&'a str, Vec<&'a str>)>,
+    /// The finding that was raised, with its scopes: node names, or `cluster`.
+    raised_finding: Option<(&'a str, Vec<&'a str>)>,
     text: String,
 }
 
@@ -38,8 +38,8 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
                     li class=(entry.label) {
                         (components::render_time(entry.at_ms)) b.label { (entry.label) }
                         span.text {
-                            @if let Some((finding, nodes)) = &entry.raised_finding_and_nodes {
-                                (finding_title(finding, nodes)) ": "
+                            @if let Some((finding, scopes)) = &entry.raised_finding {
+                                (finding_title_for_scopes(finding, scopes.iter().copied())) ": "
                             }
                             (entry.text)
                         }
@@ -69,18 +69,18 @@ fn build_entries(rows: &[RecordRow]) -> Vec<EventListEntry<'_>> {
                 if previous_record_at_ms.is_some_and(|at_ms| row.at_ms - at_ms < DEDUP_WINDOW_MS) {
                     continue;
                 }
-                let node = if node_or_cluster == "cluster" { "" } else { node_or_cluster.as_str() };
+                let scope = node_or_cluster.as_str();
                 let recent = entries.iter_mut().rev().take_while(|entry| row.at_ms - entry.at_ms < MERGE_WINDOW_MS);
                 let same_finding = recent
-                    .filter_map(|entry| entry.raised_finding_and_nodes.as_mut())
+                    .filter_map(|entry| entry.raised_finding.as_mut())
                     .find(|(name, _)| *name == finding.as_str());
-                if let Some((_, nodes)) = same_finding {
-                    nodes.push(node);
+                if let Some((_, scopes)) = same_finding {
+                    scopes.push(scope);
                     continue;
                 }
                 let label = Cow::Borrowed("finding");
-                let raised_finding_and_nodes = Some((finding.as_str(), vec![node]));
-                entries.push(EventListEntry { at_ms: row.at_ms, label, raised_finding_and_nodes, text: text.clone() });
+                let raised_finding = Some((finding.as_str(), vec![scope]));
+                entries.push(EventListEntry { at_ms: row.at_ms, label, raised_finding, text: text.clone() });
             }
             body => {
                 let Some(journal_record_line::RecordLine { label, text }) =
@@ -88,7 +88,7 @@ fn build_entries(rows: &[RecordRow]) -> Vec<EventListEntry<'_>> {
                 else {
                     continue;
                 };
-                entries.push(EventListEntry { at_ms: row.at_ms, label, raised_finding_and_nodes: None, text });
+                entries.push(EventListEntry { at_ms: row.at_ms, label, raised_finding: None, text });
             }
         }
     }

@@ -38,13 +38,21 @@ impl DayBar {
         }
     }
 
-    /// Returns the CSS class and the legend text.
-    fn class_and_label(self) -> (&'static str, &'static str) {
+    fn css_class(self) -> &'static str {
         match self {
-            DayBar::Healthy => ("well", "no outage"),
-            DayBar::Outage => ("outage", "outage"),
-            DayBar::PartlyObserved => ("partly", "partly monitored"),
-            DayBar::Unobserved => ("gap", "not monitored"),
+            DayBar::Healthy => "well",
+            DayBar::Outage => "outage",
+            DayBar::PartlyObserved => "partly",
+            DayBar::Unobserved => "gap",
+        }
+    }
+
+    fn label(self) -> &'static str {
+        match self {
+            DayBar::Healthy => "no outage",
+            DayBar::Outage => "outage",
+            DayBar::PartlyObserved => "partly monitored",
+            DayBar::Unobserved => "not monitored",
         }
     }
 }
@@ -75,7 +83,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
                 span { (UPTIME_DAYS_SHOWN) " days ago" }
                 span.keys {
                     @for bar in shown_bars {
-                        span { i class=(bar.class_and_label().0) aria-hidden="true" {} (bar.class_and_label().1) }
+                        span { i class=(bar.css_class()) aria-hidden="true" {} (bar.label()) }
                     }
                 }
                 span { "today" }
@@ -91,13 +99,13 @@ pub(super) fn render_daily_bars(days: &[DailyClusterAvailability], now_ms: i64) 
     for bar in DayBar::ALL {
         let days_count = bars.iter().filter(|(_, day_bar, _)| *day_bar == bar).count();
         if days_count > 0 {
-            aria_parts.push(format!("{}: {days_count}", bar.class_and_label().1));
+            aria_parts.push(format!("{}: {days_count}", bar.label()));
         }
     }
     html! {
         span.days role="img" aria-label={ "The last " (UPTIME_DAYS_SHOWN) " days. " (aria_parts.join(", ")) } {
             @for (epoch_day, bar, day) in &bars {
-                i class=(bar.class_and_label().0) title=(tooltip(*epoch_day, *bar, *day)) {}
+                i class=(bar.css_class()) title=(tooltip(*epoch_day, *bar, *day)) {}
             }
         }
     }
@@ -121,7 +129,7 @@ fn tooltip(epoch_day: i64, bar: DayBar, day: Option<&DailyClusterAvailability>) 
         (DayBar::PartlyObserved, Some(day)) => {
             format!("{date}: no outage in {} of monitoring", format_minutes(day.watched_minutes))
         }
-        _ => format!("{date}: {}", bar.class_and_label().1),
+        _ => format!("{date}: {}", bar.label()),
     }
 }
 
@@ -157,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_day_that_was_watched_is_green() {
+    fn only_a_monitored_day_is_green() {
         let days = [day(96, 1438.0, 0.0), day(97, 600.0, 0.0), day(99, 5.0, 0.1), day(100, 59.0, 0.0)];
         let bars: Vec<DayBar> = day_bars(&days, 100 * DAY_MS + 3_600_000).into_iter().map(|(_, bar, _)| bar).collect();
         assert_eq!(bars[..25], [DayBar::Unobserved; 25]);

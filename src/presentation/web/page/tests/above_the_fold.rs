@@ -17,11 +17,8 @@ fn render_outage_page_with_headline(change: impl FnOnce(&mut ClusterHeadline)) -
 }
 
 fn report_filled_with(text: &str) -> IncidentReport {
-    let statements = vec![ReportStatement {
-        text: text.to_owned(),
-        cited_journal_row_numbers: vec![7],
-        ..ReportStatement::default()
-    }];
+    let statements =
+        vec![ReportStatement { text: text.to_owned(), cited_row_seqs: vec![7], ..ReportStatement::default() }];
     IncidentReport {
         api_version: 1,
         simulated: false,
@@ -92,7 +89,7 @@ fn new_or_short_outage_has_a_visible_bar() {
         let render = |ctx: ClusterPageContext<'_>| {
             layer_history_chart::render_section(&ClusterPageContext {
                 history_window,
-                has_times_updated_by_javascript: true,
+                is_updated_by_script: true,
                 ..ctx
             })
             .into_string()
