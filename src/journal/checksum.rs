@@ -60,7 +60,7 @@ pub(super) struct ChecksumWriter<'c> {
 }
 
 impl<'c> ChecksumWriter<'c> {
-    pub(super) fn for_playbook_step_table(connection: &'c Connection) -> rusqlite::Result<ChecksumWriter<'c>> {
+    pub(super) fn for_intent_table(connection: &'c Connection) -> rusqlite::Result<ChecksumWriter<'c>> {
         ChecksumWriter::for_table(connection, "intent", INTENT_READ_COLUMNS)
     }
 

@@ -15,7 +15,7 @@ struct RenameRow {
     renames: RenamesRecordBody,
 }
 
-/// A name under which the rows of a cluster are stored, between two row numbers.
+/// A name under which the rows of a cluster are stored, between two sequence numbers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredClusterName {
     pub name: String,

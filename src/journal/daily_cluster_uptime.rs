@@ -37,13 +37,13 @@ pub(super) fn add_daily_uptime(
     connection.execute("DELETE FROM day WHERE rowid <= (SELECT max(rowid) FROM day) - ?", [max_rows]).map(drop)
 }
 
-/// Moves the rows of each cluster that was renamed to its new name, if the rename is confirmed. A *successor* maps an
-/// old cluster name to a new one.
-pub(super) fn transfer_daily_uptime(connection: &Connection, row: &RenamesRecordBody) -> rusqlite::Result<()> {
+/// Moves the rows of each cluster that was renamed to its new name, if the rename is confirmed and no cluster uses the
+/// old name now. A *successor* maps an old cluster name to a new one.
+pub(super) fn transfer_daily_uptime(connection: &Connection, renames: &RenamesRecordBody) -> rusqlite::Result<()> {
     let moves = || {
-        row.successors.iter().filter(|successor| {
+        renames.successors.iter().filter(|successor| {
             successor.is_confirmed_rename
-                && row.successors.iter().all(|other| other.new_cluster != successor.old_cluster)
+                && renames.successors.iter().all(|other| other.new_cluster != successor.old_cluster)
         })
     };
     let copy = "INSERT INTO day SELECT ?2, day, watched_minutes, outage_minutes FROM day WHERE cluster = ?1";

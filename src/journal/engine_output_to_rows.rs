@@ -13,7 +13,9 @@ use defib_engine::state::apiserver_route::ApiRoute;
 use defib_engine::time::UnixMs;
 use defib_system::clock::BootRelativeTime;
 
-use super::record_body::{self, ConditionChange, FindingRef, RecordBody};
+use super::record_body::{
+    self, ConditionChange, FindingRef, OperatorCommandKind, OperatorCommandRecordBody, RecordBody,
+};
 use super::row::{StepIntentOutcome, StepIntentRow, StepOutcomeRow, UnsavedRecord, WriteBatch};
 
 /// Converts the engine's batch to rows that are written in one transaction. `uptime` is the machine's current uptime.
@@ -60,7 +62,7 @@ fn intent_row(intent: &StepIntent, uptime: Option<&BootRelativeTime>) -> StepInt
     }
 }
 
-/// Builds a record about the process itself.
+/// Builds a record about the process itself, which belongs to no cluster.
 pub fn new_daemon_wide_record(body: RecordBody, at: UnixMs) -> UnsavedRecord {
     UnsavedRecord { at_ms: at.0, cluster: String::new(), body }
 }
@@ -92,42 +94,42 @@ fn record_body(record: &JournalRecord, cluster: &str, uptime: Option<&BootRelati
         JournalRecord::BlockerChanged {
             playbook,
             node,
-            check_name: check,
+            check_name,
             is_raised,
             text,
             unblock_condition,
-            is_not_applicable: not_applicable,
+            is_not_applicable,
             lacks_operator_permission,
         } => RecordBody::PlaybookBlocker(record_body::BlockerRecordBody {
             playbook: playbook.clone(),
             node: node.clone(),
-            check: (*check).to_owned(),
+            check: (*check_name).to_owned(),
             change: condition_change(*is_raised),
             text: text.clone(),
             unblock_condition: unblock_condition.clone(),
-            not_applicable: *not_applicable,
+            not_applicable: *is_not_applicable,
             is_missing_config_permission: *lacks_operator_permission,
         }),
-        JournalRecord::RunScheduled { run_id: run, playbook, node, text } => scheduled_body(run, playbook, node, text),
+        JournalRecord::RunScheduled { run_id, playbook, node, text } => scheduled_body(run_id, playbook, node, text),
         JournalRecord::RunStarting {
-            run_id: run,
-            incident_id: incident,
+            run_id,
+            incident_id,
             playbook,
             node,
             operator,
             passed_checks,
             is_only_tested_in_simulation,
         } => RecordBody::RunStarting(record_body::RunStartingBody {
-            run_id: run.clone(),
-            incident: incident.clone(),
+            run_id: run_id.clone(),
+            incident: incident_id.clone(),
             playbook: playbook.clone(),
             node: node.clone(),
             requested_by: operator.clone(),
             is_only_tested_in_simulation: *is_only_tested_in_simulation,
             passed_checks: passed_checks.iter().map(|(check, text)| passed_check(check, text)).collect(),
         }),
-        JournalRecord::StepEnded { run_id: run, step_id: step, action_description: action, outcome } => {
-            outcome_body(run, step, action, outcome)
+        JournalRecord::StepEnded { run_id, step_id, action_description, outcome } => {
+            outcome_body(run_id, step_id, action_description, outcome)
         }
         JournalRecord::RunEnded { run_id, outcome, text, unresolved_findings } => {
             run_end_body(run_id, *outcome, text, unresolved_findings.as_ref())
@@ -171,31 +173,31 @@ fn incident_body<'a>(
 }
 
 fn run_end_body(
-    run: &str,
+    run_id: &str,
     outcome: RunOutcome,
     text: &str,
     unresolved: Option<&FindingsLeftOpenByPlaybook>,
 ) -> RecordBody {
     RecordBody::RunEnd(record_body::RunEndBody {
-        run_id: run.to_owned(),
+        run_id: run_id.to_owned(),
         outcome_name: outcome.to_string(),
         text: text.to_owned(),
         unresolved_findings: unresolved.map(unresolved_entry),
     })
 }
 
-fn scheduled_body(run: &str, playbook: &str, node: &str, text: &str) -> RecordBody {
+fn scheduled_body(run_id: &str, playbook: &str, node: &str, text: &str) -> RecordBody {
     RecordBody::RunScheduled(record_body::RunScheduledBody {
-        run_id: run.to_owned(),
+        run_id: run_id.to_owned(),
         playbook: playbook.to_owned(),
         node: node.to_owned(),
         text: text.to_owned(),
     })
 }
 
-fn outcome_body(run: &str, step: &PlaybookStepId, action: &str, outcome: &StepOutcome) -> RecordBody {
+fn outcome_body(run_id: &str, step: &PlaybookStepId, action: &str, outcome: &StepOutcome) -> RecordBody {
     RecordBody::StepOutcome(record_body::StepOutcomeBody {
-        run_id: run.to_owned(),
+        run_id: run_id.to_owned(),
         step: step.0.clone(),
         action: action.to_owned(),
         outcome_name: outcome.name().to_owned(),
@@ -256,35 +258,31 @@ fn command_body(
     operator: &str,
     command: &RecordedCommand,
     uptime: Option<&BootRelativeTime>,
-) -> record_body::OperatorCommandRecordBody {
-    let base = record_body::OperatorCommandRecordBody {
+) -> OperatorCommandRecordBody {
+    let base = OperatorCommandRecordBody {
         operator: operator.to_owned(),
         boot_id: uptime.map(|since_boot| since_boot.boot_id.clone()),
         uptime_ms: uptime.map(|since_boot| u64::try_from(since_boot.uptime.as_millis()).unwrap_or(u64::MAX)),
-        ..record_body::OperatorCommandRecordBody::default()
+        ..OperatorCommandRecordBody::default()
     };
     match command {
-        RecordedCommand::Pause { reason, expires_at, applies_to_all_clusters } => {
-            record_body::OperatorCommandRecordBody {
-                command_kind: record_body::OperatorCommandKind::Pause,
-                reason: Some(reason.clone()),
-                pause_until_ms: Some(expires_at.0),
-                applies_to_all_clusters: Some(*applies_to_all_clusters),
-                ..base
-            }
-        }
-        RecordedCommand::Resume => {
-            record_body::OperatorCommandRecordBody { command_kind: record_body::OperatorCommandKind::Resume, ..base }
-        }
-        RecordedCommand::Ack { playbook, node } => record_body::OperatorCommandRecordBody {
-            command_kind: record_body::OperatorCommandKind::Ack,
+        RecordedCommand::Pause { reason, expires_at, applies_to_all_clusters } => OperatorCommandRecordBody {
+            command_kind: OperatorCommandKind::Pause,
+            reason: Some(reason.clone()),
+            pause_until_ms: Some(expires_at.0),
+            applies_to_all_clusters: Some(*applies_to_all_clusters),
+            ..base
+        },
+        RecordedCommand::Resume => OperatorCommandRecordBody { command_kind: OperatorCommandKind::Resume, ..base },
+        RecordedCommand::Ack { playbook, node } => OperatorCommandRecordBody {
+            command_kind: OperatorCommandKind::Ack,
             playbook: Some(playbook.clone()),
             node: Some(node.clone()),
             ..base
         },
         RecordedCommand::Recover { run_id, playbook, node, skip_trigger_wait, ignore_limits } => {
-            record_body::OperatorCommandRecordBody {
-                command_kind: record_body::OperatorCommandKind::Recover,
+            OperatorCommandRecordBody {
+                command_kind: OperatorCommandKind::Recover,
                 started_run_id: Some(run_id.clone()),
                 playbook: Some(playbook.clone()),
                 node: Some(node.clone()),

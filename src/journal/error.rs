@@ -34,7 +34,7 @@ pub enum JournalError {
         dir.display()
     )]
     DataLost { dir: PathBuf, loss: JournalLoss },
-    /// The high-water mark cannot be written.
+    /// The high-water mark file, which reveals a lost journal, cannot be written.
     #[error("cannot write {}, which defib uses to detect a lost journal; make its directory writable for the defib \
              user", mark_path.display())]
     HighWaterMarkUnwritable {
@@ -53,7 +53,7 @@ pub enum JournalError {
     #[error("cannot restrict write access to {}; make the defib user its owner and set mode {mode:o}", path.display())]
     ChmodFailed {
         path: PathBuf,
-        /// The mode that it needs.
+        /// The required mode.
         mode: u32,
         #[source]
         source: Arc<io::Error>,
@@ -117,8 +117,8 @@ pub enum JournalError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JournalLoss {
     /// There is no journal.
-    #[error("is missing along with {expected_entries} safety record{}", if *.expected_entries == 1 { "" } else { "s" })]
-    JournalMissing { expected_entries: i64 },
+    #[error("is missing along with {expected_records} safety record{}", if *.expected_records == 1 { "" } else { "s" })]
+    JournalMissing { expected_records: i64 },
     /// There is no journal, but an older version kept one in this directory.
     #[error("is missing (an older defib version stored it in {})", .0.display())]
     InLegacyDir(PathBuf),
@@ -126,8 +126,8 @@ pub enum JournalLoss {
     #[error("was replaced by a different journal")]
     WrongJournal,
     /// It is an old copy.
-    #[error("is an outdated copy (only {found_entries} of {expected_entries} safety records)")]
-    OutdatedCopy { found_entries: i64, expected_entries: i64 },
+    #[error("is an outdated copy (only {found_records} of {expected_records} safety records)")]
+    OutdatedCopy { found_records: i64, expected_records: i64 },
     /// The mark itself cannot be read.
     #[error("has a corrupt marker file ({})", .0.display())]
     HighWaterMarkDamaged(PathBuf),

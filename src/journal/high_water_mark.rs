@@ -1,8 +1,8 @@
 //! The high-water mark: a file beside the journal's directory that names the journal which belongs there, and how many
-//! entries it must contain.
+//! safety records it must contain.
 //!
 //! If a journal were removed, emptied, or replaced by another one or by an old copy, defib would treat it as new and
-//! forget every rate limit, pause and regression. The journal therefore counts its *safety entries* (step intents,
+//! forget every rate limit, pause and regression. The journal therefore counts its *safety records* (step intents,
 //! operator commands and regressions), and the count is written to this file before the writer reports a batch as
 //! durable. After a crash the journal may be ahead of its mark, never behind.
 //!
@@ -26,25 +26,25 @@ const BASE_DIR: &str = "/var/lib/defib";
 /// The base directory that the first version of defib used.
 const LEGACY_BASE_DIR: &str = "/etc/defib";
 
-/// The journal's ID and how many safety entries it has had, stored in the single-row table `stand`.
+/// A journal's ID and how many safety records it has had; those of one commit count as one. Stored both in the mark
+/// file and in the journal's single-row table `stand`, as the columns `journal` and `writes`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct JournalIdAndWriteCount {
+pub(super) struct HighWaterMark {
     journal_id: String,
-    safety_entry_count: i64,
+    safety_record_count: i64,
 }
 
-impl JournalIdAndWriteCount {
-    pub(super) fn load(connection: &Connection) -> rusqlite::Result<JournalIdAndWriteCount> {
-        let from_row = |row: &rusqlite::Row<'_>| {
-            Ok(JournalIdAndWriteCount { journal_id: row.get(0)?, safety_entry_count: row.get(1)? })
-        };
+impl HighWaterMark {
+    pub(super) fn load(connection: &Connection) -> rusqlite::Result<HighWaterMark> {
+        let from_row =
+            |row: &rusqlite::Row<'_>| Ok(HighWaterMark { journal_id: row.get(0)?, safety_record_count: row.get(1)? });
         connection.query_row("SELECT journal, writes FROM stand", [], from_row)
     }
 
     /// Parses the contents of a mark file.
-    fn parse(text: &str) -> Option<JournalIdAndWriteCount> {
-        let (journal_id, writes) = text.trim_end().split_once(' ')?;
-        Some(JournalIdAndWriteCount { journal_id: journal_id.to_owned(), safety_entry_count: writes.parse().ok()? })
+    fn parse(text: &str) -> Option<HighWaterMark> {
+        let (journal_id, count) = text.trim_end().split_once(' ')?;
+        Some(HighWaterMark { journal_id: journal_id.to_owned(), safety_record_count: count.parse().ok()? })
     }
 
     /// Gives the journal a new id, so that no copy of it is accepted in its place.
@@ -52,7 +52,7 @@ impl JournalIdAndWriteCount {
         connection.execute("UPDATE stand SET journal = lower(hex(randomblob(16)))", []).map(drop)
     }
 
-    pub(super) fn increment_safety_entry_count(connection: &Connection) -> rusqlite::Result<()> {
+    pub(super) fn increment(connection: &Connection) -> rusqlite::Result<()> {
         connection.execute("UPDATE stand SET writes = writes + 1", []).map(drop)
     }
 }
@@ -114,10 +114,7 @@ impl HighWaterMarkFile {
 
     /// Returns what the journal has lost according to the mark; `None` if nothing is missing. `found` describes the
     /// existing journal, if there is one.
-    pub(super) fn detect_loss(
-        &self,
-        found: Option<&JournalIdAndWriteCount>,
-    ) -> Result<Option<JournalLoss>, JournalError> {
+    pub(super) fn detect_loss(&self, found: Option<&HighWaterMark>) -> Result<Option<JournalLoss>, JournalError> {
         let file = self.path();
         let text = match fs::read_to_string(file) {
             Ok(text) => text,
@@ -129,38 +126,40 @@ impl HighWaterMarkFile {
             }
             Err(error) => return Err(JournalError::io("read", file)(error)),
         };
-        let Some(marked) = JournalIdAndWriteCount::parse(&text) else {
+        let Some(marked) = HighWaterMark::parse(&text) else {
             return Ok(Some(JournalLoss::HighWaterMarkDamaged(file.clone())));
         };
-        // The journal never had a safety entry, so nothing is lost.
-        if marked.safety_entry_count == 0 {
+        // The journal never had a safety record, so nothing is lost.
+        if marked.safety_record_count == 0 {
             return Ok(None);
         }
         Ok(match found {
-            None => Some(JournalLoss::JournalMissing { expected_entries: marked.safety_entry_count }),
+            None => Some(JournalLoss::JournalMissing { expected_records: marked.safety_record_count }),
             Some(found) if found.journal_id != marked.journal_id => Some(JournalLoss::WrongJournal),
-            Some(found) if found.safety_entry_count < marked.safety_entry_count => Some(JournalLoss::OutdatedCopy {
-                found_entries: found.safety_entry_count,
-                expected_entries: marked.safety_entry_count,
+            Some(found) if found.safety_record_count < marked.safety_record_count => Some(JournalLoss::OutdatedCopy {
+                found_records: found.safety_record_count,
+                expected_records: marked.safety_record_count,
             }),
             Some(_) => None,
         })
     }
 
-    /// Writes the id and the count to the mark. They are on the disk when this returns.
-    pub(super) fn advance_to(&self, id_and_count: &JournalIdAndWriteCount) -> Result<(), JournalError> {
+    /// Writes `mark` to the file. It is on the disk when this returns.
+    pub(super) fn advance_to(&self, mark: &HighWaterMark) -> Result<(), JournalError> {
         use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};
-        let text = format!("{} {}\n", id_and_count.journal_id, id_and_count.safety_entry_count);
+        let text = format!("{} {}\n", mark.journal_id, mark.safety_record_count);
         let path = self.path();
-        let (mark, written) = match write_atomically(path, &text) {
+        let (mark_path, written) = match write_atomically(path, &text) {
             // A mark beside the directory takes precedence, so it must never fall behind.
             Err(error) if matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem) && !path.exists() => {
                 (&self.fallback_path_inside_dir, write_atomically(&self.fallback_path_inside_dir, &text))
             }
             written => (path, written),
         };
-        written
-            .map_err(|source| JournalError::HighWaterMarkUnwritable { mark_path: mark.clone(), source: source.into() })
+        written.map_err(|source| JournalError::HighWaterMarkUnwritable {
+            mark_path: mark_path.clone(),
+            source: source.into(),
+        })
     }
 }
 
@@ -216,8 +215,7 @@ mod tests {
         assert_eq!(mark.detect_loss(None).unwrap(), Some(JournalLoss::InLegacyDir(old)));
         // The journal was copied, or an operator continued without it.
         assert_eq!(
-            mark.detect_loss(Some(&JournalIdAndWriteCount { journal_id: String::new(), safety_entry_count: 0 }))
-                .unwrap(),
+            mark.detect_loss(Some(&HighWaterMark { journal_id: String::new(), safety_record_count: 0 })).unwrap(),
             None
         );
     }

@@ -37,7 +37,7 @@ impl WriterLock {
 /// directory is missing or unreadable, or if a writer that has just started has not written its PID yet.
 pub fn writer_pid(dir: &Path) -> Option<u32> {
     let mut file = File::open(dir.join(LOCK_FILE)).ok()?;
-    if is_held(&file).ok()? { read_pid(&mut file) } else { None }
+    if is_locked_by_writer(&file).ok()? { read_pid(&mut file) } else { None }
 }
 
 /// Tries to take the lock and returns whether that worked. Readers that query the writer's PID never make it fail.
@@ -46,7 +46,7 @@ fn try_acquire(file: &File) -> io::Result<bool> {
         match file.try_lock() {
             Ok(()) => return Ok(true),
             Err(TryLockError::Error(error)) => return Err(error),
-            Err(TryLockError::WouldBlock) if is_held(file)? => return Ok(false),
+            Err(TryLockError::WouldBlock) if is_locked_by_writer(file)? => return Ok(false),
             Err(TryLockError::WouldBlock) => std::thread::yield_now(),
         }
     }
@@ -54,7 +54,7 @@ fn try_acquire(file: &File) -> io::Result<bool> {
 }
 
 /// Whether a process holds the lock exclusively, so that no shared lock is possible.
-fn is_held(file: &File) -> io::Result<bool> {
+fn is_locked_by_writer(file: &File) -> io::Result<bool> {
     match file.try_lock_shared() {
         Ok(()) => file.unlock().map(|()| false),
         Err(TryLockError::WouldBlock) => Ok(true),

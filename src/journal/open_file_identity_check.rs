@@ -12,26 +12,25 @@ use super::error::JournalError;
 
 /// The files of an open journal.
 #[derive(Debug)]
-pub(super) struct OpenJournalFileIdentities(Vec<FileIdentity>);
+pub(super) struct OpenFileIdentities(Vec<FileIdentity>);
 
 #[derive(Debug)]
 struct FileIdentity {
     path: PathBuf,
-    /// Device and inode.
-    inode: (u64, u64),
+    device_and_inode: (u64, u64),
     /// No file shrinks while it is open, except the write-ahead log when it is emptied.
     bytes: u64,
 }
 
-impl OpenJournalFileIdentities {
+impl OpenFileIdentities {
     /// Records the device, inode and length of these files.
-    pub(super) fn capture(paths: impl IntoIterator<Item = PathBuf>) -> Result<OpenJournalFileIdentities, JournalError> {
+    pub(super) fn capture(paths: impl IntoIterator<Item = PathBuf>) -> Result<OpenFileIdentities, JournalError> {
         let mut identities = Vec::new();
         for path in paths {
-            let (inode, bytes) = stat(&path).map_err(JournalError::io("stat", &path))?;
-            identities.push(FileIdentity { path, inode, bytes });
+            let (device_and_inode, bytes) = stat(&path).map_err(JournalError::io("stat", &path))?;
+            identities.push(FileIdentity { path, device_and_inode, bytes });
         }
-        Ok(OpenJournalFileIdentities(identities))
+        Ok(OpenFileIdentities(identities))
     }
 
     /// Checks that the files are still in their place, and have not shrunk.
@@ -41,7 +40,9 @@ impl OpenJournalFileIdentities {
     pub(super) fn check_not_replaced(&mut self) -> Result<(), JournalError> {
         for identity in &mut self.0 {
             match stat(&identity.path) {
-                Ok((inode, bytes)) if inode == identity.inode && bytes >= identity.bytes => identity.bytes = bytes,
+                Ok((found, bytes)) if found == identity.device_and_inode && bytes >= identity.bytes => {
+                    identity.bytes = bytes;
+                }
                 _ => return Err(JournalError::FileReplaced(identity.path.clone())),
             }
         }
@@ -56,6 +57,7 @@ impl OpenJournalFileIdentities {
     }
 }
 
+/// Returns a file's device and inode, and its length.
 fn stat(path: &PathBuf) -> io::Result<((u64, u64), u64)> {
     let metadata = fs::metadata(path)?;
     Ok(((metadata.dev(), metadata.ino()), metadata.len()))

@@ -25,8 +25,8 @@ pub(super) fn restrict_dir_to_owner(dir: &Path, files: &[&str]) -> Result<(), Jo
     let existed = dir.exists();
     private_files::create_private_dir_all(dir).map_err(JournalError::io("create directory", dir))?;
     if !existed {
-        let adopted = File::open(dir).and_then(|created| private_files::chown_to_dir_owner(&created, dir));
-        adopted.map_err(JournalError::io("change the owner of directory", dir))?;
+        let chown_result = File::open(dir).and_then(|created| private_files::chown_to_dir_owner(&created, dir));
+        chown_result.map_err(JournalError::io("change the owner of directory", dir))?;
     }
     let owner = restrict_mode(dir, 0o700)?;
     let trusted = [owner, ROOT_UID, rustix::process::geteuid().as_raw()];

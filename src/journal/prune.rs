@@ -66,6 +66,7 @@ pub(super) fn prune(connection: &mut Connection, limits: &RetentionLimits) -> ru
              SELECT seq FROM record WHERE kind = 'heirs' ORDER BY seq DESC LIMIT ?1 OFFSET ?2)",
         params![MAX_ROWS_PER_PRUNE, limits.max_operator_commands],
     )?;
+    // Each cluster keeps its newest intent, so that its run numbers are not reused.
     transaction.execute(
         "DELETE FROM intent WHERE outcome IS NOT NULL AND rowid IN (
              SELECT rowid FROM intent WHERE rowid <= (SELECT max(rowid) FROM intent) - ?2 ORDER BY rowid LIMIT ?1)
@@ -78,23 +79,24 @@ pub(super) fn prune(connection: &mut Connection, limits: &RetentionLimits) -> ru
 /// Deletes commands and regressions that a later one of the same kind superseded. A rename between them keeps both,
 /// because another cluster may have inherited the earlier one.
 fn prune_commands(connection: &Connection, max_rows: i64) -> rusqlite::Result<()> {
-    let last: Option<i64> = connection
+    let newest_over_limit: Option<i64> = connection
         .query_row(
             "SELECT seq FROM record WHERE kind IN ('command', 'harm') ORDER BY seq DESC LIMIT 1 OFFSET ?1",
             [max_rows],
             |row| row.get(0),
         )
         .optional()?;
-    let Some(last) = last else { return Ok(()) };
+    let Some(newest_over_limit) = newest_over_limit else { return Ok(()) };
+    // Keeps the newest row of each group. Every rename starts new groups, because it increases `rename_count`.
     connection.execute(
-        "WITH binding AS (
+        "WITH candidate AS (
              SELECT seq, cluster, kind, CASE WHEN json_valid(body) THEN body ELSE '{}' END AS body,
-                 sum(kind = 'heirs') OVER (ORDER BY seq) AS changes
+                 sum(kind = 'heirs') OVER (ORDER BY seq) AS rename_count
              FROM record WHERE kind IN ('command', 'harm', 'heirs'))
          DELETE FROM record WHERE seq <= ?1 AND kind IN ('command', 'harm') AND seq NOT IN (
-             SELECT max(seq) FROM binding
-             GROUP BY changes, cluster, kind, body ->> '$.command', body ->> '$.playbook', body ->> '$.node')",
-        [last],
+             SELECT max(seq) FROM candidate
+             GROUP BY rename_count, cluster, kind, body ->> '$.command', body ->> '$.playbook', body ->> '$.node')",
+        [newest_over_limit],
     )?;
     Ok(())
 }

@@ -35,8 +35,8 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct JournalReader {
     connection: Connection,
     file: PathBuf,
-    /// The format of the file. Older ones lack checksums and tables.
-    version: usize,
+    /// Older schemas lack checksums and some tables.
+    schema_version: usize,
 }
 
 /// Rows, newest first, and the number of unreadable ones.
@@ -44,7 +44,7 @@ pub struct JournalReader {
 pub struct RowPage<T> {
     pub rows: Vec<T>,
     /// Unreadable rows, from a newer version or with a damaged body. Such records are omitted. An intent with an
-    /// unrecognised outcome is shown as *unknown*.
+    /// unrecognized outcome is shown as *unknown*.
     pub unreadable_rows: UnreadableRows,
 }
 
@@ -87,8 +87,8 @@ pub struct RecordFilter<'a> {
     /// Only these kinds; all kinds if empty.
     pub kinds: &'a [&'a str],
     pub excluded_kinds: &'a [&'a str],
-    /// Only since this time, Unix milliseconds. The last record of these kinds before that time is added, because it
-    /// shows the state at that time.
+    /// A start time in Unix milliseconds, and the kinds of record that hold the state at that time. The selection
+    /// begins with the last such record before the start time, or with the first record if there is none.
     pub since_ms_and_lookback_kinds: Option<(i64, &'a [&'a str])>,
     /// Only until this time, Unix milliseconds. `None`: until now.
     pub until_ms: Option<i64>,
@@ -161,16 +161,17 @@ impl JournalReader {
         }
         .map_err(JournalError::sqlite("open", &file))?;
         // A writer creates the file before its tables, so version 0 is an empty journal.
-        let version = schema::read_schema_version(&connection, &file)?;
-        if version == 0 {
+        let schema_version = schema::read_schema_version(&connection, &file)?;
+        if schema_version == 0 {
             return Err(missing_error(dir, file));
         }
-        Ok(JournalReader { connection, file, version })
+        Ok(JournalReader { connection, file, schema_version })
     }
 
     /// Whether the journal was written by `defib rehearse`. Its oldest row says so, and no other process writes to such
     /// a journal. `false` if that row cannot be read.
     pub fn is_simulated(&self) -> bool {
+        // `start` is the stored kind of a process start, and `model` is the stored key of its `simulated` flag.
         let query = "SELECT body ->> '$.model' FROM (SELECT kind, body FROM record ORDER BY seq LIMIT 1)
                      WHERE kind = 'start' AND json_valid(body)";
         self.connection
@@ -255,25 +256,24 @@ impl JournalReader {
         self.query_page(&query, Vec::new(), |row| row::read_intent(row).map(|(intent, intact)| (Some(intent), intact)))
     }
 
-    /// The machines that are watched, or were. An older journal has none.
+    /// The nodes that are or were monitored. An older journal has none.
     ///
     /// # Errors
     /// Fails if SQLite does.
     pub fn known_machines(&self) -> Result<Vec<KnownNode>, JournalError> {
-        if self.version < schema::FIRST_VERSION_WITH_MACHINE_TABLE {
+        if self.schema_version < schema::FIRST_VERSION_WITH_MACHINE_TABLE {
             return Ok(Vec::new());
         }
-        machine_table::load_machines(&self.connection).map_err(JournalError::sqlite("read", &self.file))
+        machine_table::load_known_nodes(&self.connection).map_err(JournalError::sqlite("read", &self.file))
     }
 
-    /// A cluster's daily uptime, oldest first, from the day `since` on (see
-    /// [`DailyClusterAvailability::days_since_epoch`]). A day on which defib never knew the cluster's state has no row.
-    /// The daemon adds to the current day once a minute.
+    /// A cluster's daily uptime, oldest first, from the day `since` on (UTC days since 1970). A day on which defib
+    /// never knew the cluster's state has no row. The daemon adds to the current day once a minute.
     ///
     /// # Errors
     /// Fails if SQLite does.
     pub fn daily_uptime_since(&self, cluster: &str, since: i64) -> Result<Vec<DailyClusterAvailability>, JournalError> {
-        if self.version < schema::FIRST_VERSION_WITH_MACHINE_TABLE {
+        if self.schema_version < schema::FIRST_VERSION_WITH_MACHINE_TABLE {
             return Ok(Vec::new());
         }
         daily_cluster_uptime::load_daily_uptime_since(&self.connection, cluster, since)
@@ -282,7 +282,7 @@ impl JournalReader {
 
     /// The columns to read. Older journals have no checksum.
     fn columns(&self, columns: &str) -> String {
-        if self.version >= schema::FIRST_VERSION_WITH_CHECKSUMS {
+        if self.schema_version >= schema::FIRST_VERSION_WITH_CHECKSUMS {
             columns.to_owned()
         } else {
             columns.replace(" sum,", " NULL,")
@@ -300,7 +300,7 @@ impl JournalReader {
         Ok(JournalReader {
             connection: open_immutable(&file)?,
             file,
-            version: schema::FIRST_VERSION_WITH_MACHINE_TABLE,
+            schema_version: schema::FIRST_VERSION_WITH_MACHINE_TABLE,
         })
     }
 

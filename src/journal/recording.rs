@@ -3,16 +3,16 @@
 //!
 //! An incident starts a file unless its cluster is already being recorded. The file contains the minutes before the
 //! incident, then everything until the cluster has been quiet for a while or a limit is reached. Each line is
-//! self-contained: a checksum, and one JSON object with a sequence number. If the process dies, the file ends early,
+//! self-contained: a checksum, and one JSON object with a line number. If the process dies, the file ends early,
 //! and the reader reports that. A recording contains the probe results, with names and addresses, and the playbooks. It
 //! contains no credentials, because none ever enters the engine, and no concurrent results from other clusters.
 //! Playback is in `replay`.
 //!
 //! ```text
-//! 0123456789abcdef {"format":1,"program":"0.1.0","model":false,"cluster":"prod", …}  the header
-//! …                {"turn":{"now":{…},"events":[…]}}                                 the input, with the time
-//! …                {"wrote":{"now":{…},"records":[…],"steps":[…]}}                   what the engine wrote
-//! …                {"end":"quiet for 1m"}                                            why it ends
+//! 0123456789abcdef {"format":1,"program":"0.1.0","cluster":"prod", …}  the header
+//! …                {"turn":{"now":{…},"events":[…]}}                   the input of one iteration of the engine's loop
+//! …                {"wrote":{"now":{…},"records":[…],"steps":[…]}}     a journal batch that the engine wrote
+//! …                {"end":"quiet for 1m"}                              why the recording ends
 //! ```
 
 mod codec;
@@ -49,6 +49,10 @@ pub const FORMAT_VERSION: u64 = 1;
 pub const RECORDINGS_DIR: &str = "recordings";
 /// The extension of a recording's file name.
 pub const RECORDING_EXTENSION: &str = "recording";
+/// The key of a line that holds the engine's input.
+const ENGINE_INPUT_KEY: &str = "turn";
+/// The key of a line that holds a journal batch.
+const BATCH_KEY: &str = "wrote";
 /// The key of a line's number.
 const LINE_NUMBER_KEY: &str = "~";
 /// The maximum line length. One iteration of the engine's loop has up to 256 events, of a few kilobytes each.
@@ -277,8 +281,8 @@ impl RecordingLine {
                 }
                 value
             }
-            RecordingLine::EngineInput(input) => single_key_object("turn", input.encode()),
-            RecordingLine::Batch(batch) => single_key_object("wrote", batch.encode()),
+            RecordingLine::EngineInput(input) => single_key_object(ENGINE_INPUT_KEY, input.encode()),
+            RecordingLine::Batch(batch) => single_key_object(BATCH_KEY, batch.encode()),
             RecordingLine::End(reason) => single_key_object("end", reason.encode()),
         }
     }
@@ -288,8 +292,8 @@ impl RecordingLine {
         let value = parse_checksummed_line(line)?;
         let Value::Object(map) = &value else { return Err("expected an object".to_owned()) };
         let line = match map.iter().next().map(|(name, body)| (name.as_str(), body)) {
-            Some(("turn", body)) => RecordedEngineInput::decode(body).map(RecordingLine::EngineInput),
-            Some(("wrote", body)) => RecordedBatch::decode(body).map(RecordingLine::Batch),
+            Some((ENGINE_INPUT_KEY, body)) => RecordedEngineInput::decode(body).map(RecordingLine::EngineInput),
+            Some((BATCH_KEY, body)) => RecordedBatch::decode(body).map(RecordingLine::Batch),
             Some(("end", body)) => String::decode(body).map(RecordingLine::End),
             _ => Err(DecodeError::new("expected `turn`, `wrote` or `end`")),
         };
@@ -314,7 +318,7 @@ fn numbered_checksummed_line(mut value: Value, number: u64) -> Vec<u8> {
 }
 
 /// The number at the end of a line, without its line feed. Older recordings have none.
-fn parse_sequence_number(line: &[u8]) -> Option<u64> {
+fn parse_line_number(line: &[u8]) -> Option<u64> {
     let (_, number) =
         std::str::from_utf8(line).ok()?.strip_suffix('}')?.rsplit_once(&format!(",\"{LINE_NUMBER_KEY}\":"))?;
     number.parse().ok()

@@ -4,7 +4,7 @@
 //! or regression record still applies.
 //!
 //! An *intent* is the row written before a playbook step runs. It is restored as a *reservation*, which counts against
-//! the rate limits. An *escalation* moves on to another playbook after a run has left its findings open.
+//! the rate limits. A *regression* means that the cluster got worse after a step.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -44,6 +44,7 @@ pub fn load_saved_state(opened: &OpenedJournal, current_uptime: Option<&BootRela
     let still_counts = |intent: &&StepIntentRow| {
         let age = age_between(intent.reserved_at_uptime.as_ref(), current_uptime);
         let is_recent = age.map_or(UnixMs(intent.reserved_at_ms) >= window_start, |age| age <= MAX_RATE_LIMIT_WINDOW);
+        // `harmless` is the stored name of `ActionRiskLevel::ReadOnly`.
         intent.risk_level != "harmless" && (is_recent || action_ledger::is_reservation_never_pruned(&intent.action))
     };
     let restore = |intent: &StepIntentRow| {
@@ -82,7 +83,7 @@ fn restore_reservation(
         node: intent.node.clone(),
         playbook: intent.playbook.clone(),
         run_id: intent.run_id.clone(),
-        // An unknown risk level counts as the most severe one.
+        // An unknown risk level counts as disruptive.
         risk_level: ActionRiskLevel::from_name(&intent.risk_level).unwrap_or(ActionRiskLevel::InterruptsMachine),
         reserved_at: UnixMs(intent.reserved_at_ms),
         age_at_journal_load: age_between(intent.reserved_at_uptime.as_ref(), current_uptime),
@@ -172,11 +173,12 @@ pub fn apply_batch(saved: &mut SavedState, batch: &JournalBatch, elapsed: Durati
     }
 }
 
-/// Applies the outcomes of steps. After a known outcome, a restart is no longer incomplete.
+/// Applies the outcomes of steps. A restart is no longer unconfirmed once its outcome is known.
 pub fn apply_outcomes(saved: &mut SavedState, batch: &JournalBatch) {
     for (step_id, outcome) in
         batch.step_outcomes.iter().filter(|(_, outcome)| !matches!(outcome, StepOutcome::Unknown(_)))
     {
+        // A step ID is `CLUSTER/RUN/STEP`.
         let run_id = step_id.0.rsplit('/').nth(1);
         let belongs_to_run = |reservation: &&mut StepReservation| {
             reservation.cluster == batch.cluster && run_id == Some(&*reservation.run_id)
@@ -287,6 +289,7 @@ fn apply_command(
                 min_blocked_risk_level: ActionRiskLevel::ReadOnly,
             };
             let pause = TimestampedJournalRow { value, written_at, age };
+            // Older versions did not record the scope, so such a pause may have been global.
             if command.applies_to_all_clusters != Some(false) {
                 saved.global_pauses.insert(cluster.to_owned(), pause.clone());
             }
@@ -316,6 +319,7 @@ fn apply_command(
             {
                 saved.unacknowledged_regressions.remove(cluster);
             }
+            // The acknowledgement also covers the other playbooks that left the same findings open on this node.
             let Some(unresolved) = saved.findings_unresolved_by_runs.get_mut(cluster) else { return };
             let is_acknowledged =
                 |entry: &&FindingsLeftOpenByPlaybook| entry.playbook == *playbook && entry.node == *node;
@@ -361,15 +365,15 @@ fn parse_finding_keys(list: &[FindingRef]) -> BTreeSet<FindingKey> {
 
 /// Parses a regression record. An unknown kind counts as a loss of API availability.
 fn parse_regression(body: &record_body::PostStepRegressionBody) -> Option<PostRepairRegression> {
-    let record_body::PostStepRegressionBody { run_id: run, playbook, node, .. } = body;
+    let record_body::PostStepRegressionBody { run_id, playbook, node, .. } = body;
     let kind = match (body.voters_before, body.voters_after) {
         (Some(serving_before), Some(serving_now)) => RegressionKind::EtcdVotersLost { serving_before, serving_now },
         _ => RegressionKind::ApiAvailabilityLost,
     };
-    if run.is_empty() || playbook.is_empty() || node.is_empty() {
+    if run_id.is_empty() || playbook.is_empty() || node.is_empty() {
         return None;
     }
-    Some(PostRepairRegression { run_id: run.clone(), playbook: playbook.clone(), node: node.clone(), kind })
+    Some(PostRepairRegression { run_id: run_id.clone(), playbook: playbook.clone(), node: node.clone(), kind })
 }
 
 fn parse_route(route: &record_body::ApiRouteRecordBody) -> ApiRoute {

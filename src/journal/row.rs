@@ -146,16 +146,15 @@ pub struct WriteBatch {
     /// Outcomes of open intents.
     pub outcomes: Vec<StepOutcomeRow>,
     pub records: Vec<UnsavedRecord>,
-    /// The machines monitored from this time on (Unix milliseconds). The journal records any renames that it detects.
+    /// The nodes monitored from this time on (Unix milliseconds). The journal records any renames that it detects.
     pub timestamp_and_configured_nodes: Option<(i64, Vec<KnownNode>)>,
     /// Monitored and outage minutes to add to each day's totals.
     pub cluster_availability_increments: Vec<DailyClusterAvailability>,
 }
 
 impl WriteBatch {
-    /// Whether the batch has an entry that still applies after a restart: an intent, an operator command or a
-    /// regression.
-    pub fn restricts_later_actions(&self) -> bool {
+    /// Whether the batch has a row that restricts later actions: an intent, an operator command or a regression.
+    pub fn has_safety_records(&self) -> bool {
         !self.step_intents.is_empty()
             || self
                 .records
@@ -164,7 +163,8 @@ impl WriteBatch {
     }
 }
 
-/// The columns of an intent, in the order of writing.
+/// The columns of an intent, in the order of writing. `class` is the risk level. `boot` and `boot_ms` are the boot ID
+/// and the uptime of defib's host.
 pub(super) const INTENT_COLUMNS: &str = "step, run, incident, cluster, playbook, action, node, class, reserved_at_ms, outcome, detail, ended_at_ms, \
      boot, boot_ms";
 

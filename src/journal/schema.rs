@@ -18,8 +18,8 @@ use super::error::JournalError;
 /// - `intent.boot_ms`: that host's uptime at the same moment, in milliseconds. Within one boot, it gives the step's age
 ///   even if the wall clock changes.
 /// - `intent.sum`, `record.sum`: the row's checksum.
-/// - `stand`: a single row with the journal's random ID (`journal`) and its write counter (`writes`). Both are compared
-///   with the high-water mark file to detect a replaced or outdated journal.
+/// - `stand`: a single row with the journal's random ID (`journal`) and its count of safety records (`writes`). Both
+///   are compared with the high-water mark file to detect a replaced or outdated journal.
 /// - `machine.watched`: 1 if the node is in the current configuration, 0 if it was only monitored in the past.
 /// - `machine.uuids`: the node's firmware UUIDs, separated by spaces. Added by [`add_machine_uuids_column`].
 const MIGRATIONS: &[&str] = &[

@@ -1,8 +1,17 @@
 //! The state of earlier processes that the journal loads once at startup.
 //!
 //! Rows that restrict later actions are all read, regardless of age, because pruning limits their number. These are
-//! step intents (written before a playbook step runs), operator commands, regressions after a repair (stored as `harm`)
-//! and renames (stored as `heirs`). Of the other rows, only the newest are read.
+//! step intents (written before a playbook step runs), operator commands, regressions after a repair, and renames. Of
+//! the other rows, only the newest are read.
+//!
+//! The SQL uses these stored record kinds:
+//!
+//! | kind | event |
+//! |---|---|
+//! | `start` | the daemon started |
+//! | `announced`, `decision`, `run` | a run was scheduled, started, ended |
+//! | `harm` | a regression after a repair |
+//! | `heirs` | clusters or nodes were renamed |
 //!
 //! A *run* is one execution of a playbook. A *route* says whether API traffic uses the VIP or goes directly to a node.
 
@@ -48,7 +57,7 @@ pub struct JournalStartupState {
     /// The nodes that are or were monitored.
     pub known_machines: Vec<KnownNode>,
     /// Every regression, command and rename record, and the newest 10,000 other rows that show which incidents are open
-    /// and how far escalations have progressed. Oldest first.
+    /// and which findings each run left open. Oldest first.
     pub records_to_replay: Vec<UnsavedRecord>,
     /// Intents that are damaged or have an unrecognized outcome. They still count against their limits.
     pub damaged_step_intents: UnreadableRows,
@@ -83,7 +92,7 @@ impl JournalStartupState {
             finished_runs,
             last_incident_numbers: highest_id_numbers(connection, INCIDENT_IDS_QUERY)?,
             latest_api_routes: load_routes(connection)?,
-            known_machines: state_transfer_on_rename::machine_table::load_machines(connection)?,
+            known_machines: state_transfer_on_rename::machine_table::load_known_nodes(connection)?,
             records_to_replay: load_records_to_replay(connection)?,
             damaged_step_intents,
             damaged_records: find_damaged_records(connection)?,

@@ -57,7 +57,7 @@ pub struct KnownNode {
 pub struct RenamesRecordBody {
     /// The highest run number in any cluster. Later runs of these clusters have higher numbers.
     #[serde(rename = "last_run")]
-    pub highest_playbook_run_number: u64,
+    pub highest_run_number: u64,
     /// The clusters that are newly monitored.
     #[serde(rename = "joined")]
     pub added_clusters: Vec<String>,
@@ -165,10 +165,10 @@ impl KnownNode {
     }
 }
 
-type MachinesByCluster<'a> = BTreeMap<&'a str, Vec<&'a KnownNode>>;
+type NodesByCluster<'a> = BTreeMap<&'a str, Vec<&'a KnownNode>>;
 
-/// Finds the successors of the `known` machines among those that are `configured` now. Also returns the new list of
-/// known machines. For `highest_run_number`, see [`RenamesRecordBody::highest_playbook_run_number`].
+/// Finds the successors of the `known` nodes among those that are `configured` now. Also returns the new list of known
+/// nodes.
 pub fn detect_renames(
     known: &[KnownNode],
     configured: &[KnownNode],
@@ -176,13 +176,11 @@ pub fn detect_renames(
 ) -> (RenamesRecordBody, Vec<KnownNode>) {
     let before = group_by_cluster(known);
     let after = group_by_cluster(configured);
-    let cluster_by_address: BTreeMap<&String, &str> = configured
-        .iter()
-        .filter_map(|machine| Some((machine.apiserver_address.as_ref()?, &*machine.cluster)))
-        .collect();
+    let cluster_by_address: BTreeMap<&String, &str> =
+        configured.iter().filter_map(|node| Some((node.apiserver_address.as_ref()?, &*node.cluster))).collect();
     let certain_by_cluster = certain_successors_by_cluster(&before, &after, &cluster_by_address);
     let was_configured =
-        |name: &str| before.get(name).is_some_and(|nodes| nodes.iter().any(|machine| machine.is_in_current_config));
+        |name: &str| before.get(name).is_some_and(|nodes| nodes.iter().any(|node| node.is_in_current_config));
     let added: Vec<&str> = after.keys().copied().filter(|name| !known.is_empty() && !was_configured(name)).collect();
     let mut added_without_predecessor = added.clone();
     added_without_predecessor.retain(|name| !certain_by_cluster.iter().any(|successors| successors.contains(name)));
@@ -230,7 +228,7 @@ pub fn detect_renames(
     }
     let removed = before.keys().filter(|name| was_configured(name) && !after.contains_key(*name));
     let renames = RenamesRecordBody {
-        highest_playbook_run_number: highest_run_number,
+        highest_run_number,
         added_clusters: added.iter().map(ToString::to_string).collect(),
         removed_clusters: removed.map(ToString::to_string).collect(),
         successors,
@@ -244,17 +242,13 @@ pub fn detect_renames(
 fn node_successors(
     earlier_nodes: &[&KnownNode],
     new_cluster: &str,
-    before: &MachinesByCluster<'_>,
-    after: &MachinesByCluster<'_>,
+    before: &NodesByCluster<'_>,
+    after: &NodesByCluster<'_>,
     is_confirmed: impl Fn(&KnownNode) -> bool,
 ) -> BTreeMap<String, Vec<String>> {
     let current_nodes = || after.get(new_cluster).into_iter().flatten().copied();
     let is_new = |current: &&KnownNode| {
-        !earlier_nodes
-            .iter()
-            .copied()
-            .chain(machines_in(before, new_cluster))
-            .any(|earlier| earlier.is_same_node(current))
+        !earlier_nodes.iter().copied().chain(nodes_in(before, new_cluster)).any(|earlier| earlier.is_same_node(current))
     };
     let added_nodes: Vec<&KnownNode> = current_nodes().filter(is_new).collect();
     let named = earlier_nodes.iter().filter(|earlier| !earlier.node_name.is_empty());
@@ -268,7 +262,7 @@ fn node_successors(
 /// Limits the absent nodes to [`MAX_ABSENT_NODES`]. Nodes whose flag is set were removed just now and are evicted last.
 fn absent_nodes_to_keep(mut absent: Vec<(bool, KnownNode)>) -> impl Iterator<Item = KnownNode> {
     absent.sort_by_key(|(was_just_removed, _)| !was_just_removed);
-    absent.into_iter().take(MAX_ABSENT_NODES).map(|(_, machine)| KnownNode { is_in_current_config: false, ..machine })
+    absent.into_iter().take(MAX_ABSENT_NODES).map(|(_, node)| KnownNode { is_in_current_config: false, ..node })
 }
 
 /// Fills in identities. A node without a host name keeps the one known for its address, or else for its name. It gets
@@ -318,14 +312,14 @@ fn successor_names<'a>(
     names
 }
 
-fn machines_in<'a>(clusters: &MachinesByCluster<'a>, name: &str) -> impl Iterator<Item = &'a KnownNode> {
+fn nodes_in<'a>(clusters: &NodesByCluster<'a>, name: &str) -> impl Iterator<Item = &'a KnownNode> {
     clusters.get(name).into_iter().flatten().copied()
 }
 
 /// Returns, for each cluster of `before` in order, the configured clusters that have its name or one of its addresses.
 fn certain_successors_by_cluster<'a>(
-    before: &MachinesByCluster<'_>,
-    after: &MachinesByCluster<'a>,
+    before: &NodesByCluster<'_>,
+    after: &NodesByCluster<'a>,
     cluster_by_address: &BTreeMap<&String, &'a str>,
 ) -> Vec<BTreeSet<&'a str>> {
     let mut successors = Vec::new();
@@ -338,10 +332,10 @@ fn certain_successors_by_cluster<'a>(
     successors
 }
 
-fn group_by_cluster(machines: &[KnownNode]) -> MachinesByCluster<'_> {
-    let mut clusters = MachinesByCluster::new();
-    for machine in machines {
-        clusters.entry(&machine.cluster).or_default().push(machine);
+fn group_by_cluster(nodes: &[KnownNode]) -> NodesByCluster<'_> {
+    let mut clusters = NodesByCluster::new();
+    for node in nodes {
+        clusters.entry(&node.cluster).or_default().push(node);
     }
     clusters
 }

@@ -11,9 +11,9 @@ use rusqlite::{Connection, OpenFlags, TransactionBehavior};
 
 use super::checksum::ChecksumWriter;
 use super::error::{JournalError, JournalLoss};
-use super::high_water_mark::{HighWaterMarkFile, JournalIdAndWriteCount};
+use super::high_water_mark::{HighWaterMark, HighWaterMarkFile};
 use super::lock::WriterLock;
-use super::open_file_identity_check::OpenJournalFileIdentities;
+use super::open_file_identity_check::OpenFileIdentities;
 use super::prune::{self, RetentionLimits};
 use super::record_body::{JournalLossAckBody, RecordBody};
 use super::row::{self, INTENT_READ_COLUMNS, StepIntentOutcome, StepIntentRow, StepOutcomeRow, WriteBatch};
@@ -23,7 +23,7 @@ use super::{JOURNAL_FILE, engine_output_to_rows, permissions, schema};
 
 /// The maximum number of batches queued for the writer. Further batches are rejected.
 const QUEUE_CAPACITY: usize = 256;
-/// The files in the journal directory.
+/// The files in the journal directory. `alive` is the heartbeat file.
 const JOURNAL_FILES: [&str; 5] = [JOURNAL_FILE, "journal.sqlite-wal", "journal.sqlite-shm", "lock", "alive"];
 /// The files that must not be replaced while the journal is open.
 const FILES_IN_USE: [&str; 4] = [JOURNAL_FILE, "journal.sqlite-wal", "journal.sqlite-shm", "lock"];
@@ -106,11 +106,11 @@ impl Journal {
         options: JournalOpenOptions,
     ) -> Result<OpenedJournal, JournalError> {
         let JournalOpenOptions { retention_limits, simulated, loss_acknowledged } = options;
-        let high_water_mark = if simulated { None } else { Some(HighWaterMarkFile::for_journal_dir(dir)) };
-        let check_loss = |found: Option<&JournalIdAndWriteCount>| -> Result<(), JournalError> {
+        let mark_file = if simulated { None } else { Some(HighWaterMarkFile::for_journal_dir(dir)) };
+        let check_loss = |found: Option<&HighWaterMark>| -> Result<(), JournalError> {
             if !loss_acknowledged
-                && let Some(high_water_mark) = &high_water_mark
-                && let Some(loss) = high_water_mark.detect_loss(found)?
+                && let Some(mark_file) = &mark_file
+                && let Some(loss) = mark_file.detect_loss(found)?
             {
                 return Err(JournalError::DataLost { dir: dir.to_owned(), loss });
             }
@@ -130,29 +130,23 @@ impl Journal {
         schema::migrate(&mut connection, &file)?;
         let read_error = JournalError::sqlite("read", &file);
         if loss_acknowledged {
-            JournalIdAndWriteCount::regenerate_id(&connection).map_err(JournalError::sqlite("write to", &file))?;
+            HighWaterMark::regenerate_id(&connection).map_err(JournalError::sqlite("write to", &file))?;
         }
-        let id_and_write_count = JournalIdAndWriteCount::load(&connection).map_err(&read_error)?;
-        check_loss(Some(&id_and_write_count))?;
+        let mark = HighWaterMark::load(&connection).map_err(&read_error)?;
+        check_loss(Some(&mark))?;
         let interrupted = close_interrupted_intents(&mut connection, now)
             .map_err(JournalError::sqlite("close interrupted steps in", &file))?;
         let startup_state = JournalStartupState::load(&connection, interrupted).map_err(&read_error)?;
         prune::prune(&mut connection, &retention_limits).map_err(JournalError::sqlite("prune", &file))?;
         writer::checkpoint_wal(&connection).map_err(JournalError::sqlite("write to", &file))?;
-        if let Some(high_water_mark) = &high_water_mark {
-            high_water_mark.advance_to(&id_and_write_count)?;
+        if let Some(mark_file) = &mark_file {
+            mark_file.advance_to(&mark)?;
         }
-        let open_files = OpenJournalFileIdentities::capture(FILES_IN_USE.iter().map(|name| dir.join(name)))?;
+        let open_files = OpenFileIdentities::capture(FILES_IN_USE.iter().map(|name| dir.join(name)))?;
 
         let (sender, jobs) = sync_channel(QUEUE_CAPACITY);
-        let writer = JournalWriter {
-            connection,
-            database_path: file.clone(),
-            retention_limits,
-            jobs,
-            open_files,
-            high_water_mark,
-        };
+        let writer =
+            JournalWriter { connection, database_path: file.clone(), retention_limits, jobs, open_files, mark_file };
         let writer = std::thread::Builder::new()
             .name("journal".to_owned())
             .spawn(move || writer.run())
@@ -202,13 +196,13 @@ fn connect(file: &Path, max_pages: u32) -> Result<Connection, JournalError> {
     let connection = Connection::open_with_flags(file, flags).map_err(JournalError::sqlite("open", file))?;
     let quick_check = || {
         connection.busy_timeout(BUSY_TIMEOUT)?;
-        // Check the schema version before the first write, so that a newer file is not modified.
         connection.query_row("PRAGMA quick_check(1)", [], |row| row.get::<_, String>(0))
     };
     let integrity = quick_check().map_err(JournalError::sqlite("check", file))?;
     if integrity != "ok" {
         return Err(JournalError::Corrupt { file: file.to_owned(), detail: integrity });
     }
+    // Check the schema version before the first write, so that a newer file is not modified.
     schema::read_schema_version(&connection, file)?;
     let configure = || {
         let mode = connection.query_row("PRAGMA journal_mode = WAL", [], |row| row.get::<_, String>(0))?;
@@ -230,9 +224,12 @@ fn close_interrupted_intents(connection: &mut Connection, now: UnixMs) -> rusqli
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
     let mut open_intents = transaction
         .prepare(&format!("SELECT {INTENT_READ_COLUMNS} FROM intent WHERE outcome IS NULL ORDER BY rowid"))?
-        .query_map([], |row| Ok((row.get("rowid")?, row::read_intent(row)?.0)))?
+        .query_map([], |row| {
+            let (intent, _is_intact) = row::read_intent(row)?;
+            Ok((row.get("rowid")?, intent))
+        })?
         .collect::<rusqlite::Result<Vec<(i64, StepIntentRow)>>>()?;
-    let mut checksums = ChecksumWriter::for_playbook_step_table(&transaction)?;
+    let mut checksums = ChecksumWriter::for_intent_table(&transaction)?;
     for (rowid, intent) in &mut open_intents {
         let outcome = StepIntentOutcome::Unknown;
         let detail = INTERRUPTED_OUTCOME_DETAIL.to_owned();

@@ -1,7 +1,7 @@
 //! Tests the journal against crashes, a full disk, corruption, a second writer and concurrent readers.
 //!
 //! An *intent* is the journal entry that defib writes before it starts a repair step. `reserved_at_ms` is when the step
-//! was counted against the rate limits. A *record* is any other entry, such as a finding or a decision.
+//! was counted against the rate limits. A *record* is any other entry, such as a finding.
 
 mod cluster_and_node_renames;
 mod corruption;
@@ -26,6 +26,14 @@ use super::*;
 
 const NOW: UnixMs = UnixMs(1_800_000_000_000);
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
+
+// Stored record kinds.
+const PROCESS_START_KIND: &str = "start";
+const RUN_SCHEDULED_KIND: &str = "announced";
+const RUN_STARTING_KIND: &str = "decision";
+const RUN_END_KIND: &str = "run";
+const REGRESSION_KIND: &str = "harm";
+const LOSS_ACKNOWLEDGED_KIND: &str = "journal";
 
 fn step_intent_row(step: &str, reserved_at_ms: i64) -> StepIntentRow {
     StepIntentRow {
@@ -56,11 +64,15 @@ fn step_outcome_batch(step: &str) -> WriteBatch {
     WriteBatch { outcomes: vec![outcome], ..WriteBatch::default() }
 }
 
+/// Returns a record whose cluster and kind vary with `number`.
 fn test_record(number: usize, at_ms: i64) -> UnsavedRecord {
     UnsavedRecord {
         at_ms,
         cluster: if number.is_multiple_of(2) { "lab" } else { "home" }.to_owned(),
-        body: raw_body(if number.is_multiple_of(3) { "finding" } else { "decision" }, json!({ "number": number })),
+        body: raw_body(
+            if number.is_multiple_of(3) { "finding" } else { RUN_STARTING_KIND },
+            json!({ "number": number }),
+        ),
     }
 }
 
@@ -79,7 +91,7 @@ fn write_batch(journal: &Journal, batch: WriteBatch) -> Result<(), JournalError>
     reply.recv().unwrap()
 }
 
-/// A journal directory inside a temporary parent, which also holds the marker file.
+/// A journal directory inside a temporary parent, which also holds the high-water mark file.
 struct TempJournalDir {
     parent: tempfile::TempDir,
     path: PathBuf,

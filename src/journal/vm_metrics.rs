@@ -7,8 +7,8 @@ use defib_engine::observation::NodeName;
 
 use super::record_body::{ConditionChange, RecordBody};
 
-/// Returns, by node: its VM ID, the guest on the same host that uses the most CPU, and whether defib gave the VM
-/// priority.
+/// Returns, by node: its VM ID, the guest on the same host that uses the most CPU, whether defib raised the VM's CPU
+/// priority, and the values for the placeholders in the suggested commands.
 pub fn vm_metrics_by_node<'a>(rows: impl Iterator<Item = &'a RecordBody>) -> BTreeMap<NodeName, NodeMetrics> {
     let mut metrics: BTreeMap<NodeName, NodeMetrics> = BTreeMap::new();
     let mut node_by_run_id: BTreeMap<&str, &NodeName> = BTreeMap::new();

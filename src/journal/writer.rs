@@ -1,7 +1,7 @@
 //! The writer thread: takes batches from the queue, commits them in groups, and replies to each batch after its commit.
 //!
 //! An *intent* is the row that must be durable before a playbook step may run. Intents, operator commands and
-//! regressions after a repair are *safety entries*: they restrict later actions. The *high-water mark* is a separate
+//! regressions after a repair are *safety records*: they restrict later actions. The *high-water mark* is a separate
 //! file with their count, which reveals a lost or outdated journal.
 
 use std::path::PathBuf;
@@ -14,8 +14,8 @@ use rusqlite::{Connection, OptionalExtension, Transaction, TransactionBehavior, 
 
 use super::checksum::ChecksumWriter;
 use super::error::JournalError;
-use super::high_water_mark::{HighWaterMarkFile, JournalIdAndWriteCount};
-use super::open_file_identity_check::OpenJournalFileIdentities;
+use super::high_water_mark::{HighWaterMark, HighWaterMarkFile};
+use super::open_file_identity_check::OpenFileIdentities;
 use super::prune::{self, RetentionLimits};
 use super::row::{INTENT_COLUMNS, RECORD_VERSION, StepIntentRow, StepOutcomeRow, UnsavedRecord, WriteBatch};
 use super::{RecordBody, daily_cluster_uptime, engine_output_to_rows, state_transfer_on_rename};
@@ -50,9 +50,9 @@ pub(super) struct JournalWriter {
     pub(super) database_path: PathBuf,
     pub(super) retention_limits: RetentionLimits,
     pub(super) jobs: Receiver<WriteJob>,
-    pub(super) open_files: OpenJournalFileIdentities,
-    /// `None` for a simulation's journal, which needs no marker file.
-    pub(super) high_water_mark: Option<HighWaterMarkFile>,
+    pub(super) open_files: OpenFileIdentities,
+    /// `None` for a simulation's journal, which may be deleted at any time.
+    pub(super) mark_file: Option<HighWaterMarkFile>,
 }
 
 impl JournalWriter {
@@ -130,13 +130,12 @@ impl JournalWriter {
     fn commit_durably(&mut self, batches: &[&WriteBatch]) -> Result<(), JournalError> {
         // Also check before the commit: the write-ahead log of a replaced file would be applied to the new file.
         self.open_files.check_not_replaced()?;
-        let write_count = self.commit_all(batches)?;
-        self.make_durable(write_count)
+        let new_mark = self.commit_all(batches)?;
+        self.make_durable(new_mark)
     }
 
-    /// Commits the batches in one transaction. If any of them restricts later actions, returns the journal's new write
-    /// count.
-    fn commit_all(&mut self, batches: &[&WriteBatch]) -> Result<Option<JournalIdAndWriteCount>, JournalError> {
+    /// Commits the batches in one transaction. Returns the new high-water mark if they contain a safety record.
+    fn commit_all(&mut self, batches: &[&WriteBatch]) -> Result<Option<HighWaterMark>, JournalError> {
         let to_error = JournalError::sqlite("write to", &self.database_path);
         let transaction =
             self.connection.transaction_with_behavior(TransactionBehavior::Immediate).map_err(&to_error)?;
@@ -151,27 +150,27 @@ impl JournalWriter {
             }
             insert_batch(&transaction, batch, &to_error)?;
         }
-        let write_count = if batches.iter().any(|batch| batch.restricts_later_actions()) {
-            JournalIdAndWriteCount::increment_safety_entry_count(&transaction).map_err(&to_error)?;
-            Some(JournalIdAndWriteCount::load(&transaction).map_err(&to_error)?)
+        let new_mark = if batches.iter().any(|batch| batch.has_safety_records()) {
+            HighWaterMark::increment(&transaction).map_err(&to_error)?;
+            Some(HighWaterMark::load(&transaction).map_err(&to_error)?)
         } else {
             None
         };
         transaction.commit().map_err(&to_error)?;
-        Ok(write_count)
+        Ok(new_mark)
     }
 
-    /// Ensures that the next process finds the commit before any caller is told that it is durable. Entries that
-    /// restrict later actions are also checkpointed, so that they survive the loss of the write-ahead log.
-    fn make_durable(&mut self, new_write_count: Option<JournalIdAndWriteCount>) -> Result<(), JournalError> {
+    /// Ensures that the next process finds the commit before any caller is told that it is durable. Safety records
+    /// are also checkpointed, so that they survive the loss of the write-ahead log.
+    fn make_durable(&mut self, new_mark: Option<HighWaterMark>) -> Result<(), JournalError> {
         self.open_files.check_not_replaced()?;
-        let Some(write_count) = new_write_count else { return Ok(()) };
+        let Some(mark) = new_mark else { return Ok(()) };
         if let Err(error) = checkpoint_wal(&self.connection) {
             tracing::warn!(file = %self.database_path.display(), %error, "cannot checkpoint the journal's write-ahead log");
         }
         self.open_files.reset_expected_file_lengths();
-        if let Some(marker) = &self.high_water_mark {
-            marker.advance_to(&write_count)?;
+        if let Some(mark_file) = &self.mark_file {
+            mark_file.advance_to(&mark)?;
         }
         self.open_files.check_not_replaced()
     }
@@ -223,7 +222,7 @@ fn insert_batch(
         insert_intents(transaction, &batch.step_intents).map_err(to_error)?;
     }
     if !batch.outcomes.is_empty() {
-        let mut checksums = ChecksumWriter::for_playbook_step_table(transaction).map_err(to_error)?;
+        let mut checksums = ChecksumWriter::for_intent_table(transaction).map_err(to_error)?;
         for outcome_row in &batch.outcomes {
             let sql = "SELECT rowid FROM intent WHERE step = ?1 AND outcome IS NULL";
             let rowid =
@@ -236,7 +235,7 @@ fn insert_batch(
 }
 
 fn insert_intents(transaction: &Transaction<'_>, intents: &[StepIntentRow]) -> rusqlite::Result<()> {
-    let mut checksums = ChecksumWriter::for_playbook_step_table(transaction)?;
+    let mut checksums = ChecksumWriter::for_intent_table(transaction)?;
     let mut statement = transaction.prepare(&format!(
         "INSERT INTO intent ({INTENT_COLUMNS}) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14)"
     ))?;

@@ -1,5 +1,5 @@
 //! Custom JSON encodings for recordings (the engine's inputs, saved for replay). These types need more than a mapping
-//! from fields to keys.
+//! from fields to keys. A released key or value never changes, so many differ from the current Rust names.
 
 use std::time::Duration;
 

@@ -70,13 +70,14 @@ impl Recording {
         }
         let header = RecordingHeader::decode(&header_json).map_err(|reason| damaged(1, reason.to_string()))?;
         let mut recording = Recording { header, lines: Vec::new(), end_reason: None, incomplete_line_bytes: 0 };
-        let mut expected_sequence_number = super::parse_sequence_number(&first_line);
+        // The numbers stored in the lines are consecutive, but need not start at 1.
+        let mut expected_stored_number = super::parse_line_number(&first_line);
         for line_number in 2.. {
             let line = match next_line(&mut source).map_err(unreadable)? {
                 NextLine::Line(line) => {
                     let parsed = RecordingLine::parse(&line).map_err(|reason| damaged(line_number, reason))?;
-                    expected_sequence_number = expected_sequence_number.map(|previous| previous.saturating_add(1));
-                    if super::parse_sequence_number(&line) != expected_sequence_number {
+                    expected_stored_number = expected_stored_number.map(|previous| previous.saturating_add(1));
+                    if super::parse_line_number(&line) != expected_stored_number {
                         return Err(damaged(line_number, "a line is missing, duplicated or out of order".to_owned()));
                     }
                     parsed

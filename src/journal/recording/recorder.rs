@@ -24,12 +24,13 @@ use serde_json::Value;
 
 use super::codec::RecordingCodec;
 use super::{
-    MAX_FILE_BYTES, RECORDINGS_DIR, RecordedAction, RecordedBatch, RecordedRow, RecordedSettings, RecordedState,
-    RecordingHeader, RecordingLine, RecordingWriter, numbered_checksummed_line, single_key_object,
+    ENGINE_INPUT_KEY, MAX_FILE_BYTES, RECORDINGS_DIR, RecordedAction, RecordedBatch, RecordedRow, RecordedSettings,
+    RecordedState, RecordingHeader, RecordingLine, RecordingWriter, numbered_checksummed_line, single_key_object,
 };
 use crate::{engine_output_to_rows, restore};
 
-/// How long lines are buffered. A pod counts as settled after five minutes, and a rate needs five minutes too.
+/// How long lines are buffered. A replay needs at least the five minutes of history that the engine uses to compute
+/// rates and to decide whether a pod has settled.
 const BUFFER_DURATION: Duration = Duration::from_secs(420);
 /// The buffer limit for all clusters together.
 const MAX_TOTAL_BYTES: usize = 128 * 1024 * 1024;
@@ -199,7 +200,7 @@ impl FlightRecorder {
                 let engine_input = Value::Object(
                     [("now".to_owned(), now.encode()), ("events".to_owned(), events)].into_iter().collect(),
                 );
-                let bytes = ring.next_line(single_key_object("turn", engine_input));
+                let bytes = ring.next_line(single_key_object(ENGINE_INPUT_KEY, engine_input));
                 ring.push_line(
                     id,
                     &self.writer,

@@ -223,6 +223,7 @@ fn sample_recording() -> Vec<u8> {
         playbook_sources: vec![("mine".to_owned(), "name: mine\n".to_owned())],
         initial_state: RecordedState::default(),
     };
+    // `run` is the stored kind of a record that ends a run.
     let records = vec![RecordedRow { kind: "run".to_owned(), body: serde_json::json!({"run": "R-1"}) }];
     let lines = [
         RecordingLine::Header(Box::new(header)),
@@ -297,6 +298,7 @@ fn header_simulated_defaults_to_false() {
     let mut header_json = parse_checksummed_line(&intact[..end]).unwrap();
     for (stored, expected) in [(Some(true), true), (Some(false), false), (None, false)] {
         let Value::Object(map) = &mut header_json else { panic!("{header_json}") };
+        // `model` is the stored key of `simulated`.
         map.remove("model");
         map.extend(stored.map(|simulated| ("model".to_owned(), Value::Bool(simulated))));
         let bytes = [&checksummed_line(&header_json), &intact[end + 1..]].concat();
@@ -323,6 +325,7 @@ fn errors_name_their_line() {
     let mut bytes = sample_recording();
     let end = bytes.len() - RecordingLine::End("it is quiet".to_owned()).to_bytes().len();
     bytes.truncate(end);
+    // In stored keys: an engine input (`turn`) with a process health event (`Observer`) and its timer lag (`late`).
     let negative_lag = serde_json::json!({"Observer": {"health": {"late": -1}}});
     let invalid_line = serde_json::json!({"turn": {"now": {"mono": 1, "wall": 1}, "events": [negative_lag]}});
     bytes.extend(checksummed_line(&invalid_line));
@@ -423,18 +426,20 @@ fn records_minutes_before_incident_with_earlier_state() {
     );
     let before = header.incident_opened_at.monotonic.duration_since(header.first_iteration_at.monotonic);
     assert!((420..=422).contains(&before.as_secs()), "{before:?}");
-    let SavedState {
-        rate_limit_reservations: reservations, per_cluster_pauses: pauses, last_run_number: last_run, ..
-    } = &header.initial_state.0;
+    let RecordedState(saved) = &header.initial_state;
     let age = header.first_iteration_at.monotonic.duration_since(MonotonicTime(600_000));
     assert_eq!(
-        reservations
+        saved
+            .rate_limit_reservations
             .iter()
             .map(|reservation| (reservation.run_id.as_str(), reservation.age_at_journal_load))
             .collect::<Vec<_>>(),
         [("R-4", Some(age))]
     );
-    assert_eq!((pauses[SIMULATED_CLUSTER_NAME].age, last_run[SIMULATED_CLUSTER_NAME]), (Some(age), 4));
+    assert_eq!(
+        (saved.per_cluster_pauses[SIMULATED_CLUSTER_NAME].age, saved.last_run_number[SIMULATED_CLUSTER_NAME]),
+        (Some(age), 4)
+    );
     assert_eq!(recording.end_reason.as_deref(), Some("the cluster had no incident for one minute"));
     let Some(RecordingLine::EngineInput(last)) = recording.lines.last() else { panic!("{:?}", recording.lines.last()) };
     assert_eq!(last.now, clock_at(2_161), "the recording should end a minute after the incident closed");

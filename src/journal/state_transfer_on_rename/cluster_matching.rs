@@ -5,12 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{KnownNode, MachinesByCluster};
+use super::{KnownNode, NodesByCluster};
 
 /// The clusters before and after a change of the configuration.
 pub(super) struct ClusterMatcher<'a> {
-    before: &'a MachinesByCluster<'a>,
-    after: &'a MachinesByCluster<'a>,
+    before: &'a NodesByCluster<'a>,
+    after: &'a NodesByCluster<'a>,
     /// The added clusters, and those that reuse the name of a cluster without addresses but have none of its nodes.
     successor_candidates: BTreeSet<&'a str>,
 }
@@ -18,8 +18,8 @@ pub(super) struct ClusterMatcher<'a> {
 impl<'a> ClusterMatcher<'a> {
     /// `added_clusters` lists the clusters that succeed no earlier cluster by name or address.
     pub(super) fn new(
-        before: &'a MachinesByCluster<'a>,
-        after: &'a MachinesByCluster<'a>,
+        before: &'a NodesByCluster<'a>,
+        after: &'a NodesByCluster<'a>,
         added_clusters: &[&'a str],
     ) -> ClusterMatcher<'a> {
         let mut matcher = ClusterMatcher { before, after, successor_candidates: BTreeSet::new() };

@@ -40,7 +40,7 @@ pub fn transfer_state_to_successors(saved: &mut SavedState, renames: &RenamesRec
             .collect();
         saved.rate_limit_reservations.retain(|reservation| {
             !replaced_clusters.contains(&reservation.cluster)
-                || numeric_suffix(&reservation.run_id) > renames.highest_playbook_run_number
+                || numeric_suffix(&reservation.run_id) > renames.highest_run_number
         });
         saved.exhausted_playbook_acks.retain(|ack| !replaced_clusters.contains(&ack.value.cluster));
         saved.per_cluster_pauses.retain(|cluster, _| !replaced_clusters.contains(cluster));
@@ -50,7 +50,7 @@ pub fn transfer_state_to_successors(saved: &mut SavedState, renames: &RenamesRec
         let (same_name, renamed_successors): (Vec<&ClusterRenameMapping>, Vec<&ClusterRenameMapping>) =
             renames.successors.iter().partition(|successor| successor.old_cluster == successor.new_cluster);
         for successor in same_name.into_iter().chain(renamed_successors) {
-            inherit_pauses_regressions_and_reservations(saved, &before, successor, renames.highest_playbook_run_number);
+            inherit_pauses_regressions_and_reservations(saved, &before, successor, renames.highest_run_number);
             inherit_acks_and_escalations(saved, &before, successor, renames);
         }
     }

@@ -38,15 +38,15 @@ pub fn detect_renames_by_uuid(
     known_nodes: &mut [KnownNode],
     index: usize,
     uuid: &str,
-    highest_playbook_run_number: u64,
+    highest_run_number: u64,
 ) -> RenamesRecordBody {
-    let Some(machine) = known_nodes.get_mut(index) else { return RenamesRecordBody::default() };
-    if !machine.is_new_uuid(uuid) {
+    let Some(node) = known_nodes.get_mut(index) else { return RenamesRecordBody::default() };
+    if !node.is_new_uuid(uuid) {
         return RenamesRecordBody::default();
     }
-    machine.add_uuid(uuid);
-    let new_cluster = machine.cluster.clone();
-    let new_node_name = machine.node_name.clone();
+    node.add_uuid(uuid);
+    let new_cluster = node.cluster.clone();
+    let new_node_name = node.node_name.clone();
     let had_uuid = |earlier: &KnownNode| {
         earlier.firmware_uuids.iter().any(|known_uuid| known_uuid == uuid)
             && (&earlier.cluster, &earlier.node_name) != (&new_cluster, &new_node_name)
@@ -83,5 +83,5 @@ pub fn detect_renames_by_uuid(
             earlier.cluster.clone_from(&new_cluster);
         }
     }
-    RenamesRecordBody { highest_playbook_run_number, successors, ..RenamesRecordBody::default() }
+    RenamesRecordBody { highest_run_number, successors, ..RenamesRecordBody::default() }
 }

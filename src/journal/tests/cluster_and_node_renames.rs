@@ -28,7 +28,7 @@ impl JournalFixture {
     /// `config` is a space-separated list of `cluster/node@address`. A suffix such as `#7` is the end of a UUID that
     /// the machine reports.
     fn configure(&self, config: &str) -> &JournalFixture {
-        let parse_machine = |spec: &str| {
+        let parse_node = |spec: &str| {
             let mut parts = spec.split('#');
             let spec = parts.next().unwrap();
             let firmware_uuids = parts.map(|end| format!("00000000-0000-0000-0000-{end:0>12}")).collect();
@@ -42,8 +42,8 @@ impl JournalFixture {
                 firmware_uuids,
             }
         };
-        let watched = Some((NOW.0, config.split(' ').map(parse_machine).collect()));
-        self.write(WriteBatch { timestamp_and_configured_nodes: watched, ..WriteBatch::default() })
+        let timestamp_and_configured_nodes = Some((NOW.0, config.split(' ').map(parse_node).collect()));
+        self.write(WriteBatch { timestamp_and_configured_nodes, ..WriteBatch::default() })
     }
 
     fn write_record(&self, cluster: &str, kind: &str, body: Value) -> &JournalFixture {
@@ -77,7 +77,7 @@ impl JournalFixture {
     }
 
     fn record_regression(&self, cluster: &str, node: &str) -> &JournalFixture {
-        self.write_record(cluster, "harm", json!({"run": "R-1", "playbook": "reboot", "node": node}))
+        self.write_record(cluster, REGRESSION_KIND, json!({"run": "R-1", "playbook": "reboot", "node": node}))
     }
 
     /// Records `defib ack`, which unblocks repairs after a regression or after repeated runs (an *exhausted* playbook).
@@ -88,6 +88,7 @@ impl JournalFixture {
     /// Records a run of `restart` or `reboot` that left its finding open.
     fn record_failed_run(&self, cluster: &str, node: &str, run: &str, playbook: &str) -> &JournalFixture {
         let risk_level = if playbook == "reboot" { "disruptive" } else { "service" };
+        // Runs of different clusters get different times, or a merge would treat those with the same ID as one run.
         let base = step_intent_row(&format!("{cluster}/{run}/1"), NOW.0 - i64::from(cluster.as_bytes()[0]));
         self.write(step_intent_batch(vec![StepIntentRow {
             cluster: cluster.to_owned(),
@@ -99,7 +100,8 @@ impl JournalFixture {
         }]));
         let unresolved =
             json!({"playbook": playbook, "node": node, "findings": [{"finding": "kubelet-down", "scope": node}]});
-        self.write_record(cluster, "run", json!({"run": run, "state": "failed", "left": unresolved}))
+        // `left` is the stored key of the findings that the run left open.
+        self.write_record(cluster, RUN_END_KIND, json!({"run": run, "state": "failed", "left": unresolved}))
     }
 
     fn restart(&mut self) -> SavedState {
@@ -107,7 +109,7 @@ impl JournalFixture {
         restore::load_saved_state(self.opened.insert(open_journal(self.dir.path())), None)
     }
 
-    /// Restarts and describes the restrictions in effect: pauses with their hours, regressions ("harmed") and runs.
+    /// Restarts and describes the restrictions in effect: pauses with their hours, regressions and runs.
     fn restrictions_after_restart(&mut self) -> String {
         let saved = self.restart();
         let pauses =
@@ -115,7 +117,7 @@ impl JournalFixture {
         let regressions = saved
             .unacknowledged_regressions
             .iter()
-            .map(|(cluster, regression)| format!("{cluster}/{} harmed", regression.node));
+            .map(|(cluster, regression)| format!("{cluster}/{} regressed", regression.node));
         let mut runs: Vec<_> = saved
             .rate_limit_reservations
             .iter()
@@ -129,19 +131,19 @@ impl JournalFixture {
 #[test]
 fn restrictions_follow_name_or_address_and_both_if_ambiguous() {
     for (new_config, expected) in [
-        ("a/x@1 a/y@2 z/x@9", "a paused 2, a/x harmed, a/x R-1"),
-        ("b/x@1 b/y@2 z/x@9", "b paused 2, b/x harmed, b/x R-1"),
-        ("a/n@1 a/y@2 z/x@9", "a paused 2, a/n harmed, a/n R-1"),
-        ("b/n@1 b/m@2 z/x@9 new/x@5", "b paused 2, b/n harmed, b/n R-1"),
-        ("a/x@3 a/y@4 z/x@9", "a paused 2, a/x harmed, a/x R-1"),
+        ("a/x@1 a/y@2 z/x@9", "a paused 2, a/x regressed, a/x R-1"),
+        ("b/x@1 b/y@2 z/x@9", "b paused 2, b/x regressed, b/x R-1"),
+        ("a/n@1 a/y@2 z/x@9", "a paused 2, a/n regressed, a/n R-1"),
+        ("b/n@1 b/m@2 z/x@9 new/x@5", "b paused 2, b/n regressed, b/n R-1"),
+        ("a/x@3 a/y@4 z/x@9", "a paused 2, a/x regressed, a/x R-1"),
         // Swapped addresses, and a cluster that was split.
-        ("a/x@2 a/y@1 z/x@9", "a paused 2, a/x harmed, a/x R-1, a/y R-1"),
-        ("a/y@2 b/n@1 z/x@9", "a paused 2, b paused 2, a/x harmed, b/n harmed, a/x R-1, b/n R-1"),
+        ("a/x@2 a/y@1 z/x@9", "a paused 2, a/x regressed, a/x R-1, a/y R-1"),
+        ("a/y@2 b/n@1 z/x@9", "a paused 2, b paused 2, a/x regressed, b/n regressed, a/x R-1, b/n R-1"),
         // A new name and a new address at once.
-        ("a/n@3 a/y@2 z/x@9", "a paused 2, a/x harmed, a/n R-1, a/x R-1"),
-        ("b/n@3 z/x@9", "a paused 2, b paused 2, a/x harmed, b/x harmed, a/x R-1, b/n R-1, b/x R-1"),
+        ("a/n@3 a/y@2 z/x@9", "a paused 2, a/x regressed, a/n R-1, a/x R-1"),
+        ("b/n@3 z/x@9", "a paused 2, b paused 2, a/x regressed, b/x regressed, a/x R-1, b/n R-1, b/x R-1"),
         // Other clusters often have nodes of the same name.
-        ("a/x@1 a/y@2 z/x@9 new/x@5", "a paused 2, a/x harmed, a/x R-1"),
+        ("a/x@1 a/y@2 z/x@9 new/x@5", "a paused 2, a/x regressed, a/x R-1"),
     ] {
         let mut fixture = JournalFixture::new("a/x@1 a/y@2 z/x@9");
         fixture
@@ -174,7 +176,7 @@ fn name_match_is_uncertain_in_journal_without_addresses() {
         assert_eq!(fixture.restrictions_after_restart(), expected, "{new_config}");
         let runs = JournalReader::open(fixture.dir.path())
             .unwrap()
-            .recent_records(9, Some(history_cluster), &["run"])
+            .recent_records(9, Some(history_cluster), &[RUN_END_KIND])
             .unwrap();
         assert_eq!(runs.rows.len(), 1, "{new_config}");
     }
@@ -213,7 +215,7 @@ fn repeated_renames_do_not_revive_lifted_restrictions() {
     let mut fixture = JournalFixture::new("a/x@1");
     fixture.pause_for_hours("a", 2).record_failed_run("a", "x", "R-7", "reboot").record_regression("a", "x");
     fixture.configure("b/x@1").configure("b/x@2").configure("c/n@2");
-    assert_eq!(fixture.restrictions_after_restart(), "c paused 2, c/n harmed, c/n R-7");
+    assert_eq!(fixture.restrictions_after_restart(), "c paused 2, c/n regressed, c/n R-7");
     assert_eq!(fixture.restart().last_run_number["c"], 7, "no id is used twice in a cluster");
     fixture.resume("c").ack("c", "n").record_failed_run("c", "n", "R-8", "reboot").configure("a/x@2");
     assert_eq!(fixture.restrictions_after_restart(), "a/x R-7, a/x R-8");
@@ -292,7 +294,7 @@ fn pruning_keeps_inherited_restrictions() {
         fixture.resume("a");
     }
     fixture.write(record_batch((0..600).map(|number| test_record(number, NOW.0)).collect())).resume("a");
-    assert_eq!(fixture.restrictions_after_restart(), "a/y harmed, b/x harmed");
+    assert_eq!(fixture.restrictions_after_restart(), "a/y regressed, b/x regressed");
 }
 
 #[test]
@@ -315,15 +317,15 @@ fn a_host_name_stays_with_the_address_or_else_with_the_name() {
 fn restrictions_follow_uuid_to_new_name_and_address() {
     for (changes, expected) in [
         // The machine is removed in one change and added back in a later one.
-        (&["a/y@2 z/x@9", "a/y@2 a/n@3#1 z/x@9"][..], "a paused 2, a/n harmed, a/n R-1, a/x R-1"),
-        (&["z/x@9", "b/n@3#1 z/x@9"], "b paused 2, b/n harmed, b/n R-1, b/x R-1"),
-        (&["z/x@9", "b/n@3 b/m@4#2 z/x@9", "b/n@3#1 b/m@4 z/x@9"], "b paused 2, b/n harmed, b/n R-1, b/x R-1"),
+        (&["a/y@2 z/x@9", "a/y@2 a/n@3#1 z/x@9"][..], "a paused 2, a/n regressed, a/n R-1, a/x R-1"),
+        (&["z/x@9", "b/n@3#1 z/x@9"], "b paused 2, b/n regressed, b/n R-1, b/x R-1"),
+        (&["z/x@9", "b/n@3 b/m@4#2 z/x@9", "b/n@3#1 b/m@4 z/x@9"], "b paused 2, b/n regressed, b/n R-1, b/x R-1"),
         // The machine moves to another cluster.
-        (&["a/y@2 z/x@9 z/n@3#1"], "a paused 2, z paused 2, a/x harmed, z/n harmed, a/x R-1, z/n R-1, z/x R-1"),
+        (&["a/y@2 z/x@9 z/n@3#1"], "a paused 2, z paused 2, a/x regressed, z/n regressed, a/x R-1, z/n R-1, z/x R-1"),
         // A new machine has taken over the name and the address.
-        (&["a/x@1#5 a/y@2 z/x@9", "a/x@1 a/y@2 a/n@3#1 z/x@9"], "a paused 2, a/n harmed, a/n R-1, a/x R-1"),
+        (&["a/x@1#5 a/y@2 z/x@9", "a/x@1 a/y@2 a/n@3#1 z/x@9"], "a paused 2, a/n regressed, a/n R-1, a/x R-1"),
         // Another machine.
-        (&["z/x@9", "b/n@3#5 z/x@9"], "a paused 2, a/x harmed, a/x R-1"),
+        (&["z/x@9", "b/n@3#5 z/x@9"], "a paused 2, a/x regressed, a/x R-1"),
     ] {
         let mut fixture = JournalFixture::new("a/x@1#1 a/y@2#2 z/x@9#9");
         fixture.pause_for_hours("a", 2).record_failed_run("a", "x", "R-1", "reboot").record_regression("a", "x");

@@ -1,7 +1,6 @@
 //! Corruption of a bit or a page is reported and never causes data to be discarded.
 //!
-//! A *step intent* is the write-ahead row of a playbook step. It is also a *reservation*: it counts against rate
-//! limits.
+//! A *step intent* is the write-ahead row of a playbook step. It counts against the rate limits as a *reservation*.
 
 use super::*;
 

@@ -77,8 +77,8 @@ const TAMPERINGS: [FileTampering; 9] = [
         fs::copy(dir.join(JOURNAL_FILE), dir.join("copy")).unwrap();
         fs::rename(dir.join("copy"), dir.join(JOURNAL_FILE)).unwrap();
     }),
-    ("the log is removed", |dir| fs::remove_file(dir.join("journal.sqlite-wal")).unwrap()),
-    ("the log's index is removed", |dir| fs::remove_file(dir.join("journal.sqlite-shm")).unwrap()),
+    ("the WAL is removed", |dir| fs::remove_file(dir.join("journal.sqlite-wal")).unwrap()),
+    ("the WAL index is removed", |dir| fs::remove_file(dir.join("journal.sqlite-shm")).unwrap()),
     ("the lock is removed", |dir| fs::remove_file(dir.join("lock")).unwrap()),
     ("the directory is moved", |dir| fs::rename(dir, dir.with_extension("moved")).unwrap()),
 ];
@@ -151,30 +151,30 @@ fn lost_journal_requires_operator_acknowledgement() {
     // An operator can also continue without it, once. After that, the old copy is never accepted as the journal again.
     fs::copy(&outdated_copy, &file).unwrap();
     let loss = Journal::acknowledge_loss(dir.path(), NOW, "kim@ops1").unwrap();
-    assert_eq!(loss, Some(JournalLoss::OutdatedCopy { found_entries: 2, expected_entries: 3 }));
+    assert_eq!(loss, Some(JournalLoss::OutdatedCopy { found_records: 2, expected_records: 3 }));
     let opened = open_journal(dir.path());
     assert_eq!(opened.startup_state.intents.len(), 1);
     write_batch(&opened.journal, step_intent_batch(vec![step_intent_row("s3", NOW.0)])).unwrap();
     drop(opened);
-    let page = JournalReader::open(dir.path()).unwrap().recent_records(1, None, &["journal"]).unwrap();
+    let page = JournalReader::open(dir.path()).unwrap().recent_records(1, None, &[LOSS_ACKNOWLEDGED_KIND]).unwrap();
     assert_eq!(page.rows[0].raw_body["by"], "kim@ops1");
     fs::write(&file, &current).unwrap();
     assert_lost("was replaced by a different journal");
 }
 
 #[test]
-fn fails_if_marker_is_unreadable_or_unwritable() {
+fn fails_if_high_water_mark_is_unreadable_or_unwritable() {
     let dir = temp_journal_dir();
-    let marker = dir.parent.path().join("journal.mark");
+    let mark_file = dir.parent.path().join("journal.mark");
     drop(open_with_pause_and_step_intent(dir.path()));
-    let text = fs::read_to_string(&marker).unwrap();
-    fs::write(&marker, "x").unwrap();
+    let text = fs::read_to_string(&mark_file).unwrap();
+    fs::write(&mark_file, "x").unwrap();
     let error = Journal::open(dir.path(), NOW).unwrap_err();
     assert!(error.to_string().contains("has a corrupt marker file"), "{error}");
-    fs::write(&marker, text).unwrap();
+    fs::write(&mark_file, text).unwrap();
     let opened = open_journal(dir.path());
-    fs::remove_file(&marker).unwrap();
-    fs::create_dir_all(marker.join("in the way")).unwrap();
+    fs::remove_file(&mark_file).unwrap();
+    fs::create_dir_all(mark_file.join("in the way")).unwrap();
     let error = write_batch(&opened.journal, step_intent_batch(vec![step_intent_row("s2", NOW.0)])).unwrap_err();
     assert!(matches!(error, JournalError::HighWaterMarkUnwritable { .. }), "{error}");
     drop(opened);

@@ -1,7 +1,6 @@
 //! Tests what the journal prunes, and that pruning does not depend on any clock.
 //!
-//! A *step intent* is the write-ahead row of a playbook step. It is also a *reservation*: it counts against rate
-//! limits.
+//! A *step intent* is the write-ahead row of a playbook step. It counts against the rate limits as a *reservation*.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -61,7 +60,7 @@ fn a_clock_that_is_ahead_hides_no_reservation_of_another_boot() {
     let dir = temp_journal_dir();
     let opened = open_journal(dir.path());
     let row = |run: &str, at_ms| StepIntentRow { run_id: run.to_owned(), ..step_intent_row(run, at_ms) };
-    // A VM keeps its priority until it is removed explicitly.
+    // A raised VM priority lasts until it is removed explicitly, so its reservation never expires.
     let vm_priority = StepIntentRow { action: "prioritise-vm".to_owned(), ..row("R-0", NOW.0 - 400 * DAY_MS) };
     write_batch(
         &opened.journal,

@@ -1,7 +1,7 @@
 //! Tests readers that run concurrently with the writer, and after it crashed.
 //!
-//! `test_record(number, at_ms)` belongs to the cluster `lab` if the number is even. Its kind is `finding` if the number
-//! is a multiple of three, and otherwise `decision`. `recent_records` takes a limit, a cluster and the kinds to match.
+//! `test_record(number, at_ms)` belongs to the cluster `lab` if the number is even. It is a finding if the number is a
+//! multiple of three, and otherwise the start of a run. `recent_records` takes a limit, a cluster and the kinds.
 
 use super::*;
 
@@ -19,7 +19,7 @@ fn concurrent_reader_sees_acknowledged_writes() {
     let filtered = reader.recent_records(100, Some("lab"), &["finding"]).unwrap();
     let numbers: Vec<_> = filtered.rows.iter().map(|row| row.raw_body["number"].as_u64().unwrap()).collect();
     assert_eq!(numbers, [24, 18, 12, 6, 0]);
-    assert_eq!(reader.recent_records(100, None, &["finding", "decision"]).unwrap().rows.len(), 30);
+    assert_eq!(reader.recent_records(100, None, &["finding", RUN_STARTING_KIND]).unwrap().rows.len(), 30);
     assert_eq!(reader.recent_records(100, Some("nowhere"), &[]).unwrap().rows.len(), 0);
 }
 

@@ -128,7 +128,7 @@ fn arb_renames_body() -> impl Strategy<Value = state_transfer_on_rename::Renames
     let successor = any::<(String, String, bool, String)>();
     (any::<(u64, Vec<String>, Vec<String>)>(), successor).prop_map(
         |(
-            (highest_playbook_run_number, added_clusters, removed_clusters),
+            (highest_run_number, added_clusters, removed_clusters),
             (old_cluster, new_cluster, is_confirmed_rename, node),
         )| {
             let successor = state_transfer_on_rename::ClusterRenameMapping {
@@ -139,7 +139,7 @@ fn arb_renames_body() -> impl Strategy<Value = state_transfer_on_rename::Renames
             };
             let new_cluster_names = [(successor.old_cluster.clone(), successor.new_cluster.clone())].into();
             state_transfer_on_rename::RenamesRecordBody {
-                highest_playbook_run_number,
+                highest_run_number,
                 added_clusters,
                 removed_clusters,
                 successors: vec![successor],
@@ -213,13 +213,13 @@ fn arb_playbook_blocker() -> impl Strategy<Value = RecordBody> {
     )
 }
 
-fn arb_run_decision() -> impl Strategy<Value = RecordBody> {
+fn arb_run_starting() -> impl Strategy<Value = RecordBody> {
     let fields = any::<(Strings3, Option<String>, Option<String>, bool)>();
     let passed_checks = vec(any::<(String, String)>().prop_map(|(check, text)| PassedCheckEntry { check, text }), 0..3);
     (fields, passed_checks).prop_map(
-        |(((run, playbook, node), incident, requested_by, is_only_tested_in_simulation), passed_checks)| {
+        |(((run_id, playbook, node), incident, requested_by, is_only_tested_in_simulation), passed_checks)| {
             RecordBody::RunStarting(RunStartingBody {
-                run_id: run,
+                run_id,
                 incident,
                 playbook,
                 node,
@@ -234,16 +234,18 @@ fn arb_run_decision() -> impl Strategy<Value = RecordBody> {
 fn arb_run_end() -> impl Strategy<Value = RecordBody> {
     let unresolved_findings = (any::<(String, String)>(), arb_finding_refs())
         .prop_map(|((playbook, node), findings)| UnresolvedFindingsEntry { playbook, node, findings });
-    (any::<Strings3>(), option::of(unresolved_findings)).prop_map(|((run, outcome_name, text), unresolved_findings)| {
-        RecordBody::RunEnd(RunEndBody { run_id: run, outcome_name, text, unresolved_findings })
-    })
+    (any::<Strings3>(), option::of(unresolved_findings)).prop_map(
+        |((run_id, outcome_name, text), unresolved_findings)| {
+            RecordBody::RunEnd(RunEndBody { run_id, outcome_name, text, unresolved_findings })
+        },
+    )
 }
 
 fn arb_regression() -> impl Strategy<Value = RecordBody> {
     let fields = any::<(Strings3, Strings3, Option<usize>, Option<usize>)>();
-    fields.prop_map(|((run, playbook, node), (regression_kind, text, ack_command), voters_before, voters_after)| {
+    fields.prop_map(|((run_id, playbook, node), (regression_kind, text, ack_command), voters_before, voters_after)| {
         RecordBody::PostStepRegression(PostStepRegressionBody {
-            run_id: run,
+            run_id,
             playbook,
             node,
             regression_kind,
@@ -276,14 +278,14 @@ fn arb_bodies() -> Vec<BoxedStrategy<RecordBody>> {
         arb_incident().boxed(),
         arb_playbook_blocker().boxed(),
         any::<Strings4>()
-            .prop_map(|(run, playbook, node, text)| {
-                RecordBody::RunScheduled(RunScheduledBody { run_id: run, playbook, node, text })
+            .prop_map(|(run_id, playbook, node, text)| {
+                RecordBody::RunScheduled(RunScheduledBody { run_id, playbook, node, text })
             })
             .boxed(),
-        arb_run_decision().boxed(),
+        arb_run_starting().boxed(),
         any::<Strings5>()
-            .prop_map(|(run, step, action, outcome_name, text)| {
-                RecordBody::StepOutcome(StepOutcomeBody { run_id: run, step, action, outcome_name, text })
+            .prop_map(|(run_id, step, action, outcome_name, text)| {
+                RecordBody::StepOutcome(StepOutcomeBody { run_id, step, action, outcome_name, text })
             })
             .boxed(),
         arb_run_end().boxed(),
@@ -394,8 +396,10 @@ fn malformed_rows_keep_parsable_fields() {
         ..OperatorCommandRecordBody::default()
     };
     assert_eq!(pause, RecordBody::OperatorCommand(expected));
+    // `before` is the stored key of `voters_before`, and `lost` is that of `regression_kind`.
     let regression = json!({"run": "R-1", "playbook": "reboot", "node": "cp1", "before": [3], "lost": "disks"});
-    let RecordBody::PostStepRegression(regression) = RecordBody::from_kind_and_json("harm", &regression) else {
+    let RecordBody::PostStepRegression(regression) = RecordBody::from_kind_and_json(REGRESSION_KIND, &regression)
+    else {
         unreachable!("a record with a run ID should parse")
     };
     assert_eq!(
@@ -403,6 +407,6 @@ fn malformed_rows_keep_parsable_fields() {
         ("cp1", "disks", None)
     );
     for unparsable in [json!("R-1"), json!(["R-1", "reboot", "cp1"]), json!({"run": 7})] {
-        assert_eq!(RecordBody::from_kind_and_json("harm", &unparsable), raw_body("harm", unparsable));
+        assert_eq!(RecordBody::from_kind_and_json(REGRESSION_KIND, &unparsable), raw_body(REGRESSION_KIND, unparsable));
     }
 }

@@ -29,7 +29,7 @@ fn intents_survive_reopening() {
 }
 
 #[test]
-fn only_runs_with_an_end_record_are_ended_after_restart() {
+fn restored_run_has_ended_only_if_it_has_an_end_record() {
     let journal_dir = temp_journal_dir();
     let opened = open_journal(journal_dir.path());
     let second_intent = StepIntentRow { run_id: "run-2".to_owned(), ..step_intent_row("s2", NOW.0 - 2_000) };
@@ -38,7 +38,7 @@ fn only_runs_with_an_end_record_are_ended_after_restart() {
     write_batch(&opened.journal, step_outcome_batch("s2")).unwrap();
     let end_record = |cluster: &str, run: &str| {
         let body = json!({"run": run, "state": "failed", "text": "apiserver-down cp1 is not gone"});
-        UnsavedRecord { cluster: cluster.to_owned(), body: raw_body("run", body), ..test_record(0, NOW.0) }
+        UnsavedRecord { cluster: cluster.to_owned(), body: raw_body(RUN_END_KIND, body), ..test_record(0, NOW.0) }
     };
     write_batch(&opened.journal, record_batch(vec![end_record("lab", "run-1"), end_record("home", "run-2")])).unwrap();
     drop(opened);
@@ -61,7 +61,7 @@ fn unfinished_run_is_reported_to_next_process_only() {
         let body = json!({"run": run, "state": "recovered", "text": "gone"});
         UnsavedRecord { cluster: cluster.to_owned(), body: raw_body(kind, body), ..test_record(0, NOW.0) }
     };
-    let start = || run_record("", "start", "");
+    let process_start = || run_record("", PROCESS_START_KIND, "");
     let unfinished_runs = |opened: &OpenedJournal| {
         opened
             .startup_state
@@ -72,17 +72,18 @@ fn unfinished_run_is_reported_to_next_process_only() {
             .join(" ")
     };
     let started_runs = [
-        start(),
-        run_record("lab", "decision", "R-1"),
-        run_record("home", "decision", "R-1"),
-        run_record("lab", "decision", "R-2"),
+        process_start(),
+        run_record("lab", RUN_STARTING_KIND, "R-1"),
+        run_record("home", RUN_STARTING_KIND, "R-1"),
+        run_record("lab", RUN_STARTING_KIND, "R-2"),
     ];
     write_batch(&opened.journal, record_batch(started_runs.into())).unwrap();
-    write_batch(&opened.journal, record_batch(vec![run_record("lab", "run", "R-1"), test_record(1, NOW.0)])).unwrap();
+    write_batch(&opened.journal, record_batch(vec![run_record("lab", RUN_END_KIND, "R-1"), test_record(1, NOW.0)]))
+        .unwrap();
     drop(opened);
     let opened = open_journal(journal_dir.path());
     assert_eq!(unfinished_runs(&opened), "home/R-1 lab/R-2");
-    write_batch(&opened.journal, record_batch(vec![start()])).unwrap();
+    write_batch(&opened.journal, record_batch(vec![process_start()])).unwrap();
     drop(opened);
     assert_eq!(unfinished_runs(&open_journal(journal_dir.path())), "");
 }
@@ -156,10 +157,11 @@ fn restores_open_incidents_and_unresolved_runs() {
 }
 
 #[test]
-fn opens_journal_with_numeric_run_id() {
+fn restore_ignores_fields_of_the_wrong_type() {
     let journal_dir = temp_journal_dir();
     let opened = open_journal(journal_dir.path());
-    let malformed = ["run", "incident", "announced", "command", "finding", "route"].map(|kind| UnsavedRecord {
+    let kinds = [RUN_END_KIND, "incident", RUN_SCHEDULED_KIND, "command", "finding", "route"];
+    let malformed = kinds.map(|kind| UnsavedRecord {
         body: raw_body(
             kind,
             json!({"run": 7, "incident": 8.5, "command": 9, "finding": {}, "change": "cleared", "left": [1]}),
@@ -199,9 +201,10 @@ fn crash_leaves_step_outcome_unknown() {
 fn interrupted_steps_are_reported_until_next_start_record() {
     let journal_dir = temp_journal_dir();
     let opened = open_journal(journal_dir.path());
-    let body = raw_body("decision", json!({"run": "run-1"}));
-    let decision = UnsavedRecord { cluster: "lab".to_owned(), body, ..test_record(0, NOW.0) };
-    let batch = WriteBatch { records: vec![decision], ..step_intent_batch(vec![step_intent_row("s1", NOW.0 - 5_000)]) };
+    let body = raw_body(RUN_STARTING_KIND, json!({"run": "run-1"}));
+    let run_starting = UnsavedRecord { cluster: "lab".to_owned(), body, ..test_record(0, NOW.0) };
+    let batch =
+        WriteBatch { records: vec![run_starting], ..step_intent_batch(vec![step_intent_row("s1", NOW.0 - 5_000)]) };
     write_batch(&opened.journal, batch).unwrap();
     let copy = copy_as_after_crash(journal_dir.path());
 
@@ -213,7 +216,7 @@ fn interrupted_steps_are_reported_until_next_start_record() {
     assert_eq!(steps(&reopened), ["s1"], "the previous open wrote no start record");
     write_batch(
         &reopened.journal,
-        record_batch(vec![UnsavedRecord { body: raw_body("start", json!({})), ..test_record(0, NOW.0) }]),
+        record_batch(vec![UnsavedRecord { body: raw_body(PROCESS_START_KIND, json!({})), ..test_record(0, NOW.0) }]),
     )
     .unwrap();
     drop(reopened);

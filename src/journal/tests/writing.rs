@@ -50,11 +50,11 @@ fn batches_are_atomic_and_fail_independently() {
 fn full_queue_returns_error_without_blocking() {
     let dir = temp_journal_dir();
     let opened = open_journal(dir.path());
-    let (release, gate) = mpsc::channel::<()>();
+    let (unblock_writer, unblocked) = mpsc::channel::<()>();
     let (started, started_rx) = mpsc::channel();
     opened.journal.append(record_batch(vec![test_record(0, NOW.0)]), move |_| {
         started.send(()).unwrap();
-        gate.recv().unwrap();
+        unblocked.recv().unwrap();
     });
     started_rx.recv().unwrap();
     let (sender, replies) = mpsc::channel();
@@ -64,10 +64,11 @@ fn full_queue_returns_error_without_blocking() {
             .journal
             .append(record_batch(vec![test_record(number, NOW.0)]), move |result| sender.send(result).unwrap());
     }
-    release.send(()).unwrap();
+    unblock_writer.send(()).unwrap();
     drop(opened);
     drop(sender);
     let (ok, full): (Vec<_>, Vec<_>) = replies.iter().partition(Result::is_ok);
+    // The queue holds 256 batches.
     assert_eq!((ok.len(), full.len()), (256, 44));
     assert!(full.iter().all(|result| matches!(result, Err(JournalError::QueueFull(256)))));
 }
