@@ -1,8 +1,8 @@
 //! Archives the log lines around an incident before log rotation deletes them.
 //!
-//! An archive starts ten minutes before its incident and grows until the incident closes or its quota is used up. Half
-//! of the quota is for the time before the incident. For workers, only the kernel log is archived. All archives share a
-//! quarter of the disk limit; beyond that, the oldest are deleted.
+//! All archives share a quarter of the disk limit; beyond that, the oldest are deleted. An archive has one file per
+//! node and stream (kernel or services). Each starts ten minutes before the incident and grows until the incident
+//! closes or the file reaches its size limit. For workers, only the kernel log is archived.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -16,8 +16,10 @@ use crate::{
 
 /// Archives get the disk limit divided by this number.
 pub(super) const INCIDENT_ARCHIVE_QUOTA_DIVISOR: u64 = 4;
-/// Number of maximum-size archives that fit in the archive quota.
-const FULL_ARCHIVE_COUNT: u64 = 4;
+/// One incident's archive gets the space for all archives divided by this number.
+const PER_INCIDENT_DIVISOR: u64 = 4;
+/// Archived streams are not rotated, so each has a single segment file with this number.
+const ONLY_SEGMENT: u64 = 0;
 /// How long before its incident an archive starts.
 const LOOKBACK_MS: i64 = 10 * 60_000;
 
@@ -34,8 +36,8 @@ pub struct IncidentToArchive {
 #[derive(Debug)]
 pub struct IncidentLogArchiver {
     log_dir: ReceivedLogsRoot,
-    /// The quota of all archives together.
-    total_archive_quota_bytes: u64,
+    /// The limit for all archives together.
+    max_total_bytes: u64,
     open_archives: BTreeMap<IncidentToArchive, Vec<StreamArchive>>,
 }
 
@@ -53,7 +55,7 @@ impl IncidentLogArchiver {
     pub fn new(log_dir: ReceivedLogsRoot, max_bytes: u64) -> IncidentLogArchiver {
         IncidentLogArchiver {
             log_dir,
-            total_archive_quota_bytes: max_bytes / INCIDENT_ARCHIVE_QUOTA_DIVISOR,
+            max_total_bytes: max_bytes / INCIDENT_ARCHIVE_QUOTA_DIVISOR,
             open_archives: BTreeMap::new(),
         }
     }
@@ -83,20 +85,24 @@ impl IncidentLogArchiver {
                 }
             }
         }
-        if has_grown { self.enforce_quota() } else { Ok(()) }
+        if has_grown { self.delete_oldest_over_limit() } else { Ok(()) }
     }
 
     fn start_archive(&self, incident: &IncidentToArchive, now_ms: i64) -> io::Result<Vec<StreamArchive>> {
         let IncidentToArchive { cluster, id, control_plane_nodes } = incident;
         let control_planes: Vec<String> = control_plane_nodes.iter().map(|node| encode_file_name(node)).collect();
+        // Any other node with a log is a worker.
         let mut workers: Vec<String> =
             self.log_dir.list_node_logs(cluster)?.into_iter().map(|(name, _)| name).collect();
         workers.retain(|name| !control_planes.contains(name));
-        let quota = self.total_archive_quota_bytes / FULL_ARCHIVE_COUNT;
+        let max_incident_bytes = self.max_total_bytes / PER_INCIDENT_DIVISOR;
         let mut stream_archives = Vec::new();
-        let groups = [(control_planes, &LogStream::ALL[..], quota / 4 * 3), (workers, &[LogStream::Kernel], quota / 4)];
-        for (names, streams, quota) in groups {
-            let quota = quota / (names.len() * streams.len()).max(1) as u64;
+        let groups = [
+            (control_planes, &LogStream::ALL[..], max_incident_bytes / 4 * 3),
+            (workers, &[LogStream::Kernel], max_incident_bytes / 4),
+        ];
+        for (names, streams, max_group_bytes) in groups {
+            let max_stream_bytes = max_group_bytes / (names.len() * streams.len()).max(1) as u64;
             for (name, &stream) in names.iter().flat_map(|name| streams.iter().map(move |stream| (name, stream))) {
                 let source = NodeLogDirectory(self.log_dir.nodes_dir().join(encode_file_name(cluster)).join(name));
                 let destination = NodeLogDirectory(self.log_dir.incident_dir(cluster, id).join(name));
@@ -104,11 +110,11 @@ impl IncidentLogArchiver {
                 let last_archived_ms = destination
                     .read_since(&[stream], i64::MIN)
                     .try_fold(i64::MIN, |_, line| line.map(|line| line.received_at_ms))?;
-                let used_bytes =
-                    ignore_not_found(destination.segment_path(stream, 0).metadata())?.map_or(0, |file| file.len());
+                let used_bytes = ignore_not_found(destination.segment_path(stream, ONLY_SEGMENT).metadata())?
+                    .map_or(0, |file| file.len());
                 let source = source.read_since(&[stream], (now_ms - LOOKBACK_MS).max(last_archived_ms + 1));
-                let mut stream_archive =
-                    StreamArchive { source, destination, stream, remaining_bytes: quota.saturating_sub(used_bytes) };
+                let remaining_bytes = max_stream_bytes.saturating_sub(used_bytes);
+                let mut stream_archive = StreamArchive { source, destination, stream, remaining_bytes };
                 stream_archive.copy_backlog(&self.log_dir)?;
                 stream_archives.push(stream_archive);
             }
@@ -116,7 +122,7 @@ impl IncidentLogArchiver {
         Ok(stream_archives)
     }
 
-    fn enforce_quota(&self) -> io::Result<()> {
+    fn delete_oldest_over_limit(&self) -> io::Result<()> {
         let mut archives = Vec::new();
         for archive_dir in list_grandchild_dirs(&self.log_dir.incidents_dir())? {
             let (last_modified_ms, bytes) = measure_archive(&archive_dir)?;
@@ -125,7 +131,7 @@ impl IncidentLogArchiver {
         archives.sort();
         let mut total: u64 = archives.iter().map(|(_, bytes, _)| bytes).sum();
         for (_, bytes, archive_dir) in archives {
-            if total > self.total_archive_quota_bytes {
+            if total > self.max_total_bytes {
                 ignore_not_found(std::fs::remove_dir_all(archive_dir))?;
                 total -= bytes;
             }
@@ -135,7 +141,7 @@ impl IncidentLogArchiver {
 }
 
 impl StreamArchive {
-    /// Copies the newest existing lines, using at most half of the quota.
+    /// Copies the newest existing lines, using at most half of the remaining space.
     fn copy_backlog(&mut self, log_dir: &ReceivedLogsRoot) -> io::Result<()> {
         let mut newest = VecDeque::new();
         let mut bytes = 0;
@@ -151,7 +157,7 @@ impl StreamArchive {
         self.write(log_dir, &Vec::from(newest).concat()).map(drop)
     }
 
-    /// Copies newly received lines until the quota is used up. Returns whether any were copied.
+    /// Copies newly received lines until no space remains. Returns whether any were copied.
     fn copy_new_lines(&mut self, log_dir: &ReceivedLogsRoot) -> io::Result<bool> {
         let mut bytes = Vec::new();
         while self.remaining_bytes > 0
@@ -167,11 +173,12 @@ impl StreamArchive {
         self.write(log_dir, &bytes)
     }
 
+    /// Appends to the archive's file. Returns whether anything was written.
     fn write(&self, log_dir: &ReceivedLogsRoot, bytes: &[u8]) -> io::Result<bool> {
         if bytes.is_empty() {
             return Ok(false);
         }
-        Ok(append_to_file(log_dir, &self.destination.segment_path(self.stream, 0), bytes)? > 0)
+        Ok(append_to_file(log_dir, &self.destination.segment_path(self.stream, ONLY_SEGMENT), bytes)? > 0)
     }
 }
 

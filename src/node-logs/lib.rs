@@ -10,9 +10,10 @@
 //! | `incidents/CLUSTER/INCIDENT/NODE/` | a copy of the lines around an incident ([`IncidentLogArchiver`]) |
 //! | `listening` | locked while a receiver runs; its modification time is the receiver's start time |
 //!
-//! Each of these directories contains the files `kernel.NUMBER.jsonl` and `services.NUMBER.jsonl`, with one [`LogLine`]
-//! per line. Any host on the network can send a line, so only the source address identifies the node. Lines are
-//! interpreted in `probing::protocol_probes::received_node_logs`.
+//! Each of these directories contains two *streams*, which are rotated through numbered files (*segments*):
+//! `kernel.NUMBER.jsonl` and `services.NUMBER.jsonl`, with one [`LogLine`] per line. Any host on the network can send a
+//! line, so only the source address identifies the node. Lines are interpreted in
+//! `probing::protocol_probes::received_node_logs`.
 
 mod archive;
 mod line;

@@ -106,6 +106,12 @@ struct SenderState {
     warned: bool,
 }
 
+/// A TCP connection and the task that reads it.
+struct OpenConnection {
+    from: IpAddr,
+    task: AbortHandle,
+}
+
 /// A sender's usage of its byte rate limit.
 #[derive(Debug, Default)]
 struct LeakyBucket {
@@ -225,7 +231,7 @@ impl LogReceiver {
     /// the oldest connection with the lowest priority is closed, or the new one if none has a lower priority.
     async fn accept_connections(self: &Arc<Self>, listener: TcpListener) -> Infallible {
         let mut tasks = JoinSet::new();
-        let mut connections = Vec::<(IpAddr, AbortHandle)>::new();
+        let mut connections = Vec::<OpenConnection>::new();
         let mut warned_at: Option<MonotonicTime> = None;
         loop {
             let Ok((stream, from)) = listener.accept().await else {
@@ -233,28 +239,27 @@ impl LogReceiver {
                 continue;
             };
             while tasks.try_join_next().is_some() {}
-            connections.retain(|(_, task)| !task.is_finished());
+            connections.retain(|connection| !connection.task.is_finished());
             let from = from.ip().to_canonical();
-            let node = self.senders.resolve_sender(from).0;
-            let same_sender: Vec<usize> = (0..connections.len())
-                .filter(|index| self.senders.resolve_sender(connections[*index].0).0 == node)
-                .collect();
+            let node = self.senders.node_at(from);
+            let same_sender: Vec<usize> =
+                (0..connections.len()).filter(|index| self.senders.node_at(connections[*index].from) == node).collect();
             if same_sender.len() >= SenderLimits::for_node(node.as_ref()).max_connections
                 && let Some(oldest) = same_sender.first()
             {
-                connections.remove(*oldest).1.abort();
+                connections.remove(*oldest).task.abort();
             }
             if connections.len() >= self.max_connections {
                 let lowest = connections
                     .iter()
                     .enumerate()
-                    .map(|(index, (from, _))| (self.senders.priority(*from), index))
+                    .map(|(index, connection)| (self.senders.priority(connection.from), index))
                     .min();
                 let closed = match lowest {
                     Some((priority, index)) if priority < self.senders.priority(from) => {
-                        let (address, task) = connections.remove(index);
-                        task.abort();
-                        address
+                        let evicted = connections.remove(index);
+                        evicted.task.abort();
+                        evicted.from
                     }
                     _ => from,
                 };
@@ -270,7 +275,8 @@ impl LogReceiver {
             }
             if connections.len() < self.max_connections {
                 let _ = SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE));
-                connections.push((from, tasks.spawn(Arc::clone(self).read_connection(stream, from))));
+                let task = tasks.spawn(Arc::clone(self).read_connection(stream, from));
+                connections.push(OpenConnection { from, task });
             }
             // Let the new connection be read before the next one can evict it.
             tokio::task::yield_now().await;
@@ -310,6 +316,7 @@ impl LogReceiver {
             };
             let from = from.ip().to_canonical();
             let mut batch = self.new_batch(from);
+            // Charging zero bytes only checks the limit.
             if self.charge_rate_limit(from, 0, |sender| &mut sender.udp).is_zero() {
                 batch.push_line(&bytes[..len]);
                 self.charge_rate_limit(from, batch.cost, |sender| &mut sender.udp);
@@ -331,7 +338,7 @@ impl LogReceiver {
         bytes: u64,
         bucket: fn(&mut SenderState) -> &mut LeakyBucket,
     ) -> Duration {
-        let node = self.senders.resolve_sender(from).0;
+        let node = self.senders.node_at(from);
         let limits = SenderLimits::for_node(node.as_ref());
         bucket(self.lock_state().sender_states.entry(node).or_default()).add(bytes, limits, self.clock.monotonic_now())
     }

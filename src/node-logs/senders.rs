@@ -50,6 +50,12 @@ impl SenderAddressMap {
         self.lock_addresses().discovered = index_by_address(nodes);
     }
 
+    /// Returns the node that owns the address, or `None` for an unknown sender.
+    pub(super) fn node_at(&self, address: IpAddr) -> Option<ClusterAndNodeName> {
+        let (node, _is_vip) = self.resolve_sender(address);
+        node
+    }
+
     /// Returns the node that owns the address, and whether the address is a VIP.
     pub(super) fn resolve_sender(&self, address: IpAddr) -> (Option<ClusterAndNodeName>, bool) {
         let addresses = self.lock_addresses();

@@ -1,4 +1,5 @@
-//! Appends lines to segment files, and deletes old segments to stay within the disk limit.
+//! Appends lines to numbered files (*segments*), and deletes old segments to stay within the disk limit. Each node has
+//! two *streams* of segments, one for its kernel and one for its services.
 //!
 //! When the limit is reached, the largest stream loses its oldest segment. A flood therefore evicts only its own lines,
 //! and every other stream keeps at least an equal share. All unknown senders together get a sixteenth. Files are not
@@ -91,7 +92,8 @@ impl LogStore {
     }
 
     fn write_chunk(&mut self, log: &NodeLogDirectory, stream: LogStream, chunk: &[u8], now_ms: i64) -> io::Result<()> {
-        // Split a stream's share into several segments, so that it never loses all its lines at once.
+        // A segment is an eighth of a stream's equal share, assuming at least 32 streams, so that a stream never loses
+        // all its lines at once.
         let max_segment_bytes = (self.max_bytes / (8 * self.streams.len().max(32) as u64)).max(CHUNK_BYTES as u64);
         let files = self.streams.entry((log.clone(), stream)).or_default();
         let newest = files.segments.back();
@@ -125,6 +127,7 @@ impl LogStore {
 
     fn enforce_quota(&mut self) -> io::Result<()> {
         let unknown = self.log_dir.unknown_senders_log();
+        // First the limit for unknown senders alone, then the one for all logs, which leaves room for the archives.
         let limits = [
             (Some(&unknown), self.max_bytes / UNKNOWN_SENDER_QUOTA_DIVISOR),
             (None, self.max_bytes - self.max_bytes / INCIDENT_ARCHIVE_QUOTA_DIVISOR),

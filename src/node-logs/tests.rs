@@ -24,6 +24,7 @@ const MIB: u64 = 1 << 20;
 const CP1: u8 = 11;
 const CP2: u8 = 12;
 const UNKNOWN_SENDER: u8 = 99;
+const VIP: u8 = 100;
 
 fn loopback_address(last_octet: u8) -> IpAddr {
     Ipv4Addr::new(127, 0, 0, last_octet).into()
@@ -183,16 +184,16 @@ fn attributes_lines_by_source_address_only() {
     assert_eq!(fixture.node_log("cp1").last_received_at_ms().unwrap(), None);
 
     // A worker cannot claim a configured address or the VIP, and its name cannot traverse paths.
-    fixture.senders.set_vip_holders([cluster_node_and_address("cp2", 100)]);
+    fixture.senders.set_vip_holders([cluster_node_and_address("cp2", VIP)]);
     fixture.senders.set_discovered_nodes([
         cluster_node_and_address("w1", CP1),
-        cluster_node_and_address("w1", 100),
+        cluster_node_and_address("w1", VIP),
         cluster_node_and_address("../w2", 22),
         cluster_node_and_address("w3", 23),
         cluster_node_and_address("w4", 23),
     ]);
     assert!(!fixture.send_and_wait(CP1, "own", &fixture.node_log("cp1")).is_from_vip);
-    assert!(fixture.send_and_wait(100, "at the VIP", &fixture.node_log("cp2")).is_from_vip);
+    assert!(fixture.send_and_wait(VIP, "at the VIP", &fixture.node_log("cp2")).is_from_vip);
     fixture.send_and_wait(22, "a worker", &fixture.node_log("../w2"));
     fixture.send_and_wait(23, "claimed twice", &fixture.log_dir.unknown_senders_log());
     let names: Vec<String> =

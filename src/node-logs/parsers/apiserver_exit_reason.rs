@@ -1,9 +1,9 @@
 //! Determines why an API server exited from the last lines of its container log.
 //!
 //! Talos returns the container runtime's log file: `TIME STREAM TAG LINE`. An API server that exits with an error logs
-//! the reason in one line: `"command failed" err=…`, a klog line of severity F, or `Error: …` during flag parsing. An
-//! exceeded deadline names no server; the connections that failed just before then show the cause: etcd is
-//! unresponsive, or its certificate is rejected. A killed server logs no error, so the exit code takes precedence.
+//! the reason in one line: `"command failed" err=…`, a klog line of severity F, or `Error: …` during flag parsing. A
+//! timeout error does not say what timed out, so the cause is taken from the connections that failed just before: etcd
+//! is unresponsive, or its certificate is rejected. A killed server logs no error, so the exit code takes precedence.
 
 use defib_engine::observation::{ContainerExit, ExitCause};
 use defib_formats::sanitize::sanitize_server_text;
@@ -53,7 +53,7 @@ const NO_LEADER_PATTERNS: [&str; 3] =
 /// Returns why the container exited, or `None` if no line has the runtime's format. Ages are relative to `now_unix_ms`.
 pub fn parse_container_exit(log: &str, now_unix_ms: i64) -> Option<ContainerExit> {
     let lines: Vec<(i64, &str)> =
-        log.lines().filter(|line| line.len() <= MAX_LINE_BYTES).filter_map(parse_line).collect();
+        log.lines().filter(|line| line.len() <= MAX_LINE_BYTES).filter_map(parse_cri_line).collect();
     let (exited_ms, _) = *lines.last()?;
     let newest_first = || lines.iter().rev().map(|(_, message)| *message);
     let recent = lines
@@ -98,8 +98,8 @@ pub fn apply_exit_code(exit: ContainerExit, code: Option<&str>) -> ContainerExit
     }
 }
 
-/// Splits a runtime log line into its time and message.
-pub(super) fn parse_line(line: &str) -> Option<(i64, &str)> {
+/// Splits a line in the container runtime's (CRI) log format into its time and message.
+pub(super) fn parse_cri_line(line: &str) -> Option<(i64, &str)> {
     let mut parts = line.splitn(4, ' ');
     let time = parts.next()?;
     let stream = parts.next()?;

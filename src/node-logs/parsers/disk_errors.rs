@@ -27,7 +27,7 @@ impl DiskErrorCollector {
         let Some((error, at_ms)) = parse_disk_error(line) else { return };
         let has_room = self.0.len() < MAX_DEVICES;
         match self.0.iter_mut().find(|(known, _)| known.device == error.device) {
-            // Keep the line about a permanent failure rather than a later one that may be transient.
+            // Keep the line about a persistent failure rather than a later one that may be transient.
             Some((known, last_ms)) if known.is_persistent && !error.is_persistent => *last_ms = at_ms,
             Some(known) => *known = (error, at_ms),
             None if has_room => self.0.push((error, at_ms)),
@@ -72,7 +72,7 @@ fn parse_disk_error(line: &str) -> Option<(DiskError, i64)> {
     ))
 }
 
-/// Returns the failing device in a kernel message, and whether the failure is permanent.
+/// Returns the failing device in a kernel message, and whether the failure is persistent.
 fn parse_failing_device(message: &str) -> Option<(&str, bool)> {
     let take_until = |text, end: fn(char) -> bool| str::split(text, end).next();
     // Page cache and block layer messages. Older kernels prefix them with the function name.
@@ -91,6 +91,7 @@ fn parse_failing_device(message: &str) -> Option<(&str, bool)> {
         return if text.starts_with("Remounting filesystem read-only") { Some((device, true)) } else { None };
     }
     if let Some((device, text)) = message.strip_prefix("XFS (").and_then(|rest| rest.split_once("): ")) {
+        // The kernel writes both `Shutting` and `shutting`.
         let is_persistent =
             text.contains("hutting down filesystem") || text.starts_with("Filesystem has been shut down");
         let error_prefixes =

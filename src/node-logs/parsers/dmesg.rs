@@ -8,7 +8,7 @@
 //! - From Talos 1.12 on, Talos's own out-of-memory controller kills whole cgroups before the kernel has to. It logs the
 //!   cgroup's path, which ends in the pod's UID. The next line has the PIDs, never a name. The
 //!   sandboxes of the machine's pods show which pod has the UID. An empty list of processes means that the cgroup had
-//!   no process left; a machine without memory writes two such pairs a second.
+//!   no process left; a machine that is out of memory logs two such pairs of lines a second.
 //!
 //! All other lines are ignored. The engine decides how many kills are too many.
 
@@ -102,6 +102,7 @@ impl OomKillCollector {
         let is_duplicate =
             self.group_kill_at_ms.is_some_and(in_window) && kills.back().is_some_and(|last| in_window(last.at_ms));
         if report.is_some() {
+            // Only a victim's newest report is kept.
             kills.iter_mut().for_each(|older| older.report = None);
         } else if is_duplicate {
             return;
@@ -183,13 +184,16 @@ pub fn reports_oom_kill(line: &str) -> bool {
     line.contains(OOM_KILL_MARKER) || line.contains(TALOS_VICTIMS_MARKER)
 }
 
+/// Returns at most [`MAX_KILLS`] kills: those of etcd first, then the newest.
 fn retain_newest(mut kills: Vec<OomKill>) -> impl Iterator<Item = OomKill> {
     kills.sort_by_key(|kill| (kill.process_name != ETCD, kill.age));
     kills.into_iter().take(MAX_KILLS)
 }
 
+/// Returns the name and the anonymous RSS in bytes of the process that the kernel killed.
 fn parse_kernel_kill(message: &str) -> Option<(String, u64)> {
     let (before, rest) = message.split_once(OOM_KILL_MARKER)?;
+    // Matches both `Out of memory` and `Memory cgroup out of memory`.
     if !before.contains("ut of memory") {
         return None;
     }

@@ -3,12 +3,12 @@
 use defib_formats::sanitize::sanitize_server_text;
 use serde_json::Value;
 
-use super::apiserver_exit_reason::{parse_fatal_error, parse_line};
+use super::apiserver_exit_reason::{parse_cri_line, parse_fatal_error};
 use super::apiserver_pod_errors::unquote_go_string;
 
 /// Returns the last fatal error in a log, with or without the container runtime's line prefix.
 pub fn find_fatal_error(log: &str) -> Option<String> {
-    let mut messages = log.lines().rev().map(|line| parse_line(line).map_or(line, |(_, message)| message));
+    let mut messages = log.lines().rev().map(|line| parse_cri_line(line).map_or(line, |(_, message)| message));
     messages.find_map(parse_message).map(|error| sanitize_server_text(&error))
 }
 

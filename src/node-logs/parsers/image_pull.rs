@@ -29,13 +29,13 @@ pub fn merge_runtime_log(kubelet_log: KubeletLog, runtime_log: &str, now_unix_ms
         return kubelet_log;
     };
     let pull_is_newer = kubelet_log.pod_start_failure.as_ref().is_none_or(|pod_error| pull.age < pod_error.age);
-    let in_backoff =
+    let has_newer_backoff =
         kubelet_log.apiserver_back_off.as_ref().is_some_and(|backoff| backoff.last_log_line_age < pull.age);
     let is_image_error = kubelet_log
         .pod_start_failure
         .as_ref()
         .is_some_and(|pod_error| pod_error.kind == PodStartFailureKind::ImageUnavailable);
-    if pull_is_newer && !pull.finished && !in_backoff {
+    if pull_is_newer && !pull.finished && !has_newer_backoff {
         let pod_error = PodStartFailure { kind: PodStartFailureKind::PullingImage, message: pull.image, age: pull.age };
         return KubeletLog { pod_start_failure: Some(pod_error), ..kubelet_log };
     }

@@ -24,6 +24,9 @@ const MAX_BACKOFF: Duration = Duration::from_secs(24 * 3600);
 /// How far in the future a line's timestamp may be.
 const MAX_CLOCK_SKEW_MS: i64 = 5_000;
 
+/// The mean length of a Gregorian year.
+const MEAN_YEAR_MS: i64 = 31_556_952_000;
+
 /// A kubelet logs this once, when it begins to manage pods.
 const KUBELET_START_MESSAGE: &str = "Starting kubelet main sync loop";
 
@@ -122,7 +125,7 @@ impl KubeletLogLine {
             });
         }
         let at_ms = parse_header_time(line, now_unix_ms)?;
-        // After the header the message is in quotes. Only the kubelet writes here.
+        // Only the kubelet controls the start of the message, so text that it quotes later cannot fake a restart.
         let (_, message) = line.split_once("] ")?;
         let is_kubelet_start =
             message.strip_prefix('"').is_some_and(|message| message.starts_with(KUBELET_START_MESSAGE));
@@ -198,7 +201,7 @@ fn parse_header_time(line: &str, now_unix_ms: i64) -> Option<i64> {
         return None;
     }
     let in_day_ms = ((hour * 60 + minute) * 60 + second) * 1000 + hundredths * 10 + thousandth;
-    let year = 1970 + now_unix_ms.div_euclid(31_556_952_000);
+    let year = 1970 + now_unix_ms.div_euclid(MEAN_YEAR_MS);
     let time_in_year = |year| days_since_epoch(year, month, day).saturating_mul(86_400_000).saturating_add(in_day_ms);
     (year - 1..=year + 1).map(time_in_year).min_by_key(|at_ms| at_ms.abs_diff(now_unix_ms))
 }
