@@ -89,7 +89,7 @@ pub(super) fn parse_cluster(
         .get("snapshots")
         .and_then(|node| snapshots::parse_snapshot_schedule(reader, node, base_dir, map.get("etcd").is_some()));
     let ports = parse_ports(reader, &map);
-    let etcd_credential = parse_credential(reader, &map, "etcd", base_dir);
+    let etcd_credential = parse_pem_credential(reader, &map, "etcd", base_dir);
     let parsed = ParsedCluster {
         name_position: if name.is_some() { name_node.map(|node| node.position) } else { None },
         vip_position,
@@ -302,7 +302,12 @@ fn parse_kubernetes(reader: &YamlReader<'_>, map: &YamlMap<'_>, base_dir: &Path)
     Some(KubernetesCredential::Kubeconfig(KubeconfigUser { kubeconfig_file: kubeconfig?, context }))
 }
 
-fn parse_credential(reader: &YamlReader<'_>, map: &YamlMap<'_>, key: &str, base_dir: &Path) -> Option<PemFilePaths> {
+fn parse_pem_credential(
+    reader: &YamlReader<'_>,
+    map: &YamlMap<'_>,
+    key: &str,
+    base_dir: &Path,
+) -> Option<PemFilePaths> {
     parse_pem_paths(
         reader,
         &reader.read_map(map.get(key)?, "a credential", &key_names(key_definitions::PEM_CREDENTIAL_KEYS))?,

@@ -15,7 +15,7 @@ const MAX_CHANGES_LISTED: usize = 40;
 /// The maximum number of characters shown of a value.
 const MAX_VALUE_CHARS: usize = 60;
 
-/// Returns one line per difference: `clusters.prod.arm: not set → [restart-kubelet]`.
+/// Returns one line per difference, such as `clusters.prod.vip: not set → 192.0.2.100`.
 pub fn describe_config_changes(old: &Config, new: &Config) -> Vec<String> {
     let tree = |config: &Config| yaml::parse_yaml(&YamlReader::new(&config.file, &config.source_text));
     let mut lines = Vec::new();
@@ -208,6 +208,7 @@ mod tests {
         assert!(check_reloadable(&old, &parse_config(&OLD_YAML.replace("observe", "act"))).is_ok());
     }
 
+    /// `arm` lists the allowed playbooks.
     #[test]
     fn allowed_playbooks_do_not_affect_probes() {
         let cluster_with = |lines: &str| {

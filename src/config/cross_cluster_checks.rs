@@ -1,8 +1,8 @@
 //! Checks across clusters: which cluster a machine belongs to, and where API fallbacks (`lifeline`) forward to.
 //!
 //! A machine is identified by its IP address and Talos port, a VIP by its address and port. A machine in two clusters
-//! would have two action budgets, and the playbooks of both could act on it. Clusters with different ports may share an
-//! address, such as that of a load balancer or a port-forwarding router. See also `warnings`.
+//! would have two sets of rate limits, and the playbooks of both could act on it. Clusters with different ports may
+//! share an address, such as that of a load balancer or a port-forwarding router. See also `warnings`.
 //!
 //! An *API fallback* is defib's own TCP proxy to a ready API server, or a kubeconfig that defib writes for clients.
 

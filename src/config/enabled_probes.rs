@@ -10,6 +10,7 @@ impl ClusterConfig {
     pub fn enabled_probes(&self) -> impl Iterator<Item = &'static ProbeSpec> {
         self.applicable_probes().filter(|spec| match spec.scope {
             ProbeScope::Vip => self.vip.is_some() && self.meets_probe_prerequisite(spec.config_prerequisite),
+            // Network checks belong to no cluster.
             ProbeScope::DefibNetwork => false,
             ProbeScope::Node | ProbeScope::AllNodesOnHypervisorHost | ProbeScope::Cluster => {
                 self.meets_probe_prerequisite(spec.config_prerequisite)
@@ -28,8 +29,9 @@ impl ClusterConfig {
     /// Returns the probe kinds whose server exists in this cluster, at an address that defib knows.
     fn applicable_probes(&self) -> impl Iterator<Item = &'static ProbeSpec> {
         let topology = self.topology();
-        // This probe connects to the node's own address.
+        // The certificate probe needs a node's own address, which is unknown if only a kubeconfig's server is known.
         let lacks_address = |kind| kind == ProbeKind::Certificates && self.is_endpoint_only();
+        // `None` asks whether any node has the probed server.
         PROBES.iter().filter(move |spec| topology.has_probe_target(None, spec.kind) && !lacks_address(spec.kind))
     }
 
@@ -40,8 +42,8 @@ impl ClusterConfig {
     }
 
     /// Whether the configuration has what a probe needs.
-    pub fn meets_probe_prerequisite(&self, requirement: ProbeConfigPrerequisite) -> bool {
-        match requirement {
+    pub fn meets_probe_prerequisite(&self, prerequisite: ProbeConfigPrerequisite) -> bool {
+        match prerequisite {
             ProbeConfigPrerequisite::NoCredentialNeeded | ProbeConfigPrerequisite::DefibDaemonRunning => true,
             ProbeConfigPrerequisite::AnyCredential => {
                 self.kubernetes_credential.is_some()

@@ -371,7 +371,7 @@ pub(super) const MAINTENANCE_WINDOW_KEYS: &[ConfigKeySpec] = &[
     ),
     required(
         "hold",
-        Keyword(|| maintenance_windows::BLOCKED_ACTION_CLASS_KEYWORDS.map(|(keyword, _)| keyword).to_vec()),
+        Keyword(|| maintenance_windows::BLOCKED_RISK_LEVEL_KEYWORDS.map(|(keyword, _)| keyword).to_vec()),
         "the actions to block, either `everything` or `disruptive` (reboots only)",
     ),
 ];

@@ -19,7 +19,7 @@ use super::time_zone::{self, TimeZoneOffsets};
 pub(super) const MAX_MAINTENANCE_WINDOWS: usize = 16;
 pub(super) const WEEKDAY_NAMES: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
 /// The values of `hold`, each with the lowest risk level that it blocks.
-pub(super) const BLOCKED_ACTION_CLASS_KEYWORDS: [(&str, ActionRiskLevel); 2] =
+pub(super) const BLOCKED_RISK_LEVEL_KEYWORDS: [(&str, ActionRiskLevel); 2] =
     [("everything", ActionRiskLevel::AffectsOneService), ("disruptive", ActionRiskLevel::InterruptsMachine)];
 const MINUTES_PER_DAY: u16 = 24 * 60;
 /// The largest UTC offset in use.
@@ -37,7 +37,7 @@ fn parse_window(reader: &YamlReader<'_>, node: &YamlNode) -> Option<MaintenanceW
     let daily_window = parse_time_range(reader, &map);
     let min_blocked_risk = reader
         .required_value(&map, "hold")
-        .and_then(|node| parse_keyword(reader, node, "hold", &BLOCKED_ACTION_CLASS_KEYWORDS));
+        .and_then(|node| parse_keyword(reader, node, "hold", &BLOCKED_RISK_LEVEL_KEYWORDS));
     let start_weekdays = start_weekdays?;
     let daily_window = daily_window?;
     let day_names: Vec<&str> =
@@ -50,7 +50,7 @@ fn parse_window(reader: &YamlReader<'_>, node: &YamlNode) -> Option<MaintenanceW
     })
 }
 
-/// Parses a window that applies every day.
+/// Parses a notification receiver's quiet hours, which reuse the type of a maintenance window and apply every day.
 pub(super) fn parse_quiet_hours(reader: &YamlReader<'_>, node: &YamlNode) -> Option<MaintenanceWindow> {
     parse_time_range(reader, &reader.read_map(node, "quiet", &key_names(key_definitions::QUIET_HOURS_KEYS))?)
 }

@@ -108,8 +108,8 @@ pub struct NotificationReceiverConfig {
 }
 
 impl NotificationReceiverConfig {
-    /// Returns the receiver for use in a rehearsal, or `None` if it is only for real clusters. A rehearsal is not
-    /// reachable through the dashboard's reverse proxy.
+    /// Returns the receiver for a simulated outage (`defib rehearse`), or `None` if it is only for real clusters. It
+    /// gets no acknowledge link, because the dashboard's reverse proxy does not lead to the simulation.
     pub fn for_rehearsal(&self) -> Option<NotificationReceiverConfig> {
         if matches!(self.kind, NotificationReceiverKind::Alertmanager | NotificationReceiverKind::Heartbeat) {
             return None;

@@ -37,7 +37,7 @@ pub fn load_config(file: &Path) -> Result<Config, YamlErrors> {
     UnvalidatedConfig::new(file, &read_config_text(file)?).into_validated()
 }
 
-/// Like [`load_config`], but `clusters` is optional: a rehearsal only needs the notification receivers.
+/// Like [`load_config`], but `clusters` is optional: `defib rehearse` only needs the notification receivers.
 ///
 /// # Errors
 /// All other errors.
@@ -65,7 +65,8 @@ pub fn load_config_lenient(file: &Path) -> Option<Config> {
     if parsed.config.is_some() {
         return parsed.config;
     }
-    let error_line = parsed.into_validated().err()?.0.first()?.line;
+    let YamlErrors(errors) = parsed.into_validated().err()?;
+    let error_line = errors.first()?.line;
     let is_key = |line: &str| line.starts_with(|first: char| first.is_alphanumeric());
     let lines_through_error: Vec<&str> = text.split_inclusive('\n').take(error_line).collect();
     let broken_entry_start = lines_through_error.iter().rposition(|line| is_key(line))?;
@@ -119,6 +120,7 @@ impl<'a> UnvalidatedConfig<'a> {
     }
 }
 
+/// Whether the file must have the key `clusters`.
 #[derive(Clone, Copy)]
 enum ClustersKey {
     Required,
@@ -147,7 +149,7 @@ fn parse_document(
     let global_thresholds = parse_global_thresholds(reader, &map);
     let disruption_limits = map
         .get("disruptive")
-        .map_or_else(DisruptiveRepairLimits::default, |node| parse_disruptive_limits(reader, node));
+        .map_or_else(DisruptiveRepairLimits::default, |node| parse_disruption_limits(reader, node));
     let notification_receivers = map.get("notify").map_or_else(Vec::new, |node| {
         notify::parse_notification_receivers(reader, node, base_dir, dashboard_host_names.first())
     });
@@ -228,7 +230,7 @@ fn parse_mode(reader: &YamlReader<'_>, map: &YamlMap<'_>) -> Option<OperatingMod
 }
 
 /// Parses the reboot limits. Missing keys get their defaults.
-fn parse_disruptive_limits(reader: &YamlReader<'_>, node: &YamlNode) -> DisruptiveRepairLimits {
+fn parse_disruption_limits(reader: &YamlReader<'_>, node: &YamlNode) -> DisruptiveRepairLimits {
     let defaults = DisruptiveRepairLimits::default();
     let Some(map) = reader.read_map(node, "disruptive", &key_names(key_definitions::DISRUPTION_LIMIT_KEYS)) else {
         return defaults;

@@ -75,8 +75,7 @@ const MAX_FILE_BYTES: u64 = 256 * 1024;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum PlaybookOrigin {
-    /// Built into this binary or read from a file.
-    Current,
+    BuiltinOrFile,
     /// Saved with a recorded outage. It was accepted then, so stricter lints do not apply.
     Recording,
 }
@@ -108,14 +107,14 @@ fn is_builtin(playbook: &Playbook) -> bool {
 /// same name. Reads files that end in `.yaml` or `.yml`, case-insensitively, and do not begin with a dot. See
 /// [`skipped_playbook_files_warning`] for the others.
 ///
-/// The result is in evaluation order: the less disruptive class first; within a class, those for an outage; then those
+/// The result is in evaluation order: the lowest risk level first; within a level, those for an outage; then those
 /// for the lowest layer. Read-only playbooks come last. Ties keep the order of the built-in playbooks, followed by the
 /// directory's other playbooks by file name.
 ///
 /// # Errors
 /// All errors within and between the files. At most 64 files of 256 KiB each are allowed.
 pub fn load_playbooks(builtin: &[(&str, &str)], dir: Option<&Path>) -> Result<Vec<Playbook>, YamlErrors> {
-    load_with_dir(builtin, PlaybookOrigin::Current, dir)
+    load_with_dir(builtin, PlaybookOrigin::BuiltinOrFile, dir)
 }
 
 /// Like [`load_playbooks`], with the playbooks of a recording instead of the built-in ones. They were in effect when
@@ -158,7 +157,7 @@ pub fn load_playbooks_with_source(
             all_files.push((*path).to_owned());
         }
     }
-    parse_sources(builtin, PlaybookOrigin::Current, &all_files)
+    parse_sources(builtin, PlaybookOrigin::BuiltinOrFile, &all_files)
 }
 
 fn parse_sources(
@@ -177,7 +176,7 @@ fn parse_sources(
     let mut custom_files: BTreeMap<String, PathBuf> = BTreeMap::new();
     for file in files {
         let parsed = yaml::read_text_file(file, MAX_FILE_BYTES)
-            .and_then(|text| parse::parse_playbook_with_source(file, &text, PlaybookOrigin::Current));
+            .and_then(|text| parse::parse_playbook_with_source(file, &text, PlaybookOrigin::BuiltinOrFile));
         let source = match parsed {
             Ok(source) => source,
             Err(errors) => {

@@ -1,4 +1,8 @@
-//! Valid, invalid and random configurations. `arm` lists the allowed playbooks, and `lifeline` is the API fallback.
+//! Valid, invalid and random configurations.
+//!
+//! The less obvious keys: `arm` lists the allowed playbooks, `lifeline` is the API fallback, `canaries` are network
+//! check addresses, `hold` selects the actions that a maintenance window blocks, and `seen-url-file` names the ntfy
+//! topic for acknowledgements.
 
 use std::path::Path;
 

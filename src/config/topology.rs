@@ -52,6 +52,7 @@ impl ClusterConfig {
         self.known_datastore().unwrap_or_default() == Datastore::Etcd
     }
 
+    /// Returns the configured datastore or the one that other keys imply; `None` if nothing indicates one.
     fn known_datastore(&self) -> Option<Datastore> {
         if self.datastore == Some(Datastore::Sql) {
             return self.datastore;

@@ -85,6 +85,7 @@ mod tests {
         for (node, lines, server) in [
             (1, "ports: { talos: 50001 }", "192.0.2.1:6443"),
             (2, "vip: \"[::ffff:c000:201]:6443\"", "192.0.2.1:6443"),
+            // The node has the address of the other cluster's VIP. `arm: []` allows no playbook and is only a filler.
             (100, "arm: []", "192.0.2.100:6443"),
         ] {
             let messages = warnings(node, lines);

@@ -42,18 +42,18 @@ pub(super) const DEFAULT_VETO_WINDOW: Duration = Duration::from_secs(60);
 const MAX_VETO_WINDOW: Duration = Duration::from_secs(60 * 60);
 pub(super) const MAX_STEPS: usize = 16;
 pub(super) const MAX_FINDINGS_TO_VERIFY: usize = 8;
-pub(super) const MAX_OPT_IN_SAFETY_CHECKS: usize = 32;
+pub(super) const MAX_REQUIREMENTS: usize = 32;
 
 /// Parses and validates one playbook. `file` is only used in error messages.
 ///
 /// # Errors
 /// All errors, in file order.
 pub fn parse_playbook(file: &Path, text: &str) -> Result<Playbook, YamlErrors> {
-    parse_playbook_with_source(file, text, PlaybookOrigin::Current).map(|source| source.playbook)
+    parse_playbook_with_source(file, text, PlaybookOrigin::BuiltinOrFile).map(|source| source.playbook)
 }
 
-/// Like [`parse_playbook`], with the source positions that the cross-playbook lint needs. The timing values are
-/// linted only for `PlaybookOrigin::Current`, not for a playbook that is replayed from a recording.
+/// Like [`parse_playbook`], with the source positions that the cross-playbook lint needs. The timing values of a
+/// playbook from a recording are not linted.
 pub(super) fn parse_playbook_with_source(
     file: &Path,
     text: &str,
@@ -141,7 +141,7 @@ fn parse_document(
     let on_failure_node = map.get("on-failure");
     let next_playbook_on_failure =
         on_failure_node.and_then(|node| reader.read_name(node, "on-failure")).filter(|name| name != ON_FAILURE_NOTIFY);
-    if origin == PlaybookOrigin::Current
+    if origin == PlaybookOrigin::BuiltinOrFile
         && let Some((verification, within_position)) = &verification
     {
         if let Some((limits, cooldown_position)) = &limits
@@ -163,10 +163,10 @@ fn parse_document(
         name: name?,
         trigger: trigger?,
         required_checks,
-        limits: limits?.0,
+        limits: limits.map(|(limits, _)| limits)?,
         announcement_lead_time,
         steps,
-        verification: verification?.0,
+        verification: verification.map(|(verification, _)| verification)?,
         next_playbook_on_failure,
         test_evidence: PlaybookTestEvidence::default(),
         source_yaml: String::new(),
@@ -294,7 +294,7 @@ fn parse_trigger(reader: &YamlReader<'_>, node: &YamlNode) -> Option<PlaybookTri
     let map = reader.read_map(node, "when", &["finding", "for"])?;
     let finding = reader.required_value(&map, "finding").and_then(|node| parse_finding(reader, node, "finding"));
     let open_for = required_duration(reader, &map, "for");
-    Some(PlaybookTrigger { rule: finding?, min_finding_open_duration: open_for?.0 })
+    Some(PlaybookTrigger { rule: finding?, min_finding_open_duration: open_for? })
 }
 
 /// Parses one finding or a list of findings. Empty if none could be parsed.
@@ -317,10 +317,10 @@ fn parse_finding(reader: &YamlReader<'_>, node: &YamlNode, key: &str) -> Option<
 
 fn parse_requirements(reader: &YamlReader<'_>, node: &YamlNode) -> Vec<RequiredCheck> {
     let items = reader.read_list(node, "require").unwrap_or_default();
-    if items.len() > MAX_OPT_IN_SAFETY_CHECKS {
+    if items.len() > MAX_REQUIREMENTS {
         reader.report_error(
             node.position,
-            format!("too many requirements ({}, maximum {MAX_OPT_IN_SAFETY_CHECKS})", items.len()),
+            format!("too many requirements ({}, maximum {MAX_REQUIREMENTS})", items.len()),
         );
         return Vec::new();
     }
@@ -394,7 +394,7 @@ fn parse_limits(reader: &YamlReader<'_>, node: &YamlNode) -> Option<(PlaybookLim
     };
     let per_node = limit("per-node");
     let per_cluster = limit("per-cluster");
-    let cooldown = required_duration(reader, &map, "cooldown");
+    let cooldown = duration_and_position(reader, &map, "cooldown");
     let (per_node, position) = per_node?;
     let (per_cluster, _) = per_cluster?;
     if let Some(message) = limits_error(&per_node, &per_cluster) {
@@ -473,7 +473,7 @@ fn parse_step(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Action> {
         }
         (ActionSyntax::WithTimeout(build_action), Some(args)) => {
             let map = reader.read_map(args, spec.name, &["deadline"])?;
-            Some(build_action(required_duration(reader, &map, "deadline")?.0))
+            Some(build_action(required_duration(reader, &map, "deadline")?))
         }
         (ActionSyntax::WithParameter(param), None) => {
             reader.report_error(position, format!("action `{name}` requires `{{ {}: …, deadline: … }}`", param.key));
@@ -492,7 +492,7 @@ fn parse_step(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Action> {
                 )
             });
             let deadline = required_duration(reader, &map, "deadline");
-            (param.build_action)(keyword?, deadline?.0)
+            (param.build_action)(keyword?, deadline?)
         }
     }
 }
@@ -501,7 +501,7 @@ fn parse_step(reader: &YamlReader<'_>, node: &YamlNode) -> Option<Action> {
 fn parse_verification(reader: &YamlReader<'_>, node: &YamlNode) -> Option<(Verification, SourcePosition)> {
     let map = reader.read_map(node, "verify", &["cleared", "within", "steady-for"])?;
     let cleared = reader.required_value(&map, "cleared").map(|node| parse_rules_to_clear(reader, node));
-    let within = required_duration(reader, &map, "within");
+    let within = duration_and_position(reader, &map, "within");
     let steady_for = required_duration(reader, &map, "steady-for");
     if let Some((within, position)) = within
         && within < MIN_VERIFY_TIMEOUT
@@ -512,13 +512,14 @@ fn parse_verification(reader: &YamlReader<'_>, node: &YamlNode) -> Option<(Verif
         );
     }
     let (within, position) = within?;
-    Some((
-        Verification { rules_to_clear: cleared?, clear_timeout: within, stay_clear_duration: steady_for?.0 },
-        position,
-    ))
+    Some((Verification { rules_to_clear: cleared?, clear_timeout: within, stay_clear_duration: steady_for? }, position))
 }
 
-fn required_duration(reader: &YamlReader<'_>, map: &YamlMap<'_>, key: &str) -> Option<(Duration, SourcePosition)> {
+fn required_duration(reader: &YamlReader<'_>, map: &YamlMap<'_>, key: &str) -> Option<Duration> {
+    duration_and_position(reader, map, key).map(|(duration, _)| duration)
+}
+
+fn duration_and_position(reader: &YamlReader<'_>, map: &YamlMap<'_>, key: &str) -> Option<(Duration, SourcePosition)> {
     let node = reader.required_value(map, key)?;
     Some((reader.read_duration(node, key)?, node.position))
 }

@@ -12,14 +12,15 @@ use defib_formats::yaml::{CONFIG_NAME_PATTERN, DURATION_PATTERN, RATE_LIMIT_PATT
 use serde_json::{Value, json};
 
 use super::parse::{
-    DEFAULT_VETO_WINDOW, DEPRECATED_KEY_AND_REPLACEMENT, MAX_FINDINGS_TO_VERIFY, MAX_OPT_IN_SAFETY_CHECKS, MAX_STEPS,
+    DEFAULT_VETO_WINDOW, DEPRECATED_KEY_AND_REPLACEMENT, MAX_FINDINGS_TO_VERIFY, MAX_REQUIREMENTS, MAX_STEPS,
     PLAYBOOK_KEYS,
 };
 
 /// The schema, as JSON Schema 2020-12.
 pub fn playbook_schema() -> Value {
     let findings: Vec<&str> = diagnosis::ALL_RULES.iter().map(|rule| rule.name).collect();
-    let requirements: Vec<Value> = OPT_IN_SAFETY_CHECKS.iter().map(|check| safety_check_schema(check)).collect();
+    let requirements: Vec<Value> = OPT_IN_SAFETY_CHECKS.iter().map(|check| requirement_schema(check)).collect();
+    let (deprecated_key, _) = DEPRECATED_KEY_AND_REPLACEMENT;
     let required: Vec<&str> = PLAYBOOK_KEYS
         .into_iter()
         .filter(|key| !["require", "limits", "veto", "verify", "on-failure"].contains(key))
@@ -50,7 +51,7 @@ pub fn playbook_schema() -> Value {
             "require": {
                 "description": "checks that must pass in addition to the built-in safety checks",
                 "type": "array",
-                "maxItems": MAX_OPT_IN_SAFETY_CHECKS,
+                "maxItems": MAX_REQUIREMENTS,
                 "items": { "anyOf": requirements },
             },
             "limits": limits_schema(),
@@ -74,7 +75,7 @@ pub fn playbook_schema() -> Value {
                 "$ref": "#/$defs/name",
                 "description": "the playbook to escalate to if verification fails, or notify",
             },
-            (DEPRECATED_KEY_AND_REPLACEMENT.0): {
+            (deprecated_key): {
                 "$ref": "#/$defs/name",
                 "deprecated": true,
                 "description": "deprecated alias for on-failure",
@@ -130,7 +131,7 @@ fn string_schema(pattern: &str, description: &str) -> Value {
     json!({ "type": "string", "pattern": pattern, "description": description })
 }
 
-fn safety_check_schema(check: &SafetyCheck) -> Value {
+fn requirement_schema(check: &SafetyCheck) -> Value {
     if check.takes_duration_argument {
         single_key_schema(check.name, check.description, &json!({ "$ref": "#/$defs/duration" }))
     } else {

@@ -11,7 +11,7 @@ use defib_engine::safety::playbook_test_evidence::PlaybookTestEvidence;
 use super::builtin_playbook_yaml;
 use super::parse::DEPRECATED_KEY_AND_REPLACEMENT;
 
-/// The test lab runs real etcd, kubelets and API servers.
+/// The test lab runs real etcd, kubelets and API servers. A `drill` test reproduces a whole outage there.
 const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
     (
         "restart-kubelet",

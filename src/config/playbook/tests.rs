@@ -210,7 +210,7 @@ fn errors_between(first_edits: &[(&str, &str)], second_edits: &[(&str, &str)]) -
 
 #[test]
 fn erasing_playbooks_neither_escalate_nor_conflict() {
-    let erasing_yaml = BUILTIN_PLAYBOOKS.iter().find(|(name, _)| *name == "replace-removed-member").unwrap().1;
+    let erasing_yaml = builtin_playbook_yaml("replace-removed-member").unwrap();
     let renamed = erasing_yaml.replace("name: replace-removed-member", "name: mine");
     let reboot = renamed.replace("replace-member: { deadline: 15m }", "reboot-node: { mode: default, deadline: 60s }");
     let try_load =
@@ -340,14 +340,10 @@ proptest! {
 #[test]
 fn builtin_playbooks_are_ordered_but_recorded_ones_may_conflict() {
     let playbooks = load_playbooks(BUILTIN_PLAYBOOKS, None).unwrap();
-    assert_eq!(
-        cross_playbook_lint::lint_across_playbooks(
-            &load_playbooks_with_source(BUILTIN_PLAYBOOKS, &[]).unwrap(),
-            true,
-            |_| false
-        ),
-        []
-    );
+    let sources = load_playbooks_with_source(BUILTIN_PLAYBOOKS, &[]).unwrap();
+    let all_parsed = true;
+    let is_exempt_from_conflict_check = |_: &PlaybookWithSource| false;
+    assert_eq!(cross_playbook_lint::lint_across_playbooks(&sources, all_parsed, is_exempt_from_conflict_check), []);
     assert!(playbooks.iter().all(|playbook| find_superseding_playbook(&playbooks, playbook).is_none()));
     let custom = with_replaced("name: restart-kubelet", "name: mine");
     assert!(
