@@ -31,7 +31,7 @@ pub(crate) fn clock_reading_at(at: MonotonicTime) -> ClockReading {
     ClockReading { monotonic: at, wall: START_TIME.later_by(at.duration_since(MonotonicTime(0))) }
 }
 
-/// Creates the environment and a fresh engine with the shipped playbooks.
+/// Creates the environment and a fresh engine with the built-in playbooks.
 pub(crate) fn new_environment_and_engine() -> Result<(BenchEnvironment, FleetEngine), defib_formats::yaml::YamlErrors> {
     let settings = settings(
         CLUSTER_COUNT,

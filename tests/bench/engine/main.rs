@@ -1,6 +1,6 @@
 //! Times the engine alone: 500 healthy clusters of three nodes, each probed at the regular intervals, in virtual time.
 //!
-//! The observations come from the model (`defib_simulator`) and are generated outside the timed sections. Measured in
+//! The observations come from `defib_simulator` and are generated outside the timed sections. Measured in
 //! real time: ingesting one observation, evaluating a cluster, and finding that no cluster is due, which is the most
 //! common case. Whether a poll will evaluate is determined before its timer starts. There are no probes, sockets or
 //! journal. Prints one JSON object, which `defib-bench` reads. Allocations are counted separately by

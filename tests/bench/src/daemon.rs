@@ -43,7 +43,7 @@ pub(crate) fn defib_binary() -> Result<PathBuf, BenchError> {
     path.canonicalize().map_err(BenchError::wrap_io_error(path))
 }
 
-/// Writes a configuration in mode observe, without Talos credentials.
+/// Writes a configuration in mode `observe`, without Talos credentials. `canaries` are network check addresses.
 pub(crate) fn write_config_without_talos(layout: &LabLayout) -> Result<PathBuf, BenchError> {
     let nodes: String = LabNode::CONTROL_PLANES
         .iter()
@@ -100,7 +100,7 @@ impl DaemonProcess {
         match self.child.try_wait() {
             Ok(Some(status)) => Err(BenchError::Process {
                 program: "defib run".to_owned(),
-                problem: format!("ended by itself: {status}"),
+                problem: format!("exited unexpectedly: {status}"),
             }),
             _ => Ok(()),
         }
@@ -114,7 +114,7 @@ impl Drop for DaemonProcess {
             let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
         }
         let exited = || Ok(self.child.try_wait().ok().flatten());
-        if poll_until("defib's end", EXIT_DEADLINE, POLL_INTERVAL, exited).is_err() {
+        if poll_until("defib to exit", EXIT_DEADLINE, POLL_INTERVAL, exited).is_err() {
             let _ = self.child.kill();
             let _ = self.child.wait();
         }
@@ -208,11 +208,15 @@ impl FindingReader {
     /// Returns the open findings that an injected fault can raise. Excludes findings about the machine that runs the
     /// benchmark.
     pub(crate) fn open_findings_from_injected_faults(&self) -> Vec<String> {
-        let is_outage = |name: &str| {
+        let is_fault_symptom = |name: &str| {
             ["etcd-member-", "etcd-no-leader", "etcd-quorum-lost", "apiserver-", "vip-", "machine-unreachable"]
                 .iter()
                 .any(|prefix| name.starts_with(prefix) && name != "apiserver-slow")
         };
-        self.open.iter().filter(|(name, _)| is_outage(name)).map(|(name, scope)| format!("{name} {scope}")).collect()
+        self.open
+            .iter()
+            .filter(|(name, _)| is_fault_symptom(name))
+            .map(|(name, scope)| format!("{name} {scope}"))
+            .collect()
     }
 }

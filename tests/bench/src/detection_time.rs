@@ -3,7 +3,7 @@
 //!
 //! A round injects one fault or two unrelated ones, waits for the findings, heals the faults, waits until nothing is
 //! open, and then sleeps a random fraction of a second so that faults fall anywhere between two probes. A finding that
-//! does not appear within [`DETECTION_DEADLINE`] counts as that time. Recovery is covered by the drills.
+//! does not appear within [`DETECTION_DEADLINE`] counts as that time. Recovery time is not measured.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -131,7 +131,7 @@ struct DetectionSeries {
     missed: usize,
 }
 
-/// The kinds of fault, each of which can be measured alone.
+/// The values of `--fault`. `silence` freezes a process, and `cut-off` freezes and disconnects a whole node.
 pub(crate) const FAULT_KINDS: [&str; 4] = ["etcd-death", "apiserver-death", "silence", "cut-off"];
 
 /// Measures all of [`FAULT_KINDS`], or one, with `rounds` samples each. Reports progress to `progress`.
@@ -189,7 +189,7 @@ fn measure_on(
                 }
             }
             "silence" => {
-                progress(&format!("{rounds} silences of an etcd, and of another node's API server"));
+                progress(&format!("freezing an etcd member and another node's API server, {rounds} times"));
                 for round in 0..rounds {
                     bench.run_round(&[
                         InjectedFault::EtcdHang(node(round)),
@@ -198,7 +198,7 @@ fn measure_on(
                 }
             }
             _ => {
-                progress(&format!("{rounds} machines frozen and cut off"));
+                progress(&format!("freezing and disconnecting a node, {rounds} times"));
                 for round in 0..rounds {
                     bench.run_round(&[InjectedFault::FreezeAndDisconnect([LabNode::Cp1, LabNode::Cp2][round % 2])])?;
                 }
@@ -292,8 +292,8 @@ impl DetectionBench<'_> {
         self.await_findings_cleared()
     }
 
-    /// Waits until no finding that a fault may have raised is open. A recurring finding stays open for half an hour, so
-    /// defib is replaced by a new process then.
+    /// Waits until no finding that a fault may have raised is open. A flapping finding stays open for half an hour, so
+    /// defib is restarted with an empty journal in that case.
     fn await_findings_cleared(&mut self) -> Result<(), BenchError> {
         let mut open = Vec::new();
         let clear = poll_until("every finding to be cleared", CLEAR_DEADLINE, POLL_INTERVAL, || {
@@ -305,7 +305,7 @@ impl DetectionBench<'_> {
         });
         clear.map_err(|error| match error {
             BenchError::Timeout { awaited_condition, wait_duration } => BenchError::Timeout {
-                awaited_condition: format!("{awaited_condition}; open are {}", open.join(", ")),
+                awaited_condition: format!("{awaited_condition}; still open: {}", open.join(", ")),
                 wait_duration,
             },
             error => error,
@@ -324,13 +324,11 @@ impl DetectionBench<'_> {
         let kill_goal = Some(MeasurementGoal::P99AtMost(500.0));
         let hang_goal = Some(MeasurementGoal::P99AtMost(3_000.0));
         let definitions: [(&str, Option<MeasurementGoal>, FaultFilter); 6] = [
-            ("death of an etcd -> finding", kill_goal, |fault| matches!(fault, InjectedFault::EtcdKill(_))),
-            ("death of an API server -> finding", kill_goal, |fault| matches!(fault, InjectedFault::ApiserverKill(_))),
-            ("silence of an etcd -> finding", hang_goal, |fault| matches!(fault, InjectedFault::EtcdHang(_))),
-            ("silence of an API server -> finding", hang_goal, |fault| {
-                matches!(fault, InjectedFault::ApiserverHang(_))
-            }),
-            ("machine frozen and cut off -> finding", hang_goal, |fault| {
+            ("etcd member killed -> finding", kill_goal, |fault| matches!(fault, InjectedFault::EtcdKill(_))),
+            ("API server killed -> finding", kill_goal, |fault| matches!(fault, InjectedFault::ApiserverKill(_))),
+            ("etcd member frozen -> finding", hang_goal, |fault| matches!(fault, InjectedFault::EtcdHang(_))),
+            ("API server frozen -> finding", hang_goal, |fault| matches!(fault, InjectedFault::ApiserverHang(_))),
+            ("node frozen and disconnected -> finding", hang_goal, |fault| {
                 matches!(fault, InjectedFault::FreezeAndDisconnect(_))
             }),
             ("VIP lost -> finding", hang_goal, |fault| *fault == InjectedFault::VipLoss),

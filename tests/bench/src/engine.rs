@@ -66,7 +66,7 @@ impl AllocationCounts {
         let percent = 100.0 * self.allocating_observations as f64 / self.observations.max(1) as f64;
         let mean_allocations = self.allocations as f64 / self.allocating_observations.max(1) as f64;
         Measurement::from_samples(name, "%", vec![percent], goal).with_note(format!(
-            "{} of {}; each of those {mean_allocations:.0} times",
+            "{} of {}, with {mean_allocations:.0} allocations each",
             self.allocating_observations, self.observations
         ))
     }
@@ -74,7 +74,7 @@ impl AllocationCounts {
 
 /// Runs both binaries in turn. Each takes at most about twenty seconds of one core.
 pub(crate) fn measure_engine(progress: fn(&str)) -> Result<Vec<Measurement>, BenchError> {
-    progress("lets the engine judge 500 modelled clusters");
+    progress("timing the engine with 500 simulated clusters");
     let TimingReport {
         clusters,
         observations,
@@ -85,15 +85,15 @@ pub(crate) fn measure_engine(progress: fn(&str)) -> Result<Vec<Measurement>, Ben
         idle_poll_ns,
         cpu_percent,
     } = run_and_parse(TIMING_BINARY)?;
-    progress("counts what that takes from the allocator");
+    progress("counting the engine's allocations");
     let AllocationReport { heap_bytes, observations_without_output } = run_and_parse(ALLOCATION_BINARY)?;
-    let sampling_note = "means of a virtual second";
+    let sampling_note = "one mean per virtual second";
     Ok(vec![
-        Measurement::from_samples("engine: an observation folded in", "ns", ingest_ns, None)
+        Measurement::from_samples("engine: ingest one observation", "ns", ingest_ns, None)
             .with_note(format!("{observations} observations; {sampling_note}")),
-        Measurement::from_samples("engine: a cluster judged again", "ns", evaluate_ns, None)
-            .with_note(format!("{evaluations} times; {sampling_note}")),
-        Measurement::from_samples("engine: a poll with no cluster due", "ns", idle_poll_ns, None)
+        Measurement::from_samples("engine: evaluate one cluster", "ns", evaluate_ns, None)
+            .with_note(format!("{evaluations} evaluations; {sampling_note}")),
+        Measurement::from_samples("engine: idle poll", "ns", idle_poll_ns, None)
             .with_note(format!("{idle_poll_count} polls; {sampling_note}")),
         Measurement::from_samples(
             format!("engine: {clusters} clusters"),
@@ -109,13 +109,11 @@ pub(crate) fn measure_engine(progress: fn(&str)) -> Result<Vec<Measurement>, Ben
         ),
         observations_without_output
             .unchanged
-            .to_measurement("engine: seen again, the same: that allocate", Some(MeasurementGoal::MedianAtMost(0.0))),
-        observations_without_output
-            .stored
-            .to_measurement("engine: seen again, with figures to keep: that allocate", None),
+            .to_measurement("engine: unchanged observations that allocate", Some(MeasurementGoal::MedianAtMost(0.0))),
+        observations_without_output.stored.to_measurement("engine: changed observations that allocate", None),
         observations_without_output
             .evaluated
-            .to_measurement("engine: seen when the cluster is judged again: that allocate", None),
+            .to_measurement("engine: observations with an evaluation that allocate", None),
     ])
 }
 

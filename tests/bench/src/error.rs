@@ -22,16 +22,16 @@ pub(crate) enum BenchError {
     #[error("waited {} s for {awaited_condition}", wait_duration.as_secs())]
     Timeout { awaited_condition: String, wait_duration: Duration },
     /// A child process printed invalid output.
-    #[error("cannot understand what {child_name} printed")]
+    #[error("cannot parse the output of {child_name}")]
     InvalidOutput { child_name: String, source: serde_json::Error },
-    /// A certificate could not be made.
-    #[error("cannot make a certificate")]
+    /// A certificate could not be generated.
+    #[error("cannot generate a certificate")]
     Certificate(#[from] rcgen::Error),
     /// A certificate is unusable.
     #[error("cannot use a certificate")]
     Tls(#[from] rustls::Error),
     /// A network request failed.
-    #[error("cannot ask {peer}")]
+    #[error("request to {peer} failed")]
     Request { peer: String, source: std::io::Error },
 }
 

@@ -43,12 +43,12 @@ pub(crate) fn measure_fleet_cost(
 ) -> Result<Vec<Measurement>, BenchError> {
     let dir = BenchTempDir::new()?;
     let mock = MockFleet::start(&dir.0, clusters, ClusterNodeCounts::DEFAULT)?;
-    progress(&format!("lets defib run watch {clusters} clusters on the loopback"));
+    progress(&format!("monitoring {clusters} mock clusters on the loopback interface"));
     let began = Instant::now();
     let daemon = start_daemon(&dir, &mock, "\"verdict\":\"healthy\"", clusters)?;
     let time_until_all_healthy = began.elapsed();
     progress(&format!(
-        "all are known after {:.0} s; measures for {} s",
+        "all clusters are healthy after {:.0} s; measuring for {} s",
         time_until_all_healthy.as_secs_f64(),
         duration.as_secs()
     ));
@@ -77,12 +77,12 @@ pub(crate) fn measure_fleet_cost(
     Ok(vec![
         single_sample("false findings since the start", "findings", raised.values().sum::<usize>() as f64, 0.0)
             .with_note(summary),
-        single_sample("start -> every one known", "s", time_until_all_healthy.as_secs_f64(), 60.0),
-        single_sample("processor", "% of a core", daemon_cpu, 50.0).with_note(format!("mock servers: {mock_cpu:.0}")),
-        single_sample("resident", "MB", memory, 512.0),
+        single_sample("start -> all reported healthy", "s", time_until_all_healthy.as_secs_f64(), 60.0),
+        single_sample("CPU", "% of a core", daemon_cpu, 50.0).with_note(format!("mock servers: {mock_cpu:.0}")),
+        single_sample("resident memory", "MB", memory, 512.0),
         single_sample("probes that were not healthy", "probes", unhealthy as f64, 0.0),
         Measurement::from_samples(
-            name("an etcd is asked again after"),
+            name("etcd probe interval"),
             "ms",
             probe_intervals_ms,
             Some(MeasurementGoal::P99AtMost(1_100.0)),
@@ -103,7 +103,7 @@ fn start_daemon(
     std::fs::write(&config, mock.render_defib_config(LISTEN_ADDRESS.into()))
         .map_err(BenchError::wrap_io_error(&config))?;
     let mut daemon = DaemonProcess::start_from_command(Command::new(defib_binary()?), &config, &dir.0.join("log"))?;
-    poll_until("every cluster to be known", STARTUP_DEADLINE, Duration::from_secs(1), || {
+    poll_until("the status of every cluster", STARTUP_DEADLINE, Duration::from_secs(1), || {
         daemon.check_running()?;
         Ok((get("/api/v1/status").unwrap_or_default().matches(status_fragment).count() == usize::from(expected_count))
             .then_some(()))
@@ -157,6 +157,7 @@ fn count_raised_findings(journal: &Path) -> Result<BTreeMap<String, usize>, Benc
     let mut raised = BTreeMap::new();
     for row in JournalReader::open(journal)?.recent_records(MAX_FINDING_RECORDS, None, &["finding"])?.rows {
         if let RecordBody::Finding(FindingBody { finding, change: ConditionChange::Raised, .. }) = row.body
+            // Advice has no health level.
             && defib_presentation::api::HealthLevel::from_rule_name(&finding).is_some()
         {
             *raised.entry(finding).or_default() += 1;
@@ -204,6 +205,10 @@ mod tests {
             unhealthy
         });
         assert!(unhealthy.is_empty(), "{unhealthy:#?}");
-        assert_eq!(mock.take_etcd_probe_intervals_ms().len(), 9, "each etcd was asked twice for its status");
+        assert_eq!(
+            mock.take_etcd_probe_intervals_ms().len(),
+            9,
+            "each of the nine etcd members should get two status requests"
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! Measures the memory and CPU time of `defib run` against the full lab, including machined and kubelets, and the size
-//! of the binary.
+//! Measures the memory and CPU time of `defib run` against the full test lab, including the Talos API and kubelets, and
+//! the size of the binary.
 //!
 //! `detection_time` covers faults.
 
@@ -29,7 +29,7 @@ fn measure_on(lab: &Lab, duration: Duration, progress: fn(&str)) -> Result<Vec<M
     let mut daemon = DaemonProcess::start_in_lab(lab, &write_config(layout)?, &layout.run_dir().join("bench-run.log"))?;
     let began = Instant::now();
     // Skip the first half, which covers startup and the first round of every probe.
-    progress(&format!("lets defib run watch three nodes for {} s", duration.as_secs()));
+    progress(&format!("monitoring three nodes for {} s", duration.as_secs()));
     std::thread::sleep(duration / 2);
     let before = procfs::cpu_time(daemon.pid())?;
     let measuring_since = Instant::now();
@@ -59,9 +59,9 @@ fn resource_usage(daemon: &DaemonProcess, cores: f64) -> Result<Vec<Measurement>
             None,
         ),
         Measurement::from_samples("defib run, three nodes: heap and stacks", "MB", mb(memory.anonymous_kib), None),
-        Measurement::from_samples("defib run, three nodes: processor", "% of a core", vec![cores * 100.0], None),
+        Measurement::from_samples("defib run, three nodes: CPU", "% of a core", vec![cores * 100.0], None),
         Measurement::from_samples(
-            "size of the program",
+            "binary size",
             "MB",
             vec![size as f64 / 1e6],
             Some(MeasurementGoal::MedianAtMost(20.0)),

@@ -25,7 +25,7 @@ use error::BenchError;
 use measurement::{Measurement, render_table};
 use serde::Serialize;
 
-/// defib's figures, measured on the lab's real parts
+/// Benchmarks defib against the test lab's real components and against mock clusters
 ///
 /// Examples:
 ///   defib-bench --json target/bench/figures.json
@@ -35,19 +35,19 @@ use serde::Serialize;
 #[derive(Parser)]
 #[command(name = "defib-bench", version, verbatim_doc_comment)]
 struct BenchArgs {
-    /// A tenth of the samples: to see that it works, not to quote
+    /// Take a tenth of the samples: enough for a smoke test, too few to quote
     #[arg(long)]
     quick: bool,
-    /// Only this part
+    /// Run only this benchmark. `size` compares a large cluster with a small one, and `whole` uses the full lab
     #[arg(long, value_parser = ["detect", "engine", "fleet", "size", "whole"])]
     only: Option<String>,
-    /// For `fleet`: so many clusters under one daemon
+    /// The number of clusters in the `fleet` benchmark
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=500))]
     clusters: u16,
-    /// Of `detect` only this kind of fault
+    /// Inject only this kind of fault in the `detect` benchmark
     #[arg(long, value_parser = detection_time::FAULT_KINDS, requires = "only")]
     fault: Option<String>,
-    /// Where the JSON goes
+    /// The output file
     #[arg(long, value_name = "FILE", default_value = "target/bench/figures.json")]
     json: PathBuf,
 }
@@ -84,7 +84,7 @@ fn main() -> ExitCode {
 fn run(cli: BenchArgs) -> Result<(), BenchError> {
     let initial_load_average = procfs::load_average()?;
     let machine = procfs::describe_machine()?;
-    println!("{machine}; load {initial_load_average} before");
+    println!("{machine}; initial load average {initial_load_average}");
     let is_selected = |part: &str| cli.only.as_deref().is_none_or(|only| only == part);
     let mut measurements = Vec::new();
     if is_selected("engine") {
@@ -133,7 +133,7 @@ fn run(cli: BenchArgs) -> Result<(), BenchError> {
         std::fs::create_dir_all(dir).map_err(BenchError::wrap_io_error(dir))?;
     }
     std::fs::write(&cli.json, text).map_err(BenchError::wrap_io_error(&cli.json))?;
-    println!("\nthe same as JSON: {}", cli.json.display());
+    println!("\nJSON written to {}", cli.json.display());
     Ok(())
 }
 

@@ -88,7 +88,7 @@ fn percentile(sorted: &[f64], percent: usize) -> f64 {
 
 /// Renders the measurements as a Markdown table.
 pub(crate) fn render_table(measurements: &[Measurement]) -> String {
-    let head = ["figure", "n", "p50", "p99", "max", "unit", "goal", "note"].map(str::to_owned);
+    let head = ["measurement", "n", "p50", "p99", "max", "unit", "goal", "note"].map(str::to_owned);
     let mut rows = vec![head];
     for measurement in measurements {
         let goal = match measurement.goal {

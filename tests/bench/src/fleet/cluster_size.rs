@@ -13,7 +13,7 @@ const LARGE_CLUSTER: ClusterNodeCounts = ClusterNodeCounts { control_plane_count
 const MAX_COST_RATIO: f64 = 2.0;
 /// The label and unit of each compared cost: CPU, resident memory and request rate.
 const COST_LABELS_AND_UNITS: [(&str, &str); 3] =
-    [("processor", "% of a core"), ("resident", "MB"), ("questions", "a minute")];
+    [("CPU", "% of a core"), ("resident memory", "MB"), ("requests", "per minute")];
 
 /// Measures both clusters in turn, each for `duration`.
 pub(crate) fn measure_cluster_size_cost(
@@ -31,7 +31,7 @@ pub(crate) fn measure_cluster_size_cost(
     let compare = |((label, unit), (small, large)): ((&str, &str), (f64, f64))| {
         Measurement::from_samples(
             name(label),
-            "times three nodes",
+            "ratio to three nodes",
             vec![large / small],
             Some(MeasurementGoal::MedianAtMost(MAX_COST_RATIO)),
         )
@@ -53,7 +53,7 @@ fn measure_costs(
     progress: fn(&str),
 ) -> Result<([f64; 3], usize), BenchError> {
     progress(&format!(
-        "lets defib run watch {} control planes and {} workers",
+        "monitoring {} control planes and {} workers",
         node_counts.control_plane_count, node_counts.worker_count
     ));
     let dir = BenchTempDir::new()?;

@@ -182,7 +182,8 @@ async fn serve_connection(
 ) {
     let _ = stream.set_nodelay(true);
     let Ok(stream) = acceptor.accept(stream).await else { return };
-    let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
+    let (_, tls_session) = stream.get_ref();
+    let is_http2 = tls_session.alpn_protocol() == Some(b"h2");
     let service = service_fn(move |request: Request<Incoming>| {
         let metrics = metrics.clone();
         let stats = Arc::clone(&stats);
@@ -254,7 +255,7 @@ impl MockCa {
         let key = key.serialize_pem();
         let [ca_base64, crt_base64, key_base64] = [&ca, &certificate, &key].map(|text| STANDARD.encode(text));
         let talosconfig = format!(
-            "context: swarm\ncontexts:\n  swarm:\n    ca: {ca_base64}\n    crt: {crt_base64}\n    key: {key_base64}\n"
+            "context: mock\ncontexts:\n  mock:\n    ca: {ca_base64}\n    crt: {crt_base64}\n    key: {key_base64}\n"
         );
         let files = [("ca.crt", ca), ("client.crt", certificate), ("client.key", key), ("talosconfig", talosconfig)];
         for (name, text) in files {

@@ -1,6 +1,7 @@
 //! The responses of a healthy control plane, in protocol buffers and Prometheus text.
 //!
 //! Messages are encoded by field number: the benchmark needs only a few fields of each response, and a realistic size.
+//! The numbers are those of etcd's `rpc.proto`, Talos's `machine.proto` and COSI's `state.proto`.
 
 use std::fmt::Write as _;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -22,6 +23,8 @@ const LEASE_PREFIX: &str = "/registry/leases/kube-node-lease/";
 const LEASE_RENEWAL_INTERVAL_S: u64 = 10;
 /// The number of leases that defib requests at once.
 const LEASE_PAGE_SIZE: usize = 180;
+/// 127.9.0.0. A worker's number is added to it.
+const WORKER_BASE_ADDRESS: u32 = 0x7f09_0000;
 const TALOS_SERVICES: [&str; 8] = ["apid", "containerd", "cri", "etcd", "kubelet", "machined", "trustd", "udevd"];
 const PODS: [&str; 5] = ["kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-flannel", "kube-proxy"];
 
@@ -173,7 +176,7 @@ pub(super) fn node_table(node_id: MockNodeId, node_counts: ClusterNodeCounts) ->
             Ok(node) if node <= node_counts.control_plane_count => {
                 ("control-plane", MockNodeId { node_number: node, ..node_id }.address())
             }
-            _ => ("<none>", (0x7f09_0000 + number).into()),
+            _ => ("<none>", (WORKER_BASE_ADDRESS + number).into()),
         };
         let cells = json!([
             name,
