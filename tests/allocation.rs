@@ -36,7 +36,7 @@ fn probe_round(model: &mut ClusterModel, at: MonotonicTime) -> Vec<Observation> 
     model.advance_to(at);
     probes
         .map(|(target, kind)| {
-            let outcome = model.probe(&target, kind).1;
+            let (_latency, outcome) = model.probe(&target, kind);
             Observation {
                 target,
                 access_route: ProbeAccessRoute::NodeAddress,
@@ -59,16 +59,17 @@ fn repeated_observation_does_not_allocate() {
     let playbooks = defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None).unwrap();
     let settings =
         FleetSettings { clusters: [("prod".to_owned(), cluster)].into(), playbooks, ..FleetSettings::default() };
-    let mut model = ClusterModel::healthy(3, SimulatedVipProvider::Talos, 1);
-    let mut fleet = FleetEngine::restore(&settings, &SavedState::default(), clock_reading_at(MonotonicTime(0)));
+    let seed = 1;
+    let mut model = ClusterModel::healthy(NODES.len() as u64, SimulatedVipProvider::Talos, seed);
+    let mut engine = FleetEngine::restore(&settings, &SavedState::default(), clock_reading_at(MonotonicTime(0)));
     let mut last_round = Vec::new();
     for second in 1..=60 {
         let at = MonotonicTime(second * 1_000);
         last_round = probe_round(&mut model, at);
         for observation in last_round.clone() {
-            fleet.handle_event(EngineEvent::ProbeCompleted(observation), clock_reading_at(at));
+            engine.handle_event(EngineEvent::ProbeCompleted(observation), clock_reading_at(at));
         }
-        while fleet.poll(clock_reading_at(at)).is_some() {}
+        while engine.poll(clock_reading_at(at)).is_some() {}
     }
     let repeated_at = MonotonicTime(60_000) + Duration::from_millis(100);
     for observation in last_round.into_iter().filter(|observation| !PROBES_WITH_HISTORY.contains(&observation.kind)) {
@@ -77,8 +78,8 @@ fn repeated_observation_does_not_allocate() {
         let event =
             EngineEvent::ProbeCompleted(Observation { sent_at: repeated_at, finished_at: repeated_at, ..observation });
         let region = Region::new(ALLOCATOR);
-        fleet.handle_event(event, clock_reading_at(repeated_at));
-        let has_output = fleet.poll(clock_reading_at(repeated_at)).is_some();
+        engine.handle_event(event, clock_reading_at(repeated_at));
+        let has_output = engine.poll(clock_reading_at(repeated_at)).is_some();
         let stats = region.change();
         assert_eq!((has_output, stats.allocations + stats.reallocations), (false, 0), "{kind} of {target}");
     }

@@ -1,8 +1,8 @@
 //! Two simulated clusters under one daemon, in virtual time: only one machine across all clusters is disrupted at a
 //! time, and two simultaneous outages remain separate.
 //!
-//! The loop, the engine, the shipped playbooks and the limits are the real ones. The journal, kills and random faults
-//! are covered in `tests/simulation`.
+//! The loop, the engine, the built-in playbooks and the limits are the real ones. The journal, crashes and random
+//! faults are covered in `tests/simulation`. A *regression* means that a cluster got worse after a repair.
 
 #![expect(clippy::unwrap_used, reason = "tests report failures by panicking")]
 
@@ -30,16 +30,18 @@ use defib_simulator::{ClusterModel, world};
 const NODE_COUNT: u64 = 3;
 const EAST: &str = "east";
 const WEST: &str = "west";
+/// The name of the safety check that enforces the rate limits.
+const RATE_LIMIT_CHECK: &str = "budget";
 
 /// The driver's output in one iteration.
 #[derive(Default)]
-struct RecordingIo {
+struct CollectedOutput {
     batches: Vec<JournalBatch>,
     probe_requests: Vec<(ProbeTarget, ProbeKind)>,
     steps: Vec<StepExecutionPermit>,
 }
 
-impl EngineIo for RecordingIo {
+impl EngineIo for CollectedOutput {
     fn write_journal_batch(&mut self, batch: JournalBatch) {
         self.batches.push(batch);
     }
@@ -60,7 +62,7 @@ impl EngineIo for RecordingIo {
 /// Two simulated clusters, and the records written about them.
 struct FleetFixture {
     worlds: BTreeMap<ClusterId, SimulatedWorld>,
-    driver: EngineDriver<RecordingIo>,
+    driver: EngineDriver<CollectedOutput>,
     now: MonotonicTime,
     next_iteration_at: Option<MonotonicTime>,
     journal_records: Vec<(MonotonicTime, ClusterId, JournalRecord)>,
@@ -101,7 +103,7 @@ impl FleetFixture {
         let start = MonotonicTime(7_000);
         let is_daemon_running = false;
         worlds.values_mut().for_each(|world| drop(world.advance_to(start, is_daemon_running)));
-        let driver = EngineDriver::new(&settings, saved, clock_at(start), RecordingIo::default());
+        let driver = EngineDriver::new(&settings, saved, clock_at(start), CollectedOutput::default());
         let journal_records = Vec::new();
         let mutating_steps = Vec::new();
         let mut fixture = FleetFixture {
@@ -112,6 +114,7 @@ impl FleetFixture {
             journal_records,
             mutating_steps,
         };
+        // Let the healthy clusters settle before any fault.
         fixture.run_for(Duration::from_secs(400));
         fixture
     }
@@ -150,7 +153,7 @@ impl FleetFixture {
         }
     }
 
-    fn dispatch(&mut self, output: RecordingIo) {
+    fn dispatch(&mut self, output: CollectedOutput) {
         for batch in output.batches {
             let cluster = batch.cluster.clone();
             let batch_id = batch.id;
@@ -181,7 +184,7 @@ impl FleetFixture {
     fn run_ended_at(&self, cluster: &str, outcome: RunOutcome) -> Option<MonotonicTime> {
         let is_match = |(_, cluster_id, record): &&(MonotonicTime, ClusterId, JournalRecord)| {
             cluster_id == cluster
-                && matches!(record, JournalRecord::RunEnded { outcome: state, .. } if *state == outcome)
+                && matches!(record, JournalRecord::RunEnded { outcome: actual, .. } if *actual == outcome)
         };
         self.journal_records.iter().find(is_match).map(|(at, ..)| *at)
     }
@@ -242,7 +245,7 @@ fn disruptive_limit_is_shared_by_all_clusters() {
     // A reboot is announced for a minute once the limit allows it.
     assert!(apart >= Duration::from_secs(3_600) && apart < Duration::from_secs(3_720), "{apart:?}");
     let blocked = fixture.journal_records.iter().any(|(_, cluster_id, record)| match record {
-        JournalRecord::BlockerChanged { check_name: "budget", is_raised: true, text, .. } => {
+        JournalRecord::BlockerChanged { check_name: RATE_LIMIT_CHECK, is_raised: true, text, .. } => {
             cluster_id == WEST && text.contains("1 of 1 runs used across all clusters in the last 1h")
         }
         _ => false,
@@ -271,7 +274,7 @@ fn disruptive_run_counts_after_its_cluster_is_removed() {
     fixture.inject(EAST, FaultKind::HangEtcd, "cp2");
     fixture.run_for(Duration::from_secs(400));
     let is_limit_reached = |(.., record): &(MonotonicTime, ClusterId, JournalRecord)| {
-        let JournalRecord::BlockerChanged { check_name: "budget", text, .. } = record else { return false };
+        let JournalRecord::BlockerChanged { check_name: RATE_LIMIT_CHECK, text, .. } = record else { return false };
         text.contains("1 of 1 runs used across all clusters")
     };
     assert!(

@@ -4,10 +4,10 @@
 //! `tests/older/COMMIT/` holds what the binary at that commit really wrote. These files never change, and each released
 //! version gets a directory.
 //!
-//! - `360212b`: from the lab, while an API server hung and was restarted: the journal, the flight recording, the
+//! - `360212b`: from the lab, while cp2's API server hung and was restarted: the journal, the flight recording, the
 //!   `defib.yaml` that it ran with, and user-written playbooks.
 //! - `bdcaaef6`: the same, plus its public interface, which `tests/cli/backward_compatibility.rs` reads, and the start
-//!   of the recording of `rehearse incident-a`.
+//!   of the recording of a simulated outage (`defib rehearse incident-a`).
 //! - `6ca263c`: the seconds of a rehearsal in which an operator stops a VM.
 //! - `d08f6dbb`: like `bdcaaef6`, with a hypervisor, evidence and received logs (two lines that a script sent); its
 //!   example configuration and shipped playbooks; and the start of a rehearsal's recording with workers and OOM kills.
@@ -38,8 +38,6 @@ struct ReleaseFixture {
     commit: &'static str,
     /// A minute after its journal's last row.
     reopened_at: UnixMs,
-    /// The node whose API server hung, and the run's result according to the journal.
-    repaired_node_and_effect: (&'static str, RunEffectOnFinding),
     last_run_number: u64,
     last_incident_number: u64,
 }
@@ -48,21 +46,18 @@ const RELEASES: [ReleaseFixture; 3] = [
     ReleaseFixture {
         commit: "360212b",
         reopened_at: UnixMs(1_797_543_700_000),
-        repaired_node_and_effect: ("cp2", RunEffectOnFinding::EndedWithoutEscalation),
         last_run_number: 1,
         last_incident_number: 5,
     },
     ReleaseFixture {
         commit: "bdcaaef6",
         reopened_at: UnixMs(1_797_941_700_000),
-        repaired_node_and_effect: ("cp2", RunEffectOnFinding::EndedWithoutEscalation),
         last_run_number: 1,
         last_incident_number: 3,
     },
     ReleaseFixture {
         commit: "d08f6dbb",
         reopened_at: UnixMs(1_798_304_750_000),
-        repaired_node_and_effect: ("cp2", RunEffectOnFinding::EndedWithoutEscalation),
         last_run_number: 1,
         last_incident_number: 2,
     },
@@ -96,8 +91,8 @@ fn a_journal_keeps_its_reservations_pauses_and_runs() {
         let saved = restore::load_saved_state(&opened, None);
         let [reservation] = saved.rate_limit_reservations.as_slice() else { unreachable!("one restart was reserved") };
         assert_eq!(
-            (reservation.playbook.as_str(), (reservation.node.as_str(), reservation.run_effect)),
-            ("restart-apiserver", release.repaired_node_and_effect)
+            (reservation.playbook.as_str(), reservation.node.as_str(), reservation.run_effect),
+            ("restart-apiserver", "cp2", RunEffectOnFinding::EndedWithoutEscalation)
         );
         assert_eq!(
             (saved.last_run_number["lab"], saved.last_incident_number["lab"]),
@@ -125,7 +120,9 @@ fn journal_is_backed_up_before_migration() {
         drop(Journal::open(&tempdir.path().join("journal"), UnixMs(0)).unwrap());
         let copy = file.with_file_name(format!("journal-format-{format}.sqlite"));
         assert_eq!(copy.metadata().unwrap().mode() & 0o777, 0o600);
-        assert_eq!((before.0, contents(&file).0), (format, 4));
+        let (version_before, ..) = before;
+        let (version_after, ..) = contents(&file);
+        assert_eq!((version_before, version_after), (format, 4));
         assert_eq!(contents(&copy), before);
     }
 }
@@ -146,6 +143,7 @@ fn old_flight_recordings_replay() {
                 && result.first_action_diff.is_none(),
             "{result:?}"
         );
+        // The oldest recording lacks the probe results that the `identity` check needs.
         assert_eq!(result.skipped_safety_check, (release.commit == "360212b").then_some("identity"));
     }
 }
@@ -200,6 +198,7 @@ fn old_config_loads_and_warns_about_disallowed_playbooks() {
     let LoadedConfig { allowed, warnings, deprecations } = load_release_config("360212b");
     assert_eq!(allowed, ["restart-kubelet"], "the other two playbooks are user-defined");
     assert_eq!(warnings.len(), 2, "{warnings:?}");
+    // `arm` allows only playbooks that were tested on real components, and `arm-unproven` allows any other.
     assert!(warnings.iter().all(|text| text.contains("move it from `arm` to `arm-unproven`")), "{warnings:?}");
     assert_eq!(deprecations.len(), 2, "{deprecations:?}");
     assert!(

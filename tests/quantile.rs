@@ -12,7 +12,7 @@ fn bounds() -> impl Iterator<Item = f64> {
 
 fn histogram(counts: &[f64]) -> HistogramSample {
     let buckets: Vec<_> = bounds().zip(counts.iter().copied()).collect();
-    HistogramSample { count: buckets.last().map_or(0.0, |last| last.1), buckets, sum: 0.0 }
+    HistogramSample { count: buckets.last().map_or(0.0, |(_, count)| *count), buckets, sum: 0.0 }
 }
 
 #[test]

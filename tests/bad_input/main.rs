@@ -74,8 +74,8 @@ fn regression_inputs(name: &str) -> Vec<Vec<u8>> {
     entries.map(|entry| std::fs::read(entry.path()).unwrap()).collect()
 }
 
-fn mutate(rng: &mut SplitMix64, seeds: &[Vec<u8>]) -> Vec<u8> {
-    let mut bytes = rng.choose(seeds).cloned().unwrap_or_default();
+fn mutate(rng: &mut SplitMix64, valid: &[Vec<u8>]) -> Vec<u8> {
+    let mut bytes = rng.choose(valid).cloned().unwrap_or_default();
     for _ in 0..rng.next_in_range(1, 6) {
         let mut random_offset = |length: usize| usize::try_from(rng.next_in_range(0, length as u64)).unwrap();
         let from = random_offset(bytes.len());
@@ -97,7 +97,7 @@ fn mutate(rng: &mut SplitMix64, seeds: &[Vec<u8>]) -> Vec<u8> {
                 }
             }
             4 => {
-                let donor = rng.choose(seeds).cloned().unwrap_or_default();
+                let donor = rng.choose(valid).cloned().unwrap_or_default();
                 let cut = usize::try_from(rng.next_in_range(0, donor.len() as u64)).unwrap();
                 bytes.splice(from..to, donor[cut..].iter().copied().take(256));
             }
@@ -115,7 +115,7 @@ fn run_target(name: &str, target: fn(&[u8]), bytes: &[u8], label: &str) {
     if std::panic::catch_unwind(|| target(bytes)).is_err() {
         let file = std::env::temp_dir().join(format!("defib-bad-input-{name}"));
         std::fs::write(&file, bytes).unwrap();
-        panic!("{name}, {label}: keep {} in tests/bad_input/found/{name}", file.display());
+        panic!("{name}, {label}: copy {} to tests/bad_input/found/{name}", file.display());
     }
 }
 
@@ -127,19 +127,19 @@ fn no_input_panics_and_every_error_has_a_location() {
     let rounds = number("ROUNDS").unwrap_or(MUTATIONS_PER_TARGET);
     eprintln!("SEED={seed}");
     for (name, target) in FUZZ_TARGETS {
-        let seeds = valid_inputs::seed_inputs(name);
+        let valid = valid_inputs::seed_inputs(name);
         if let Some(dir) = std::env::var_os("CORPUS") {
             let dir = Path::new(&dir).join(name);
             std::fs::create_dir_all(&dir).unwrap();
-            for (number, bytes) in seeds.iter().enumerate() {
+            for (number, bytes) in valid.iter().enumerate() {
                 std::fs::write(dir.join(number.to_string()), bytes).unwrap();
             }
         }
-        seeds.iter().for_each(|bytes| run_target(name, target, bytes, "unmodified input"));
+        valid.iter().for_each(|bytes| run_target(name, target, bytes, "unmodified input"));
         regression_inputs(name).iter().for_each(|bytes| run_target(name, target, bytes, "regression input"));
         let mut rng = SplitMix64::new(seed);
         for round in 0..rounds {
-            let bytes = mutate(&mut rng, &seeds);
+            let bytes = mutate(&mut rng, &valid);
             run_target(name, target, &bytes, &format!("SEED={seed}, round {round}"));
         }
     }

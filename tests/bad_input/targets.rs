@@ -56,18 +56,19 @@ pub(crate) const FUZZ_TARGETS: [(&str, FuzzTarget); 13] = [
     ("query", fuzz_query),
 ];
 
-/// Fifty problems are kept, and one line counts the others.
+/// Fifty errors are kept, and one line counts the others.
 const MAX_YAML_ERRORS: usize = 51;
-/// The maximum length of one rendered problem, including its source line.
+/// The maximum length of one rendered error, including its source line.
 const MAX_YAML_ERROR_BYTES: usize = 8 * 1024;
 /// The maximum nesting depth: the limit in `src/formats/yaml/tree.rs`, plus the root.
 const MAX_YAML_DEPTH: usize = 17;
 const NOW: UnixMs = UnixMs(1_771_286_400_000);
-/// The record kinds whose bodies are read at startup.
+/// The stored record kinds whose bodies are read at startup. `start` is the daemon's start, `announced` is a scheduled
+/// run, and `run` is the end of a run.
 const RECORD_KINDS_READ_AT_STARTUP: [&str; 7] =
     ["start", "command", "announced", "incident", "route", "run", "finding"];
 
-/// Asserts that all problems are located within the text and contain no control characters.
+/// Asserts that all errors are located within the text and contain no control characters.
 fn assert_errors_have_valid_positions(errors: &YamlErrors, text: &str) {
     assert!((1..=MAX_YAML_ERRORS).contains(&errors.0.len()), "{} errors", errors.0.len());
     for error in &errors.0 {

@@ -14,6 +14,7 @@ use defib_simulator::vip::SimulatedVipProvider;
 use defib_simulator::world::{SIMULATED_CLUSTER_NAME, SimulatedWorld};
 use defib_simulator::{ClusterModel, world};
 
+/// `canaries` are network check addresses, and `arm` lists the allowed playbooks.
 const CONFIGURATION: &str = "mode: ask\njournal: journal\nlisten: 127.0.0.1:9870\ncanaries: [\"192.0.2.254:53\"]\nclusters:\n  \
     - name: prod\n    vip: 192.0.2.100:6443\n    arm: [restart-kubelet]\n    nodes:\n      \
     - { name: cp1, address: 192.0.2.1 }\n      - { name: cp2, address: 192.0.2.2 }\n    \
@@ -32,6 +33,7 @@ const KUBELET_LOG: &str = "I0217 00:05:30.123456    1234 kubelet.go:1] \"SyncLoo
     \\\"kube-apiserver\\\" with CrashLoopBackOff: \\\"back-off 2m40s restarting failed container=kube-apiserver \
     pod=kube-apiserver-cp1_kube-system(abc)\\\"\" pod=\"kube-system/kube-apiserver-cp1\" podUID=\"abc\"\n";
 
+/// One record per line, as its stored kind and its body. `decision` is the start of a run.
 const JOURNAL_ROWS: &str = "finding {\"finding\":\"apiserver-down\",\"scope\":\"cp1\",\"change\":\"raised\",\"text\":\"its port is closed\"}\n\
     command {\"command\":\"pause\",\"by\":\"me\",\"reason\":\"work\",\"until_ms\":1771286500000,\"boot\":\"a\",\"boot_ms\":7}\n\
     route {\"direct\":true,\"direct_since_ms\":1,\"ready\":[\"cp1\"],\"text\":\"lost\"}\n\
@@ -89,8 +91,11 @@ fn sample_recording() -> Vec<u8> {
     let dir = tempfile::tempdir().unwrap();
     let playbooks =
         playbook::load_playbooks(&[("start-kubelet", builtin_playbook_yaml("start-kubelet").unwrap())], None).unwrap();
-    let settings = world::simulated_fleet_settings(1, OperatingMode::Act, playbooks);
-    let mut world = SimulatedWorld::new(&settings, ClusterModel::healthy(1, SimulatedVipProvider::KubeVip, 7), 7);
+    let node_count = 1;
+    let seed = 7;
+    let settings = world::simulated_fleet_settings(node_count, OperatingMode::Act, playbooks);
+    let model = ClusterModel::healthy(node_count, SimulatedVipProvider::KubeVip, seed);
+    let mut world = SimulatedWorld::new(&settings, model, seed);
     let now = |elapsed_ms: u64| ClockReading {
         monotonic: MonotonicTime(elapsed_ms),
         wall: UnixMs(1_771_286_400_000 + i64::try_from(elapsed_ms).unwrap()),
@@ -150,6 +155,7 @@ fn sample_certificate() -> Vec<u8> {
     format!("{}{}", generated.cert.pem(), generated.signing_key.serialize_pem()).into_bytes()
 }
 
+/// Output of the script that defib runs on a node over SSH.
 const NODE_SCRIPT_RESPONSES: [&str; 5] = [
     "uptime=9.5\nmanifest=etcd\nkubelet_health=28\n\nId=kubelet.service\nActiveState=active\nNRestarts=2\n\
      Result=signal\nExecMainStatus=9\nExecMainStartTimestampMonotonic=9000000\n",

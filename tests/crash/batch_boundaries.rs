@@ -1,4 +1,4 @@
-//! kill −9 before and after every batch that a run writes, and a write-ahead log cut at every frame.
+//! kill −9 before and after every batch that the daemon writes, and a write-ahead log cut at every frame.
 //!
 //! `run_daemon_process` takes the crash point, the virtual start time and the duration, and returns the fatal signal.
 //! A reservation (step intent) is the journal row that is written before a repair step runs.
@@ -19,19 +19,22 @@ use super::{
 const WAL_FRAME_BYTES: usize = 24 + 4_096;
 const WAL_HEADER_BYTES: usize = 32;
 
-/// More batches than a run of 400 s writes; a run that writes more fails the test.
+/// The stored kind of `RecordBody::ShuttingDown`.
+const SHUTTING_DOWN_KIND: &str = "ending";
+
+/// More batches than a process writes in 400 s. A process that writes more fails the test.
 const MAX_BATCHES: u64 = 64;
 
 #[test]
 fn kill_at_every_batch_repeats_nothing_and_keeps_limits() {
     let mut boundaries = 0;
     for batch in 1..=MAX_BATCHES {
-        let mut runs_without_crash = 0;
+        let mut clean_exits = 0;
         for moment in ["before", "after"] {
             let dir = tempfile::tempdir().unwrap();
             let crash_point = format!("{moment}:{batch}");
             if run_daemon_process(dir.path(), &crash_point, 0, FIRST_PROCESS_DURATION_S).is_none() {
-                runs_without_crash += 1;
+                clean_exits += 1;
                 continue;
             }
             boundaries += 1;
@@ -51,12 +54,12 @@ fn kill_at_every_batch_repeats_nothing_and_keeps_limits() {
             assert_invariants(dir.path(), &crash_point);
             assert!(step_outcomes(dir.path()).iter().all(Option::is_some), "{crash_point}: every step has an outcome");
         }
-        if runs_without_crash == 2 {
-            assert!(boundaries >= 10, "only {boundaries} boundaries in a run with a fault and a repair");
+        if clean_exits == 2 {
+            assert!(boundaries >= 10, "only {boundaries} boundaries in a process with a fault and a repair");
             return;
         }
     }
-    panic!("a run writes more than {MAX_BATCHES} batches");
+    panic!("a process writes more than {MAX_BATCHES} batches");
 }
 
 /// Asserts the invariants: the journal is readable; every step was reserved first, once; at most two per hour.
@@ -65,7 +68,7 @@ fn assert_invariants(dir: &Path, crash_point: &str) {
     assert_eq!(intents.unreadable_rows.count, 0, "{crash_point}");
     assert!(intents.rows.len() <= 2, "{crash_point}: {} reservations within an hour", intents.rows.len());
     let reserved: BTreeSet<String> = intents.rows.iter().map(|intent| intent.step_id.clone()).collect();
-    let executed_steps = std::fs::read_to_string(dir.join("calls")).unwrap_or_default();
+    let executed_steps = std::fs::read_to_string(dir.join("executed-steps")).unwrap_or_default();
     let steps: Vec<String> =
         executed_steps.lines().map(|line| line.split(' ').next().unwrap_or_default().to_owned()).collect();
     let distinct: BTreeSet<String> = steps.iter().cloned().collect();
@@ -87,9 +90,10 @@ fn a_pause_that_was_confirmed_outlives_every_crash() {
             FIRST_PROCESS_DURATION_S,
             pause_at_s,
         );
-        let acknowledged = dir.path().join("reply").exists();
+        // The child writes this file when it confirms the pause to the operator.
+        let is_confirmed = dir.path().join("reply").exists();
         assert_eq!(run_daemon_process(dir.path(), "nowhere", FIRST_PROCESS_DURATION_S, FIRST_PROCESS_DURATION_S), None);
-        if acknowledged {
+        if is_confirmed {
             confirmed += 1;
             assert_eq!(executed_step_count(dir.path()), 0, "killed after batch {batch}: paused until 3,800 s");
         }
@@ -98,7 +102,7 @@ fn a_pause_that_was_confirmed_outlives_every_crash() {
             return;
         }
     }
-    panic!("a run writes more than {MAX_BATCHES} batches");
+    panic!("a process writes more than {MAX_BATCHES} batches");
 }
 
 #[test]
@@ -138,7 +142,12 @@ fn truncated_wal_opens_with_its_complete_transactions() {
             let steps: Vec<_> = opened.startup_state.intents.iter().map(|intent| intent.outcome).collect();
             assert_eq!(steps, [Some(StepIntentOutcome::Unknown)], "frame {frame}");
             drop(opened);
-            let count = JournalReader::open(&copy).unwrap().recent_records(100, None, &["ending"]).unwrap().rows.len();
+            let count = JournalReader::open(&copy)
+                .unwrap()
+                .recent_records(100, None, &[SHUTTING_DOWN_KIND])
+                .unwrap()
+                .rows
+                .len();
             assert!(count >= previous_count, "frame {frame}: {count} after {previous_count}");
             previous_count = count;
         }

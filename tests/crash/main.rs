@@ -16,7 +16,7 @@ use std::io::Write;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use defib::engine_driver::{EngineDriver, EngineIo};
@@ -40,6 +40,8 @@ use defib_journal::{Journal, JournalReader, StepIntentOutcome, engine_output_to_
 const CLUSTER: &str = "prod";
 const NODES: [&str; 3] = ["cp1", "cp2", "cp3"];
 const START_UNIX_MS: i64 = 1_700_000_000_000;
+/// How long the cluster is healthy after each process starts.
+const HEALTHY_PERIOD_S: u64 = 310;
 
 #[derive(Clone, Copy, PartialEq)]
 enum CrashPoint {
@@ -80,7 +82,7 @@ struct ChildConfig {
 fn child_config() -> Option<ChildConfig> {
     let text = |name: &str| std::env::var(name).ok();
     Some(ChildConfig {
-        dir: text("CRASH_FOLDER")?.into(),
+        dir: text("CRASH_DIR")?.into(),
         crash_point: CrashPoint::parse(&text("CRASH_AT")?),
         starts_at_s: text("CRASH_START_S")?.parse().unwrap(),
         run_duration_s: text("CRASH_RUN_S")?.parse().unwrap(),
@@ -99,7 +101,6 @@ struct CrashingIo {
     dir: PathBuf,
     batch_count: u64,
     executed_steps_file: std::fs::File,
-    batch_stored_channel: (Sender<EngineEvent>, Receiver<EngineEvent>),
     pending_events: Vec<EngineEvent>,
 }
 
@@ -112,7 +113,7 @@ impl EngineIo for CrashingIo {
         let crash_after_batch = self.crash_point == CrashPoint::AfterBatch(self.batch_count);
         let crash_point = self.crash_point;
         let has_reservation = !batch.step_intents.is_empty();
-        let sender = self.batch_stored_channel.0.clone();
+        let (sender, receiver) = channel();
         let cluster = batch.cluster.clone();
         let batch_id = batch.id;
         self.journal.append(engine_output_to_rows::to_write_batch(&batch, None), move |result| {
@@ -123,7 +124,7 @@ impl EngineIo for CrashingIo {
             sender.send(EngineEvent::JournalBatchStored { cluster, batch_id, result }).unwrap();
         });
         // Waits for the journal's thread, so that virtual time stands still during disk writes.
-        let stored_event = self.batch_stored_channel.1.recv().unwrap();
+        let stored_event = receiver.recv().unwrap();
         self.pending_events.push(stored_event);
     }
 
@@ -184,7 +185,7 @@ fn probe_outcome(node: &str, kind: ProbeKind, is_fault_active: bool) -> ProbeOut
                 first_log_line_age: Duration::ZERO,
                 last_log_line_age: Duration::ZERO,
             };
-            // A transient cause: no other cause permits a second restart.
+            // Only a transient exit cause permits a second restart.
             let container_exit = ContainerExit {
                 cause: ExitCause::EtcdUnreachable,
                 log_line: String::new(),
@@ -221,7 +222,7 @@ fn run_driver(config: &ChildConfig) {
     let opened = Journal::open(&config.dir.join("journal"), now(config.starts_at_s).wall).unwrap();
     let saved = restore::load_saved_state(&opened, None);
     let executed_steps_file =
-        std::fs::OpenOptions::new().append(true).create(true).open(config.dir.join("calls")).unwrap();
+        std::fs::OpenOptions::new().append(true).create(true).open(config.dir.join("executed-steps")).unwrap();
     let kinds: Vec<_> =
         ProbeKind::ALL.into_iter().filter(|kind| !matches!(kind, ProbeKind::Vip | ProbeKind::NetworkCheck)).collect();
     let settings = FleetSettings {
@@ -245,12 +246,11 @@ fn run_driver(config: &ChildConfig) {
         dir: config.dir.clone(),
         batch_count: 0,
         executed_steps_file,
-        batch_stored_channel: channel(),
         pending_events: Vec::new(),
     };
     let mut driver = EngineDriver::new(&settings, &saved, now(config.starts_at_s), io);
     for second in config.starts_at_s..config.starts_at_s + config.run_duration_s {
-        let is_fault_active = second - config.starts_at_s > 310;
+        let is_fault_active = second - config.starts_at_s > HEALTHY_PERIOD_S;
         let mut events = std::mem::take(&mut driver.io.pending_events);
         for node in NODES {
             for &kind in &kinds {
@@ -280,7 +280,7 @@ fn run_driver(config: &ChildConfig) {
 
 /// The entry point of the child process. Does nothing in the parent.
 #[test]
-fn as_child() {
+fn child_process_main() {
     if let Some(config) = child_config() {
         run_driver(&config);
     }
@@ -300,8 +300,8 @@ fn run_daemon_with_operator_pause(
     pause_s: Option<u64>,
 ) -> Option<i32> {
     let status = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "as_child", "--nocapture"])
-        .env("CRASH_FOLDER", dir)
+        .args(["--exact", "child_process_main", "--nocapture"])
+        .env("CRASH_DIR", dir)
         .env("CRASH_AT", crash_point)
         .env("CRASH_START_S", start_s.to_string())
         .env("CRASH_RUN_S", run_s.to_string())
@@ -311,12 +311,15 @@ fn run_daemon_with_operator_pause(
     let output = String::from_utf8_lossy(&status.stdout);
     // The child also succeeds if the name matches no test.
     assert!(output.contains("running 1 test"), "the child ran no test:\n{output}");
-    assert!(status.status.signal().is_some() || status.status.success(), "the child failed by itself:\n{output}");
+    assert!(
+        status.status.signal().is_some() || status.status.success(),
+        "the child failed without being killed:\n{output}"
+    );
     status.status.signal()
 }
 
 fn executed_step_count(dir: &Path) -> usize {
-    std::fs::read_to_string(dir.join("calls")).map_or(0, |text| text.lines().count())
+    std::fs::read_to_string(dir.join("executed-steps")).map_or(0, |text| text.lines().count())
 }
 
 fn step_outcomes(dir: &Path) -> Vec<Option<StepIntentOutcome>> {

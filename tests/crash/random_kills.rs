@@ -30,9 +30,9 @@ fn current_boot() -> BootRelativeTime {
 
 /// The child process: verifies the journal, prints what it found, and writes until it is killed.
 #[test]
-fn as_writer() {
-    let Some(dir) = std::env::var_os("KILLS_FOLDER").map(PathBuf::from) else { return };
-    let ack_path = dir.join("answered");
+fn writer_process_main() {
+    let Some(dir) = std::env::var_os("KILLS_DIR").map(PathBuf::from) else { return };
+    let ack_path = dir.join("acknowledged-writes");
     let opened = Journal::open(&dir.join("journal"), UnixMs(START_UNIX_MS)).unwrap();
     let loaded = &opened.startup_state;
     assert_eq!((loaded.damaged_step_intents.count, loaded.damaged_records.count), (0, 0), "no row is damaged");
@@ -40,13 +40,15 @@ fn as_writer() {
     let saved = restore::load_saved_state(&opened, Some(&current_boot()));
     let reserved_run_ids: BTreeSet<&str> =
         saved.rate_limit_reservations.iter().map(|reservation| reservation.run_id.as_str()).collect();
-    // Each line is an acknowledged write: `pause NUMBER`, or `spent RUN_ID` for a rate limit reservation.
+    // Each line is an acknowledged write: `pause NUMBER`, or `reserved RUN_ID` for a rate limit reservation.
     let acks = std::fs::read_to_string(&ack_path).unwrap_or_default();
     let mut last_acked_pause = 0;
     for line in acks.lines() {
         match line.split_once(' ') {
             Some(("pause", number)) => last_acked_pause = number.parse().unwrap(),
-            Some(("spent", run_id)) => assert!(reserved_run_ids.contains(run_id), "{run_id} was durable and is gone"),
+            Some(("reserved", run_id)) => {
+                assert!(reserved_run_ids.contains(run_id), "{run_id} was durable and is gone")
+            }
             _ => {}
         }
     }
@@ -85,7 +87,7 @@ fn as_writer() {
         );
         append_durably(&opened.journal, WriteBatch { step_intents: vec![intent], ..WriteBatch::default() });
         // A single write: a line that the kill cut off would be mistaken for another run.
-        ack_log.write_all(format!("spent {run_id}\n").as_bytes()).unwrap();
+        ack_log.write_all(format!("reserved {run_id}\n").as_bytes()).unwrap();
         append_durably(&opened.journal, WriteBatch { records: vec![pause], ..WriteBatch::default() });
         ack_log.write_all(format!("pause {number}\n").as_bytes()).unwrap();
         append_durably(&opened.journal, WriteBatch { outcomes: vec![outcome], ..WriteBatch::default() });
@@ -100,7 +102,7 @@ pub(super) fn append_durably(journal: &Journal, batch: WriteBatch) {
 }
 
 fn ack_count(dir: &Path) -> usize {
-    std::fs::read_to_string(dir.join("answered")).map_or(0, |text| text.lines().count())
+    std::fs::read_to_string(dir.join("acknowledged-writes")).map_or(0, |text| text.lines().count())
 }
 
 /// Starts a writer and kills it after `lifetime`, counted from its first acknowledged write if `await_first_ack` is
@@ -109,10 +111,10 @@ fn kill_after(dir: &Path, lifetime: Duration, await_first_ack: bool) -> u64 {
     let before = ack_count(dir);
     let started = Instant::now();
     // Test names do not include the crate.
-    let (_, writer_test) = concat!(module_path!(), "::as_writer").split_once("::").unwrap();
+    let (_, writer_test) = concat!(module_path!(), "::writer_process_main").split_once("::").unwrap();
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", writer_test, "--nocapture"])
-        .env("KILLS_FOLDER", dir)
+        .env("KILLS_DIR", dir)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
@@ -144,7 +146,7 @@ fn kills_lose_no_acknowledged_writes() {
         assert!(next >= reservation_count, "kill {number}: {next} reservations after {reservation_count}");
         reservation_count = next;
     }
-    let acks = std::fs::read_to_string(temp.path().join("answered")).unwrap();
+    let acks = std::fs::read_to_string(temp.path().join("acknowledged-writes")).unwrap();
     println!("{kills} kills: {} writes were durable, {reservation_count} reservations are kept", acks.lines().count());
     assert!(
         reservation_count >= kills / 2,
