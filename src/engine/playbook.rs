@@ -22,19 +22,19 @@ pub struct Playbook {
     pub name: String,
     /// The finding that triggers the playbook, and how long it must be open.
     pub trigger: PlaybookTrigger,
-    /// The checks that must pass besides the built-in guards, in the order of the file.
+    /// The checks that must pass besides the mandatory safety checks, in the order of the file.
     pub required_checks: Vec<RequiredCheck>,
     /// How often it may run. Not used if no step changes anything.
     pub limits: PlaybookLimits,
-    /// A run that defib starts by itself is announced this long before its start, so that somebody can pause it.
+    /// An automatic run is announced this long before it starts, so that an operator can pause it.
     pub announcement_lead_time: Duration,
-    /// Its steps, in order: at least one, and at most one that may cause harm.
+    /// Its steps, in order: at least one, and at most one that changes anything.
     pub steps: Vec<Action>,
     /// How defib verifies success. Empty if no step changes anything.
     pub verification: Verification,
-    /// The next level of its escalation: the playbook that follows if the verification of this one fails.
+    /// The playbook to escalate to if the verification of this one fails.
     pub next_playbook_on_failure: Option<String>,
-    /// The evidence that it works.
+    /// How the playbook was tested: on real clusters, or only in simulation.
     pub test_evidence: PlaybookTestEvidence,
     /// Its YAML text, for recordings. No decision reads it.
     pub source_yaml: String,
@@ -43,12 +43,12 @@ pub struct Playbook {
 }
 
 impl Playbook {
-    /// Returns the risk class of the riskiest step.
+    /// Returns the risk level of the riskiest step.
     pub fn risk_level(&self) -> ActionRiskLevel {
         self.steps.iter().map(Action::risk_level).max().unwrap_or(ActionRiskLevel::ReadOnly)
     }
 
-    /// Returns the one step that may cause harm; `None` if no step changes anything.
+    /// Returns the one step that is not read-only, if any.
     pub fn mutating_step(&self) -> Option<&Action> {
         self.steps.iter().find(|step| step.risk_level() > ActionRiskLevel::ReadOnly)
     }
@@ -75,7 +75,7 @@ impl Playbook {
         if uses_ssh { !requires_talos } else { !self.requires_ssh() }
     }
 
-    /// Whether it changes only a VM's CPU share. Then it interrupts nothing, and no other run waits for it.
+    /// Whether it changes only a VM's CPU weight. Then it interrupts nothing, and no other run waits for it.
     pub fn only_raises_cpu_weight(&self) -> bool {
         matches!(self.mutating_step(), Some(Action::OperateVm { operation: VmOperation::RaiseCpuWeight, .. }))
     }

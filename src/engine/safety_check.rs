@@ -1,8 +1,8 @@
-//! Preconditions of a step: the built-in guards, which no playbook can disable, and the requirements that a playbook
-//! names. Each is a [`SafetyCheck`] in its own file, registered in a list here.
+//! Preconditions of a repair step: the mandatory checks, which no playbook can disable, and the opt-in checks that a
+//! playbook lists under `require`. Each is a [`SafetyCheck`] in its own file, registered in a list here.
 //!
-//! A check returns a short reason for passing, or a [`Blocker`]. A decision not to act is therefore data too, with its
-//! values and its unblock condition. `cluster` decides when and in which order checks are evaluated.
+//! A check returns a short reason for passing, or a [`Blocker`]. The blocker says why the step may not run and what
+//! would unblock it. The `cluster` module decides when checks are evaluated.
 
 mod another_apiserver_ready;
 pub(crate) mod another_voter_can_lead;
@@ -42,10 +42,10 @@ use std::time::Duration;
 
 use crate::interface::command::ManualRunOptions;
 use crate::interface::settings::OperatingMode;
-use crate::observation::{NodeName, ProbeKind, ProbeTarget};
+use crate::observation::{NodeName, ProbeKind, ProbeTarget, VirtualMachine};
 use crate::platform::Disruption;
 use crate::playbook::Playbook;
-use crate::reason::ReasonMessage;
+use crate::reason::{ReasonMessage, reason};
 use crate::safety::action_ledger::ActionLedger;
 use crate::safety::blocker::{Blocker, SafetyCheckResults, UnblockCondition};
 use crate::safety::pause::ClusterPause;
@@ -53,7 +53,7 @@ use crate::safety::post_repair_regression::PostRepairRegression;
 use crate::state::view::ClusterView;
 use crate::time::ClockReading;
 
-/// The guards, in evaluation and display order.
+/// The checks that apply to every playbook, in evaluation and display order.
 pub static MANDATORY_SAFETY_CHECKS: &[&SafetyCheck] = &[
     &fresh_observations::CHECK,
     &defib_not_isolated::CHECK,
@@ -69,7 +69,7 @@ pub static MANDATORY_SAFETY_CHECKS: &[&SafetyCheck] = &[
     &playbook_permitted::CHECK,
 ];
 
-/// The enabled guards, normally all. One is disabled only by the test that proves each guard necessary
+/// The mandatory checks that are enabled, normally all. One is disabled only by the test that proves each necessary
 /// (`tests/simulation`) and when replaying an old recording. `tests/tidy` checks that code that can act never disables
 /// one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -78,14 +78,14 @@ pub struct EnabledSafetyGuards {
 }
 
 impl EnabledSafetyGuards {
-    /// Returns all guards except the named one, or `None` if there is no such guard.
+    /// Enables all but the named check. Returns `None` if there is no such mandatory check.
     pub fn all_except(name: &str) -> Option<EnabledSafetyGuards> {
-        let disabled = MANDATORY_SAFETY_CHECKS.iter().find(|guard| guard.name == name)?.name;
+        let disabled = MANDATORY_SAFETY_CHECKS.iter().find(|check| check.name == name)?.name;
         Some(EnabledSafetyGuards { disabled: Some(disabled) })
     }
 
-    /// Returns the guards for replaying a recording with these probes. Talos probes without the identity probe occur
-    /// only in recordings from a version that had neither that probe nor its guard.
+    /// Returns the checks for replaying a recording with these probes. Talos probes without the identity probe occur
+    /// only in recordings from a version that had neither that probe nor the `identity` check.
     pub fn for_recording(probes: &BTreeSet<ProbeKind>) -> EnabledSafetyGuards {
         let is_legacy = probes.contains(&ProbeKind::NodeServices) && !probes.contains(&ProbeKind::MachineIdentity);
         if is_legacy {
@@ -100,17 +100,17 @@ impl EnabledSafetyGuards {
     }
 
     pub(crate) fn enabled_guards(self) -> impl Iterator<Item = &'static SafetyCheck> {
-        MANDATORY_SAFETY_CHECKS.iter().copied().filter(move |guard| self.disabled != Some(guard.name))
+        MANDATORY_SAFETY_CHECKS.iter().copied().filter(move |check| self.disabled != Some(check.name))
     }
 
-    /// Whether stale observations count as stale and the preflight probes again. The `fresh` guard controls both, in
-    /// addition to its own check.
+    /// Whether defib ignores outdated observations, and probes again just before a step. Disabling the `fresh` check
+    /// turns both off.
     pub(crate) fn requires_fresh_data(self) -> bool {
         self.disabled != Some(fresh_observations::CHECK.name)
     }
 }
 
-/// The requirements that playbooks may name.
+/// The checks that a playbook may list under `require`.
 pub static OPT_IN_SAFETY_CHECKS: &[&SafetyCheck] = &[
     &talos_reachable::CHECK,
     &etcd_member_serving::CHECK,
@@ -138,12 +138,12 @@ pub fn find_opt_in_safety_check(name: &str) -> Option<&'static SafetyCheck> {
     OPT_IN_SAFETY_CHECKS.iter().copied().find(|check| check.name == name)
 }
 
-/// A named precondition: a guard or a requirement.
+/// A named precondition of a repair step.
 #[derive(Debug)]
 pub struct SafetyCheck {
     /// The public name, in kebab-case.
     pub name: &'static str,
-    /// One sentence for the reference.
+    /// The text for the reference documentation.
     pub description: &'static str,
     /// Whether the check takes a duration argument.
     pub takes_duration_argument: bool,
@@ -187,7 +187,7 @@ pub struct SafetyCheckContext<'a> {
     pub operator_request: Option<&'a ManualRunOptions>,
     /// The active pauses, each with its unblock condition.
     pub active_pauses: &'a [(&'a ClusterPause, UnblockCondition)],
-    /// Whether the journal responds. Nothing can be reserved without it.
+    /// Whether the journal responds. No step may run unless it is recorded there first.
     pub is_journal_available: bool,
     /// A regression after an earlier step that no operator has acknowledged yet.
     pub unacknowledged_regression: Option<&'a PostRepairRegression>,
@@ -209,7 +209,7 @@ pub struct OtherActiveRun<'a> {
 }
 
 impl SafetyCheckContext<'_> {
-    /// Returns what the playbook's steps take down on this cluster's platform.
+    /// Returns what the playbook's steps disrupt on this cluster's platform.
     pub fn playbook_disruption(&self) -> Disruption {
         let mut total = Disruption::default();
         for step in &self.playbook.steps {
@@ -219,6 +219,18 @@ impl SafetyCheckContext<'_> {
             total.releases_vip |= disruption.releases_vip;
         }
         total
+    }
+
+    /// Returns the hypervisor's report on the target node's VM, or fails `check` if there is none.
+    fn target_vm(&self, check: &SafetyCheck) -> Result<&VirtualMachine, Blocker> {
+        match self.view.node_probe_data::<VirtualMachine>(self.target_node) {
+            Ok(vm) => Ok(vm),
+            Err(cause) => check.fail_with_blocker(
+                // `patient` is a published JSON key.
+                reason!("the state of {patient}'s VM is unknown ({why})", patient = self.target_node, why = cause),
+                self.unblock_condition_for_probe(ProbeKind::HypervisorVm),
+            ),
+        }
     }
 
     /// Returns the target node as a probe target.
@@ -240,14 +252,14 @@ impl SafetyCheckContext<'_> {
         }
     }
 
-    /// Returns every check with its duration argument: the guards, then the playbook's requirements.
+    /// Returns every check with its duration argument: the mandatory ones, then the playbook's own.
     pub fn checks(&self) -> impl Iterator<Item = (&'static SafetyCheck, Duration)> + use<'_> {
-        let guards = self.enabled_guards.enabled_guards().map(|guard| (guard, Duration::ZERO));
-        let requirements = self.playbook.required_checks.iter();
-        guards.chain(requirements.map(|requirement| (requirement.check, requirement.duration.unwrap_or_default())))
+        let mandatory = self.enabled_guards.enabled_guards().map(|check| (check, Duration::ZERO));
+        let opt_in = self.playbook.required_checks.iter();
+        mandatory.chain(opt_in.map(|required| (required.check, required.duration.unwrap_or_default())))
     }
 
-    /// Returns the probes that must be fresh: those of the finding and of every guard and requirement.
+    /// Returns the probes that must be fresh: those of the finding and of every check.
     pub fn collect_required_probes(&self) -> Vec<(ProbeTarget, ProbeKind)> {
         let finding_probes = self.playbook.trigger.rule.required_probes(&self.view, self.target_node).into_iter();
         let check_probes = self.checks().flat_map(|(check, _)| (check.required_probes)(self));

@@ -1,8 +1,8 @@
 //! The causal map: the components of a control plane, their dependencies, and their failure modes.
 //!
 //! A rule names its [`Component`] and its [`FailureMode`]. [`causal_link`] derives from them which finding can explain
-//! which. `incident` decides whether it does on a given node at a given time. The map names causes, and never permits
-//! an action.
+//! which. The `incident` module decides whether it does on a given node at a given time. The map is used only to report
+//! causes, never to decide whether a repair is safe.
 
 use std::sync::LazyLock;
 
@@ -45,7 +45,8 @@ pub enum ClusterImpactScope {
 
 macro_rules! components {
     ($($component:ident $name:literal, $layer:ident, $scope:ident $(, $kind:ident [$($dependency:ident),+])*;)+) => {
-        /// The components, from the lowest layer up. Among otherwise equal findings, the lowest is the root cause.
+        /// What a finding is about: a process, a resource, or a property such as etcd quorum. Ordered from the lowest
+        /// layer up, so that among otherwise equal findings the smallest is the root cause.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Component {
             $(#[doc = $name] $component,)+
@@ -65,7 +66,7 @@ macro_rules! components {
 // Each entry: variant, display name, `StackLayer`, `ClusterImpactScope`, then the dependencies by `DependencyKind`.
 components! {
     DefibNetwork "defib's network", Defib, AnyNode;
-    DefibHost "defib's host and files", Defib, AnyNode;
+    DefibSetup "defib's host and files", Defib, AnyNode;
     Host "the host", Host, AnyNode;
     ProxmoxCluster "the Proxmox cluster", Host, AnyNode;
     HostLoad "the host load", Host, AnyNode;
@@ -139,7 +140,7 @@ fn transitive_closure(dependent: &ComponentSpec) -> Vec<bool> {
 impl Component {
     /// Returns this component's entry in the causal map.
     pub fn spec(self) -> &'static ComponentSpec {
-        // The macro makes `COMPONENTS` and `Component` in the same order.
+        // The macro generates `COMPONENTS` and `Component` in the same order.
         &COMPONENTS[self as usize]
     }
 
@@ -149,15 +150,16 @@ impl Component {
     }
 }
 
-/// How a component fails. Determines what can explain the finding, and what the finding can explain.
+/// Classifies a finding for root cause analysis: what can explain it, and what it can explain. Most classes follow from
+/// how the component fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureMode {
-    /// Expired, corrupt or removed: the finding is its own cause. Stops dependents.
+    /// Expired, corrupt or removed: no other finding explains that. Stops dependents.
     AlwaysRootCause,
-    /// Refuses requests or waits. Only a stopped component explains that. Stops dependents.
+    /// Rejects requests or waits. Only a stopped dependency explains that. Stops dependents.
     Unavailable,
-    /// The process has exited. A resource shortage also explains that. From the API server up, so does a slow
-    /// component, because Kubernetes kills slow pods. Stops dependents.
+    /// The process has exited. A stopped or exhausted dependency explains that. From the API server up, so does a slow
+    /// one, because Kubernetes kills slow pods. Stops dependents.
     Exited,
     /// Present but unresponsive. Any fault in a dependency explains that. Stops dependents.
     Unresponsive,
@@ -321,7 +323,7 @@ pub fn causal_link(cause: &DiagnosisRule, effect: &DiagnosisRule) -> Option<Caus
     if cause.component == Component::DefibNetwork {
         return Some(CausalLink::RegardlessOfOrder);
     }
-    // Within one component, the order of the rule table decides.
+    // Within one component, a rule can explain only those after it in `ALL_RULES`.
     let cause_is_first = || {
         super::ALL_RULES
             .iter()
@@ -386,7 +388,8 @@ mod tests {
                 .iter()
                 .flat_map(|(_, components)| *components)
                 .filter(|dependency| **dependency >= spec.component);
-            // Kubelets renew their leases at the VIP, and kube-vip writes as they do. The earlier one is the cause.
+            // The only cycle: kubelets renew their leases through the VIP, and kube-vip writes to the API as they do.
+            // Whichever failed first is the cause.
             let allowed: &[&Component] = if spec.component == Component::NodeLeases { &[&Component::Vip] } else { &[] };
             assert_eq!(Vec::from_iter(higher), allowed, "{}", spec.name);
             assert!(ALL_RULES.iter().any(|rule| rule.component == spec.component), "{}", spec.name);

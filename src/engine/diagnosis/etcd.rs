@@ -26,3 +26,24 @@ pub(super) mod single_voter_left;
 pub(super) mod slow_disk;
 pub(super) mod voter_never_started;
 pub(crate) mod voter_state;
+
+use crate::finding::RuleVerdict;
+use crate::observation::EtcdStatus;
+use crate::reason::reason;
+use crate::state::view::ClusterView;
+
+/// Raises if any member reports this etcd alarm, such as `NOSPACE`.
+fn assess_alarm(view: &ClusterView<'_>, alarm: &str) -> RuleVerdict {
+    match view.describe_etcd_alarm(alarm) {
+        Some(members) => RuleVerdict::raised(format!("etcd raised the alarm for {members}")),
+        None => absent_if_any_member_responds(view),
+    }
+}
+
+/// Returns the verdict of a rule that found no fault. That proves nothing unless a member reports its status.
+fn absent_if_any_member_responds(view: &ClusterView<'_>) -> RuleVerdict {
+    if view.etcd_nodes().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok()) {
+        return RuleVerdict::ConditionAbsent;
+    }
+    RuleVerdict::Unknown(reason!("no etcd member is responding").into())
+}

@@ -1,6 +1,6 @@
 //! Rules for the hypervisor hosts and the nodes' VMs. They are evaluated only if a hypervisor is configured.
 //!
-//! A host's fault is reported for each node on it, so a shared host appears in every cluster that it carries.
+//! A host's fault is reported for each node on it, so a shared host appears in every cluster that has a node there.
 
 pub(crate) mod high_resource_usage;
 pub(crate) mod hypervisor_quorum_lost;
@@ -29,8 +29,6 @@ use crate::observation::{FromProbeData, ProbeKind, VirtualMachine, VmState};
 use crate::reason::{UnknownVerdictReason, reason};
 use crate::state::view::ClusterView;
 
-const MIB: u64 = 1 << 20;
-
 /// Evaluates a node by what its hypervisor reports. The verdict is unknown without a report.
 fn assess_hypervisor_report<'a, T: FromProbeData + 'a>(
     view: &ClusterView<'a>,
@@ -45,7 +43,7 @@ fn assess_hypervisor_report<'a, T: FromProbeData + 'a>(
 }
 
 /// Returns the verdict for a VM that is not in the state that a rule looks for: absent, unless its state is unknown.
-fn condition_absent_if_vm_state_known(vm: &VirtualMachine) -> RuleVerdict {
+fn absent_if_vm_state_known(vm: &VirtualMachine) -> RuleVerdict {
     if !matches!(vm.state, VmState::NoLongerListed | VmState::Unknown(_)) {
         return RuleVerdict::ConditionAbsent;
     }

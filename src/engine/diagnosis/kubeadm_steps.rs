@@ -1,4 +1,4 @@
-//! Steps that several rules give for kubeadm. `platform_steps` replaces them on other distributions.
+//! Troubleshooting steps that several rules give for kubeadm. `platform_steps` replaces them on other distributions.
 //!
 //! Steps that take more than three lines are in `docs/kubeadm.md`.
 //!
@@ -39,7 +39,7 @@ pub(super) const REPLACE_ETCD_MEMBER_STEP: &str = "Replace the etcd member as de
 pub(super) const READ_KERNEL_LOG_STEP: &str = "Check the kernel log on {node}: `journalctl -k -n 200 --no-pager`.";
 pub(super) const READ_SERVICE_LOGS_STEP: &str =
     "Check the kubelet and containerd logs on {node}: `journalctl -u kubelet -u containerd -n 100 --no-pager`.";
-pub(super) const RESTART_KUBELET_STEP: &str = "Fix any cause that the logs show. Unless {node} is under maintenance, restart the kubelet: `systemctl restart \
-     kubelet`.";
+pub(super) const RESTART_KUBELET_STEP: &str = "Fix any cause that the logs show. Unless {node} is under maintenance, \
+    restart the kubelet: `systemctl restart kubelet`.";
 pub(super) const CHECK_DISK_USAGE_STEP: &str = "Check disk usage on {node}: `df -h`.";
 pub(super) const CHECK_CLOCK_STEP: &str = "Check time synchronization on {node}: `timedatectl`.";

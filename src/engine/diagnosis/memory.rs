@@ -1,8 +1,8 @@
 //! Shared logic of the memory rules: why a machine ran out of memory, and how much it needs.
 //!
-//! Source: incident B (see `docs/incidents`). The kernel killed an API server of 1.5 GiB on a machine of 3 GiB. With 5
-//! GiB it kept running. So defib proposes 5/3 of what a machine has, or more if the killed process could not double
-//! within that size.
+//! Source: incident B (see `docs/incidents`). The kernel killed an API server of 1.5 GiB on a machine of 3 GiB. With
+//! 5 GiB it kept running. So defib proposes 5/3 of a machine's memory, or more if that leaves no room for the killed
+//! process to double in size.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -42,11 +42,13 @@ impl<'a> MemoryAdvice<'a> {
         let current_bytes = nominal_size(total_bytes);
         let victim_bytes = kill.map_or(0, |kill| kill.rss_bytes);
         let used_bytes = kill.and_then(|kill| kill.kernel_report.as_ref()).map_or(0, |report| report.used_bytes);
-        // The OOM process table counts shared pages once per process.
+        // Cap the sizes at the machine's, because the kernel's process table counts shared pages once per process.
         let used_if_victim_doubles =
             used_bytes.max(victim_bytes).min(current_bytes).saturating_add(victim_bytes.min(current_bytes));
         let minimum = (current_bytes.saturating_mul(5) / 3)
             .max(used_if_victim_doubles.saturating_mul(100) / (100 - SHORTAGE_OPEN_AVAILABLE_PERCENT));
+        // Round up to 128 MiB on a small machine, otherwise to 1 GiB or, if larger, a quarter of the next lower power
+        // of two.
         let step =
             if current_bytes < GIB_DISPLAY_MIN { 128 * MIB } else { GIB.max(1 << minimum.ilog2().saturating_sub(2)) };
         MemoryAdvice { current_bytes, recommended_bytes: round_up(minimum, step), last_oom_kill: kill }
@@ -65,6 +67,7 @@ impl<'a> MemoryAdvice<'a> {
             Some(report) if !report.top_consumers.is_empty() => (&report.top_consumers[..], report.used_bytes),
             _ => (&victim[..], 0),
         };
+        // Omit whatever uses no more than 2.5 % of the machine's memory.
         let is_significant = |bytes: u64| bytes > self.current_bytes / 40;
         let describe = |name: &str, bytes: u64| format!("{name} {}", format_size(bytes, in_gib));
         let mut entries = Vec::new();
@@ -85,8 +88,8 @@ impl<'a> MemoryAdvice<'a> {
         }
     }
 
-    /// The API server's memory request: a quarter more than it used, and at least 2 of 5 GiB, or that share of a
-    /// smaller machine. The kubelet lowers `oom_score_adj` by the request's share of the machine.
+    /// The API server's memory request: 25 % more than it used, but at least 40 % of the recommended memory or 2 GiB,
+    /// whichever is less. The kubelet lowers `oom_score_adj` by the request's share of the machine.
     fn apiserver_memory_request_bytes(&self) -> u64 {
         let used = self.last_oom_kill.map_or(0, |kill| {
             let listed = kill
@@ -192,6 +195,7 @@ pub(crate) fn memory_placeholder_values(
     let was_enlarged =
         critical_kill.is_none() && history.is_some_and(|history| history.was_recently_enlarged(view.now));
     let has_enough_memory = !is_short && (was_enlarged || limit.is_some());
+    // An empty value removes the steps that contain the placeholder.
     let empty_if = |omit_step: bool, value: String| if omit_step { String::new() } else { value };
     let mut entries = vec![
         (placeholders::MEMORY_SUMMARY, advice.resize_recommendation_text()),
@@ -270,6 +274,7 @@ fn nominal_size(total: u64) -> u64 {
         return total;
     }
     let upper_bound = total.saturating_add(total / 25 + 128 * MIB);
+    // Find the roundest size that fits, trying multiples of 16 GiB (2^34) down to 256 MiB (2^28).
     (28..=34).rev().map(|bits| round_up(total, 1 << bits)).find(|size| *size <= upper_bound).unwrap_or(total)
 }
 

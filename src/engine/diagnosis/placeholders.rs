@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use crate::observation::DefibLocation;
 
-/// Values for the placeholders in rule texts. An unknown value is rendered as an uppercase word to fill in. `{any}` and
-/// `{other}` (node addresses) are always left to the operator.
+/// Values for the placeholders in rule texts. The journal stores some of their names, so these cannot change. An
+/// unknown value is rendered as an uppercase word to fill in. `{any}` and `{other}` (node addresses) are always left to
+/// the operator.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TemplateVars<'a> {
     /// `{node}`: the name of the affected node.
@@ -63,7 +64,7 @@ pub(crate) const APISERVER_MEMORY_LIMIT: Placeholder = Placeholder { token: "{li
 /// The host of the node's virtual machine.
 pub(crate) const NODE_HYPERVISOR_HOST: Placeholder = Placeholder { token: "{own-host}", fallback: "the Proxmox host" };
 /// The limit for `{neighbour}`: half of the CPUs that it uses; empty if the host has no such guest.
-pub(crate) const NOISY_NEIGHBOUR_CPU_LIMIT: Placeholder = Placeholder { token: "{cores}", fallback: "CORES" };
+pub(crate) const NOISY_NEIGHBOR_CPU_LIMIT: Placeholder = Placeholder { token: "{cores}", fallback: "CORES" };
 /// A virtual machine on that host that is not a cluster node: `{neighbour}`, if there is one.
 pub(crate) const NON_NODE_GUEST_ID: Placeholder = Placeholder { token: "{guest}", fallback: "VMID" };
 /// The migration target for such a guest: the other host with the most free memory, preferably one without a node.
@@ -71,7 +72,7 @@ pub(crate) const MIGRATION_TARGET_HOST: Placeholder = Placeholder { token: "{hos
 /// An extra sentence without its full stop; empty if defib sees no scrub on that host.
 pub(crate) const PAUSE_SCRUB_ADVICE: Placeholder =
     Placeholder { token: "{pause-scrub}", fallback: ". Pause any ZFS scrub on the host: `zpool scrub -p POOL`" };
-/// One of the virtual machines of nodes that share a host, that host, and a host without a node.
+/// If several nodes share a host: the ID of the VM to migrate, its current host, and a host without a node.
 pub(crate) const COLOCATED_VOTER_VM_ID: Placeholder = Placeholder { token: "{voter}", fallback: "VMID" };
 pub(crate) const COLOCATED_VOTER_HOST: Placeholder = Placeholder { token: "{voter-host}", fallback: "the shared host" };
 pub(crate) const HOST_WITHOUT_NODE: Placeholder = Placeholder { token: "{free-host}", fallback: "HOST" };
@@ -92,7 +93,7 @@ const PLACEHOLDERS: &[Placeholder] = &[
     APISERVER_MEMORY_REQUEST,
     APISERVER_MEMORY_LIMIT,
     NODE_HYPERVISOR_HOST,
-    NOISY_NEIGHBOUR_CPU_LIMIT,
+    NOISY_NEIGHBOR_CPU_LIMIT,
     NON_NODE_GUEST_ID,
     MIGRATION_TARGET_HOST,
     PAUSE_SCRUB_ADVICE,
@@ -104,7 +105,7 @@ const PLACEHOLDERS: &[Placeholder] = &[
 /// A step is omitted if it contains one of these placeholders with an empty value.
 const REQUIRED_PLACEHOLDERS: &[Placeholder] = &[
     LIST_CONSUMERS_COMMAND_INTRO,
-    NOISY_NEIGHBOUR_CPU_LIMIT,
+    NOISY_NEIGHBOR_CPU_LIMIT,
     NEEDED_MEMORY_MIB,
     APISERVER_MEMORY_REQUEST,
     APISERVER_MEMORY_LIMIT,
@@ -178,7 +179,7 @@ impl TemplateVars<'_> {
         ];
         let mut text = text
             .replace(CPU_PRIORITY_COMMAND_PLACEHOLDER, "qm set {vm} --cpuunits 1024")
-            .replace("{prioritise-defib}", &self.prioritise_defib_command());
+            .replace("{prioritise-defib}", &self.defib_priority_command());
         for (name, value, fallback) in placeholders {
             text = substitute(text, name, value, fallback);
         }
@@ -190,7 +191,7 @@ impl TemplateVars<'_> {
         text.replace("{port}", &port(self.apiserver_port)).replace("{vip-port}", &port(self.vip_port))
     }
 
-    fn prioritise_defib_command(&self) -> String {
+    fn defib_priority_command(&self) -> String {
         match self.defib_location {
             None => format!("qm set VMID --cpuunits {DEFIB_CPU_UNITS}"),
             Some(DefibLocation::Vm { id, .. }) => format!("qm set {id} --cpuunits {DEFIB_CPU_UNITS}"),

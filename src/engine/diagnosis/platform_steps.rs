@@ -26,7 +26,7 @@ use crate::platform::Platform;
 pub struct ClusterEnvironment {
     pub platform: Platform,
     pub datastore_location: DatastoreLocation,
-    /// A Talos cluster that defib knows from a kubeconfig has none.
+    /// `false` also for a Talos cluster that defib monitors with only a kubeconfig.
     pub has_talos_credential: bool,
     pub uses_ssh: bool,
     /// defib uses the operator's kubeconfig, and has no credential of its own.
@@ -81,7 +81,7 @@ impl ClusterEnvironment {
     /// Returns the environment of a cluster without a Talos credential or a hypervisor.
     pub fn new(platform: Platform, topology: &ControlPlaneTopology) -> ClusterEnvironment {
         let has_separate_roles = topology.node_roles.values().any(|roles| *roles != NodeRoles::Stacked);
-        // The etcd of k0s is unmonitored because it listens only on the loopback interface.
+        // defib cannot monitor the etcd of k0s, which listens only on loopback, but that etcd is still stacked.
         let is_stacked_k0s = platform == Platform::K0s && !has_separate_roles;
         let datastore_location = if topology.datastore == Some(Datastore::Sql) {
             DatastoreLocation::Sql

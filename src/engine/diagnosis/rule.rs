@@ -28,7 +28,7 @@ pub struct DiagnosisRule {
     pub kubeadm_steps_override: &'static [&'static str],
     /// The part of the cluster, or of defib, that is faulty.
     pub component: Component,
-    /// How the component fails. Decides which findings can be causes or effects of this one.
+    /// Decides which findings can be causes or effects of this one.
     pub failure_mode: FailureMode,
     pub severity: Severity,
     pub tags: &'static [RuleTag],
@@ -150,8 +150,7 @@ impl DiagnosisRule {
             RuleScope::Node => std::slice::from_ref(node),
             RuleScope::Cluster => view.nodes(),
         };
-        // The addresses that test defib's own connectivity belong to no cluster, so they are not included. The
-        // `not-isolated` safety check evaluates them.
+        // The addresses that test defib's own connectivity belong to no cluster, so they have no target here.
         let probes_of =
             |&kind: &ProbeKind| kind.targets(view.cluster, nodes).into_iter().map(move |target| (target, kind));
         self.probe_kinds.iter().flat_map(probes_of).collect()

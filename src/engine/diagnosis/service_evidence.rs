@@ -1,4 +1,4 @@
-//! Words the evidence for a service that does not work, for Talos and for systemd.
+//! Describes a Talos or systemd service that does not work, as the evidence of a finding.
 
 use crate::observation::{NodeService, ServiceRole};
 use crate::platform::systemd;

@@ -160,7 +160,7 @@ impl TlsEndpoint {
         let in_use = view.nodes().iter().any(|node| {
             self.latest_direct_probe_result(view, node).is_some_and(ProbeLookup::has_target_process_responded)
         });
-        if !in_use || expiry.0 > view.wall_clock_now.0 {
+        if !in_use || expiry > view.wall_clock_now {
             return None;
         }
         Some(format!("on {} ({} ago)", format_date(expiry), HumanDuration(view.wall_clock_now.duration_since(expiry))))

@@ -3,8 +3,8 @@
 //!
 //! Talos stops a service and starts it again only if the caller of the restart is still connected. If defib is killed
 //! or disconnected in between, the service stays stopped, and no part of Talos starts it. The repair completes a step
-//! that was already permitted, so the playbook needs no permission of its own. Every guard and limit applies, and the
-//! run is reserved, persisted and verified like any other.
+//! that was already permitted, so the playbook needs no permission of its own. Every mandatory safety check and rate
+//! limit applies, and the run is reserved, persisted and verified like any other.
 //!
 //! The repair runs once per restart, and only if there is no other possible cause: the restart is defib's latest action
 //! on the node and at most minutes old, the cluster has not been paused since, the machine has not rebooted since, and
@@ -60,6 +60,7 @@ pub(crate) fn build_service_start_playbook(restart: &InterruptedRestart<'_>) -> 
 
 /// Passes only if defib's own restart is the only possible cause.
 static OWN_RESTART_CHECK: SafetyCheck = SafetyCheck {
+    // The published name, which means: defib began this restart, so it may complete it.
     name: "ours-to-end",
     description: "the interrupted restart is defib's most recent action on the node and is at most 15 minutes old, \
                   the cluster has not been paused and the node has not rebooted since then, and the Talos stage is \
@@ -69,17 +70,17 @@ static OWN_RESTART_CHECK: SafetyCheck = SafetyCheck {
     evaluate,
 };
 
-fn required_probes(context: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
     [ProbeKind::NodeServices, ProbeKind::MachineMetrics, ProbeKind::BootStage]
-        .map(|kind| (context.target_node_probe_target(), kind))
+        .map(|kind| (ctx.target_node_probe_target(), kind))
         .to_vec()
 }
 
-fn evaluate(context: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
-    let view = &context.view;
-    let node = context.target_node;
-    let run = context.playbook.interrupted_run_id.as_deref().unwrap_or_default();
-    let restart = match context.run_history.interrupted_restart(view.cluster, node, context.now) {
+fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let view = &ctx.view;
+    let node = ctx.target_node;
+    let run = ctx.playbook.interrupted_run_id.as_deref().unwrap_or_default();
+    let restart = match ctx.run_history.interrupted_restart(view.cluster, node, ctx.now) {
         Some(restart) if restart.run_id == run => restart,
         _ => {
             return OWN_RESTART_CHECK.fail_with_blocker(
@@ -112,17 +113,13 @@ fn evaluate(context: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> 
             UnblockCondition::OperatorIntervention,
         );
     }
-    check_machine_undisturbed(context, run, age)
+    check_machine_undisturbed(ctx, run, age)
 }
 
 /// Passes if the machine has not booted since the restart `run`, which is `age` old, and is not rebooting or upgrading.
-fn check_machine_undisturbed(
-    context: &SafetyCheckContext<'_>,
-    run: &str,
-    age: Duration,
-) -> Result<ReasonMessage, Blocker> {
-    let view = &context.view;
-    let node = context.target_node;
+fn check_machine_undisturbed(ctx: &SafetyCheckContext<'_>, run: &str, age: Duration) -> Result<ReasonMessage, Blocker> {
+    let view = &ctx.view;
+    let node = ctx.target_node;
     match view.uptime(node) {
         None => {
             let cause = view.missing_data_reason(node, ProbeKind::MachineMetrics);
@@ -189,6 +186,7 @@ mod tests {
         NOW.wall.earlier_by(Duration::from_secs(seconds))
     }
 
+    /// Builds the reservation of a step on cp1 from `age_s` seconds ago.
     fn reservation(run: &str, playbook: &str, age_s: u64, unconfirmed: Option<UnconfirmedRestart>) -> StepReservation {
         StepReservation {
             cluster: "prod".to_owned(),
@@ -270,7 +268,7 @@ mod tests {
         let restart =
             InterruptedRestart { run_id: "R-7", service, age: Duration::ZERO, was_cluster_paused_since: false };
         let repair = build_service_start_playbook(&restart);
-        let context = SafetyCheckContext {
+        let ctx = SafetyCheckContext {
             peers_with_simultaneous_finding: &[],
             view,
             playbook: &repair,
@@ -289,7 +287,7 @@ mod tests {
         };
         (
             stopped.is_some_and(|(restart, _)| restart.run_id == "R-7"),
-            (OWN_RESTART_CHECK.evaluate)(&context).map(|_| ()).map_err(|blocker| blocker.reason.to_string()),
+            (OWN_RESTART_CHECK.evaluate)(&ctx).map(|_| ()).map_err(|blocker| blocker.reason.to_string()),
         )
     }
 
@@ -358,8 +356,7 @@ mod tests {
         assert!(
             matches!(blocked_reason(vec![paused], DAY), (true, reason) if reason.contains("prod was paused after R-7"))
         );
-        assert!(
-            matches!(blocked_reason(vec![restart_aged(60)], 30), (true, reason) if reason.contains("cp1 booted 30s ago, after R-7"))
-        );
+        let after_reboot = blocked_reason(vec![restart_aged(60)], 30);
+        assert!(matches!(after_reboot, (true, reason) if reason.contains("cp1 booted 30s ago, after R-7")));
     }
 }

@@ -1,4 +1,4 @@
-//! Requirement: the API server of another node is ready, so that it can take over.
+//! Opt-in safety check: the API server of another node is ready, so that it can take over.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext};
 use crate::observation::{ProbeKind, ProbeTarget};
@@ -23,7 +23,6 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
         .collect()
 }
 
-/// Returns why the check passes, or a blocker: why it fails, and what has to happen before the repair may run.
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let mut others = ctx.view.nodes().iter().filter(|node| *node != ctx.target_node);
     match others.find(|node| ctx.view.is_apiserver_ready(node)) {

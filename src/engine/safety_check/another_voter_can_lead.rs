@@ -1,5 +1,5 @@
-//! Opt-in safety check: another voter is fit to lead. If the new leader is slow too, leadership moves back, and each
-//! move briefly stalls all writes.
+//! Opt-in safety check: another etcd voter can take over as leader. If the new leader is slow too, leadership moves
+//! back, and each move briefly stalls all writes.
 //!
 //! The value names in `reason!` are stable JSON keys: `patient` is the target node, `heir` is the next leader.
 

@@ -1,5 +1,7 @@
-//! Requirement: the API server's static pod has not changed for a while. If a kubelet restarts while its static pod
-//! changes, that pod can get stuck (kubernetes 105543, 116880).
+//! Opt-in safety check: the API server's static pod has not changed for a while. If a kubelet restarts while its static
+//! pod changes, that pod can get stuck (kubernetes 105543, 116880).
+//!
+//! The value names in `reason!` are stable JSON keys: `asked` is the duration that the playbook requires.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::observation::{ProbeKind, ProbeTarget};

@@ -1,4 +1,4 @@
-//! Requirement: the node's own API server is ready. The fault is then at the VIP, not on the node.
+//! Opt-in safety check: the node's own API server is ready. The fault is then at the VIP, not on the node.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext};
 use crate::observation::{ApiserverStatus, ProbeKind, ProbeTarget};

@@ -1,5 +1,5 @@
-//! Guard: defib's own network works. Any response proves that, unless etcd has quorum although more nodes are
-//! unreachable than it can spare. If nothing responds, defib does not act.
+//! Mandatory safety check: defib's own network works. Any response proves that, unless etcd has quorum although more
+//! nodes are unreachable than it can spare. If nothing responds, defib does not act.
 //!
 //! The value names in `reason!` are stable JSON keys: `mute` is what does not respond.
 //!

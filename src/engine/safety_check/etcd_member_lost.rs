@@ -1,6 +1,6 @@
-//! Requirement: all other etcd members agree that the node's member is lost. Either they no longer list it, or the
-//! CORRUPT alarm names only this member. If a member is not configured, does not respond or disagrees, an operator must
-//! investigate first.
+//! Opt-in safety check: all other etcd members agree that the node's member is lost. Either they no longer list it, or
+//! the CORRUPT alarm names only this member. If a member is not configured, does not respond or disagrees, an operator
+//! must investigate first.
 
 use std::collections::BTreeSet;
 
@@ -61,6 +61,7 @@ pub(super) fn confirm_etcd_member_lost(
     if peer_ids.len() != peers.len() || !peer_ids.is_subset(&listed) {
         return Err(reason!("the IDs of the other etcd members do not match their member list"));
     }
+    // The listed IDs that belong to no peer should be none (the member was removed) or just the target node's.
     let reported_id = view.node_probe_data::<EtcdStatus>(target_node).ok().map(|status| status.member_id);
     let remaining_ids: Vec<u64> = listed.difference(&peer_ids).copied().collect();
     match (remaining_ids.as_slice(), reported_id) {

@@ -1,4 +1,4 @@
-//! Requirement: the node's own etcd member serves reads, because the node's API server uses no other member.
+//! Opt-in safety check: the node's own etcd member serves reads, because the node's API server uses no other member.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext};
 use crate::observation::{ProbeKind, ProbeTarget};

@@ -1,5 +1,5 @@
-//! Requirement: every etcd member answers, and none reports corrupt data. If the members' data differs, a change to it
-//! may leave the wrong copy.
+//! Opt-in safety check: every etcd member answers, and none reports corrupt data. If the members' data differs, a
+//! change to it may leave the wrong copy.
 //!
 //! The value names in `reason!` are stable JSON keys: `mute` is the node that does not respond, and `asked` is the
 //! number of members that were queried.

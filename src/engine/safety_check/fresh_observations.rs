@@ -1,4 +1,6 @@
-//! Guard: every observation that the decision needs is within its probe kind's `max_age`.
+//! Mandatory safety check: every observation that the decision needs is within its probe kind's `max_age`.
+//!
+//! The value names in `reason!` are stable JSON keys: `asked` is the number of probe results.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition, no_required_probes};
 use crate::reason::{ReasonMessage, reason};

@@ -1,5 +1,5 @@
-//! Requirement: the node holds the VIP. The holder is identified by the certificate served at the VIP, or by the
-//! machine's own report.
+//! Opt-in safety check: the node holds the VIP. The holder is identified by the certificate served at the VIP, or by
+//! the machine's own report.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::observation::{ProbeKind, ProbeTarget};

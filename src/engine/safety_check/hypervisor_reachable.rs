@@ -1,4 +1,4 @@
-//! Requirement: the hypervisor reports on the node's VM and is not known to reject defib's requests.
+//! Opt-in safety check: the hypervisor reports on the node's VM and is not known to reject defib's requests.
 //!
 //! The value names in `reason!` are stable JSON keys: `said` is a quoted message.
 

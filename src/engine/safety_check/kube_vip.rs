@@ -1,7 +1,8 @@
-//! Requirements: whether kube-vip or Talos manages the VIP on the node. kube-vip runs in a container of its own.
-//! Without that container Talos manages the VIP, and the node gives it up when its kubelet stops.
+//! Opt-in safety checks: whether kube-vip or Talos manages the VIP on the node. kube-vip runs in a container of its
+//! own. Without that container Talos manages the VIP, and the node gives it up when its kubelet stops.
 //!
-//! kube-vip may serve only Services, or run in a namespace that defib does not list. So `vip-provider` decides first.
+//! kube-vip may serve only Services, or run in a namespace that defib does not list. So the `vip-provider` setting
+//! takes precedence over the container list.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::action::RestartableContainer;

@@ -1,4 +1,7 @@
-//! Opt-in safety check: enough of the kubelet's back-off is left, so that a restart saves time.
+//! Opt-in safety check: so much of the API server's restart backoff is left that a kubelet restart, which resets it,
+//! saves time.
+//!
+//! The value names in `reason!` are stable JSON keys: `asked` is the duration that the playbook requires.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::observation::{NodeServices, ProbeKind, ProbeTarget};

@@ -1,20 +1,18 @@
-//! Guard: defib acts on the machine that the playbook names.
+//! Mandatory safety check: defib acts on the machine that the playbook names.
 //!
 //! A node is a name and an address from the configuration, and either may be wrong: two addresses are swapped, an
 //! address moved to another machine, or a load balancer reaches a different machine each time. defib would then find a
 //! fault on one node and act on another. So for each decision the machine at the address must identify itself over a
 //! new connection. Its host name must be the node's, its certificate must be its own, and the etcd member at that
 //! address must be the one that its Talos reports. If one node's address leads to another node, defib changes neither.
-//! Any machine that responded at the address within five minutes also counts, because a load balancer sometimes picks
-//! the right machine. If a node's name is not a host name, the first host name that its machine reported counts as
-//! the node's name.
+//! A wrong machine that responded at the address within five minutes also blocks, because a load balancer picks the
+//! right one only some of the time. If a node's name is not a host name, the first host name that its machine reported
+//! counts as the node's name.
 //!
 //! A frozen or CPU-starved machine cannot identify itself. defib then acts through the hypervisor, which addresses the
 //! machine by VM ID. A missing response therefore does not block, unless that ID comes only from the configuration.
-//! This guard does not check that the action itself reaches the same machine: `client::talos` checks that on the
+//! This check cannot ensure that the action itself reaches the same machine: the Talos client verifies that on the
 //! connection that carries the request.
-//!
-//! The value names in `reason!` are stable JSON keys: `patient` is the target node, `way_out` is the advice.
 
 use std::time::Duration;
 
@@ -45,6 +43,8 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
     ctx.probes_on_all_nodes(PROBE).chain([(ctx.target_node_probe_target(), ProbeKind::EtcdStatus)]).collect()
 }
 
+// The placeholder names in the messages below are published JSON keys, so they cannot be renamed. `patient` is the
+// target node, `twin` is another node with its hostname, `own` is its etcd member ID and `way_out` is advice.
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let view = &ctx.view;
     let target_node = ctx.target_node;

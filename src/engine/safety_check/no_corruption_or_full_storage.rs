@@ -1,5 +1,7 @@
-//! Requirement: no etcd member reports corrupt or full data, and no disk of the node is full. A reboot fixes neither,
-//! and takes one copy of the data away for a while.
+//! Opt-in safety check: no etcd member reports corrupt or full data, and no disk of the node is full. A reboot fixes
+//! neither, and takes one copy of the data away for a while.
+//!
+//! The value names in `reason!` are stable JSON keys: `asked` is the number of members that responded.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::diagnosis::machine::{disk_full, disk_space_low};

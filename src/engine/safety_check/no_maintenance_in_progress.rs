@@ -1,17 +1,17 @@
-//! Guard: no maintenance is in progress on the machine or, before defib takes a machine down, anywhere in the cluster.
+//! Mandatory safety check: no maintenance is in progress on the machine or, before defib takes a machine down, anywhere
+//! in the cluster.
 //!
-//! A node service that is changing state indicates maintenance by an operator, an upgrade or the node itself. So does
-//! a machine in any stage but *running*, one that Cluster API has paused or is about to replace, a recent boot, and a
-//! recent change to the etcd member list. `no_vm_maintenance` checks the hypervisor. A step that only raises the CPU
+//! A node service that is changing state indicates maintenance by an operator, an upgrade or the node itself. So does a
+//! machine in any boot stage but *running*, one that Cluster API has paused or is about to replace, a recent boot, and
+//! a recent change to the etcd member list. `no_vm_maintenance` checks the hypervisor. A step that only raises the CPU
 //! weight does not touch the guest, so only `no_vm_maintenance` applies to it.
 //!
-//! The check uses the stage, not what Talos calls *ready*, which is true in all but two stages, including during an
-//! upgrade. defib does not change a machine that does not report its stage, with one exception: if the hypervisor
-//! reports that the VM is halted or spinning, Talos cannot respond any more and only a reset helps. If the hypervisor
-//! reports that the VM runs normally, defib does not change it without a stage, however unhealthy it is: Talos would
-//! have to reboot it, and Talos does not respond.
+//! Talos's *ready* flag is not used, because it is also true during an upgrade. A target node that does not report its
+//! stage blocks the repair, unless the hypervisor shows that its VM is frozen: not running, or at nearly 0 % or 100 %
+//! CPU. Such a node cannot respond, and only a reset helps.
 //!
-//! The value names in `reason!` are stable JSON keys: `patient` is the target node.
+//! The value names in `reason!` are stable JSON keys: `patient` is the target node, `mark` is the reason from Cluster
+//! API, and `hour` is how long defib relies on that reason.
 
 mod manual_changes;
 
@@ -89,10 +89,11 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         no_vm_maintenance::check_no_vm_maintenance(ctx, target_node)?;
         return Ok(reason!("no maintenance is in progress on {patient}'s VM", patient = target_node));
     }
+    // Check this first: a deleted machine reports nothing, which would block below with a less useful reason.
     check_cluster_api(ctx, target_node)?;
     let lookup = view.lookup_node_probe(target_node, ProbeKind::NodeServices);
     let is_disruptive = risk_level >= ActionRiskLevel::InterruptsMachine;
-    // A VM that the hypervisor reports as halted or spinning cannot respond.
+    // A frozen VM cannot report its services or its stage, so a disruptive repair does not wait for them.
     let is_frozen = is_disruptive && view.vm_health_problem(target_node).is_some();
     if !matches!(lookup, ProbeLookup::NotConfigured) && lookup.probe_data().is_none() && !is_frozen {
         let cause = view.missing_data_reason(target_node, ProbeKind::NodeServices);
@@ -113,7 +114,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         check_no_service_transition(ctx, node)?;
     }
     for node in &affected_nodes {
-        check_no_maintenance(ctx, node, is_frozen)?;
+        check_stage_and_cluster_api(ctx, node, is_frozen)?;
     }
     if view.settings.enabled_probes.contains(&ProbeKind::HypervisorVm) {
         for node in &affected_nodes {
@@ -200,12 +201,14 @@ fn describe_transition(node: &NodeName, service: &NodeService) -> ReasonMessage 
 
 /// Checks that neither the boot stage nor Cluster API indicates maintenance on a node. An unknown stage blocks on the
 /// target node, unless its VM is frozen.
-fn check_no_maintenance(ctx: &SafetyCheckContext<'_>, node: &NodeName, is_frozen: bool) -> Result<(), Blocker> {
+fn check_stage_and_cluster_api(ctx: &SafetyCheckContext<'_>, node: &NodeName, is_frozen: bool) -> Result<(), Blocker> {
     let kind = ProbeKind::BootStage;
     match ctx.view.boot_stage(node) {
         // A node stays in this stage while it waits for a failed kubelet, which Talos does not restart. Starting the
         // kubelet lets the boot finish (seen on Talos 1.13.9).
         Ok(BootStage::Booting) if ctx.playbook.only_starts_service() && !ctx.view.uses_ssh() => {}
+        // Not a real stage: over SSH, it means that kubeadm or a package manager is running, or that a static pod
+        // manifest changed. `check_no_manual_change` has handled that already, and lets an operator's own request pass.
         Ok(BootStage::ManualChange(_)) => {}
         Ok(stage) if *stage != BootStage::Running && ctx.view.uses_ssh() => {
             let reason = reason!("{node} is in the \"{stage}\" stage, not \"running\"", node, stage);
@@ -226,11 +229,12 @@ fn check_no_maintenance(ctx: &SafetyCheckContext<'_>, node: &NodeName, is_frozen
     check_cluster_api(ctx, node)
 }
 
-/// Blocks on the last known Cluster API marks until they expire. No response alone does not block: the management
-/// cluster may be the one that is down. The target node is checked first, because a deleted machine reports nothing.
+/// Blocks if Cluster API has paused the node's Machine, or is replacing or updating it. If Cluster API does not
+/// respond, its last known state applies until that expires. The missing response alone does not block, because the
+/// management cluster may be the one that is down.
 fn check_cluster_api(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> Result<(), Blocker> {
     let Some((cluster_api_state, age)) = ctx.view.cluster_api_state(node) else { return Ok(()) };
-    let (mark, unblock_condition) =
+    let (maintenance, unblock_condition) =
         match (&cluster_api_state.paused_resource_description, cluster_api_state.replacement_reason) {
             (Some(object), _) => (
                 reason!("{what} for {node} is paused in Cluster API. Unpause it to allow repairs", what = object, node),
@@ -263,11 +267,11 @@ fn check_cluster_api(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> Result<()
             (None, None) => return Ok(()),
         };
     if cluster_api_responds(ctx, node) {
-        return CHECK.fail_with_blocker(mark, unblock_condition);
+        return CHECK.fail_with_blocker(maintenance, unblock_condition);
     }
     let reason = reason!(
         "{mark}. Cluster API is not responding, so defib uses this last known state for up to {hour}",
-        mark,
+        mark = maintenance,
         hour = CLUSTER_API_STATE_TTL
     );
     CHECK.fail_with_blocker(

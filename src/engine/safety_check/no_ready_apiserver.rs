@@ -1,5 +1,7 @@
-//! Opt-in check: no API server is ready anywhere. While one is ready, the API is usable, and the node's own API server
-//! recovers by itself.
+//! Opt-in safety check: no API server is ready anywhere. While one is ready, the API is usable, and the node's own API
+//! server recovers by itself.
+//!
+//! The value names in `reason!` are stable JSON keys: `back` says when the target node's API server restarts.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::diagnosis::apiserver::is_vip_ready;

@@ -1,4 +1,5 @@
-//! Guard: no etcd member or API availability was lost after defib's last step in this cluster.
+//! Mandatory safety check: no etcd member or API availability was lost after defib's last step in this cluster. Such a
+//! loss is a *regression* (`harm` in the check's published name and JSON keys).
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition, no_required_probes};
 use crate::reason::{ReasonMessage, reason};

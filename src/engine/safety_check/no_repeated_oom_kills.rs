@@ -1,9 +1,10 @@
-//! Requirement: the API server and etcd were not OOM-killed twice, either recently or since this playbook last ran.
-//! Otherwise they will be killed again: the machine needs more memory, not a restart. Kills from before a memory
+//! Opt-in safety check: the API server and etcd were not OOM-killed twice, either recently or since this playbook last
+//! ran. Otherwise they will be killed again: the machine needs more memory, not a restart. Kills from before a memory
 //! increase do not count.
 //!
-//! Source: incident B of 2025-04. An API server grew beyond 1.5 GiB within a minute on a 3 GiB machine that also ran
-//! etcd and the kubelet. With 5 GiB it kept running. Only a known kill counts: an unreadable log proves nothing.
+//! Source: incident B (see `docs/incidents`). An API server grew beyond 1.5 GiB within a minute on a 3 GiB machine that
+//! also ran etcd and the kubelet. With 5 GiB it kept running. Only a known kill counts: an unreadable log proves
+//! nothing.
 //!
 //! The value names in `reason!` are stable JSON keys: `revived` is the time since the playbook last ran.
 

@@ -1,4 +1,4 @@
-//! Guard: defib knows of no fault that this step cannot fix.
+//! Mandatory safety check: defib knows of no fault that this step cannot fix.
 //!
 //! No restart fixes these faults:
 //!
@@ -21,7 +21,7 @@
 //! - Several nodes have the fault ([`correlated_faults`]).
 //!
 //! An unreadable log proves nothing, so no machine is rebooted while Talos does not return its logs. A service restart
-//! proceeds without them because it cannot lose the machine.
+//! proceeds without them, because the machine stays up.
 //!
 //! The value names in `reason!` are stable JSON keys: `patient` is the target node, `said` is a quoted message,
 //! `way_out` is the advice, `moved` is the number of leases that were being renewed, `still_for` is the time since they
@@ -64,7 +64,7 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
     if ctx.playbook.steps.iter().any(causes_disk_io) {
         kinds.push(ProbeKind::KernelLog);
     }
-    // defib does not read that log while the container runs.
+    // defib does not read the kubelet log while the container runs.
     if targets_apiserver_pod(ctx) && ctx.view.is_apiserver_running(ctx.target_node) == Some(false) {
         kinds.push(ProbeKind::KubeletLog);
     }
@@ -124,7 +124,7 @@ fn check_systemd_unit(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let (Some(service), Ok(listed)) = (service, ctx.view.node_probe_data::<NodeServices>(node)) else { return Ok(()) };
     let unit_id = ctx.view.platform().systemd_unit(service);
     let unit = listed.services.iter().find(|unit| Some(unit.id.as_str()) == unit_id);
-    // Beside CRI-O, containerd is not the runtime of the pods.
+    // The unit must be the one in use for its role: containerd may be installed while CRI-O runs the pods.
     match unit.filter(|unit| listed.with_role(unit.role) == Some(unit)) {
         None => {
             let reason = reason!("the control plane on {node} does not use {service}", node, service = service.name());
@@ -183,21 +183,22 @@ fn only_speeds_up_apiserver_start(ctx: &SafetyCheckContext<'_>) -> bool {
 
 /// An API server crashes again after any restart if it or its etcd is starved of CPU, and the restart then counts as
 /// ineffective. A starved etcd serves intermittently, so one response proves nothing. A VM that already has priority on
-/// its host cannot get more CPU time.
+/// its host does not count as starved, because waiting would not get it more CPU time.
 fn check_cpu_not_starved(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let view = &ctx.view;
     let target_node = ctx.target_node;
     if !only_speeds_up_apiserver_start(ctx) || ctx.operator_request.is_some() {
         return Ok(());
     }
-    let is_prioritised = |node: &NodeName| view.node_probe_data::<VirtualMachine>(node).is_ok_and(has_cpu_priority);
+    let is_prioritized = |node: &NodeName| view.node_probe_data::<VirtualMachine>(node).is_ok_and(has_cpu_priority);
     let is_starved = |node: &NodeName| {
         cpu_starved_by_host::cpu_starvation(view, node).is_ok_and(|starvation| starvation.exceeds_open_threshold(view))
-            && !is_prioritised(node)
+            && !is_prioritized(node)
     };
-    // A starved machine may be too slow to report it. A value that needs a second sample proves nothing yet.
+    // Missing metrics block, because a starved machine may be too slow to send them. The exception is a first sample,
+    // which shows that the machine responds but yields no rate yet.
     if let Err(cause) = cpu_starved_by_host::cpu_starvation(view, target_node)
-        && !is_prioritised(target_node)
+        && !is_prioritized(target_node)
         && !matches!(cause, UnknownVerdictReason::SingleSample(_))
         && view.settings.enabled_probes.contains(&ProbeKind::MachineMetrics)
     {
@@ -348,7 +349,7 @@ fn check_hypervisor_quorum(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> 
 
 fn check_etcd_started(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let node = ctx.target_node;
-    // A replaced member loses its data anyway.
+    // A manual-only playbook erases the member's data, so interrupting its start loses nothing.
     let stops_etcd = ctx.playbook_disruption().stops_etcd && !ctx.playbook.is_manual_only();
     if (stops_etcd || targets_apiserver_pod(ctx)) && voter_state::is_member_starting(&ctx.view, node) {
         let reason =
@@ -395,7 +396,7 @@ fn check_disks(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
 }
 
 fn check_node_disks(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> Result<(), Blocker> {
-    let Some((error, ago)) = ctx.view.disk_error(node) else { return check_unverified_disk_errors(ctx, node) };
+    let Some((error, ago)) = ctx.view.disk_error(node) else { return check_forwarded_disk_errors(ctx, node) };
     let unblock_condition = if error.is_persistent {
         UnblockCondition::OperatorIntervention
     } else {
@@ -413,8 +414,9 @@ fn check_node_disks(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> Result<(),
     CHECK.fail_with_blocker(reason, unblock_condition)
 }
 
-/// Received log lines are unauthenticated, so they block for at most an hour and never block an operator's command.
-fn check_unverified_disk_errors(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> Result<(), Blocker> {
+/// Log lines that nodes forward to defib are unauthenticated, so they block for at most an hour and never block an
+/// operator's command.
+fn check_forwarded_disk_errors(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> Result<(), Blocker> {
     let reported = ctx
         .view
         .with_unauthenticated_kernel_log(node, |view| view.disk_error(node).map(|(error, ago)| (error.clone(), ago)));

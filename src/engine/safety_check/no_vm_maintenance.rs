@@ -1,4 +1,4 @@
-//! Part of the `no_maintenance_in_progress` guard: the node's VM is not under maintenance and was not stopped on
+//! Part of the `no_maintenance_in_progress` check: the node's VM is not under maintenance and was not stopped on
 //! purpose.
 //!
 //! The check goes by what stopped the VM, never by user name: a host that shuts down also stops its guests as
@@ -6,8 +6,6 @@
 //! announced. A VM that went down with its host, crashed or was killed was not stopped on purpose, unless it is
 //! configured not to start on boot. If the host does not report who stopped it, the check blocks, because an operator
 //! may have.
-//!
-//! The rest of that guard checks what runs inside the VM.
 
 use super::no_maintenance_in_progress::CHECK;
 use super::{Blocker, SafetyCheckContext, UnblockCondition};

@@ -1,5 +1,5 @@
-//! Requirement: the machine gets enough CPU time. A restart makes a starved machine even slower. Only its hypervisor
-//! can help.
+//! Opt-in safety check: the machine gets enough CPU time. A restart makes a starved machine even slower. Only its
+//! hypervisor can help.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::diagnosis::machine::cpu_starved_by_host::{self, cpu_starvation};

@@ -1,4 +1,4 @@
-//! Guard: only one playbook run per cluster at a time, until it has finished and been verified.
+//! Mandatory safety check: only one playbook run per cluster at a time, until it has finished and been verified.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let wait = ctx.playbook.steps.iter().map(Action::response_timeout).sum::<Duration>()
         + ctx.playbook.verification.max_duration();
     let interrupted_run_id = ctx.playbook.interrupted_run_id.as_deref();
-    // Wait longer after a step that takes a machine down.
+    // Each pair is the lowest risk level of the unverified step and the wait for it. Riskier steps get longer.
     for (risk_level, wait) in [
         (ActionRiskLevel::AffectsOneService, wait),
         (ActionRiskLevel::ModifiesEtcdData, wait.max(UNVERIFIED_DISRUPTION_TIMEOUT)),

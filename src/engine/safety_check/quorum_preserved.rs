@@ -9,7 +9,7 @@
 //!
 //! Without quorum, defib may touch only the nodes of members that are proven stopped. A step that takes any other
 //! member down needs a serving majority without it: a majority of all voters in the member lists, including dead and
-//! unconfigured ones. This guard blocks if members disagree about their cluster ID. Before a member is taken down, it
+//! unconfigured ones. This check blocks if members disagree about their cluster ID. Before a member is taken down, it
 //! also blocks if the member list is unknown, disputed or contains a learner.
 //!
 //! The value names in `reason!` are stable JSON keys: `way_out` is the advice, `yet` is a caveat and `without` is the

@@ -1,7 +1,6 @@
-//! Requirement: the node's Talos API responds, so that defib can request the step.
+//! Opt-in safety check: the node responds over the Talos API or SSH, so that defib can request the step.
 //!
-//! The `NodeServices` probe lists the node's services through that API. A failed check returns a `Blocker`: why the
-//! repair step may not run, and what would unblock it.
+//! The `NodeServices` probe tests that, because it lists the node's services over the same connection.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext};
 use crate::observation::{ProbeKind, ProbeTarget};

@@ -1,4 +1,4 @@
-//! Tests boundary values of the safety checks (guards are mandatory, requirements opt-in) and their pre-run probes.
+//! Tests boundary values of the safety checks, and the probes that each repeats before a step.
 
 use std::collections::BTreeSet;
 
@@ -20,6 +20,9 @@ use crate::state::view::CrossClusterContext;
 use crate::time::{MonotonicTime, UnixMs};
 
 const SECS_PER_DAY: u64 = 86_400;
+
+/// The monotonic time at which every check is evaluated.
+const NOW_MS: u64 = 600_000;
 
 fn reboot_playbook() -> Playbook {
     let rule = crate::diagnosis::ALL_RULES[0];
@@ -74,7 +77,7 @@ fn with_context<T>(
         ..ClusterSettings::default()
     };
     let now =
-        ClockReading { monotonic: MonotonicTime(600_000), wall: UnixMs(i64::try_from(SECS_PER_DAY * 1_000).unwrap()) };
+        ClockReading { monotonic: MonotonicTime(NOW_MS), wall: UnixMs(i64::try_from(SECS_PER_DAY * 1_000).unwrap()) };
     let cluster = "prod".to_owned();
     let target_node = "cp2".to_owned();
     let playbook = reboot_playbook();
@@ -178,10 +181,13 @@ fn no_machine_is_taken_down_within_five_minutes_of_any_boot() {
     let blocker = evaluate(100).unwrap_err();
     assert_eq!(
         (blocker.text.as_str(), blocker.unblock_condition),
-        ("cp3 booted 1m40s ago, and defib waits 5m after a boot", UnblockCondition::AtTime(MonotonicTime(800_000)))
+        (
+            "cp3 booted 1m40s ago, and defib waits 5m after a boot",
+            UnblockCondition::AtTime(MonotonicTime(NOW_MS + 200_000))
+        )
     );
     let last = evaluate(299).unwrap_err();
-    assert_eq!(last.unblock_condition, UnblockCondition::AtTime(MonotonicTime(601_000)));
+    assert_eq!(last.unblock_condition, UnblockCondition::AtTime(MonotonicTime(NOW_MS + 1_000)));
     assert_eq!(evaluate(300), Ok("no maintenance is in progress in the cluster".to_owned()));
 }
 
@@ -212,9 +218,9 @@ fn unfixable_fault_guard_requires_logs() {
 
 #[test]
 fn unresponsive_leader_is_reprobed_and_unresponsive_follower_is_skipped() {
-    let unblock_condition = |answering: &[&str], leader| {
+    let unblock_condition = |responding: &[&str], leader| {
         let mut store = ObservationStore::default();
-        for (node, member_id) in ["cp1", "cp3"].into_iter().zip([1, 3]).filter(|(node, _)| answering.contains(node)) {
+        for (node, member_id) in ["cp1", "cp3"].into_iter().zip([1, 3]).filter(|(node, _)| responding.contains(node)) {
             let status = EtcdStatus { member_id, leader_id: leader, ..EtcdStatus::default() };
             store.observe(observation(
                 node,
@@ -315,7 +321,7 @@ fn confirmation_and_availability_guards_probe_only_for_disruptive_steps() {
 
 /// Builds an observation of `cp2` from `ago_s` seconds ago.
 fn cp2_observation(kind: ProbeKind, ago_s: u64, outcome: ProbeOutcome) -> Observation {
-    let at = MonotonicTime(600_000 - ago_s * 1_000);
+    let at = MonotonicTime(NOW_MS - ago_s * 1_000);
     Observation { sent_at: at, finished_at: at, ..observation("cp2", kind, outcome) }
 }
 
@@ -327,7 +333,7 @@ fn cp2_response(kind: ProbeKind, data: ProbeData) -> Observation {
 /// Builds a current observation of a node.
 fn observation(node: &str, kind: ProbeKind, outcome: ProbeOutcome) -> Observation {
     let target = ProbeTarget::Node("prod".to_owned(), node.to_owned());
-    let at = MonotonicTime(600_000);
+    let at = MonotonicTime(NOW_MS);
     Observation { target, access_route: ProbeAccessRoute::NodeAddress, kind, sent_at: at, finished_at: at, outcome }
 }
 
@@ -391,7 +397,7 @@ fn isolated_if_more_nodes_are_unreachable_than_a_serving_quorum_can_spare() {
 }
 
 #[test]
-fn a_machine_waits_for_a_disruptive_run_in_another_cluster_and_a_service_does_not() {
+fn disruptive_run_in_another_cluster_blocks_a_reboot_but_not_a_service_restart() {
     let fleet = CrossClusterContext { has_disruptive_run_elsewhere: true, ..CrossClusterContext::default() };
     let evaluate = |steps: Option<Vec<Action>>| {
         with_context(&ObservationStore::default(), fleet, &ProbeKind::ALL, |ctx| {
@@ -604,8 +610,8 @@ fn requires_running_stage_and_a_known_stage_on_the_target_node() {
         store.observe(observation(node, ProbeKind::BootStage, reported));
         with_cp2_context(&store, |ctx| run_check(&no_maintenance_in_progress::CHECK, ctx))
     };
-    let undisturbed_message = Ok("no maintenance is in progress in the cluster".to_owned());
-    assert_eq!(evaluate("cp2", stage("running")), undisturbed_message);
+    let no_maintenance = Ok("no maintenance is in progress in the cluster".to_owned());
+    assert_eq!(evaluate("cp2", stage("running")), no_maintenance);
     let other_stages =
         ["unknown", "booting", "installing", "maintenance", "rebooting", "shutting down", "resetting", "upgrading"];
     for name in other_stages.into_iter().chain(["number 9"]) {
@@ -617,7 +623,7 @@ fn requires_running_stage_and_a_known_stage_on_the_target_node() {
         evaluate("cp2", timeout()).unwrap_err().unblock_condition,
         UnblockCondition::ProbeReturnsResult(ProbeKind::BootStage)
     );
-    assert_eq!(evaluate("cp1", timeout()), undisturbed_message);
+    assert_eq!(evaluate("cp1", timeout()), no_maintenance);
 }
 
 /// Builds a store in which each node's address is answered by a machine with the given host name.
@@ -681,7 +687,7 @@ fn recent_identity_mismatch_blocks_for_five_minutes() {
     };
     let blocker = evaluate(299).unwrap_err();
     assert!(blocker.text.starts_with("cp3 responded at cp2's address 4m59s ago"), "{}", blocker.text);
-    assert_eq!(blocker.unblock_condition, UnblockCondition::AtTime(MonotonicTime(601_000)));
+    assert_eq!(blocker.unblock_condition, UnblockCondition::AtTime(MonotonicTime(NOW_MS + 1_000)));
     assert!(evaluate(300).is_ok());
 }
 
@@ -705,7 +711,7 @@ fn frozen_vm_skips_identity_only_for_hypervisor_actions() {
 
 #[test]
 fn etcd_status_relayed_by_talos_is_not_a_second_source() {
-    let evaluate = |path: ProbeAccessRoute| {
+    let evaluate = |access_route: ProbeAccessRoute| {
         let mut store = ObservationStore::default();
         let service = talos_service("etcd", "Running", Some(false));
         let services = NodeServices { services: vec![service], ..NodeServices::default() };
@@ -715,7 +721,7 @@ fn etcd_status_relayed_by_talos_is_not_a_second_source() {
             0,
             ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)),
         );
-        store.observe(Observation { access_route: path, ..timed_out });
+        store.observe(Observation { access_route, ..timed_out });
         with_cp2_context(&store, |ctx| run_check(&two_sources_confirm_fault::CHECK, ctx)).is_ok()
     };
     assert!(evaluate(ProbeAccessRoute::NodeAddress) && !evaluate(ProbeAccessRoute::TalosApi));
@@ -752,7 +758,7 @@ fn two_oom_kills_strictly_after_a_run_block_for_an_hour() {
         })
     };
     let blocker = evaluate(3_599, &[600, 100]).unwrap_err();
-    assert_eq!(blocker.unblock_condition, UnblockCondition::AtTime(MonotonicTime(601_000)));
+    assert_eq!(blocker.unblock_condition, UnblockCondition::AtTime(MonotonicTime(NOW_MS + 1_000)));
     assert_eq!(evaluate(3_600, &[600, 100]), Ok("p has not run on cp2 in the last 1h".to_owned()));
     assert_eq!(
         evaluate(600, &[600, 100]),
@@ -777,7 +783,7 @@ fn vm_counts_as_frozen_only_if_serving_peers_cannot_reach_it() {
         store.observe(observation("cp1", ProbeKind::EtcdReadLinearizable, read));
         for (ago_s, peer_sent_failures) in [10, 0].into_iter().zip(send_failures.unwrap_or_default()) {
             let metrics = EtcdMetrics { peer_sent_failures, ..EtcdMetrics::default() };
-            let at = MonotonicTime(600_000 - ago_s * 1_000);
+            let at = MonotonicTime(NOW_MS - ago_s * 1_000);
             let scrape = observation(
                 "cp1",
                 ProbeKind::EtcdMetrics,
@@ -818,10 +824,10 @@ fn store_with_unresponsive_vm(vm: VirtualMachine) -> ObservationStore {
 }
 
 #[test]
-fn unresponsive_starved_vm_may_be_prioritised_but_not_reset() {
+fn unresponsive_starved_vm_may_be_prioritized_but_not_reset() {
     let timeout = Duration::from_secs(30);
     let vm = VirtualMachine { host: "pve1".to_owned(), pressure_cpu_percent: Some(80.0), ..VirtualMachine::default() };
-    let blocking_guards = |operation: VmOperation, vm: &VirtualMachine| -> Vec<&str> {
+    let blocking_checks = |operation: VmOperation, vm: &VirtualMachine| -> Vec<&str> {
         with_context(&store_with_unresponsive_vm(vm.clone()), CrossClusterContext::default(), &ProbeKind::ALL, |ctx| {
             let playbook = Playbook {
                 steps: vec![Action::OperateVm { operation, location: None, timeout }],
@@ -838,10 +844,11 @@ fn unresponsive_starved_vm_may_be_prioritised_but_not_reset() {
             guards.into_iter().filter(|guard| (guard.evaluate)(&ctx).is_err()).map(|guard| guard.name).collect()
         })
     };
-    assert_eq!(blocking_guards(VmOperation::RaiseCpuWeight, &vm), [""; 0]);
-    assert_eq!(blocking_guards(VmOperation::Reset, &vm), ["identity", "undisturbed", "quorum", "service", "two-views"]);
+    assert_eq!(blocking_checks(VmOperation::RaiseCpuWeight, &vm), [""; 0]);
+    // The published names of the five checks above, in order.
+    assert_eq!(blocking_checks(VmOperation::Reset, &vm), ["identity", "undisturbed", "quorum", "service", "two-views"]);
     let locked = VirtualMachine { config_lock: Some("backup".to_owned()), ..vm };
-    assert_eq!(blocking_guards(VmOperation::RaiseCpuWeight, &locked), ["undisturbed"]);
+    assert_eq!(blocking_checks(VmOperation::RaiseCpuWeight, &locked), ["undisturbed"]);
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Guard: before defib takes a machine down, two independent sources must agree that it is unhealthy, and none may
-//! contradict them.
+//! Mandatory safety check: before defib takes a machine down, two independent sources must agree that it is unhealthy,
+//! and none may contradict them.
 //!
 //! Sources are counted by failure domain, so two probes over one network path are one source:
 //!
@@ -8,12 +8,12 @@
 //!   because it is a response: a broken network can drop it but cannot fabricate it.
 //! - The etcd peers: the node's member is not serving, all others are, and one of them fails to send to a peer, which
 //!   can only be this member. Or their leader receives nothing from it.
-//! - The hypervisor: the VM is not running, or its CPUs are idle or spinning. A VM that runs normally contradicts no
-//!   other source, because a process may hang.
+//! - The hypervisor: the VM is not running, or its CPU usage is nearly 0 % or 100 %. A VM that runs normally
+//!   contradicts no other source, because a process may hang.
 //!
 //! Before defib repairs a VIP whose holder is unresponsive, a second source must confirm that the holder is gone.
 //!
-//! Serving peers that follow the node's member as their leader are a contradiction.
+//! It contradicts these sources if a serving peer follows the node's member as its leader.
 //!
 //! Before a member is replaced, its peers' report that it is lost is one source. If the member still responds, only its
 //! data is corrupt. The step then acts as the second source: it compares the data of all members before it changes
@@ -69,7 +69,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     }
     let view = &ctx.view;
     let target_node = ctx.target_node;
-    // Another source would help, if one can be configured.
+    // If a source is not configured, the blocker suggests configuring it.
     let missing_source =
         [ProbeKind::Apiserver, ProbeKind::EtcdMetrics].into_iter().find(|kind| !is_probe_enabled(ctx, *kind));
     let block = |reason: ReasonMessage| {
@@ -78,6 +78,7 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
             missing_source.map_or(UnblockCondition::TargetNodeStateChange, UnblockCondition::ProbeConfigured),
         )
     };
+    // A manual-only playbook erases the node and replaces its etcd member.
     if ctx.playbook.is_manual_only()
         && let Ok(lost) = confirm_etcd_member_lost(view, target_node)
     {

@@ -1,4 +1,4 @@
-//! Requirement: the VIP is not flapping. If it is, this repair would only add one more move.
+//! Opt-in safety check: the VIP is not flapping. If it is, this repair would only add one more move.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::diagnosis::vip::flapping;
@@ -20,7 +20,8 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let moves = flapping::recent_vip_move_times(&ctx.view);
     let move_window = ctx.view.threshold_duration(&flapping::VIP_MOVE_WINDOW);
-    let limit = usize::try_from(ctx.view.threshold_as_integer(&flapping::VIP_MOVE_LIMIT)).unwrap_or(usize::MAX);
+    let limit =
+        usize::try_from(ctx.view.threshold_as_integer(&flapping::VIP_MOVE_OPEN_THRESHOLD)).unwrap_or(usize::MAX);
     let count = moves.len();
     // The check passes again when the oldest of the newest `limit` moves is too old to count.
     match moves.iter().rev().nth(limit.saturating_sub(1)) {

@@ -34,15 +34,7 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let view = &ctx.view;
     let target_node = ctx.target_node;
-    let vm = match view.node_probe_data::<VirtualMachine>(target_node) {
-        Ok(vm) => vm,
-        Err(cause) => {
-            return CHECK.fail_with_blocker(
-                reason!("the state of {patient}'s VM is unknown ({why})", patient = target_node, why = cause),
-                ctx.unblock_condition_for_probe(PROBE),
-            );
-        }
-    };
+    let vm = ctx.target_vm(&CHECK)?;
     let host = &vm.host;
     let id = vm.id;
     let threshold = view.threshold_value(&CPU_PRESSURE_CLEAR_THRESHOLD);

@@ -1,6 +1,6 @@
-//! Requirement: the VM is frozen. It is running, its QEMU responds, and its CPUs are idle or spinning. Its etcd member
-//! is not serving, and the serving peers cannot reach it either, because a machine that only defib cannot reach may be
-//! healthy. Resetting a machine that is only slow would lose its work in progress.
+//! Opt-in safety check: the VM is frozen. It is running, its QEMU responds, and its CPU usage is nearly 0 % or 100 %.
+//! Its etcd member is not serving, and the serving peers cannot reach it either, because a machine that only defib
+//! cannot reach may be healthy. Resetting a machine that is only slow would lose its work in progress.
 //!
 //! Two other faults look the same from outside and a reset fixes neither: a hung QEMU, which no reset reaches, and a
 //! CPU-starved VM.
@@ -35,15 +35,7 @@ fn required_probes(ctx: &SafetyCheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let view = &ctx.view;
     let target_node = ctx.target_node;
-    let vm = match view.node_probe_data::<VirtualMachine>(target_node) {
-        Ok(vm) => vm,
-        Err(cause) => {
-            return CHECK.fail_with_blocker(
-                reason!("the state of {patient}'s VM is unknown ({why})", patient = target_node, why = cause),
-                ctx.unblock_condition_for_probe(VM_PROBE),
-            );
-        }
-    };
+    let vm = ctx.target_vm(&CHECK)?;
     check_qemu_responds(ctx, vm)?;
     if view.etcd_serves_linearizable_reads(target_node) {
         return CHECK.fail_with_blocker(

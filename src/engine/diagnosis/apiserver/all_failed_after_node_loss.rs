@@ -57,14 +57,14 @@ fn lost_since(view: &ClusterView<'_>, node: &NodeName) -> Option<MonotonicTime> 
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     let lost_nodes = view.nodes().iter().filter_map(|node| Some((node, lost_since(view, node)?)));
-    let Some((lost_node, since)) = lost_nodes.min_by_key(|(_, since)| *since) else {
+    let Some((lost_node, lost_at)) = lost_nodes.min_by_key(|(_, lost_at)| *lost_at) else {
         return RuleVerdict::ConditionAbsent;
     };
     let failed_after = |failure: &ApiserverFailure| {
-        // A server that failed at the same time as the machine shares its cause, and does not count. A failed etcd
-        // check is the exception, because it follows the loss of a member immediately.
+        // A server that failed together with the lost node probably has the same cause, so it does not count. A failed
+        // etcd check does, because it follows the loss of a member immediately.
         let tolerance = if failure.failed_etcd_check() { ELECTION_TIME } else { Duration::ZERO };
-        let follows = |at: MonotonicTime| since < at + tolerance && at <= since + CASCADE_WINDOW;
+        let follows = |at: MonotonicTime| lost_at < at + tolerance && at <= lost_at + CASCADE_WINDOW;
         failure.last_ready_at.is_some_and(|at| follows(at) && view.now.duration_since(at) >= ELECTION_TIME)
     };
     let others: Vec<&NodeName> = view.nodes().iter().filter(|node| *node != lost_node).collect();
@@ -79,7 +79,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
         return RuleVerdict::Unknown(UnknownVerdictReason::NotConfigured(ProbeKind::EtcdReadLinearizable));
     }
     let etcd_kept_serving = |node: &&NodeName| {
-        view.observations.etcd_member_liveness.get(node).serving_since.is_some_and(|at| at <= since + ELECTION_TIME)
+        view.observations.etcd_member_liveness.get(node).serving_since.is_some_and(|at| at <= lost_at + ELECTION_TIME)
     };
     if !others.iter().all(etcd_kept_serving) {
         return RuleVerdict::ConditionAbsent;

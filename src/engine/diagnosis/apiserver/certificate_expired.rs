@@ -45,12 +45,13 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: b
         return RuleVerdict::ConditionAbsent;
     }
     if expired.is_empty() {
-        // A failure that shows no expired certificate does not close an open finding.
+        // No API server responds. Only renewed certificates close an open finding. Otherwise, a probe that fails for
+        // another reason is enough to rule the condition out.
         let any_failure =
             view.nodes().iter().any(|node| view.lookup_node_probe(node, ProbeKind::Apiserver).failure().is_some());
         let renewed = |node| tls_endpoints::is_certificate_valid(view, node, TlsServer::Apiserver) == Some(true);
-        let clear = if finding_was_open { view.apiserver_nodes().all(renewed) } else { any_failure };
-        return if clear {
+        let is_absent = if finding_was_open { view.apiserver_nodes().all(renewed) } else { any_failure };
+        return if is_absent {
             RuleVerdict::ConditionAbsent
         } else {
             RuleVerdict::Unknown(reason!("defib has not seen an API server certificate yet").into())

@@ -51,7 +51,7 @@ pub(crate) static EXPIRY_WARNING_PERIOD: Threshold = Threshold {
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
-    // An expired certificate of the API server is more than a risk, and has a finding of its own.
+    // Of the expired certificates, only etcd's is reported here. The API server's has a finding of its own.
     if tls_endpoints::ETCD.has_expired_certificate(view, node) {
         return RuleVerdict::raised(format!(
             "the etcd certificate expired{}",
@@ -78,8 +78,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     }
     let mut expiring: Vec<String> = Vec::new();
     for &(server, not_after) in &expiries {
-        // Whether an expired certificate is still in use is checked above, and defib never connects to the peer port.
-        if not_after.0 <= view.wall_clock_now.0 && server != TlsServer::EtcdPeers {
+        // An expired certificate may have been replaced since it was listed, so it is reported only if its server also
+        // fails. The exception is etcd's peer certificate, because no health probe uses that port.
+        if not_after <= view.wall_clock_now && server != TlsServer::EtcdPeers {
             continue;
         }
         let certificate = certificates.iter().find(|certificate| certificate.server == server);

@@ -2,8 +2,6 @@
 //!
 //! The clock may be correct again by now (k0sproject/k0s 3732). The symptom is the same if defib's own clock is behind,
 //! so the rule also requires a successful TLS connection to some other server in the cluster.
-//!
-//! In the steps, `{address}` is the node's address. `kubeadm_steps_override` replaces the Talos steps on kubeadm.
 
 use crate::diagnosis::kubeadm_steps::{RENEW_NODE_CERTS_STEP, RESTART_STATIC_PODS_STEP};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, tls_endpoints};

@@ -1,4 +1,4 @@
-//! A crash-looping controller manager. Each start takes over the work and leaves it undone.
+//! A crash-looping controller manager. Each new instance may win the leader election and then crash.
 //!
 //! defib counts starts by container ID, as kubernetes-mixin's `KubePodCrashLooping` did before Kubernetes reported a
 //! reason: `increase(…_restarts_total[10m])`. In the field, a scheduler and a controller manager were started 80 and 90

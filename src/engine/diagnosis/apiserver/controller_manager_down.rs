@@ -68,7 +68,7 @@ enum ComponentPods<'a> {
     MayBeRunning,
     /// No node has such a pod.
     Missing,
-    /// None of them is running. Holds the first.
+    /// None of them is running. Contains the first such pod and its node.
     Stopped(&'a NodeName, &'a MirrorPod),
 }
 
@@ -85,7 +85,7 @@ fn mirror_pod_state<'a>(view: &ClusterView<'a>, name: &str) -> ComponentPods<'a>
     state
 }
 
-/// Evaluates by the lease. Returns `None` if the lease proves nothing.
+/// Evaluates the component by its leader election lease. Returns `None` if the lease proves nothing.
 fn assess_lease(view: &ClusterView<'_>, name: &str, finding_was_open: bool) -> Option<RuleVerdict> {
     let mut reports: Vec<&LeaderElectionLeases> =
         view.nodes().iter().filter_map(|node| view.node_probe_data::<LeaderElectionLeases>(node).ok()).collect();
@@ -97,7 +97,7 @@ fn assess_lease(view: &ClusterView<'_>, name: &str, finding_was_open: bool) -> O
     let may_be_taken_over = view.is_one_shot_check && matches!(pods, ComponentPods::MayBeRunning);
     let lease_duration = if may_be_taken_over { ONE_SHOT_LEASE_DURATION } else { LEASE_DURATION };
     let is_expected_to_run = finding_was_open || matches!(pods, ComponentPods::Stopped(..));
-    Some(match reports.iter().filter_map(|leaders| leaders.renewal_age(name)).min() {
+    Some(match reports.iter().filter_map(|leases| leases.renewal_age(name)).min() {
         Some(renewal_age) if renewal_age >= ABANDONED_LEASE_AGE && !is_expected_to_run => return None,
         Some(renewal_age) if renewal_age >= lease_duration => {
             let detail = match pods {
@@ -137,7 +137,8 @@ fn assess_running_container_by_lease(
     assess_lease(view, name, finding_was_open)
 }
 
-/// Reports the finding if no machine runs a container of this name although some list one.
+/// Raises the finding if the container with this name has exited on some node and runs on none, or if its leader
+/// election lease has expired.
 pub(super) fn assess_pod_down_on_all_nodes(view: &ClusterView<'_>, name: &str, finding_was_open: bool) -> RuleVerdict {
     let mut exited = Vec::new();
     let mut runs_elsewhere = false;

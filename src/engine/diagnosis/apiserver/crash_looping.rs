@@ -4,8 +4,7 @@
 //! kubernetes-mixin's `KubePodCrashLooping` alerts on the same state: a container waiting with the reason
 //! `CrashLoopBackOff`. defib reads it from the kubelet's log. If the kubelet does not report its back-off, or has
 //! forgotten it, defib counts the starts within a window by container ID, as that alert did before the reason existed:
-//! `increase(…_restarts_total[10m])`. The metric itself is not used, because it comes from the API server, which is
-//! down.
+//! `increase(…_restarts_total[10m])`. That metric comes from the API server, so it is missing when it is needed.
 
 use super::down::{describe_exit_cause, reports_cause_besides_cpu_memory};
 use crate::diagnosis::kubeadm_steps::READ_APISERVER_LOG_STEP;

@@ -41,7 +41,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     tags: &[RuleTag::Outage(OutageImpact::NodesNotReady, "kubelets cannot renew their node leases")],
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::EtcdNodeLeases, ProbeKind::Apiserver, ProbeKind::ControlPlaneObjects],
-    // The leases that defib reads have already stopped for 45 s.
+    // No delay is needed, because a lease counts as stale only after 45 s.
     debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(1_000),
     thresholds: &[],
     assess,
@@ -89,7 +89,7 @@ fn stopped_leases_verdict(leases: &NodeLeases) -> RuleVerdict {
 }
 
 /// Returns how much longer the kubelets get to renew their leases, if most have stopped and an API server just became
-/// ready. It may also have been ready all along while defib was cut off.
+/// ready. This includes an API server that was ready all along but that defib could not reach.
 pub(crate) fn remaining_lease_grace_period(view: &ClusterView<'_>) -> Option<Duration> {
     let ready_nodes = view.nodes().iter().filter(|node| view.is_apiserver_ready(node));
     let ready_since =

@@ -52,6 +52,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
         }
     }
     let is_majority = |count: usize| count * 2 > view.apiserver_nodes().count();
+    // The `+ 1` counts the unknown server that `pop` removes.
     match unknown.pop() {
         Some(reason) if is_majority(without_etcd.len() + unknown.len() + 1) => RuleVerdict::Unknown(reason),
         None if is_majority(without_etcd.len()) => {

@@ -28,7 +28,7 @@ const OOM_KILLED_REASON: &str = "OOMKilled";
 pub(crate) const RESIZE_VM_STEP: &str = "Give {node} more memory{memory-figures}. On {own-host}, run `qm set {vm} \
     --memory {mib}`, then `qm reboot {vm}`. Resize one node at a time, failed nodes first, and wait until `defib \
     check` shows `✓ ok`.";
-/// The same for a node whose memory defib cannot see.
+/// Replaces [`RESIZE_VM_STEP`] if defib does not know the node's memory size.
 pub(crate) const ADD_NODE_MEMORY_STEP: &str = "Give {node} more memory. Resize one node at a time, failed nodes first.";
 /// Talos requests 512 MiB for the API server, which gave it an `oom_score_adj` of 827 in incident B.
 pub(crate) const RAISE_MEMORY_REQUEST_STEP: &str = "Raise the API server's memory request on {node} (this restarts \

@@ -36,7 +36,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
     assess_readyz_rejection(view.lookup_node_probe(node, ProbeKind::Apiserver), ProbeKind::Apiserver)
 }
 
-/// Evaluates a `/readyz` response. No response is not a refusal.
+/// Raises if `/readyz` returned an error status. A timeout or a closed port does not count.
 pub(crate) fn assess_readyz_rejection(lookup: ProbeLookup<'_>, kind: ProbeKind) -> RuleVerdict {
     match lookup.failure() {
         Some(ProbeFailure::ErrorStatus { code, detail }) => {

@@ -75,7 +75,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     };
     let slow = view.nodes().iter().filter(is_slow).count();
     let total = view.apiserver_nodes().count();
-    // One slow API server is a symptom. If most are slow they are overloaded, and a restart makes that worse.
+    // One slow API server is only a symptom. If most are slow, they are overloaded, which can cause other findings.
     let is_majority = slow > 1 && slow * 2 > total;
     let suffix =
         if is_majority { format!("; {slow} of {total} API servers are slow or unresponsive") } else { String::new() };

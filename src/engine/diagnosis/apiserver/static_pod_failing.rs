@@ -26,6 +26,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          --previous POD`.",
     ],
     kubeadm_steps_override: &[],
+    // The rule covers several pods, so it is filed under the kubelet that runs them.
     component: Component::Kubelet,
     failure_mode: FailureMode::SymptomOnly,
     severity: Severity::Risk,

@@ -20,7 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If a node has no matching Machine, set the node's name or address in defib.yaml to that of its Machine.",
     ],
     kubeadm_steps_override: &[],
-    component: Component::DefibHost,
+    component: Component::DefibSetup,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[],
@@ -48,6 +48,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
             _ => {}
         }
     }
+    // A missing Machine is expected while Cluster API removes the node.
     nodes_without_machine.retain(|node| {
         view.cluster_api_state(node).is_none_or(|(cluster_api_state, _)| !cluster_api_state.is_node_being_removed())
     });

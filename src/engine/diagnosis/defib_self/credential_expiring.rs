@@ -34,7 +34,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "If defib runs as a service, restart it: `sudo systemctl restart defib`. If a CA is expiring, rotate the CA \
          first.",
     ],
-    component: Component::DefibHost,
+    component: Component::DefibSetup,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[],
@@ -73,7 +73,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
     }
     let undated: Vec<_> = credentials
         .iter()
-        .filter(|credential| has_certificate_with_unknown_expiry(credential))
+        .filter(|credential| is_certificate_unread(credential))
         .map(|credential| credential.target_service.as_str())
         .collect();
     if undated.is_empty() {
@@ -83,8 +83,9 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
     RuleVerdict::Unknown(UnknownVerdictReason::MissingData(ProbeKind::Credentials, reason))
 }
 
-/// A Kubernetes credential that loads without an expiry date is a token or an exec plugin, and has no certificate.
-pub(super) fn has_certificate_with_unknown_expiry(credential: &CredentialInfo) -> bool {
+/// Whether the credential has a certificate that defib has not read. A Kubernetes credential that loads without an
+/// expiry date is a token or an exec plugin, and has no certificate.
+pub(super) fn is_certificate_unread(credential: &CredentialInfo) -> bool {
     let is_token = credential.target_service == "kubernetes" && credential.unusable_reason.is_none();
     credential.not_after.is_none() && !is_token
 }
@@ -138,14 +139,8 @@ mod tests {
     #[test]
     fn a_token_is_not_an_unread_certificate() {
         let token = CredentialInfo { target_service: "kubernetes".to_owned(), ..CredentialInfo::default() };
-        assert!(!has_certificate_with_unknown_expiry(&token));
-        assert!(has_certificate_with_unknown_expiry(&CredentialInfo {
-            target_service: "etcd".to_owned(),
-            ..token.clone()
-        }));
-        assert!(has_certificate_with_unknown_expiry(&CredentialInfo {
-            unusable_reason: Some("no such file".to_owned()),
-            ..token
-        }));
+        assert!(!is_certificate_unread(&token));
+        assert!(is_certificate_unread(&CredentialInfo { target_service: "etcd".to_owned(), ..token.clone() }));
+        assert!(is_certificate_unread(&CredentialInfo { unusable_reason: Some("no such file".to_owned()), ..token }));
     }
 }

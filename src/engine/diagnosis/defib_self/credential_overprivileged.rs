@@ -4,7 +4,7 @@
 //! secrets and upgrade it; an operator supplies such a certificate to replace a member. In Kubernetes defib needs no
 //! permissions, because `/readyz` and `/livez` are public.
 
-use super::credential_expiring::has_certificate_with_unknown_expiry;
+use super::credential_expiring::is_certificate_unread;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{CredentialInfo, ProbeKind};
@@ -26,7 +26,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Create a credential with fewer privileges: `defib init --no-talos`. If you already have a defib.yaml, run \
          that command in an empty directory, and copy the credential and its `kubernetes` entry.",
     ],
-    component: Component::DefibHost,
+    component: Component::DefibSetup,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
     tags: &[],
@@ -55,7 +55,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
     if !found.is_empty() {
         return RuleVerdict::raised(format!("defib's {}", found.join("; its ")));
     }
-    if let Some(unread) = credentials.iter().find(|credential| has_certificate_with_unknown_expiry(credential)) {
+    if let Some(unread) = credentials.iter().find(|credential| is_certificate_unread(credential)) {
         let reason = reason!("the {name} certificate has not been loaded", name = &unread.target_service);
         return RuleVerdict::Unknown(UnknownVerdictReason::MissingData(ProbeKind::Credentials, reason));
     }

@@ -13,7 +13,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     title: "the last etcd snapshot failed",
     troubleshooting_steps: &["Take a snapshot manually to see the error: `defib snapshot`."],
     kubeadm_steps_override: &[],
-    component: Component::DefibHost,
+    component: Component::DefibSetup,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[],

@@ -28,7 +28,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          list` on the host.",
     ],
     kubeadm_steps_override: &[],
-    component: Component::DefibHost,
+    component: Component::DefibSetup,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[RuleTag::PreventsObservingCluster],

@@ -32,7 +32,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    // Response timeouts count here, because frozen nodes cause them too.
+    // A timeout on an open connection counts as a response here, because a frozen node causes that too.
     let may_be_connected = recent_observations(view).any(|observation| observation.outcome.has_responded());
     if view.fleet.has_any_external_target_responded || may_be_connected {
         return RuleVerdict::ConditionAbsent;

@@ -1,7 +1,7 @@
 //! defib's host is overloaded, so defib's own delays look like slow servers and timeouts.
 //!
-//! Raised when defib's timers lag by [`RAISE_AT_TIMER_LAG`], clears below [`CLEAR_BELOW_TIMER_LAG`]. The limit is a
-//! third of the shortest deadline, 1.5 s. This finding explains no other.
+//! Raised when defib's timers lag by [`TIMER_LAG_OPEN_THRESHOLD`], clears below [`TIMER_LAG_CLEAR_THRESHOLD`]. The
+//! limit is a third of the shortest probe timeout, 1.5 s.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_threshold};
@@ -19,18 +19,18 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check the load on defib's host: `top`. Add CPU capacity or move other workloads off the host.",
     ],
     kubeadm_steps_override: &[],
-    component: Component::DefibHost,
+    component: Component::DefibSetup,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[],
     scope: RuleScope::Cluster,
     probe_kinds: &[],
     debounce_timing: DebounceTiming::open_after_ms(2_000).close_after_ms(10_000),
-    thresholds: &[&RAISE_AT_TIMER_LAG, &CLEAR_BELOW_TIMER_LAG],
+    thresholds: &[&TIMER_LAG_OPEN_THRESHOLD, &TIMER_LAG_CLEAR_THRESHOLD],
     assess,
 };
 
-pub(crate) static RAISE_AT_TIMER_LAG: Threshold = Threshold {
+pub(crate) static TIMER_LAG_OPEN_THRESHOLD: Threshold = Threshold {
     finding_name: "observer-overloaded",
     name: "raised-from",
     default_value: 0.5,
@@ -41,31 +41,32 @@ pub(crate) static RAISE_AT_TIMER_LAG: Threshold = Threshold {
     default_value_source: "a third of the shortest timeout (1.5s)",
 };
 
-pub(crate) static CLEAR_BELOW_TIMER_LAG: Threshold = Threshold {
+pub(crate) static TIMER_LAG_CLEAR_THRESHOLD: Threshold = Threshold {
     finding_name: "observer-overloaded",
     name: "clear-below",
     default_value: 0.2,
     unit: ThresholdUnit::Seconds,
     min: 0.0,
     max: 60.0,
-    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&RAISE_AT_TIMER_LAG)),
+    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&TIMER_LAG_OPEN_THRESHOLD)),
     default_value_source: "less than half the firing threshold",
 };
 
 fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     // `fleet` holds the state that all monitored clusters share.
     let lag = view.fleet.timer_lag;
-    if lag < view.threshold_duration(if finding_was_open { &CLEAR_BELOW_TIMER_LAG } else { &RAISE_AT_TIMER_LAG }) {
+    let threshold = if finding_was_open { &TIMER_LAG_CLEAR_THRESHOLD } else { &TIMER_LAG_OPEN_THRESHOLD };
+    if lag < view.threshold_duration(threshold) {
         return RuleVerdict::ConditionAbsent;
     }
-    let limit = view.threshold_duration(&RAISE_AT_TIMER_LAG);
+    let limit = view.threshold_duration(&TIMER_LAG_OPEN_THRESHOLD);
     RuleVerdict::raised(format!(
         "defib's timers are firing {} late ({})",
         HumanDuration(lag),
         describe_crossed_threshold(
             lag >= limit,
             HumanDuration(limit),
-            HumanDuration(view.threshold_duration(&CLEAR_BELOW_TIMER_LAG))
+            HumanDuration(view.threshold_duration(&TIMER_LAG_CLEAR_THRESHOLD))
         )
     ))
 }

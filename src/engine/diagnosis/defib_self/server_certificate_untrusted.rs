@@ -27,7 +27,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          another machine has taken its address.",
     ],
     kubeadm_steps_override: &[],
-    component: Component::DefibHost,
+    component: Component::DefibSetup,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[RuleTag::PreventsObservingCluster],

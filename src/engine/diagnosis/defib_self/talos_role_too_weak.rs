@@ -23,7 +23,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          --roles=os:operator --crt-ttl 8760h`.",
     ],
     kubeadm_steps_override: &[],
-    component: Component::DefibHost,
+    component: Component::DefibSetup,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
     tags: &[RuleTag::RequiresTalos],

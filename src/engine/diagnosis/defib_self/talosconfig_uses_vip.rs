@@ -16,7 +16,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     title: "the talosconfig uses the VIP as an endpoint",
     troubleshooting_steps: &["Use the node addresses instead: `talosctl config endpoint ADDRESS ADDRESS ADDRESS`."],
     kubeadm_steps_override: &[],
-    component: Component::DefibHost,
+    component: Component::DefibSetup,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
     tags: &[RuleTag::RequiresTalos],

@@ -5,10 +5,8 @@
 
 use crate::diagnosis::kubeadm_steps::REPLACE_ETCD_MEMBER_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{EtcdStatus, ProbeKind};
-use crate::reason::reason;
-use crate::state::view::ClusterView;
+use crate::finding::{RuleScope, Severity};
+use crate::observation::ProbeKind;
 use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
@@ -33,15 +31,5 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     probe_kinds: &[ProbeKind::EtcdStatus],
     debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(1_000),
     thresholds: &[],
-    assess,
+    assess: |view, _, _| super::assess_alarm(view, "CORRUPT"),
 };
-
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    match view.describe_etcd_alarm("CORRUPT") {
-        Some(members) => RuleVerdict::raised(format!("etcd raised the alarm for {members}")),
-        None if view.etcd_nodes().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok()) => {
-            RuleVerdict::ConditionAbsent
-        }
-        None => RuleVerdict::Unknown(reason!("no etcd member is responding").into()),
-    }
-}

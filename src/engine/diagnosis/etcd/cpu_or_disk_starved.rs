@@ -25,6 +25,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Find the workloads with high CPU or disk usage on {node} and its host: `top`, `iostat -x 1 5` (package \
          sysstat).",
     ],
+    // Too little CPU time delays etcd's writes as a slow disk does.
     component: Component::EtcdWal,
     failure_mode: FailureMode::Slow,
     severity: Severity::Risk,

@@ -5,6 +5,7 @@
 //! member is unhealthy: defragmentation blocks its member.
 
 use crate::diagnosis::kubeadm_steps::SET_UP_ETCDCTL_STEP;
+use crate::diagnosis::memory::MIB;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
@@ -68,8 +69,6 @@ pub(crate) static MIN_DB_SIZE_MIB: Threshold = Threshold {
     bound_by_other_threshold: None,
     default_value_source: "the etcd mixin alert etcdDatabaseHighFragmentationRatio uses 100 MiB",
 };
-
-const MIB: u64 = 1024 * 1024;
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };

@@ -7,8 +7,7 @@
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_threshold};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{EtcdStatus, ProbeKind};
-use crate::reason::reason;
+use crate::observation::ProbeKind;
 use crate::state::sample_windows::ETCD_ELECTION_WINDOW;
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
@@ -67,8 +66,5 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: b
             describe_crossed_threshold(elections >= open_threshold, open_threshold, active_threshold)
         ));
     }
-    if view.etcd_nodes().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok()) {
-        return RuleVerdict::ConditionAbsent;
-    }
-    RuleVerdict::Unknown(reason!("no etcd member is responding").into())
+    super::absent_if_any_member_responds(view)
 }

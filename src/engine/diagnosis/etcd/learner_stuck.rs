@@ -3,7 +3,7 @@
 //! Talos adds members as learners and promotes them within a minute or two. After ten minutes a learner is stuck.
 //! A learner serves no client, so the API server beside it cannot work.
 //!
-//! In the steps, `{other}` is another node's address. `kubeadm_steps_override` replaces the Talos steps on kubeadm.
+//! In the steps, `{other}` is another node's address.
 
 use super::voter_state::proof_etcd_is_not_running;
 use crate::diagnosis::kubeadm_steps::{READ_ETCD_LOG_STEP, SET_UP_ETCDCTL_STEP};

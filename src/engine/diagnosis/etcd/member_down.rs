@@ -45,6 +45,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     if let Some(etcd) = service
         && !etcd.is_running()
     {
+        // Unless the service failed, its state explains why etcd is not running, so no other finding is blamed.
         return RuleVerdict::raised(describe_service_fault_and_cause(etcd))
             .mark_evidence_names_cause_if(!etcd.has_failed());
     }

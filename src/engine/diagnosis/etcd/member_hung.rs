@@ -2,7 +2,7 @@
 //!
 //! When etcd is probed directly, a timeout proves this, because the kernel accepted the connection for a process.
 //! Through Talos, a dead member looks like a hung one, because Talos waits for it as long as defib does. The Talos
-//! service list then decides, if it was read since.
+//! service list then decides, provided that it was read after the member stopped responding.
 
 use super::voter_state::{is_awaiting_first_response, proof_etcd_is_not_running};
 use crate::diagnosis::kubeadm_steps::READ_ETCD_LOG_STEP;

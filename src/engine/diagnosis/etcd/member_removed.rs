@@ -57,7 +57,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
             RuleVerdict::Unknown(view.missing_data_reason(node, ProbeKind::EtcdMembers))
         };
     };
-    // A member that defib does not know may be this node's new one.
+    // Raise only if every listed member belongs to another node. An unknown one may be this node's new member.
     let node_of = |member: &EtcdMember| {
         peers().find(|candidate| view.observations.etcd_membership.member_id(candidate) == Some(member.id))
     };

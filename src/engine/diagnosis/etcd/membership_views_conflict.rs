@@ -1,9 +1,9 @@
 //! Members that do not belong together: different cluster IDs, different lists of members, or two leaders in one term.
 //!
 //! Two leaders in *different* terms are a stale view, not a fault. Two in one term are impossible within one raft
-//! group. Lists may differ briefly while a member is added, so the finding opens after 30 s ([`RULE`]). No playbook
-//! handles it. The `quorum` safety check blocks repairs while cluster IDs differ, and those that take a member down
-//! while lists differ.
+//! group. Lists may differ briefly while a member is added, so the finding opens after 30 s. No playbook handles it.
+//! The `quorum` safety check blocks repairs while cluster IDs differ, and those that take a member down while lists
+//! differ.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use crate::diagnosis::kubeadm_steps::SET_UP_ETCDCTL_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, EtcdStatus, ProbeKind};
-use crate::reason::{join_with_and, reason};
+use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -86,9 +86,5 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: 
             groups.join("; ")
         ));
     }
-    if statuses.is_empty() {
-        RuleVerdict::Unknown(reason!("no etcd member is responding").into())
-    } else {
-        RuleVerdict::ConditionAbsent
-    }
+    super::absent_if_any_member_responds(view)
 }

@@ -88,6 +88,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         "the database uses {size:.0} MiB of its {quota:.0} MiB quota ({percent:.0}%, {})",
         describe_crossed_percent_threshold(percent, limit, current_limit)
     ))
-    // The size does not slow the WAL down. If its fsyncs are slow, the disk itself is.
+    // A large database slows backend commits, but not WAL fsyncs. So it can explain `etcd-slow-disk` only while fsyncs
+    // are known to be fast.
     .mark_not_a_cause_if(fsync_p99.is_none_or(|p99| p99 >= view.threshold_duration(&FSYNC_LATENCY_THRESHOLD)))
 }

@@ -1,15 +1,13 @@
 //! The NOSPACE alarm: the database has reached its quota, and etcd refuses every write until space is freed.
 //!
-//! defib reads the alarm from the members' own `Status`, which needs no quorum; a request for the alarms does. To
-//! recover, take a snapshot, compact, defragment each member, and disarm the alarm (etcd's maintenance guide). The
+//! defib reads the alarm from the members' own `Status`, because etcd's alarm API needs quorum and `Status` does not.
+//! To recover, take a snapshot, compact, defragment each member, and disarm the alarm (etcd's maintenance guide). The
 //! playbook `reclaim-space` does that.
 
 use crate::diagnosis::kubeadm_steps::SET_UP_ETCDCTL_STEP;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
-use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
-use crate::observation::{EtcdStatus, ProbeKind};
-use crate::reason::reason;
-use crate::state::view::ClusterView;
+use crate::finding::{RuleScope, Severity};
+use crate::observation::ProbeKind;
 use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
@@ -39,15 +37,5 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     probe_kinds: &[ProbeKind::EtcdStatus],
     debounce_timing: DebounceTiming::open_after_ms(0).close_after_ms(1_000),
     thresholds: &[],
-    assess,
+    assess: |view, _, _| super::assess_alarm(view, "NOSPACE"),
 };
-
-fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
-    match view.describe_etcd_alarm("NOSPACE") {
-        Some(members) => RuleVerdict::raised(format!("etcd raised the alarm for {members}")),
-        None if view.etcd_nodes().any(|node| view.node_probe_data::<EtcdStatus>(node).is_ok()) => {
-            RuleVerdict::ConditionAbsent
-        }
-        None => RuleVerdict::Unknown(reason!("no etcd member is responding").into()),
-    }
-}

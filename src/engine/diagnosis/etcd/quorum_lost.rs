@@ -52,7 +52,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: b
         }
         return RuleVerdict::raised(describe_missing(view, responding_voters));
     }
-    if is_majority_gone(view) {
+    if is_quorum_lost_by_port_checks(view) {
         return RuleVerdict::raised(describe_missing(view, view.etcd_nodes().filter(is_listening).count()));
     }
     match unknown_reason {
@@ -66,8 +66,9 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: b
     }
 }
 
-/// Without a credential, whether too few members respond for a quorum, and an API server confirms that etcd fails.
-fn is_majority_gone(view: &ClusterView<'_>) -> bool {
+/// Whether too few etcd ports are open for a quorum, and an API server confirms that etcd fails. Applies only if defib
+/// has no etcd credential.
+fn is_quorum_lost_by_port_checks(view: &ClusterView<'_>) -> bool {
     let may_be_up = |node: &&NodeName| {
         !matches!(voter_state(view, node), EtcdVoterState::Unresponsive | EtcdVoterState::ProcessAbsent(_))
     };

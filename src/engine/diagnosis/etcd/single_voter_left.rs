@@ -20,7 +20,6 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps_override: &[],
     component: Component::EtcdRedundancy,
-    // Other findings can explain this one, but it is never their cause.
     failure_mode: FailureMode::SymptomOnly,
     severity: Severity::Risk,
     tags: &[],

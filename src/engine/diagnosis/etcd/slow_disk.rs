@@ -1,9 +1,9 @@
 //! A member whose disk is slow to make its WAL or database durable. That is the most common cause of lost leaders.
 //!
 //! Raised if, over the window, the p99 WAL fsync reaches [`FSYNC_LATENCY_THRESHOLD`] or the p99 backend commit reaches
-//! [`COMMIT_LATENCY_THRESHOLD`]; clears below half. etcd's FAQ asks for a p99 below 10 ms and 25 ms; its mixin alerts
-//! at 500 ms and 250 ms for ten minutes. Followers begin to notice an fsync that takes one heartbeat (100 ms), so that
-//! is the limit here.
+//! [`COMMIT_LATENCY_THRESHOLD`]; clears below half of these values. etcd's FAQ asks for a p99 below 10 ms and 25 ms;
+//! its mixin alerts at 500 ms and 250 ms for ten minutes. Followers begin to notice an fsync that takes one heartbeat
+//! (100 ms), so that is the limit here.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdUnit, describe_crossed_threshold};
@@ -59,7 +59,8 @@ pub(crate) static COMMIT_LATENCY_THRESHOLD: Threshold = Threshold {
     default_value_source: "the etcd mixin alert etcdHighCommitDurations; the etcd FAQ recommends 25 ms",
 };
 
-/// At five times the usual limit etcd's mixin alerts, and one more sync costs the leader its election timeout.
+/// An fsync latency of this many times the threshold is severe. By default that is 500 ms, where etcd's mixin alerts:
+/// two such fsyncs in a row use up the election timeout of 1 s.
 const SEVERE_FACTOR: u32 = 5;
 /// Lower I/O wait is normal on a node that writes, and is not reported.
 const MIN_IOWAIT_PERCENT: f64 = 20.0;
@@ -88,34 +89,32 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
             ));
         }
     }
-    if !slow.is_empty() {
-        let iowait = match view.observations.sample_windows.iowait_percent(node) {
-            Some(percent) if percent >= MIN_IOWAIT_PERCENT => {
-                format!("; I/O wait is {percent:.0}%")
-            }
-            _ => String::new(),
-        };
-        let longest = fsync_p99.max(commit_p99).unwrap_or_default();
-        RuleVerdict::raised(format!(
-            "etcd's {} over the last {}{}",
-            slow.join(" and "),
-            HumanDuration(window.duration),
-            iowait
-        ))
-        // etcd records a write only when it ends, so the slowdown began that much earlier.
-        .with_time_since_onset(view.lookup_node_probe(node, ProbeKind::EtcdMetrics).request_age(view.now) + longest)
-        .explains_faults_regardless_of_onset_if(
-            fsync_p99 >= Some(view.threshold_duration(&FSYNC_LATENCY_THRESHOLD) * SEVERE_FACTOR),
-        )
-        .mark_etcd_leader_fault_if(
-            view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.leader_id == status.member_id),
-        )
-    } else if fsync_p99.is_none() && commit_p99.is_none() {
-        RuleVerdict::Unknown(UnknownVerdictReason::MissingData(
+    if fsync_p99.is_none() && commit_p99.is_none() {
+        return RuleVerdict::Unknown(UnknownVerdictReason::MissingData(
             ProbeKind::EtcdMetrics,
             reason!("etcd had no disk writes in the last {window}", window = window.duration),
-        ))
-    } else {
-        RuleVerdict::ConditionAbsent
+        ));
     }
+    if slow.is_empty() {
+        return RuleVerdict::ConditionAbsent;
+    }
+    let iowait = match view.observations.sample_windows.iowait_percent(node) {
+        Some(percent) if percent >= MIN_IOWAIT_PERCENT => format!("; I/O wait is {percent:.0}%"),
+        _ => String::new(),
+    };
+    // etcd records a write only when it ends, so the slowdown began at least one slow write before the scrape.
+    let scrape_age = view.lookup_node_probe(node, ProbeKind::EtcdMetrics).request_age(view.now);
+    let onset_age = scrape_age + fsync_p99.max(commit_p99).unwrap_or_default();
+    // A severely slow disk can be the cause of a new fault, however long it has been slow.
+    let is_severe = fsync_p99 >= Some(view.threshold_duration(&FSYNC_LATENCY_THRESHOLD) * SEVERE_FACTOR);
+    // Every write goes through the leader, so its slow disk can be the cause of faults on other nodes too.
+    let is_leader = view.node_probe_data::<EtcdStatus>(node).is_ok_and(|status| status.leader_id == status.member_id);
+    RuleVerdict::raised(format!(
+        "etcd's {} over the last {}{iowait}",
+        slow.join(" and "),
+        HumanDuration(window.duration)
+    ))
+    .with_time_since_onset(onset_age)
+    .explains_faults_regardless_of_onset_if(is_severe)
+    .mark_etcd_leader_fault_if(is_leader)
 }

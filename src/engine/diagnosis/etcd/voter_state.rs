@@ -20,7 +20,7 @@ use crate::state::view::{ClusterView, ProbeLookup};
 pub(crate) enum EtcdVoterState {
     /// A linearizable read through the member succeeded, which proves quorum.
     Serving,
-    /// Reports no leader in this term.
+    /// Reports no leader. Contains the raft term.
     NoLeader(u64),
     /// Responds, but linearizable reads time out.
     ReadsTimeOut,
@@ -57,11 +57,11 @@ pub(crate) fn voter_state(view: &ClusterView<'_>, node: &NodeName) -> EtcdVoterS
     }
     if let Ok(status) = view.node_probe_data::<EtcdStatus>(node) {
         return match read.failure() {
-            // If reads are not probed, the member's own report is the only evidence.
             Some(ProbeFailure::Timeout(TimeoutStage::Response)) if status.leader_id != 0 => {
                 EtcdVoterState::ReadsTimeOut
             }
             Some(_) if status.leader_id == 0 => EtcdVoterState::NoLeader(status.raft_term),
+            // If reads are not probed, the member's own report is the only evidence.
             None if status.leader_id == 0 && matches!(read, ProbeLookup::NotConfigured) => {
                 EtcdVoterState::NoLeader(status.raft_term)
             }
@@ -102,7 +102,8 @@ pub(crate) fn is_awaiting_first_response(view: &ClusterView<'_>, node: &NodeName
     let etcd = view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::etcd);
     let has_responded = view.observations.etcd_member_liveness.get(node).has_current_process_responded
         || etcd.is_some_and(|etcd| etcd.was_healthy_since_start);
-    // The metrics port responds from the start. A hung member stops responding there too.
+    // A starting member serves its metrics and a hung one does not. So a scrape that succeeded after the client port
+    // went silent, and that shows no leader, means that the member is waiting.
     let scraped_at = view
         .observations
         .latest_observation(&view.node_probe_target(node), ProbeKind::EtcdMetrics)
@@ -178,9 +179,9 @@ fn absence_seen_by_others(view: &ClusterView<'_>, node: &NodeName) -> Option<Str
         .map(|peer| format!("the etcd port is closed and etcd on {peer} receives no traffic from this member"))
 }
 
-/// The weakest signal: the API server's port is closed too, and the member has served before or its peers are serving
-/// and list a voter for every node. A firewall on both ports looks the same, so the signal does not count while the VIP
-/// works although no member serves defib.
+/// Whether the API server's port is closed too, on a node that is known to be an etcd member. This is a weak signal,
+/// because a firewall on both ports looks the same. Such a firewall is likely if the VIP works although no member
+/// serves defib, so the signal does not count then.
 fn both_ports_closed(view: &ClusterView<'_>, node: &NodeName) -> bool {
     let vip_works_anyway =
         is_vip_ready(view) && !view.etcd_nodes().any(|peer| view.etcd_serves_linearizable_reads(peer));
@@ -199,8 +200,8 @@ fn both_ports_closed(view: &ClusterView<'_>, node: &NodeName) -> bool {
         && (view.etcd_nodes().any(is_open) || is_member() && !vip_works_anyway)
 }
 
-/// The weakest signals for a machine that has no other port: the same port is open on another etcd machine, or it was
-/// open before and nothing shows that etcd still serves the API servers.
+/// The weakest signals, for a dedicated etcd machine, which has no API server port to compare with: the same port is
+/// open on another etcd machine, or it was open before and nothing shows that etcd still serves the API servers.
 fn closed_port_on_etcd_machine(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
     if let Some(peer) = view.etcd_nodes().find(|peer| accepts_connections(view, peer)) {
         return Some(format!("the etcd port is closed, but open on {peer}"));
@@ -218,7 +219,8 @@ fn accepts_connections(view: &ClusterView<'_>, node: &NodeName) -> bool {
     lookup.has_target_process_responded() || lookup.is_port_open_without_credential()
 }
 
-/// Whether only defib cannot reach the member. It may still serve others behind a broken network or a firewall.
+/// Whether the only evidence against the member is that defib cannot reach it. It may still serve others behind a
+/// broken network or a firewall.
 pub(crate) fn is_unreachable_only_from_defib(view: &ClusterView<'_>, node: &NodeName) -> bool {
     match voter_state(view, node) {
         EtcdVoterState::Unresponsive => true,

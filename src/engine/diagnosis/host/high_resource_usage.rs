@@ -1,9 +1,10 @@
 //! A host that is using nearly all of its CPU or memory. The next guest that needs more takes it from the others.
 //!
-//! CPU counts above [`CPU_USAGE_OPEN_THRESHOLD`] %, as the operators of incident A (see `docs/incidents`) asked for.
-//! Memory counts only above [`MEMORY_USAGE_OPEN_THRESHOLD`] %: Proxmox VE's ballooning fills a host up to 80 % on
-//! purpose, and the ZFS cache counts as used. Only memory explains other findings; `host-starved` shows which node
-//! suffers from a busy CPU. `host-headroom-low` and `host-overcommitted` evaluate what is *allocated* to guests.
+//! CPU counts above [`CPU_USAGE_OPEN_THRESHOLD`] %, as proposed after incident A (see `docs/incidents`). Memory counts
+//! only above [`MEMORY_USAGE_OPEN_THRESHOLD`] %: Proxmox VE's ballooning fills a host up to 80 % on purpose, and the
+//! ZFS cache counts as used. Only high memory usage is reported as a cause of other findings. For a busy CPU, that role
+//! falls to `host-starved`, which names the affected node. `host-headroom-low` and `host-overcommitted` evaluate what
+//! is *allocated* to guests.
 //!
 //! In the steps, `{own-host}` is the node's Proxmox host, `{neighbour}` is the ID of the busiest other VM, `{cores}` is
 //! its suggested CPU limit and `{host}` is the migration target.

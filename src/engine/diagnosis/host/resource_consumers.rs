@@ -1,7 +1,7 @@
 //! Describes the consumers of a Proxmox host's CPU and memory: the busiest guests, and running tasks such as backups.
 //!
-//! A guest under CPU pressure needs more than it uses, so its wait is named too if the host reports it. Each guest is
-//! named with its ID, because an operator has to act on it. The cluster's own nodes are omitted, because they should
+//! A guest under CPU pressure needs more than it uses, so its pressure is shown too if the host reports it. Each guest
+//! is named with its ID, because an operator has to act on it. The cluster's own nodes are omitted, because they should
 //! not be limited.
 
 use crate::observation::{GuestUsage, HostTask, HypervisorHost, VirtualMachine};

@@ -29,9 +29,9 @@ pub(crate) fn host_placeholder_values(view: &ClusterView<'_>, node: &NodeName) -
     }
     let host_of = |node: &NodeName| view.node_probe_data::<HypervisorHost>(node).ok();
     let host = host_of(node);
-    let neighbour = noisy_neighbour(view, node);
-    let guest = neighbour.or_else(|| host?.busiest_guests.iter().find(|guest| guest.can_be_cpu_limited));
-    let cpu_limit = neighbour.map(|guest| format!("{:.0}", (guest.cpus_used / 2.0).floor().max(1.0)));
+    let neighbor = noisy_neighbour(view, node);
+    let guest = neighbor.or_else(|| host?.busiest_guests.iter().find(|guest| guest.can_be_cpu_limited));
+    let cpu_limit = neighbor.map(|guest| format!("{:.0}", (guest.cpus_used / 2.0).floor().max(1.0)));
     let colocated_node = node_on_shared_host(view);
     let host_without_node = |host: &HypervisorHost| {
         let runs_node =
@@ -41,7 +41,7 @@ pub(crate) fn host_placeholder_values(view: &ClusterView<'_>, node: &NodeName) -
     let host_running_defib = view.nodes().iter().filter_map(host_of).find(|host| host.defib_location_on_host.is_some());
     let entries = [
         (placeholders::NODE_HYPERVISOR_HOST, host_name_by_node.get(node).and_then(shell_safe)),
-        (placeholders::NOISY_NEIGHBOUR_CPU_LIMIT, cpu_limit.or(host.map(|_| String::new()))),
+        (placeholders::NOISY_NEIGHBOR_CPU_LIMIT, cpu_limit.or(host.map(|_| String::new()))),
         (placeholders::NON_NODE_GUEST_ID, guest.map(|guest| guest.id.to_string())),
         (
             placeholders::MIGRATION_TARGET_HOST,

@@ -16,6 +16,17 @@ fn clock_at(at_ms: u64) -> ClockReading {
     ClockReading { monotonic: MonotonicTime(at_ms), wall: UnixMs(i64::try_from(at_ms).unwrap()) }
 }
 
+fn probe_completed(cluster: &str, node: &str, kind: ProbeKind, data: ProbeData, at_ms: u64) -> EngineEvent {
+    EngineEvent::ProbeCompleted(Observation {
+        target: ProbeTarget::Node(cluster.to_owned(), node.to_owned()),
+        access_route: ProbeAccessRoute::Hypervisor,
+        kind,
+        sent_at: MonotonicTime(at_ms),
+        finished_at: MonotonicTime(at_ms),
+        outcome: ProbeOutcome::Healthy(data),
+    })
+}
+
 fn settings(clusters: &[&str]) -> FleetSettings {
     let cluster = |name: &&str| {
         let nodes = vec![format!("{name}-cp1"), format!("{name}-cp2")];
@@ -36,9 +47,9 @@ fn busy_host_is_reported_only_in_clusters_that_run_on_it() {
     let mut fleet = FleetEngine::restore(&settings(&clusters), &SavedState::default(), clock_at(0));
     for at_ms in (0..=60_000).step_by(1_000) {
         for cluster in clusters {
-            for (number, node) in ["cp1", "cp2"].into_iter().enumerate() {
-                // The first machines of blue and green share a host; every other one has a quiet host.
-                let shared = number == 0 && cluster != "red";
+            for node in ["cp1", "cp2"] {
+                // cp1 of blue and cp1 of green share a busy host. Every other node has an idle host of its own.
+                let shared = node == "cp1" && cluster != "red";
                 let host = HypervisorHost {
                     name: if shared { "pve1".to_owned() } else { format!("{cluster}-{node}") },
                     cpu_percent: Some(if shared { 95.0 } else { 10.0 }),
@@ -46,18 +57,9 @@ fn busy_host_is_reported_only_in_clusters_that_run_on_it() {
                     memory_used_bytes: Some(32 << 30),
                     ..HypervisorHost::default()
                 };
-                let target = ProbeTarget::Node(cluster.to_owned(), format!("{cluster}-{node}"));
-                let outcome = ProbeOutcome::Healthy(ProbeData::HypervisorHost(Box::new(host)));
-                let at = MonotonicTime(at_ms);
-                let observation = Observation {
-                    target,
-                    access_route: ProbeAccessRoute::Hypervisor,
-                    kind,
-                    sent_at: at,
-                    finished_at: at,
-                    outcome,
-                };
-                fleet.handle_event(EngineEvent::ProbeCompleted(observation), clock_at(at_ms));
+                let data = ProbeData::HypervisorHost(Box::new(host));
+                let event = probe_completed(cluster, &format!("{cluster}-{node}"), kind, data, at_ms);
+                fleet.handle_event(event, clock_at(at_ms));
             }
         }
         while fleet.poll(clock_at(at_ms)).is_some() {}
@@ -84,17 +86,7 @@ fn render_steps(states: &[HypervisorHost], rules: &[&str]) -> String {
                 (ProbeKind::HypervisorVm, ProbeData::HypervisorVm(Box::new(vm))),
             ];
             for (kind, probe_data) in reports {
-                let target = ProbeTarget::Node("blue".to_owned(), node.to_owned());
-                let at = MonotonicTime(at_ms);
-                let observation = Observation {
-                    target,
-                    access_route: ProbeAccessRoute::Hypervisor,
-                    kind,
-                    sent_at: at,
-                    finished_at: at,
-                    outcome: ProbeOutcome::Healthy(probe_data),
-                };
-                fleet.handle_event(EngineEvent::ProbeCompleted(observation), clock_at(at_ms));
+                fleet.handle_event(probe_completed("blue", node, kind, probe_data, at_ms), clock_at(at_ms));
             }
         }
         while fleet.poll(clock_at(at_ms)).is_some() {}

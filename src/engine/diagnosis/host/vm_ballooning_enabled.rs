@@ -6,7 +6,8 @@
 //!
 //! In the steps, `{own-host}` is the node's Proxmox host.
 
-use super::{MIB, assess_hypervisor_report};
+use super::assess_hypervisor_report;
+use crate::diagnosis::memory::MIB;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine};

@@ -5,7 +5,8 @@
 //!
 //! In the steps, `{own-host}` is the node's Proxmox host.
 
-use super::{MIB, assess_hypervisor_report};
+use super::assess_hypervisor_report;
+use crate::diagnosis::memory::MIB;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};

@@ -1,7 +1,7 @@
 //! A VM that runs normally according to its host but responds on no port, so power is not the cause.
 //!
 //! A network plugin can break its node's network, and a rollout then does so on one node after another (cilium/cilium
-//! 46010). A crashed guest uses either no CPU or all of it.
+//! 46010). Normal CPU usage rules out a crashed guest, which uses either no CPU or all of it.
 //!
 //! In the steps, `{own-host}` is the node's Proxmox host.
 
@@ -48,6 +48,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         .is_some_and(|failure| failure.port_closed_at > failure.last_ready_at);
     let was_running =
         view.last_known_boot_stage(node).map_or(!port_closed_after_last_ready, |stage| *stage == BootStage::Running);
+    // This finding refines `machine-unreachable`, for a node that was not shutting down.
     match (unreachable::RULE.assess)(view, subject, finding_was_open) {
         RuleVerdict::Raised(_) if was_running => {}
         RuleVerdict::Unknown(reason) if finding_was_open => return RuleVerdict::Unknown(reason),

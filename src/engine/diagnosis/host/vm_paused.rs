@@ -5,7 +5,7 @@
 //!
 //! In the steps, `{own-host}` is the node's Proxmox host.
 
-use super::{assess_hypervisor_report, condition_absent_if_vm_state_known};
+use super::{absent_if_vm_state_known, assess_hypervisor_report};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine, VmState};
@@ -40,6 +40,6 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
             return RuleVerdict::raised(format!("VM {} on {} is {}", vm.id, vm.host, vm.state))
                 .mark_evidence_names_cause_if(vm.state == VmState::IoError);
         }
-        condition_absent_if_vm_state_known(vm)
+        absent_if_vm_state_known(vm)
     })
 }

@@ -5,7 +5,7 @@
 //!
 //! In the steps, `{own-host}` is the node's Proxmox host.
 
-use super::{assess_hypervisor_report, condition_absent_if_vm_state_known};
+use super::{absent_if_vm_state_known, assess_hypervisor_report};
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine, VmStopInitiator};
@@ -35,10 +35,10 @@ const HA_STARTING_STATES: [&str; 4] = ["started", "request_start", "fence", "rec
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: bool) -> RuleVerdict {
     assess_hypervisor_report(view, subject, |vm: &VirtualMachine| {
         if !vm.state.is_off() {
-            return condition_absent_if_vm_state_known(vm);
+            return absent_if_vm_state_known(vm);
         }
         let details = describe_stop(vm);
-        // If the initiator is known, no warning is blamed for the stop.
+        // If it is known who stopped the VM, no other finding is blamed for the stop.
         RuleVerdict::raised(format!("VM {} on {} is {}{details}", vm.id, vm.host, vm.state))
             .mark_evidence_names_cause_if(
                 vm.stopped_by.as_ref().is_some_and(|initiator| *initiator != VmStopInitiator::GuestOrCrash),

@@ -94,16 +94,17 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     let all_agree = peers().count() > 0 && peers().all(has_same_offset);
     let (is_defib_clock_wrong, explanation) = if all_agree { attribute_skew(view, node) } else { (false, "") };
     let direction = if offset_ms < 0 { "behind" } else { "ahead of" };
-    let skew = HumanDuration(Duration::from_millis(offset_ms.unsigned_abs()));
+    let skew = Duration::from_millis(offset_ms.unsigned_abs());
     RuleVerdict::raised(format!(
-        "the node's clock is {skew} {direction} defib's clock ({}){explanation}",
+        "the node's clock is {} {direction} defib's clock ({}){explanation}",
+        HumanDuration(skew),
         describe_crossed_threshold(
             offset_ms.unsigned_abs() >= limit_ms,
             HumanDuration(view.threshold_duration(&SKEW_OPEN_THRESHOLD)),
             HumanDuration(view.threshold_duration(&SKEW_CLEAR_THRESHOLD))
         )
     ))
-    .mark_not_a_cause_if(is_defib_clock_wrong || skew.0 < CERTIFICATE_SKEW_LIMIT)
+    .mark_not_a_cause_if(is_defib_clock_wrong || skew < CERTIFICATE_SKEW_LIMIT)
 }
 
 /// For an offset shared by all nodes, returns whether defib's clock is the wrong one, and an explanation.

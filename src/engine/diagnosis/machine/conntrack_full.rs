@@ -29,10 +29,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     probe_kinds: &[ProbeKind::KernelLog],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],
-    assess: |view, subject, _| {
-        assess_kernel_log(view, subject, &[KernelLogFaultKind::ConntrackTableFull], MAX_LOG_MESSAGE_AGE)
-    },
+    assess: |view, subject, _| assess_kernel_log(view, subject, &[KernelLogFaultKind::ConntrackTableFull], LOG_WINDOW),
 };
 
 /// The kernel repeats the message every few seconds while the table is full.
-const MAX_LOG_MESSAGE_AGE: Duration = Duration::from_secs(10 * 60);
+const LOG_WINDOW: Duration = Duration::from_secs(10 * 60);

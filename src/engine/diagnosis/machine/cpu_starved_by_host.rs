@@ -1,13 +1,13 @@
 //! A hypervisor that gives a machine's CPU time to others.
 //!
 //! defib reads the guest's steal counter over half a minute. If the guest counts no steal, or is too starved to
-//! respond, defib uses the VM's CPU pressure as reported by the hypervisor host. Once the guest has reported steal for
-//! longer, only steal counts, because other QEMU threads may also wait. Raised at [`CPU_STEAL_OPEN_THRESHOLD`] % of
-//! steal or [`CPU_PRESSURE_OPEN_THRESHOLD`] % of pressure. This was the root cause of incident A (see
-//! `docs/incidents`): an overcommitted host, and control planes at standard priority.
+//! respond, defib uses the VM's CPU pressure as reported by the hypervisor host. Once steal has lasted for the whole
+//! half minute, only steal counts, because pressure includes QEMU's other threads. Raised at
+//! [`CPU_STEAL_OPEN_THRESHOLD`] % of steal or [`CPU_PRESSURE_OPEN_THRESHOLD`] % of pressure. This was the root cause of
+//! incident A (see `docs/incidents`): an overcommitted host, and control planes at standard priority.
 //!
 //! The host's metrics show which guests and tasks use its CPU time. Overcommitment of the host is a separate finding.
-//! It does not explain this one, because an operator should first read which node is starved.
+//! It is not reported as the cause of this one, so that the headline names the starved node.
 //!
 //! In the steps, `{own-host}` is the node's Proxmox host, `{neighbour}` is the ID of the busiest other VM, `{cores}` is
 //! its suggested CPU limit, `{pause-scrub}` is optional advice to pause a ZFS scrub and `{prioritise}` is the command
@@ -100,8 +100,8 @@ pub(crate) static CPU_PRESSURE_CLEAR_THRESHOLD: Threshold = Threshold {
 /// The host averages CPU pressure over this window.
 const PRESSURE_WINDOW: Duration = Duration::from_secs(10);
 
-/// The interval between two samples (10 s), plus the time that a starved machine's average needs beyond
-/// [`PRESSURE_WINDOW`] to reach the threshold.
+/// How much earlier than [`PRESSURE_WINDOW`] the starvation may have begun: the probe interval (10 s), plus 5 s for the
+/// moving average to reach the threshold.
 const PRESSURE_ONSET_UNCERTAINTY: Duration = Duration::from_secs(15);
 
 /// How much CPU time a machine lacks, in percent of time.

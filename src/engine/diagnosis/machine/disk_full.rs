@@ -1,9 +1,9 @@
 //! A disk of the machine that is full: etcd stops when a write fails, and containers cannot start.
 //!
-//! Raised below [`RAISE_BELOW_FREE_MB`], if that is also a small share of the disk; clears at [`CLEAR_FROM_FREE_MB`].
-//! The limit is four segments of etcd's WAL (64 MB each, preallocated: `wal.SegmentSizeBytes`). A percentage alone is
-//! not enough: one percent of a large disk is plenty. etcd's quota is a separate finding, because etcd can also reach
-//! it on an empty disk.
+//! Raised below [`FREE_MB_OPEN_THRESHOLD`], if that is also a small share of the disk; clears at
+//! [`FREE_MB_CLEAR_THRESHOLD`]. The limit is four segments of etcd's WAL (64 MB each, preallocated:
+//! `wal.SegmentSizeBytes`). A percentage alone is not enough: one percent of a large disk is plenty. etcd's quota is a
+//! separate finding, because etcd can also reach it on an empty disk.
 
 use super::disk_space_low;
 use crate::diagnosis::kubeadm_steps::CHECK_DISK_USAGE_STEP;
@@ -31,11 +31,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics],
     debounce_timing: DebounceTiming::open_after_ms(15_000).close_after_ms(30_000),
-    thresholds: &[&RAISE_BELOW_FREE_MB, &CLEAR_FROM_FREE_MB],
+    thresholds: &[&FREE_MB_OPEN_THRESHOLD, &FREE_MB_CLEAR_THRESHOLD],
     assess,
 };
 
-pub(crate) static RAISE_BELOW_FREE_MB: Threshold = Threshold {
+pub(crate) static FREE_MB_OPEN_THRESHOLD: Threshold = Threshold {
     finding_name: "machine-disk-full",
     name: "raised-below-mb",
     default_value: 256.0,
@@ -46,14 +46,14 @@ pub(crate) static RAISE_BELOW_FREE_MB: Threshold = Threshold {
     default_value_source: "four etcd WAL segments (wal.SegmentSizeBytes)",
 };
 
-pub(crate) static CLEAR_FROM_FREE_MB: Threshold = Threshold {
+pub(crate) static FREE_MB_CLEAR_THRESHOLD: Threshold = Threshold {
     finding_name: "machine-disk-full",
     name: "clear-from-mb",
     default_value: 1_024.0,
     unit: ThresholdUnit::Megabytes,
     min: 1.0,
     max: 4_000_000.0,
-    bound_by_other_threshold: Some(ThresholdConstraint::AtLeast(&RAISE_BELOW_FREE_MB)),
+    bound_by_other_threshold: Some(ThresholdConstraint::AtLeast(&FREE_MB_OPEN_THRESHOLD)),
     default_value_source: "four times the firing threshold",
 };
 
@@ -69,9 +69,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
             "{} ({} MB)",
             disk_space_low::describe_free_space(full),
             if is_filesystem_full(view, full) {
-                format!("threshold {}", view.threshold_as_integer(&RAISE_BELOW_FREE_MB))
+                format!("threshold {}", view.threshold_as_integer(&FREE_MB_OPEN_THRESHOLD))
             } else {
-                format!("clears at {}", view.threshold_as_integer(&CLEAR_FROM_FREE_MB))
+                format!("clears at {}", view.threshold_as_integer(&FREE_MB_CLEAR_THRESHOLD))
             }
         ))
         .with_time_since_onset(view.lookup_node_probe(node, ProbeKind::MachineMetrics).request_age(view.now))
@@ -87,7 +87,7 @@ pub(crate) fn is_filesystem_full(view: &ClusterView<'_>, fs: &FilesystemUsage) -
 }
 
 fn is_free_space_below_limit(view: &ClusterView<'_>, fs: &FilesystemUsage, finding_was_open: bool) -> bool {
-    let limit = if finding_was_open { &CLEAR_FROM_FREE_MB } else { &RAISE_BELOW_FREE_MB };
+    let limit = if finding_was_open { &FREE_MB_CLEAR_THRESHOLD } else { &FREE_MB_OPEN_THRESHOLD };
     disk_space_low::is_free_space_low(view, fs, finding_was_open)
         && fs.available_bytes < view.threshold_as_integer(limit).saturating_mul(1_000_000)
 }

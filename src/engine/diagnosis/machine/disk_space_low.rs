@@ -1,11 +1,12 @@
 //! A disk of the machine that fills up: the kubelet evicts pods, but not those of the control plane.
 //!
-//! Raised below [`OPEN_BELOW_FREE_PERCENT`] % of a filesystem on the machine's own disks, where the kubelet starts
-//! evicting (`nodefs.available`). Clears at [`CLOSE_AT_FREE_PERCENT`] %, where it stops image garbage collection
+//! Raised below [`FREE_PERCENT_OPEN_THRESHOLD`] % of a filesystem on the machine's own disks, where the kubelet starts
+//! evicting (`nodefs.available`). Clears at [`FREE_PERCENT_CLEAR_THRESHOLD`] %, where it stops image garbage collection
 //! (`imagefs.available`). Ignores pod volumes. This finding is never the cause of another, because processes on the
 //! node can still write (see `machine-disk-full`).
 
 use crate::diagnosis::kubeadm_steps::CHECK_DISK_USAGE_STEP;
+use crate::diagnosis::memory::MIB;
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
@@ -27,11 +28,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics],
     debounce_timing: DebounceTiming::open_after_ms(15_000).close_after_ms(30_000),
-    thresholds: &[&OPEN_BELOW_FREE_PERCENT, &CLOSE_AT_FREE_PERCENT],
+    thresholds: &[&FREE_PERCENT_OPEN_THRESHOLD, &FREE_PERCENT_CLEAR_THRESHOLD],
     assess,
 };
 
-pub(crate) static OPEN_BELOW_FREE_PERCENT: Threshold = Threshold {
+pub(crate) static FREE_PERCENT_OPEN_THRESHOLD: Threshold = Threshold {
     finding_name: "machine-disk-low",
     name: "raised-below-percent",
     default_value: 10.0,
@@ -42,18 +43,16 @@ pub(crate) static OPEN_BELOW_FREE_PERCENT: Threshold = Threshold {
     default_value_source: "the kubelet's eviction threshold (nodefs.available)",
 };
 
-pub(crate) static CLOSE_AT_FREE_PERCENT: Threshold = Threshold {
+pub(crate) static FREE_PERCENT_CLEAR_THRESHOLD: Threshold = Threshold {
     finding_name: "machine-disk-low",
     name: "clear-from-percent",
     default_value: 15.0,
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 100.0,
-    bound_by_other_threshold: Some(ThresholdConstraint::AtLeast(&OPEN_BELOW_FREE_PERCENT)),
+    bound_by_other_threshold: Some(ThresholdConstraint::AtLeast(&FREE_PERCENT_OPEN_THRESHOLD)),
     default_value_source: "the kubelet's threshold for reclaiming image space (imagefs.available)",
 };
-
-const MIB: u64 = 1024 * 1024;
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
@@ -64,11 +63,11 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     match filesystems.iter().min_by_key(|fs| free_percent(fs)) {
         Some(fullest) if is_free_space_low(view, fullest, finding_was_open) => {
             let percent = free_percent(fullest);
-            let limit = view.threshold_as_integer(&OPEN_BELOW_FREE_PERCENT);
+            let limit = view.threshold_as_integer(&FREE_PERCENT_OPEN_THRESHOLD);
             let threshold_text = if percent < limit {
                 format!("threshold {limit}")
             } else {
-                format!("clears at {}", view.threshold_as_integer(&CLOSE_AT_FREE_PERCENT))
+                format!("clears at {}", view.threshold_as_integer(&FREE_PERCENT_CLEAR_THRESHOLD))
             };
             RuleVerdict::raised(format!("{} ({percent}%, {threshold_text}%)", describe_free_space(fullest)))
         }
@@ -82,8 +81,8 @@ fn free_percent(fs: &FilesystemUsage) -> u64 {
 
 /// Whether the filesystem's free percentage is below the threshold.
 pub(super) fn is_free_space_low(view: &ClusterView<'_>, fs: &FilesystemUsage, finding_was_open: bool) -> bool {
-    free_percent(fs)
-        < view.threshold_as_integer(if finding_was_open { &CLOSE_AT_FREE_PERCENT } else { &OPEN_BELOW_FREE_PERCENT })
+    let threshold = if finding_was_open { &FREE_PERCENT_CLEAR_THRESHOLD } else { &FREE_PERCENT_OPEN_THRESHOLD };
+    free_percent(fs) < view.threshold_as_integer(threshold)
 }
 
 pub(crate) fn describe_free_space(fs: &FilesystemUsage) -> String {

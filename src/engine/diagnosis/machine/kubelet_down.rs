@@ -42,9 +42,11 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
     match services.kubelet() {
         Some(kubelet) if kubelet.is_running() => RuleVerdict::ConditionAbsent,
         Some(kubelet) => {
-            // Unless the kubelet failed, its state is explanation enough, so no unrelated warning is blamed for it.
+            // The kubelet starts etcd as a static pod, unless Talos runs etcd or etcd has its own systemd unit.
+            let starts_etcd = view.uses_ssh() && services.etcd().is_none_or(|etcd| etcd.id != "etcd.service");
+            // Unless the kubelet failed, its state explains why it is not running, so no other finding is blamed.
             RuleVerdict::raised(describe_service_fault_and_cause(kubelet))
-                .mark_starts_etcd_if(view.uses_ssh() && services.etcd().is_none_or(|etcd| etcd.id != "etcd.service"))
+                .mark_starts_etcd_if(starts_etcd)
                 .mark_evidence_names_cause_if(!kubelet.has_failed())
         }
         None => RuleVerdict::Unknown(reason!("the node does not list a kubelet service").into()),

@@ -56,6 +56,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
     // Talos gives the kubelet no static pod before the node's etcd has been healthy.
     let was_never_ready = |etcd: &NodeService| !etcd.is_running() || !is_healthy(etcd) && !etcd.was_healthy_since_start;
     let pod_withheld = services.and_then(NodeServices::etcd).is_some_and(was_never_ready);
+    // Over SSH, the boot stage probe also reports a missing static pod manifest.
     let is_explained = pod_withheld
         || view.boot_stage(node) == Ok(&BootStage::ManualChange(ManualChange::ManifestMissing))
         || view.apiserver_back_off(node).is_some()

@@ -1,6 +1,6 @@
 //! A machine that is low on memory: the kernel will soon OOM-kill a process.
 //!
-//! Raised below [`RAISE_BELOW_AVAILABLE_PERCENT`] % of `MemAvailable`, clears at [`CLEAR_AT_AVAILABLE_PERCENT`] %.
+//! Raised below [`AVAILABLE_OPEN_THRESHOLD`] % of `MemAvailable`, clears at [`AVAILABLE_CLEAR_THRESHOLD`] %.
 //! Source: incident B (see `docs/incidents`). The kernel kept killing the API server on a machine of 3 GiB, and nobody
 //! saw that it was short of memory.
 //!
@@ -41,11 +41,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::MachineMetrics],
     debounce_timing: DebounceTiming::open_after_ms(15_000).close_after_ms(30_000),
-    thresholds: &[&RAISE_BELOW_AVAILABLE_PERCENT, &CLEAR_AT_AVAILABLE_PERCENT],
+    thresholds: &[&AVAILABLE_OPEN_THRESHOLD, &AVAILABLE_CLEAR_THRESHOLD],
     assess,
 };
 
-pub(crate) static RAISE_BELOW_AVAILABLE_PERCENT: Threshold = Threshold {
+pub(crate) static AVAILABLE_OPEN_THRESHOLD: Threshold = Threshold {
     finding_name: "machine-memory-short",
     name: "raised-below-percent",
     default_value: 10.0,
@@ -56,14 +56,14 @@ pub(crate) static RAISE_BELOW_AVAILABLE_PERCENT: Threshold = Threshold {
     default_value_source: "based on MemAvailable; in incident B, all 3 GiB were in use",
 };
 
-pub(crate) static CLEAR_AT_AVAILABLE_PERCENT: Threshold = Threshold {
+pub(crate) static AVAILABLE_CLEAR_THRESHOLD: Threshold = Threshold {
     finding_name: "machine-memory-short",
     name: "clear-from-percent",
     default_value: 15.0,
     unit: ThresholdUnit::Percent,
     min: 1.0,
     max: 100.0,
-    bound_by_other_threshold: Some(ThresholdConstraint::AtLeast(&RAISE_BELOW_AVAILABLE_PERCENT)),
+    bound_by_other_threshold: Some(ThresholdConstraint::AtLeast(&AVAILABLE_OPEN_THRESHOLD)),
     default_value_source: "1.5 times the firing threshold",
 };
 
@@ -81,8 +81,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
             reason!("the node did not report memory metrics"),
         ));
     };
-    let limit = view.threshold_as_integer(&RAISE_BELOW_AVAILABLE_PERCENT);
-    let active_limit = if finding_was_open { view.threshold_as_integer(&CLEAR_AT_AVAILABLE_PERCENT) } else { limit };
+    let limit = view.threshold_as_integer(&AVAILABLE_OPEN_THRESHOLD);
+    let active_limit = if finding_was_open { view.threshold_as_integer(&AVAILABLE_CLEAR_THRESHOLD) } else { limit };
     if percent >= active_limit {
         return RuleVerdict::ConditionAbsent;
     }

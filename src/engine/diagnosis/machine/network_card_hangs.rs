@@ -31,8 +31,8 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     probe_kinds: &[ProbeKind::KernelLog],
     debounce_timing: DebounceTiming::IMMEDIATE,
     thresholds: &[],
-    assess: |view, subject, _| assess_kernel_log(view, subject, &[KernelLogFaultKind::NetworkCard], LOG_LOOKBACK),
+    assess: |view, subject, _| assess_kernel_log(view, subject, &[KernelLogFaultKind::NetworkCard], LOG_WINDOW),
 };
 
 /// Such a card hangs repeatedly, minutes apart.
-const LOG_LOOKBACK: Duration = Duration::from_secs(30 * 60);
+const LOG_WINDOW: Duration = Duration::from_secs(30 * 60);

@@ -49,7 +49,8 @@ const NOT_READY_EVIDENCE: &str = "the Kubernetes API is up, but the kubelet is n
 /// the Node object has reconnected. That watch backs off for up to a minute per attempt.
 const READY_CONDITION_RECOVERY_TIME: Duration = Duration::from_secs(3 * 60);
 
-/// Both leases are renewed every 10 s and read every 10 s, so one that is this much older has stopped earlier.
+/// The kubelet and the API server each renew a lease every 10 s, and defib reads both every 10 s. So a lease that is
+/// this much older than the other stopped first.
 const EARLIER_STOP_MARGIN: Duration = Duration::from_secs(30);
 
 fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bool) -> RuleVerdict {
@@ -57,15 +58,21 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     if let Some(report) = kubelet_report(view, node).filter(|report| report.lease_age.is_some()) {
         return assess_kubelet_report(view, node, report, finding_was_open);
     }
-    if finding_was_open && lookup_control_plane_objects(view).failure().is_some() {
-        return RuleVerdict::Unknown(
-            lookup_control_plane_objects(view).missing_data_reason(ProbeKind::ControlPlaneObjects),
-        );
+    let lookup = lookup_control_plane_objects(view);
+    if finding_was_open && lookup.failure().is_some() {
+        return RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::ControlPlaneObjects));
     }
+    assess_node_list(view, node, finding_was_open)
+}
+
+/// The fallback if defib cannot read the node's lease from the API. The `Workers` probe lists all nodes, including
+/// those of the control plane, but tells only whether each is ready.
+fn assess_node_list(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     let kubelet = view.node_probe_data::<NodeServices>(node).ok().and_then(NodeServices::kubelet);
     let is_ready = match view.workers() {
-        // A k0s controller has no Node object. Without the node list, that cannot be told from a lease not yet seen.
-        Ok(nodes) if has_node_list(view, nodes) && !nodes.control_plane_readiness.contains_key(node) => Some(true),
+        // A k0s controller has no Node object, which is normal. Only the API's list proves that: a node that is missing
+        // from the leases in etcd may not have been seen yet.
+        Ok(nodes) if is_listed_by_api(view, nodes) && !nodes.control_plane_readiness.contains_key(node) => Some(true),
         Ok(nodes) => nodes.control_plane_readiness.get(node).copied(),
         // With Talos, the kubelet and runtime findings cover this case.
         Err(_) if kubelet.is_some() && !finding_was_open => None,
@@ -85,7 +92,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
 }
 
 /// Whether the nodes are known from the API server's list, and not from their leases in etcd.
-fn has_node_list(view: &ClusterView<'_>, nodes: &WorkerPool) -> bool {
+fn is_listed_by_api(view: &ClusterView<'_>, nodes: &WorkerPool) -> bool {
     nodes.total_count.is_some() && !view.settings.enabled_probes.contains(&ProbeKind::EtcdNodeLeases)
 }
 

@@ -1,7 +1,7 @@
 //! A machine that rebooted without any request that defib observed: a panic, a watchdog, or a power loss.
 //!
-//! A reboot counts as requested if the node reported another stage or stopped etcd, if an operator stopped the VM, or
-//! if defib rebooted that node.
+//! A reboot counts as requested if the node reported a boot stage other than `running` or stopped etcd, if an operator
+//! stopped the VM, or if defib rebooted that node.
 
 use std::time::Duration;
 

@@ -38,7 +38,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
     let FindingSubject::Node(node) = subject else { return RuleVerdict::ConditionAbsent };
     let services = match view.node_probe_data::<NodeServices>(node) {
         Ok(services) => services,
-        Err(reason) => return assess_halted(view, node).unwrap_or(RuleVerdict::Unknown(reason)),
+        Err(reason) => return assess_stuck_after_shutdown(view, node).unwrap_or(RuleVerdict::Unknown(reason)),
     };
     let idle = services.etcd_and_kubelet();
     let mut idle = idle.filter(|service| !service.is_running() && !service.has_failed()).peekable();
@@ -67,7 +67,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
 }
 
 /// Detects a machine that went down on purpose and is back on the network without the Talos API or any other server.
-fn assess_halted(view: &ClusterView<'_>, node: &NodeName) -> Option<RuleVerdict> {
+fn assess_stuck_after_shutdown(view: &ClusterView<'_>, node: &NodeName) -> Option<RuleVerdict> {
     let stage = view.last_known_boot_stage(node)?;
     if *stage == BootStage::Running || !refuses_all_ports(view, node) {
         return None;

@@ -1,4 +1,5 @@
-//! defib cannot use its script on a node. The cluster is not affected.
+//! defib cannot log in to a node over SSH, or cannot run the script that it installed there. The cluster is not
+//! affected.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
@@ -42,7 +43,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
     }
     let services = view.lookup_node_probe(node, ProbeKind::NodeServices);
     let responds = |kind| view.lookup_node_probe(node, kind).has_target_process_responded();
-    // One slow login is no fault.
+    // A one-shot check cannot tell one slow login from a fault, so it ignores a failure to connect.
     match services.failure().filter(|failure| !view.is_one_shot_check || failure.proves_machine_up()) {
         Some(failure) if responds(ProbeKind::Apiserver) || responds(ProbeKind::EtcdStatus) => {
             RuleVerdict::raised(format!("the node is up, but requests over SSH fail ({failure})"))

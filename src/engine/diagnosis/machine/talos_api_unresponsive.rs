@@ -21,13 +21,12 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     ],
     kubeadm_steps_override: &[],
     component: Component::TalosApi,
-    // Other findings can explain this one, but it is never their cause.
     failure_mode: FailureMode::SymptomOnly,
     severity: Severity::Risk,
     tags: &[RuleTag::RequiresTalos],
     scope: RuleScope::Node,
     probe_kinds: &[ProbeKind::NodeServices, ProbeKind::Apiserver, ProbeKind::EtcdStatus],
-    // A restarting Talos responds again within this time. It may have been unresponsive for 13 s before defib notices.
+    // A restarting Talos API is back within about a minute, of which up to 13 s pass before defib notices.
     debounce_timing: DebounceTiming::open_after_ms(50_000).close_after_ms(5_000),
     thresholds: &[],
     assess,

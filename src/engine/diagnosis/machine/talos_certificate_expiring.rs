@@ -45,8 +45,8 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
     };
     match certificate {
         // An expired certificate that is still in use is handled above.
-        Some(cert) if cert.not_after.0 > view.wall_clock_now.0 => {
-            // Recordings of older versions have no lifetime.
+        Some(cert) if cert.not_after > view.wall_clock_now => {
+            // Warn in the last quarter of the lifetime. A recording by an older defib lacks it, and never warns.
             let expiry = describe_upcoming_expiry(
                 cert.not_after,
                 view.wall_clock_now,

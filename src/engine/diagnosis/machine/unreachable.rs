@@ -60,6 +60,7 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _finding_was_open: b
                 Some(stage) if view.uses_ssh() => format!("; the node was last seen {stage}"),
                 Some(stage) => format!("; Talos last reported the node as \"{stage}\""),
             };
+            // A node that was last seen rebooting or upgrading explains its own absence.
             let is_planned = !stage_note.is_empty();
             failures.sort_unstable();
             failures.dedup();

@@ -1,5 +1,5 @@
-//! The steps for an unknown distribution and for external etcd. They say what to look for, and name no unit, path or
-//! tool that the node may not have.
+//! The troubleshooting steps for an unknown distribution and for external etcd. They say what to look for, and name no
+//! unit, path or tool that the node may not have.
 
 use super::topic::StepTopic;
 

@@ -1,9 +1,8 @@
-//! The steps for k0s, where one service runs etcd and the control plane as child processes, and logs for all of them.
+//! The troubleshooting steps for k0s, where one service runs etcd and the control plane as child processes, and logs
+//! for all of them.
 //!
 //! The commands are untested. Sources: `troubleshooting/logs.md`, `backup.md`, `remove_controller.md`,
 //! `configuration.md`, `pkg/certificate`, `pkg/component` and `pkg/supervisor` in k0sproject/k0s.
-//!
-//! A *step* is a troubleshooting instruction for the operator. `restore` lists the steps to restore etcd.
 
 use super::topic::StepTopic;
 use super::{DistributionSteps, RestoreStep};

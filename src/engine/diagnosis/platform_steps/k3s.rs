@@ -1,8 +1,8 @@
-//! The steps for k3s, where one process runs etcd, the control plane and the kubelet.
+//! The troubleshooting steps for k3s, where one process runs etcd, the control plane and the kubelet.
 //!
-//! The commands are untested. Sources: `cli/certificate.md`, `cli/etcd-snapshot.md`, `advanced.md` and `faq.md` in
-//! k3s-io/docs, and `k3s.service`, `pkg/cli` and `pkg/etcd` in k3s-io/k3s. The unit has no start timeout, hence
-//! `--no-block`.
+//! `rancher.rs` has the steps that k3s shares with RKE2. The commands are untested. Sources: `cli/certificate.md`,
+//! `cli/etcd-snapshot.md`, `advanced.md` and `faq.md` in k3s-io/docs, and `k3s.service`, `pkg/cli` and `pkg/etcd` in
+//! k3s-io/k3s. The unit has no start timeout, hence `--no-block`.
 
 use std::sync::LazyLock;
 

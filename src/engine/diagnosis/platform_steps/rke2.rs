@@ -1,10 +1,10 @@
-//! The steps for RKE2, where one service runs the kubelet and containerd, and the control plane runs in static pods.
+//! The troubleshooting steps for RKE2, where one service runs the kubelet and containerd, and the control plane runs in
+//! static pods.
 //!
-//! The commands are untested. Sources: `reference/cli_tools.md`, `reference/logging.md`, `security/certificates.md` and
-//! `datastore/backup_restore.md` in rancher/rke2-docs, and `pkg/executor/staticpod`, `pkg/podtemplate` and
-//! `rke2-server.service` in rancher/rke2. Pod logs are read from files, because containerd stops with the service.
-//!
-//! A *step* is a troubleshooting instruction for the operator. `restore` lists the steps to restore etcd.
+//! `rancher.rs` has the steps that RKE2 shares with k3s. The commands are untested. Sources: `reference/cli_tools.md`,
+//! `reference/logging.md`, `security/certificates.md` and `datastore/backup_restore.md` in rancher/rke2-docs, and
+//! `pkg/executor/staticpod`, `pkg/podtemplate` and `rke2-server.service` in rancher/rke2. Pod logs are read from files,
+//! because containerd stops with the service.
 
 use std::sync::LazyLock;
 

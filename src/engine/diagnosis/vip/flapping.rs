@@ -1,7 +1,7 @@
 //! A VIP that does not stay on one node: every move cuts the connections of all its clients.
 //!
-//! Opens at [`VIP_MOVE_LIMIT`] moves within 15 minutes and closes below [`VIP_MOVE_CLEAR_THRESHOLD`]. The etcd mixin
-//! counts leader changes in the same way. A repair that makes a node release the VIP only adds a move, so the
+//! Opens at [`VIP_MOVE_OPEN_THRESHOLD`] moves within 15 minutes and closes below [`VIP_MOVE_CLEAR_THRESHOLD`]. The etcd
+//! mixin counts leader changes in the same way. A repair that makes a node release the VIP only adds a move, so the
 //! `vip-settled` safety check blocks it.
 
 use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
@@ -26,11 +26,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver],
     debounce_timing: DebounceTiming::IMMEDIATE,
-    thresholds: &[&VIP_MOVE_LIMIT, &VIP_MOVE_CLEAR_THRESHOLD, &VIP_MOVE_WINDOW],
+    thresholds: &[&VIP_MOVE_OPEN_THRESHOLD, &VIP_MOVE_CLEAR_THRESHOLD, &VIP_MOVE_WINDOW],
     assess,
 };
 
-pub(crate) static VIP_MOVE_LIMIT: Threshold = Threshold {
+pub(crate) static VIP_MOVE_OPEN_THRESHOLD: Threshold = Threshold {
     finding_name: "vip-flapping",
     name: "moves",
     default_value: 4.0,
@@ -48,7 +48,7 @@ pub(crate) static VIP_MOVE_CLEAR_THRESHOLD: Threshold = Threshold {
     unit: ThresholdUnit::Count,
     min: 1.0,
     max: 32.0,
-    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&VIP_MOVE_LIMIT)),
+    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&VIP_MOVE_OPEN_THRESHOLD)),
     default_value_source: "half of the threshold that opens the finding",
 };
 
@@ -73,7 +73,7 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: b
         return RuleVerdict::ConditionAbsent;
     }
     let moves = recent_vip_move_times(view).len();
-    let limit = view.threshold_as_integer(&VIP_MOVE_LIMIT);
+    let limit = view.threshold_as_integer(&VIP_MOVE_OPEN_THRESHOLD);
     let active_limit = if finding_was_open { view.threshold_as_integer(&VIP_MOVE_CLEAR_THRESHOLD) } else { limit };
     if moves as u64 >= active_limit {
         let plural = if moves == 1 { "" } else { "s" };

@@ -54,8 +54,8 @@ pub(crate) fn unresponsive_vip_holder<'a>(view: &ClusterView<'a>) -> Option<(&'a
     if is_unreachable(vip) && is_unreachable(apiserver) { Some((holder, since)) } else { None }
 }
 
-/// Returns the unresponsive holder and a peer whose member has had contact with it since: the peer serves a read under
-/// that leader, or receives its messages.
+/// Returns the unresponsive VIP holder and a peer whose etcd member is still in contact with it. Either the holder is
+/// the etcd leader and the peer has served a linearizable read, or the peer still receives the holder's messages.
 pub(super) fn unreachable_holder_and_connected_peer<'a>(
     view: &ClusterView<'a>,
 ) -> Option<(&'a NodeName, &'a NodeName)> {

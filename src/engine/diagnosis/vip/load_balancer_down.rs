@@ -58,8 +58,9 @@ fn assess(view: &ClusterView<'_>, subject: &FindingSubject, finding_was_open: bo
         return RuleVerdict::ConditionAbsent;
     }
     let probe = view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
-    let vip_lost_rule = &super::lost::RULE;
-    let is_endpoint_unreachable = matches!((vip_lost_rule.assess)(view, subject, false), RuleVerdict::Raised(_));
+    // `vip-lost` has the same test for an endpoint that does not respond.
+    let vip_lost_verdict = (super::lost::RULE.assess)(view, subject, finding_was_open);
+    let is_endpoint_unreachable = matches!(vip_lost_verdict, RuleVerdict::Raised(_));
     let fault = match (probe.probe_data(), probe.failure()) {
         (Some(ProbeData::Vip(vip)), _) if !vip.is_ready && view.apiserver_nodes().all(has_stable_readiness) => {
             "the load balancer forwards to an API server that is not ready".to_owned()

@@ -1,7 +1,7 @@
 //! Two nodes respond at the VIP in turn, because both have the address assigned (split brain).
 //!
 //! defib detects this from the certificates of new connections, if each API server has its own. The finding opens at
-//! [`RAISE_AT_HOLDER_CHANGES`] changes within [`HOLDER_CHANGE_WINDOW`] and closes below [`CLEAR_BELOW_HOLDER_CHANGES`].
+//! [`CHANGES_OPEN_THRESHOLD`] changes within [`HOLDER_CHANGE_WINDOW`] and closes below [`CHANGES_CLEAR_THRESHOLD`].
 //! A failover and a failback are not enough. defib probes from one location only, so it misses a second holder that its
 //! connections never reach.
 
@@ -38,11 +38,11 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     scope: RuleScope::Cluster,
     probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver],
     debounce_timing: DebounceTiming::IMMEDIATE,
-    thresholds: &[&RAISE_AT_HOLDER_CHANGES, &CLEAR_BELOW_HOLDER_CHANGES, &HOLDER_CHANGE_WINDOW],
+    thresholds: &[&CHANGES_OPEN_THRESHOLD, &CHANGES_CLEAR_THRESHOLD, &HOLDER_CHANGE_WINDOW],
     assess,
 };
 
-pub(crate) static RAISE_AT_HOLDER_CHANGES: Threshold = Threshold {
+pub(crate) static CHANGES_OPEN_THRESHOLD: Threshold = Threshold {
     finding_name: "vip-split",
     name: "changes",
     default_value: 4.0,
@@ -53,14 +53,14 @@ pub(crate) static RAISE_AT_HOLDER_CHANGES: Threshold = Threshold {
     default_value_source: "a failover and a failback count as two switches",
 };
 
-pub(crate) static CLEAR_BELOW_HOLDER_CHANGES: Threshold = Threshold {
+pub(crate) static CHANGES_CLEAR_THRESHOLD: Threshold = Threshold {
     finding_name: "vip-split",
     name: "clear-below",
     default_value: 2.0,
     unit: ThresholdUnit::Count,
     min: 1.0,
     max: 64.0,
-    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&RAISE_AT_HOLDER_CHANGES)),
+    bound_by_other_threshold: Some(ThresholdConstraint::AtMost(&CHANGES_OPEN_THRESHOLD)),
     default_value_source: "half of the threshold that opens the finding",
 };
 
@@ -83,11 +83,9 @@ fn assess(view: &ClusterView<'_>, _subject: &FindingSubject, finding_was_open: b
     let holders: Vec<_> = view.observations.sample_windows.vip_holders_since(view.now - window).collect();
     let nodes: BTreeSet<_> = holders.iter().map(|node| node.as_str()).collect();
     let changes = holders.windows(2).filter(|pair| pair.first() != pair.last()).count();
-    let limit = view.threshold_as_integer(if finding_was_open {
-        &CLEAR_BELOW_HOLDER_CHANGES
-    } else {
-        &RAISE_AT_HOLDER_CHANGES
-    });
+    let limit =
+        view.threshold_as_integer(if finding_was_open { &CHANGES_CLEAR_THRESHOLD } else { &CHANGES_OPEN_THRESHOLD });
+    // More entries than distinct nodes means that the VIP returned to a node, and did not just move on.
     if changes as u64 >= limit && holders.len() > nodes.len() {
         let nodes = Vec::from_iter(nodes).join(" and ");
         let plural = if changes == 1 { "" } else { "es" };

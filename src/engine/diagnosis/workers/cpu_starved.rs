@@ -21,6 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "On {own-host}, list the VMs: `qm list`. Migrate some VMs to another host, or throttle the busiest VM.",
     ],
     kubeadm_steps_override: &[],
+    // Workers have no component of their own: the control plane sees them through their leases.
     component: Component::NodeLeases,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,

@@ -24,6 +24,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "On {worker}, check for OOM kills: `journalctl -k -n 100 --no-pager`.",
         "Check the kubelet logs: `journalctl -u kubelet -n 100 --no-pager`.",
     ],
+    // Workers have no component of their own: the control plane sees them through their leases.
     component: Component::NodeLeases,
     failure_mode: FailureMode::SymptomOnly,
     severity: Severity::Risk,

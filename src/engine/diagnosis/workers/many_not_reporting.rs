@@ -26,6 +26,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          network path to the API server.",
         "On {worker}, check the kubelet logs: `journalctl -u kubelet -n 100 --no-pager`.",
     ],
+    // Workers have no component of their own: the control plane sees them through their leases.
     component: Component::NodeLeases,
     failure_mode: FailureMode::SymptomOnly,
     severity: Severity::Risk,

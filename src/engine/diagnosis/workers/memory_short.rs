@@ -25,6 +25,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
         "Check which processes use the most memory: `talosctl -n {worker-address} processes --sort rss`.",
     ],
     kubeadm_steps_override: &[],
+    // Workers have no component of their own: the control plane sees them through their leases.
     component: Component::NodeLeases,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,
@@ -52,6 +53,7 @@ pub(super) fn last_oom_kill(machine: &WorkerTalosReport) -> Option<&OomKill> {
     machine.oom_kills.iter().rev().find(is_relevant)
 }
 
+/// Whether the worker had a recent OOM kill, or has less than 10 % of its memory available.
 pub(super) fn is_low_on_memory(worker: &WorkerNode) -> bool {
     worker.talos_report.as_ref().is_some_and(|machine| {
         last_oom_kill(machine).is_some()

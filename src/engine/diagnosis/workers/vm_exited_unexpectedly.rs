@@ -21,6 +21,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
          {worker-vm}`.",
     ],
     kubeadm_steps_override: &[],
+    // Workers have no component of their own: the control plane sees them through their leases.
     component: Component::NodeLeases,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Risk,

@@ -30,6 +30,7 @@ pub(super) fn check_no_manual_change(ctx: &SafetyCheckContext<'_>) -> Result<(),
 }
 
 fn find_sign_of_maintenance(view: &ClusterView<'_>, node: &NodeName) -> Option<ReasonMessage> {
+    // Over SSH, the stage probe reports a running kubeadm or package manager, or a changed manifest, as `ManualChange`.
     match view.boot_stage(node) {
         Ok(stage @ BootStage::ManualChange(_)) => return Some(reason!("{stage}", stage)),
         Ok(stage) if stage.is_going_down() => return Some(reason!("the node is {stage}", stage)),

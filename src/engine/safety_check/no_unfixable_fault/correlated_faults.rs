@@ -1,9 +1,9 @@
-//! Part of the `no_unfixable_fault` guard: a fault that begins on several nodes within a minute, or on most nodes
+//! Part of the `no_unfixable_fault` check: a fault that begins on several nodes within a minute, or on most nodes
 //! within five, is not local to one node.
 //!
 //! Its cause is something the nodes share, such as their clients, a load balancer, a webhook or the network. A restart
-//! does not fix it and often makes it worse (kubernetes 65954, 99602). The aftermath of such a fault is still repaired:
-//! a back-off, and the last node on which the fault persists. An operator's command bypasses this check.
+//! does not fix it and often makes it worse (kubernetes 65954, 99602). defib still repairs what such a fault leaves
+//! behind: a restart backoff, or one last node that does not recover. An operator's command bypasses this check.
 //!
 //! The value names in `reason!` are stable JSON keys: `said` is a quoted message.
 
@@ -81,7 +81,8 @@ fn is_overloaded(ctx: &SafetyCheckContext<'_>, node: &NodeName) -> Option<bool> 
     }
 }
 
-/// A timeout names no cause. But if it ends consecutive starts while etcd is serving, the cause persists.
+/// Blocks if consecutive starts of the API server end with the same message while etcd is serving. The message, such as
+/// a timeout, names no cause, but the cause evidently persists.
 fn check_exit_message_not_repeated(ctx: &SafetyCheckContext<'_>) -> Result<(), Blocker> {
     let view = &ctx.view;
     let node = ctx.target_node;
