@@ -19,15 +19,19 @@ use defib_engine::action::Action;
 use defib_engine::interface::event::{EngineEvent, StepExecutionPermit};
 use defib_engine::interface::record::StepOutcome;
 use defib_system::clock::Clock;
+use defib_system::private_files;
 use tokio::sync::mpsc;
 
 pub use self::pending_calls::{PendingTalosCall, PendingTalosCalls};
+use self::step_outcome::StepError;
+use crate::client::etcd::EtcdMemberClient;
+use crate::etcd_snapshot;
 use crate::fleet_clients::FleetClients;
 use crate::hypervisor::VmOperationRequest;
 use crate::node_driver::{NodeOperation, NodeOperationRequest};
 
 /// An etcd member's client, with the name of its node.
-type NamedMember = (String, Arc<crate::client::etcd::EtcdMemberClient>);
+type NamedMember = (String, Arc<EtcdMemberClient>);
 
 /// Executes steps, each in its own task.
 #[derive(Clone)]
@@ -130,6 +134,20 @@ impl StepExecutor {
 
 /// The directory, next to the journal, for the files that steps save.
 pub const EVIDENCE_DIR: &str = "evidence";
+
+/// Saves a snapshot of this member in `evidence_dir`, and returns a description for the step's outcome.
+async fn save_etcd_snapshot(
+    node: &str,
+    member: &EtcdMemberClient,
+    step: &StepExecutionPermit,
+    evidence_dir: &Path,
+) -> Result<String, StepError> {
+    let file = step_output_file_path(evidence_dir, step, "db");
+    private_files::create_private_dir_all(evidence_dir)
+        .map_err(|error| StepError::Failed(format!("{}: {error}", evidence_dir.display())))?;
+    etcd_snapshot::save_snapshot(member, &file).await.map_err(|error| StepError::Failed(error.to_string()))?;
+    Ok(format!("saved a snapshot of {node} to {}", file.display()))
+}
 
 /// Returns the path of a file that a step saves.
 fn step_output_file_path(directory: &Path, step: &StepExecutionPermit, extension: &str) -> PathBuf {

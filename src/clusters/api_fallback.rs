@@ -236,9 +236,9 @@ async fn run_fallback_tasks(changes: FallbackTaskChanges) {
             drop(task_alive_tx);
         });
     }
-    for PendingFallbackTask { settings, route_rx, task_alive_tx } in changes.kubeconfig_writers_to_start {
+    for PendingFallbackTask { settings: writer, route_rx, task_alive_tx } in changes.kubeconfig_writers_to_start {
         tasks.spawn(async move {
-            settings.run(route_rx).await;
+            writer.run(route_rx).await;
             drop(task_alive_tx);
         });
     }

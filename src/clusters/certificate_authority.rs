@@ -30,6 +30,12 @@ const DAY: Duration = Duration::from_secs(24 * 3_600);
 const BIT_STRING: u8 = 0x03;
 const UTF8_STRING: u8 = 0x0c;
 
+// The context-specific DER tags of fields in a request (RFC 2986) and in a certificate (RFC 5280).
+const ATTRIBUTES_TAG: u8 = 0xa0;
+const VERSION_TAG: u8 = 0xa0;
+const EXTENSIONS_TAG: u8 = 0xa3;
+const KEY_IDENTIFIER_TAG: u8 = 0x80;
+
 /// The CA's signature algorithms, and their names in a certificate: an `AlgorithmIdentifier` in DER.
 const ALGORITHMS: [(SignatureScheme, &[u8]); 4] = [
     (SignatureScheme::ED25519, &[0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70]),
@@ -124,7 +130,7 @@ impl KeyAndCsr {
         let (key, key_pem) = generate_key()?;
         let public_key = key.public_key().ok_or(CaError::Cryptography)?;
         let version = encode_der(DER_INTEGER, &[&[0]]);
-        let no_attributes = encode_der(0xa0, &[]);
+        let no_attributes = encode_der(ATTRIBUTES_TAG, &[]);
         let info =
             encode_der(DER_SEQUENCE, &[&version, &encode_subject(name, group), public_key.as_ref(), &no_attributes]);
         let (signer, algorithm) = choose_signer(key.as_ref())?;
@@ -200,15 +206,15 @@ impl CertificateAuthority {
         let to_be_signed = encode_der(
             DER_SEQUENCE,
             &[
-                // Version 3, the first with extensions.
-                &encode_der(0xa0, &[&encode_der(DER_INTEGER, &[&[2]])]),
+                // Version 3, the first with extensions, is encoded as 2.
+                &encode_der(VERSION_TAG, &[&encode_der(DER_INTEGER, &[&[2]])]),
                 &encode_der(DER_INTEGER, &[&serial]),
                 algorithm,
                 issuer,
                 &encode_der(DER_SEQUENCE, &[&encode_time(now - CLOCK_SKEW), &encode_time(not_after)]),
                 &encode_subject(name, group),
                 public_key.as_ref(),
-                &encode_der(0xa3, &[&extensions]),
+                &encode_der(EXTENSIONS_TAG, &[&extensions]),
             ],
         );
         let certificate = append_signature(&to_be_signed, signer.as_ref(), algorithm)?;
@@ -218,7 +224,7 @@ impl CertificateAuthority {
     /// The extension that identifies the CA's key; empty if the CA has no key id.
     fn authority_key_extension(&self) -> Vec<u8> {
         let Some(id) = subject_key_id(&self.certificate) else { return Vec::new() };
-        let value = encode_der(DER_SEQUENCE, &[&encode_der(0x80, &[id])]);
+        let value = encode_der(DER_SEQUENCE, &[&encode_der(KEY_IDENTIFIER_TAG, &[id])]);
         encode_der(
             DER_SEQUENCE,
             &[&encode_der(DER_OBJECT_IDENTIFIER, &[OID_AUTHORITY_KEY_ID]), &encode_der(DER_OCTET_STRING, &[&value])],

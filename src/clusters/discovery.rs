@@ -4,7 +4,7 @@
 //! reach from this host. An address that is unreachable while the API works is not a failure of the cluster, unless
 //! the same port is reachable on another node.
 //!
-//! If the kubeconfig's server does not respond, the nodes come from an earlier run ([`cache`]) or from the caller.
+//! If the kubeconfig's server does not respond, the nodes come from an earlier run ([`cache`]) or from `--node`.
 
 mod api_objects;
 pub mod cache;
@@ -46,9 +46,9 @@ pub struct DiscoveredCluster {
     pub nodes: Vec<DiscoveredNode>,
     /// The nodes that a configuration cannot express: too many, no address of their own, or another port.
     pub omitted_nodes: Vec<String>,
-    /// `omitted_nodes` also has the nodes that the operator did not name.
+    /// Whether only the nodes from `--node` are probed. `omitted_nodes` then includes the others.
     #[serde(skip)]
-    pub is_limited_to_node_flags: bool,
+    pub is_limited_to_specified_nodes: bool,
     pub apiserver_port: u16,
     pub etcd_port: u16,
     #[serde(skip)]
@@ -120,14 +120,14 @@ pub enum EndpointOnlyReason {
 pub enum NodeSource {
     /// The API, during this run.
     Api,
-    /// An earlier run, and the caller's nodes.
+    /// An earlier run, and the `--node` flags.
     Cache,
-    /// Only the caller's nodes, if any.
+    /// Only the `--node` flags, if any.
     #[default]
-    Caller,
+    UserSpecified,
 }
 
-/// A control plane node that the operator named.
+/// A control plane node that the operator named with `--node`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UserSpecifiedNode {
     pub host_name: Option<String>,
@@ -135,15 +135,15 @@ pub struct UserSpecifiedNode {
     pub apiserver_port: Option<u16>,
 }
 
-/// Discovers the control plane. `remembered` is the result of an earlier run. A failure is part of the result.
+/// Discovers the control plane. `cached` is the result of an earlier run. A failure is part of the result.
 pub async fn discover(
     client: &KubectlClient,
-    given: &[UserSpecifiedNode],
-    remembered: Option<&DiscoveredCluster>,
+    specified_nodes: &[UserSpecifiedNode],
+    cached: Option<&DiscoveredCluster>,
     now_ms: i64,
 ) -> DiscoveredCluster {
     let mut kubeconfig_only_cluster = DiscoveredCluster::without_nodes(client, now_ms);
-    if given.is_empty()
+    if specified_nodes.is_empty()
         && let Some(reason) = endpoint::detect_proxy_or_provider(client).or(endpoint::detect_unverified_tls(client))
     {
         kubeconfig_only_cluster.endpoint_only = Some(reason);
@@ -151,11 +151,11 @@ pub async fn discover(
     }
     let (addresses, objects) = tokio::join!(endpoint::resolve(client), api_objects::fetch(client, None));
     kubeconfig_only_cluster.endpoint.addresses = addresses;
-    let remembered = remembered.filter(|_| !client.skips_tls_verification());
-    let discovery = DiscoveryRun { client, given, remembered, kubeconfig_only_cluster };
+    let cached = cached.filter(|_| !client.skips_tls_verification());
+    let discovery = DiscoveryRun { client, specified_nodes, cached, kubeconfig_only_cluster };
     let mut cluster = match objects {
-        Ok(objects) => discovery.with_objects(&objects, None).await,
-        Err(error) => DiscoveredCluster { endpoint_error: Some(error), ..discovery.without_endpoint().await },
+        Ok(objects) => discovery.build_from_objects(&objects, None).await,
+        Err(error) => DiscoveredCluster { endpoint_error: Some(error), ..discovery.build_from_known_nodes().await },
     };
     let has_proxy_failed =
         client.proxy().is_some() && matches!(cluster.endpoint_error, Some(ProbeError::ServerStateUnknown(_)));
@@ -183,7 +183,7 @@ impl DiscoveredCluster {
             name: config_entry::cluster_name(client.context_name()),
             nodes: Vec::new(),
             omitted_nodes: Vec::new(),
-            is_limited_to_node_flags: false,
+            is_limited_to_specified_nodes: false,
             apiserver_port: DEFAULT_APISERVER_PORT,
             etcd_port: DEFAULT_ETCD_PORT,
             endpoint: DiscoveredEndpoint::new(&client.server().host, client.server().port),
@@ -192,7 +192,7 @@ impl DiscoveredCluster {
             is_etcd_reachable: false,
             endpoint_only: None,
             endpoint_error: None,
-            node_source: NodeSource::Caller,
+            node_source: NodeSource::UserSpecified,
             discovered_at_ms: now_ms,
         }
     }
@@ -203,24 +203,25 @@ impl DiscoveredCluster {
     }
 
     /// Replaces the known nodes with the operator's, and records those that are then missing.
-    fn limit_to_given_nodes(&mut self, given: &[UserSpecifiedNode]) {
+    fn limit_to_specified_nodes(&mut self, specified_nodes: &[UserSpecifiedNode]) {
         let known_count = self.nodes.len();
-        self.add_given_nodes(given);
+        self.add_specified_nodes(specified_nodes);
         let added_count = self.nodes.len() - known_count;
-        let is_given = |node: &DiscoveredNode| given.iter().any(|given| given.address == node.address);
-        let (kept, dropped): (Vec<_>, Vec<_>) = std::mem::take(&mut self.nodes).into_iter().partition(is_given);
+        let is_specified =
+            |node: &DiscoveredNode| specified_nodes.iter().any(|specified| specified.address == node.address);
+        let (kept, dropped): (Vec<_>, Vec<_>) = std::mem::take(&mut self.nodes).into_iter().partition(is_specified);
         self.nodes = kept;
         // If there is a new address for every dropped API server, assume the same machines behind NAT.
         if added_count < dropped.len() || dropped.iter().any(|node| !node.runs_apiserver) {
             self.omitted_nodes.extend(dropped.into_iter().map(|node| node.name));
-            self.is_limited_to_node_flags = true;
+            self.is_limited_to_specified_nodes = true;
         }
     }
 
-    /// Adds the operator's nodes. A known node is probed at the given address.
-    fn add_given_nodes(&mut self, given: &[UserSpecifiedNode]) {
-        for UserSpecifiedNode { host_name, address, apiserver_port } in given {
-            if self.node_source == NodeSource::Caller && self.endpoint.addresses.contains(address) {
+    /// Adds the operator's nodes. A known node is probed at the address that the operator named.
+    fn add_specified_nodes(&mut self, specified_nodes: &[UserSpecifiedNode]) {
+        for UserSpecifiedNode { host_name, address, apiserver_port } in specified_nodes {
+            if self.node_source == NodeSource::UserSpecified && self.endpoint.addresses.contains(address) {
                 self.apiserver_port = self.endpoint.port;
             }
             let is_same =
@@ -256,31 +257,34 @@ impl DiscoveredNode {
 /// The inputs of [`discover`].
 struct DiscoveryRun<'a> {
     client: &'a KubectlClient,
-    given: &'a [UserSpecifiedNode],
-    remembered: Option<&'a DiscoveredCluster>,
+    specified_nodes: &'a [UserSpecifiedNode],
+    cached: Option<&'a DiscoveredCluster>,
     /// What the kubeconfig alone shows.
     kubeconfig_only_cluster: DiscoveredCluster,
 }
 
 impl DiscoveryRun<'_> {
-    /// Builds the cluster from the objects that `source` returned. `None` is the kubeconfig's server.
-    async fn with_objects(&self, objects: &ClusterObjects, source: Option<SocketAddr>) -> DiscoveredCluster {
-        let mut cluster =
-            control_plane::interpret_objects(self.kubeconfig_only_cluster.clone(), objects, self.remembered);
-        if cluster.endpoint_only.is_some() && self.given.is_empty() {
+    /// Builds the cluster from the objects that `queried_node` returned. `None` is the kubeconfig's server.
+    async fn build_from_objects(
+        &self,
+        objects: &ClusterObjects,
+        queried_node: Option<SocketAddr>,
+    ) -> DiscoveredCluster {
+        let mut cluster = control_plane::interpret_objects(self.kubeconfig_only_cluster.clone(), objects, self.cached);
+        if cluster.endpoint_only.is_some() && self.specified_nodes.is_empty() {
             return cluster;
         }
         cluster.endpoint_only = None;
         let mut is_reachable =
             !self.client.skips_tls_verification() && self.find_responding_node(&cluster).await.is_some();
         if is_reachable {
-            cluster.add_given_nodes(self.given);
-        } else if !self.given.is_empty() {
-            cluster.limit_to_given_nodes(self.given);
+            cluster.add_specified_nodes(self.specified_nodes);
+        } else if !self.specified_nodes.is_empty() {
+            cluster.limit_to_specified_nodes(self.specified_nodes);
             is_reachable = self.find_responding_node(&cluster).await.is_some();
         }
-        if is_reachable || source.is_some() {
-            self.test_etcd_access(&mut cluster, source).await;
+        if is_reachable || queried_node.is_some() {
+            self.detect_etcd_access(&mut cluster, queried_node).await;
         } else {
             cluster.endpoint_only = Some(self.unreachable_nodes_reason(&cluster));
         }
@@ -301,22 +305,23 @@ impl DiscoveryRun<'_> {
         EndpointOnlyReason::NodesUnreachable
     }
 
-    /// Builds the cluster from the remembered and given nodes, and asks one of them for the current list.
-    async fn without_endpoint(&self) -> DiscoveredCluster {
-        let mut cluster = match self.remembered {
-            Some(remembered) => DiscoveredCluster {
+    /// For when the kubeconfig's server has failed: starts from the cached and specified nodes, and asks one of them
+    /// for the current list.
+    async fn build_from_known_nodes(&self) -> DiscoveredCluster {
+        let mut cluster = match self.cached {
+            Some(cached) => DiscoveredCluster {
                 name: self.kubeconfig_only_cluster.name.clone(),
                 endpoint: self.kubeconfig_only_cluster.endpoint.clone(),
                 node_source: NodeSource::Cache,
-                ..remembered.clone()
+                ..cached.clone()
             },
             None => self.kubeconfig_only_cluster.clone(),
         };
-        if !self.given.is_empty() && cluster.endpoint_only.take().is_some() {
-            // These nodes were unreachable while the cluster was healthy.
-            cluster.limit_to_given_nodes(self.given);
+        if !self.specified_nodes.is_empty() && cluster.endpoint_only.take().is_some() {
+            // The cached nodes were unreachable even while the cluster was healthy, so only the specified ones count.
+            cluster.limit_to_specified_nodes(self.specified_nodes);
         } else {
-            cluster.add_given_nodes(self.given);
+            cluster.add_specified_nodes(self.specified_nodes);
         }
         if cluster.nodes.is_empty() {
             cluster.endpoint_only.get_or_insert(EndpointOnlyReason::ApiUnavailable);
@@ -325,15 +330,14 @@ impl DiscoveryRun<'_> {
         if let Some(address) = self.find_responding_node(&cluster).await {
             cluster.endpoint_only = None;
             if let Ok(objects) = api_objects::fetch(self.client, Some(address)).await {
-                let current = self.with_objects(&objects, Some(address)).await;
+                let current = self.build_from_objects(&objects, Some(address)).await;
                 if current.endpoint_only.is_none() {
                     return current;
                 }
             }
         }
-        if cluster.datastore == DatastoreKind::Unknown && self.accepts_etcd_connection(&cluster).await {
-            cluster.datastore = DatastoreKind::StackedEtcd;
-            cluster.is_etcd_reachable = true;
+        if cluster.datastore == DatastoreKind::Unknown {
+            self.detect_stacked_etcd(&mut cluster).await;
         }
         cluster
     }
@@ -341,67 +345,77 @@ impl DiscoveryRun<'_> {
     /// Returns the first API server that responds with a certificate of this cluster.
     async fn find_responding_node(&self, cluster: &DiscoveredCluster) -> Option<SocketAddr> {
         let deadline = TimeoutInstant::now() + REQUEST_TIMEOUT;
-        let mut requests = JoinSet::new();
-        for address in cluster.apiserver_addresses() {
-            let client = self.client.clone();
-            requests.spawn(async move {
-                api_objects::get(&client, Some(address), "/version", deadline).await.is_ok().then_some(address)
-            });
-        }
-        while let Some(result) = requests.join_next().await {
-            if let Ok(Some(address)) = result {
-                return Some(address);
-            }
-        }
-        None
+        self.first_passing(cluster.apiserver_addresses(), move |client, address| async move {
+            api_objects::get(&client, Some(address), "/version", deadline).await.is_ok()
+        })
+        .await
     }
 
-    /// Sets `is_etcd_reachable`. If no member accepts connections while etcd works, a firewall is in between.
-    async fn test_etcd_access(&self, cluster: &mut DiscoveredCluster, source: Option<SocketAddr>) {
+    /// Sets `is_etcd_reachable`.
+    async fn detect_etcd_access(&self, cluster: &mut DiscoveredCluster, queried_node: Option<SocketAddr>) {
         match cluster.datastore {
             DatastoreKind::LoopbackEtcd | DatastoreKind::Sql => {}
-            DatastoreKind::Unknown => {
-                if self.accepts_etcd_connection(cluster).await {
-                    cluster.datastore = DatastoreKind::StackedEtcd;
-                    cluster.is_etcd_reachable = true;
-                }
-            }
+            DatastoreKind::Unknown => self.detect_stacked_etcd(cluster).await,
             DatastoreKind::StackedEtcd | DatastoreKind::ExternalEtcd => {
-                let was_reachable = self.remembered.is_none_or(|remembered| remembered.is_etcd_reachable);
+                // If no member accepts connections, etcd is either down or behind a firewall. It is a firewall if an
+                // API server can still use etcd, or if an earlier run concluded so.
+                let was_reachable = self.cached.is_none_or(|cached| cached.is_etcd_reachable);
                 cluster.is_etcd_reachable = self.accepts_etcd_connection(cluster).await
-                    || was_reachable && !self.any_apiserver_passes_etcd_check(cluster, source).await;
+                    || was_reachable && !self.any_apiserver_passes_etcd_check(cluster, queried_node).await;
             }
         }
     }
 
-    /// One API server's check also fails if only its own member is down.
-    async fn any_apiserver_passes_etcd_check(&self, cluster: &DiscoveredCluster, source: Option<SocketAddr>) -> bool {
-        let others = cluster.apiserver_addresses().into_iter().map(Some).filter(|node| *node != source);
-        let checks = others.chain([source]).map(|node| {
-            let client = self.client.clone();
-            async move { api_objects::passes_etcd_check(&client, node).await }
-        });
-        any_succeeds(checks.collect()).await
+    /// Resolves an unknown datastore: it is stacked etcd if a node accepts connections on etcd's port.
+    async fn detect_stacked_etcd(&self, cluster: &mut DiscoveredCluster) {
+        if self.accepts_etcd_connection(cluster).await {
+            cluster.datastore = DatastoreKind::StackedEtcd;
+            cluster.is_etcd_reachable = true;
+        }
+    }
+
+    /// Asks all API servers, because the check of one also fails if only its own etcd member is down.
+    async fn any_apiserver_passes_etcd_check(
+        &self,
+        cluster: &DiscoveredCluster,
+        queried_node: Option<SocketAddr>,
+    ) -> bool {
+        let mut nodes: Vec<Option<SocketAddr>> =
+            cluster.apiserver_addresses().into_iter().map(Some).filter(|node| *node != queried_node).collect();
+        nodes.push(queried_node);
+        self.first_passing(nodes, |client, node| async move { api_objects::passes_etcd_check(&client, node).await })
+            .await
+            .is_some()
     }
 
     /// Returns whether any etcd member accepts a connection.
     async fn accepts_etcd_connection(&self, cluster: &DiscoveredCluster) -> bool {
         let deadline = TimeoutInstant::now() + ETCD_CONNECT_TIMEOUT;
         let members = cluster.nodes.iter().filter(|node| node.runs_etcd).take(control_plane::MAX_NODES);
-        let dials = members.map(|node| {
-            let (client, address) = (self.client.clone(), SocketAddr::new(node.address, cluster.etcd_port));
-            async move { client.accepts_connection(address, deadline).await }
-        });
-        any_succeeds(dials.collect()).await
+        let addresses: Vec<SocketAddr> = members.map(|node| SocketAddr::new(node.address, cluster.etcd_port)).collect();
+        self.first_passing(addresses, move |client, address| async move {
+            client.accepts_connection(address, deadline).await
+        })
+        .await
+        .is_some()
     }
-}
 
-/// Returns as soon as one task returns `true`, and cancels the others.
-async fn any_succeeds(mut tasks: JoinSet<bool>) -> bool {
-    while let Some(result) = tasks.join_next().await {
-        if matches!(result, Ok(true)) {
-            return true;
+    /// Checks all candidates concurrently. Returns the first that passes, and cancels the other checks.
+    async fn first_passing<T, F>(&self, candidates: Vec<T>, check: impl Fn(KubectlClient, T) -> F) -> Option<T>
+    where
+        T: Copy + Send + 'static,
+        F: Future<Output = bool> + Send + 'static,
+    {
+        let mut checks = JoinSet::new();
+        for candidate in candidates {
+            let passes = check(self.client.clone(), candidate);
+            checks.spawn(async move { passes.await.then_some(candidate) });
         }
+        while let Some(result) = checks.join_next().await {
+            if let Ok(Some(candidate)) = result {
+                return Some(candidate);
+            }
+        }
+        None
     }
-    false
 }

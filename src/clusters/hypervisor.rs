@@ -29,13 +29,13 @@ pub trait HypervisorDriver: Debug + Send + Sync {
     /// Returns a handle for a node's VM, without sending a request.
     fn node_vm_handle(self: Arc<Self>, node: NodeVmSearchCriteria) -> Arc<dyn VmHandle>;
 
-    /// Finds a worker's VM by UUID, or else by name. With `bypass_cache`, also queries who stopped the VM or how long
-    /// it waits for a CPU.
+    /// Finds a worker's VM by UUID, or else by name. `with_details` also queries who stopped the VM, or how long it
+    /// waits for a CPU.
     fn probe_worker_vm<'a>(
         &'a self,
         name: &'a str,
         uuid: Option<&'a str>,
-        bypass_cache: bool,
+        with_details: bool,
         deadline: TimeoutInstant,
     ) -> DriverFuture<'a, Option<WorkerVm>>;
 

@@ -24,7 +24,7 @@ mod hostile_server_tests;
 #[cfg(test)]
 mod suspend_tests;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -166,6 +166,7 @@ impl ClusterObserver {
         let mut workers_probes = BTreeMap::new();
         let mut objects_probes = BTreeMap::new();
         for ((target, kind), probe) in &probes {
+            // One watch cache per Talos node, each of which has one `BootStage` probe.
             if let (ProbeTarget::Node(cluster, node), ProbeKind::BootStage) = (target, kind)
                 && let Some(client) = clients.talos_client(cluster, node)
             {
@@ -218,7 +219,8 @@ impl ClusterObserver {
     /// Runs one probe. The request is always sent after this call: if an earlier one is in flight, waits for it to
     /// finish and sends a new one. An unconfigured probe is *unknown*, with a local cause.
     pub async fn probe_bypassing_result_cache(&self, target: &ProbeTarget, kind: ProbeKind) -> Observation {
-        self.run_probe(target, kind, true).await
+        let bypass_cache = true;
+        self.run_probe(target, kind, bypass_cache).await
     }
 
     /// Runs a scheduled probe. No caller waits for the result, so a hypervisor's recent VM list or a cached
@@ -228,8 +230,12 @@ impl ClusterObserver {
         let ssh_result = || self.ssh_results.get(target, kind, self.clock.monotonic_now());
         let observation = match watch.and_then(|watch| watch.cached_observation(kind)).or_else(ssh_result) {
             Some(cached) => cached,
-            None => self.run_probe(target, kind, false).await,
+            None => {
+                let bypass_cache = false;
+                self.run_probe(target, kind, bypass_cache).await
+            }
         };
+        // Watches run only while the boot stage is "running", so they are checked after each probe of the stage.
         if let Some(watch) = watch
             && kind == ProbeKind::BootStage
         {
@@ -445,25 +451,25 @@ impl ProbeClient {
                 protocol_probes::vip::probe_control_plane_endpoint(client, kind, timeouts).await
             }
             ProbeClient::EtcdMetrics(client) => {
-                protocol_probes::etcd_metrics::probe_etcd_metrics(client, kind, timeout).await
+                protocol_probes::etcd_metrics::probe_etcd_metrics(client, timeout).await
             }
             ProbeClient::Credentials(credentials) => {
-                protocol_probes::client_credentials::probe_credentials(credentials, kind, timeout).await
+                protocol_probes::client_credentials::probe_credentials(credentials, timeout).await
             }
             ProbeClient::Snapshots(snapshots) => {
-                protocol_probes::local_etcd_snapshots::probe_snapshot_directory(snapshots, kind, timeout).await
+                protocol_probes::local_etcd_snapshots::probe_snapshot_directory(snapshots, timeout).await
             }
             ProbeClient::ReceivedNodeLogs(received) => {
-                protocol_probes::received_node_logs::probe_received_logs(received, kind, timeout).await
+                protocol_probes::received_node_logs::probe_received_logs(received, timeout).await
             }
             ProbeClient::SubsystemHealth(cluster) => ProbeOutcome::Healthy(ProbeData::DefibSubsystems(
                 subsystem_health::failed_subsystems_for_cluster(cluster),
             )),
             ProbeClient::OwnNetworkCheck(address) => {
-                protocol_probes::own_connectivity::probe_own_network(address, kind, timeout).await
+                protocol_probes::own_connectivity::probe_own_network(address, timeout).await
             }
             ProbeClient::Certificates(servers) => {
-                protocol_probes::serving_certificates::probe_serving_certificates(servers, kind, timeout).await
+                protocol_probes::serving_certificates::probe_serving_certificates(servers, timeout).await
             }
             ProbeClient::Hypervisor(vm) => {
                 hypervisor::run_hypervisor_probe(vm.as_ref(), kind, bypass_cache, timeout).await
@@ -480,7 +486,7 @@ impl ProbeClient {
                 .map(ProbeData::NewWorkloads)
                 .map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy),
             ProbeClient::TcpPortCheck(address, route) => {
-                protocol_probes::tcp_port::probe_tcp_port(address, route.as_deref(), kind, timeout).await
+                protocol_probes::tcp_port::probe_tcp_port(address, route.as_deref(), timeout).await
             }
         }
     }

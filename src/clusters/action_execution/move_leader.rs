@@ -1,6 +1,6 @@
 //! Transfers etcd leadership to another voter. Writes are delayed briefly, and none is lost.
 //!
-//! Changes nothing if the node's member is no longer the leader, or if the other voter does not follow it. `engine`
+//! Changes nothing if the node's member is no longer the leader, or if the other voter does not follow it. The engine
 //! chooses the successor.
 
 use std::sync::Arc;

@@ -15,7 +15,6 @@ use std::time::Duration;
 use defib_engine::interface::event::StepExecutionPermit;
 use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::EtcdStatus;
-use defib_system::private_files;
 use defib_system::timeout_clock::TimeoutInstant;
 
 use super::NamedMember;
@@ -52,13 +51,9 @@ async fn reclaim(
     let (name, member) = source
         .and_then(|index| members.get(index))
         .ok_or_else(|| StepError::Failed("no etcd member can provide a snapshot".to_owned()))?;
-    let file = super::step_output_file_path(evidence_dir, step, "db");
-    private_files::create_private_dir_all(evidence_dir)
-        .map_err(|error| StepError::Failed(format!("{}: {error}", evidence_dir.display())))?;
-    etcd_snapshot::save_snapshot(member, &file).await.map_err(|error| StepError::Failed(error.to_string()))?;
-    completed_parts.push(format!("saved a snapshot of {name} to {}", file.display()));
+    completed_parts.push(super::save_etcd_snapshot(name, member, step, evidence_dir).await?);
 
-    // The snapshot may have taken minutes.
+    // Check again, because the snapshot may have taken minutes.
     fetch_statuses(members).await.map_err(StepError::Failed)?;
     let revision = member
         .compact(deadline)

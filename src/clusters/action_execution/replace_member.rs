@@ -9,6 +9,7 @@
 //! Erases the EPHEMERAL partition of that one machine, and ETCD if that is a separate partition. Erasing needs a
 //! credential with `os:admin`, which this module does not provide. Talos rejoins etcd by itself after the reboot.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
@@ -17,14 +18,12 @@ use std::time::Duration;
 use defib_engine::interface::event::StepExecutionPermit;
 use defib_engine::interface::record::StepOutcome;
 use defib_engine::observation::EtcdStatus;
-use defib_system::private_files;
 use defib_system::timeout_clock::TimeoutInstant;
 
 use super::NamedMember;
 use super::step_outcome::{self, StepError};
 use crate::client::etcd::{EtcdMemberClient, EtcdStoreHash};
 use crate::client::talos::TalosClient;
-use crate::etcd_snapshot;
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for hashing a member's whole store. etcd recommends at most 8 GiB.
@@ -37,10 +36,15 @@ const RESET_TIMEOUT: Duration = Duration::from_secs(30);
 /// The only role for which Talos performs a reset.
 const ADMIN_ROLE: &str = "os:admin";
 
-/// The ids in a list of members, and whether each member is a learner.
-type MemberIdList = Vec<(u64, bool)>;
-/// A member's name, its status, and its list of members.
-type PeerReport<'a> = (&'a str, &'a EtcdStatus, &'a MemberIdList);
+/// An entry of etcd's member list.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct ListedMember {
+    id: u64,
+    is_learner: bool,
+}
+
+/// A peer's node name, its status, and the member list that it reports.
+type PeerReport<'a> = (&'a str, &'a EtcdStatus, &'a [ListedMember]);
 
 /// The etcd membership as the target node's peers report it.
 struct PeerMembership {
@@ -81,9 +85,9 @@ async fn replace(
             "wiping a node requires the Talos role {ADMIN_ROLE}, which defib's credential does not have"
         )));
     }
-    let unknown_disk =
+    let unknown_location =
         |error| StepError::Failed(format!("cannot determine where {target_node} stores its etcd data ({error})"));
-    let disk = talos.etcd_data_location(STATUS_TIMEOUT).await.map_err(unknown_disk)?;
+    let data_location = talos.etcd_data_location(STATUS_TIMEOUT).await.map_err(unknown_location)?;
     let membership = query_peers(members, target_node).await.map_err(StepError::Failed)?;
     let (name, peer) =
         membership.peers.first().ok_or_else(|| StepError::Failed("the etcd member has no peers".to_owned()))?;
@@ -93,13 +97,9 @@ async fn replace(
             target.ok_or_else(|| StepError::Failed(format!("no etcd credential is configured for {target_node}")))?;
         verify_store_diverged(&membership.peers, target_node, target).await.map_err(StepError::Failed)?;
     }
-    let file = super::step_output_file_path(evidence_dir, step, "db");
-    private_files::create_private_dir_all(evidence_dir)
-        .map_err(|error| StepError::Failed(format!("{}: {error}", evidence_dir.display())))?;
-    etcd_snapshot::save_snapshot(peer, &file).await.map_err(|error| StepError::Failed(error.to_string()))?;
-    completed_parts.push(format!("saved a snapshot of {name} to {}", file.display()));
+    completed_parts.push(super::save_etcd_snapshot(name, peer, step, evidence_dir).await?);
 
-    // The snapshot may have taken minutes.
+    // Check again, because the snapshot may have taken minutes.
     if query_peers(members, target_node).await.map_err(StepError::Failed)?.target_id != membership.target_id {
         return Err(StepError::Failed("etcd membership changed during the snapshot".to_owned()));
     }
@@ -120,7 +120,7 @@ async fn replace(
     wait_for_leader(&membership.peers, deadline).await.map_err(StepError::Failed)?;
     let remaining = deadline.saturating_duration_since(TimeoutInstant::now());
     let actor_id = talos
-        .wipe_ephemeral_and_reboot(disk, tokio::time::Instant::now() + remaining, RESET_TIMEOUT.min(remaining))
+        .wipe_ephemeral_and_reboot(data_location, tokio::time::Instant::now() + remaining, RESET_TIMEOUT.min(remaining))
         .await?;
     completed_parts.push(format!("Talos is wiping and rebooting {target_node}{}", actor_suffix(&actor_id)));
     Ok(())
@@ -133,25 +133,26 @@ fn actor_suffix(actor_id: &str) -> String {
 
 /// Queries all peers of the target node. Fails if a peer does not respond or the reports are inconsistent.
 async fn query_peers(members: &[NamedMember], target_node: &str) -> Result<PeerMembership, String> {
-    let mut responses: Vec<(NamedMember, EtcdStatus, MemberIdList)> = Vec::new();
+    let mut responses: Vec<(NamedMember, EtcdStatus, Vec<ListedMember>)> = Vec::new();
     for (name, member) in members.iter().filter(|(node, _)| node != target_node) {
         let unresponsive = |error| format!("etcd on {name} is not responding ({error})");
         let status = member.status(STATUS_TIMEOUT).await.map_err(unresponsive)?;
         let list = member.list_members(STATUS_TIMEOUT).await.map_err(unresponsive)?;
-        let mut ids: MemberIdList = list.members.iter().map(|member| (member.id, member.is_learner)).collect();
-        ids.sort_unstable();
-        responses.push(((name.clone(), Arc::clone(member)), status, ids));
+        let mut listed: Vec<_> =
+            list.members.iter().map(|member| ListedMember { id: member.id, is_learner: member.is_learner }).collect();
+        listed.sort_unstable();
+        responses.push(((name.clone(), Arc::clone(member)), status, listed));
     }
     let mut reported_id = None;
     if let Some((_, member)) = members.iter().find(|(node, _)| node == target_node) {
         reported_id = member.status(STATUS_TIMEOUT).await.ok().map(|status| status.member_id);
     }
-    let reports: Vec<_> = responses.iter().map(|((name, _), status, list)| (name.as_str(), status, list)).collect();
+    let reports: Vec<_> =
+        responses.iter().map(|((name, _), status, list)| (name.as_str(), status, list.as_slice())).collect();
     let target_id = identify_target_member(&reports, reported_id)?;
     let removed_corrupt_ids = removed_corrupt_members(&reports);
     // A follower before the leader, the most up-to-date one first.
-    responses
-        .sort_by_key(|(_, status, _)| (status.leader_id == status.member_id, u64::MAX - status.raft_applied_index));
+    responses.sort_by_key(|(_, status, _)| (status.leader_id == status.member_id, Reverse(status.raft_applied_index)));
     Ok(PeerMembership {
         peers: responses.into_iter().map(|(member, ..)| member).collect(),
         target_id,
@@ -161,7 +162,7 @@ async fn query_peers(members: &[NamedMember], target_node: &str) -> Result<PeerM
 
 /// Returns the members that the CORRUPT alarm names and that no member lists.
 fn removed_corrupt_members(reports: &[PeerReport<'_>]) -> Vec<u64> {
-    let is_listed = |id: u64| reports.iter().any(|(.., list)| list.iter().any(|(listed_id, _)| *listed_id == id));
+    let is_listed = |id: u64| reports.iter().any(|(.., list)| list.iter().any(|member| member.id == id));
     let corrupt_ids = reports.iter().flat_map(|(_, status, _)| status.corrupt_members()).flatten();
     corrupt_ids.filter(|id| !is_listed(*id)).collect::<BTreeSet<u64>>().into_iter().collect()
 }
@@ -177,15 +178,15 @@ fn identify_target_member(reports: &[PeerReport<'_>], reported_id: Option<u64>) 
         if status.cluster_id != first.cluster_id || peer_list != list {
             return Err(format!("etcd on {name} has a different cluster ID or member list than its peers"));
         }
-        if !list.iter().any(|(id, _)| *id == status.member_id) {
+        if !list.iter().any(|member| member.id == status.member_id) {
             return Err(format!("etcd on {name} is missing from its own member list"));
         }
     }
-    if let Some((id, _)) = list.iter().find(|(_, learner)| *learner) {
+    if let Some(ListedMember { id, .. }) = list.iter().find(|member| member.is_learner) {
         return Err(format!("member {id:x} is a learner"));
     }
-    let is_not_peer = |(id, _): &&(u64, bool)| !reports.iter().any(|(_, status, _)| status.member_id == *id);
-    let non_peers: Vec<u64> = list.iter().filter(is_not_peer).map(|(id, _)| *id).collect();
+    let is_peer = |id: u64| reports.iter().any(|(_, status, _)| status.member_id == id);
+    let non_peers: Vec<u64> = list.iter().map(|member| member.id).filter(|id| !is_peer(*id)).collect();
     match (non_peers.as_slice(), reported_id) {
         ([], None) => Ok(None),
         ([], Some(reported_id)) => {
@@ -292,14 +293,18 @@ mod tests {
         EtcdStatus { cluster_id: 1, member_id, leader_id: 1, errors, ..EtcdStatus::default() }
     }
 
+    fn voters(ids: &[u64]) -> Vec<ListedMember> {
+        ids.iter().map(|&id| ListedMember { id, is_learner: false }).collect()
+    }
+
     fn identify(
         first: &EtcdStatus,
         second: &EtcdStatus,
         list: &[u64],
         reported_id: Option<u64>,
     ) -> Result<Option<u64>, String> {
-        let list: Vec<_> = list.iter().map(|id| (*id, false)).collect();
-        identify_target_member(&[("cp1", first, &list), ("cp2", second, &list)], reported_id)
+        let list: &[ListedMember] = &voters(list);
+        identify_target_member(&[("cp1", first, list), ("cp2", second, list)], reported_id)
     }
 
     #[test]
@@ -317,11 +322,11 @@ mod tests {
 
     #[test]
     fn finds_alarm_of_removed_member() {
-        let list = vec![(1, false), (2, false)];
+        let list: &[ListedMember] = &voters(&[1, 2]);
         let first = status(1, &[CORRUPT]);
         let second = status(2, &[CORRUPT, "memberID:2 alarm:CORRUPT ", "alarm:CORRUPT"]);
-        assert_eq!(removed_corrupt_members(&[("cp1", &first, &list), ("cp2", &second, &list)]), [3]);
-        assert_eq!(removed_corrupt_members(&[("cp1", &status(1, &[]), &list)]), [0; 0]);
+        assert_eq!(removed_corrupt_members(&[("cp1", &first, list), ("cp2", &second, list)]), [3]);
+        assert_eq!(removed_corrupt_members(&[("cp1", &status(1, &[]), list)]), [0; 0]);
     }
 
     #[test]
@@ -367,12 +372,13 @@ mod tests {
             "etcd on cp1 has no leader",
         );
         assert_refused(healthy(1), EtcdStatus { cluster_id: 7, ..healthy(2) }, &[1, 2], None, "a different cluster ID");
-        let learner = vec![(1, false), (2, true)];
-        let result = identify_target_member(&[("cp1", &healthy(1), &learner), ("cp2", &healthy(2), &learner)], None);
+        let list: &[ListedMember] =
+            &[ListedMember { id: 1, is_learner: false }, ListedMember { id: 2, is_learner: true }];
+        let result = identify_target_member(&[("cp1", &healthy(1), list), ("cp2", &healthy(2), list)], None);
         assert_eq!(result.unwrap_err(), "member 2 is a learner");
-        let first = vec![(1, false), (2, false)];
-        let second = vec![(1, false)];
-        assert!(identify_target_member(&[("cp1", &healthy(1), &first), ("cp2", &healthy(2), &second)], None).is_err());
+        let first: &[ListedMember] = &voters(&[1, 2]);
+        let second: &[ListedMember] = &voters(&[1]);
+        assert!(identify_target_member(&[("cp1", &healthy(1), first), ("cp2", &healthy(2), second)], None).is_err());
         assert!(identify_target_member(&[], None).is_err());
     }
 

@@ -56,13 +56,13 @@ impl From<StepError> for StepOutcome {
     }
 }
 
-/// Runs a multi-part step and returns its outcome. `parts` appends each completed change to the list that it receives.
+/// Runs a multi-part step and returns its outcome. `run` appends each completed part to the list that it receives.
 pub(super) async fn run_multi_part_step(
     timeout: Duration,
-    parts: impl AsyncFnOnce(&mut Vec<String>) -> Result<(), StepError>,
+    run: impl AsyncFnOnce(&mut Vec<String>) -> Result<(), StepError>,
 ) -> StepOutcome {
     let mut completed = Vec::new();
-    let result = timeout_clock::timeout(timeout, parts(&mut completed)).await;
+    let result = timeout_clock::timeout(timeout, run(&mut completed)).await;
     let so_far = if completed.is_empty() { "no changes".to_owned() } else { completed.join(", ") };
     match result {
         Ok(Ok(())) => StepOutcome::Done(so_far),

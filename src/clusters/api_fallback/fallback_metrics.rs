@@ -24,6 +24,35 @@ pub fn describe_metrics() {
     );
 }
 
+/// How a client's connection ended.
+#[derive(Clone, Copy)]
+pub(super) enum ConnectionEnd {
+    /// Both sides have finished.
+    Closed,
+    /// One side failed.
+    Broken,
+    /// Its API server was dropped from the route, or the process is shutting down.
+    AbortedByListener,
+    /// No API server accepted it.
+    NoApiServer,
+    OverConnectionLimit,
+    /// The client sent nothing.
+    NoFirstByte,
+}
+
+impl ConnectionEnd {
+    fn metric_label(self) -> &'static str {
+        match self {
+            ConnectionEnd::Closed => "closed",
+            ConnectionEnd::Broken => "broken",
+            ConnectionEnd::AbortedByListener => "cut",
+            ConnectionEnd::NoApiServer => "nobody",
+            ConnectionEnd::OverConnectionLimit => "full",
+            ConnectionEnd::NoFirstByte => "silent",
+        }
+    }
+}
+
 /// The metrics of one API fallback.
 pub(super) struct FallbackMetrics {
     cluster: String,
@@ -59,9 +88,8 @@ impl FallbackMetrics {
         gauge!(LISTENING, "cluster" => self.cluster.clone()).set(if listening { 1.0 } else { 0.0 });
     }
 
-    /// Counts a connection that ended for this reason.
-    pub(super) fn record_connection_end(&self, reason: &'static str) {
-        counter!(CONNECTIONS_ENDED, "cluster" => self.cluster.clone(), "how" => reason).increment(1);
+    pub(super) fn record_connection_end(&self, end: ConnectionEnd) {
+        counter!(CONNECTIONS_ENDED, "cluster" => self.cluster.clone(), "how" => end.metric_label()).increment(1);
     }
 
     /// Counts a connection that `node` did not accept.

@@ -7,7 +7,7 @@
 //! stops nothing. defib never overwrites a file that it did not write.
 //!
 //! The *route* ranks the ready API servers and says whether to bypass the VIP. The *API fallback* is defib's local TCP
-//! proxy to the best of them.
+//! proxy to the best of them (`lifeline` in the configuration).
 
 mod atomic_file;
 mod source_context;
@@ -185,6 +185,7 @@ impl KubeconfigWriter {
         };
         let Some(source_file) = &self.kubeconfig.source_file else { return Ok((context_without_user()?, None)) };
         let source = SourceKubeconfigContext::read(source_file, self.kubeconfig.source_context.as_deref())?;
+        // The source belongs to this cluster if its server is one of the cluster's addresses, or if it trusts its CA.
         let address =
             source.server_host().and_then(|host| host.parse::<IpAddr>().ok()).map(|address| address.to_canonical());
         let vip = self.vip.as_ref().and_then(defib_config::VipConfig::socket_addr);

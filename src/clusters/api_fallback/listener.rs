@@ -1,7 +1,7 @@
 //! One cluster's API fallback listener, and the lifecycle of a forwarded connection.
 //!
-//! The *API fallback* is a TCP proxy to the API servers that works while the VIP is down. The *route* ([`ApiRoute`])
-//! lists the API servers that should get new connections.
+//! The *API fallback* (`lifeline` in the configuration) is a TCP proxy to the API servers that works while the VIP is
+//! down. The *route* ([`ApiRoute`]) lists the API servers that should get new connections.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
 use super::dial::{self, DialCandidate};
-use super::fallback_metrics::FallbackMetrics;
+use super::fallback_metrics::{ConnectionEnd, FallbackMetrics};
 use super::log_throttle::LogThrottle;
 use super::tcp_relay::LastServerActivity;
 use super::{tcp_relay, wait_for_senders_dropped};
@@ -86,16 +86,6 @@ struct UpstreamServer {
     last_activity: LastServerActivity,
 }
 
-/// How a connection ended.
-enum ConnectionEnd {
-    /// Both sides have finished.
-    Closed,
-    /// One side failed.
-    Broken,
-    /// The API server was dropped from the route, or the process is shutting down.
-    AbortedByListener,
-}
-
 impl FallbackListener {
     pub(super) fn new(settings: FallbackListenerSettings) -> FallbackListener {
         let FallbackListenerSettings { cluster, listen_address, max_connections, apiservers } = settings;
@@ -155,7 +145,7 @@ async fn accept_loop(fallback: &Arc<FallbackListener>, routes: &watch::Receiver<
             fallback
                 .warnings
                 .warn_throttled("the API fallback reset a client connection (`lifeline.connections` limit reached)");
-            fallback.metrics.record_connection_end("full");
+            fallback.metrics.record_connection_end(ConnectionEnd::OverConnectionLimit);
             reset_on_drop(&stream);
             continue;
         };
@@ -192,7 +182,7 @@ async fn bind_listener(fallback: &FallbackListener) -> TcpListener {
 /// Forwards one connection, from its first bytes to its end.
 async fn forward_connection(fallback: &FallbackListener, mut client: TcpStream, mut routes: watch::Receiver<ApiRoute>) {
     if !matches!(timeout(fallback.first_byte_timeout, client.peek(&mut [0])).await, Ok(Ok(1..))) {
-        fallback.metrics.record_connection_end("silent");
+        fallback.metrics.record_connection_end(ConnectionEnd::NoFirstByte);
         return reset_on_drop(&client);
     }
     let candidates = fallback.candidates(&routes.borrow_and_update());
@@ -201,7 +191,7 @@ async fn forward_connection(fallback: &FallbackListener, mut client: TcpStream, 
         fallback
             .warnings
             .warn_throttled("the API fallback reset a client connection because no API server accepts connections");
-        fallback.metrics.record_connection_end("nobody");
+        fallback.metrics.record_connection_end(ConnectionEnd::NoApiServer);
         return reset_on_drop(&client);
     };
     let UpstreamServer { node, last_activity, .. } = &fallback.servers[index];
@@ -218,11 +208,7 @@ async fn forward_connection(fallback: &FallbackListener, mut client: TcpStream, 
         },
     };
     metrics.open_connections.decrement(1);
-    metrics.record_connection_end(match end {
-        ConnectionEnd::Closed => "closed",
-        ConnectionEnd::Broken => "broken",
-        ConnectionEnd::AbortedByListener => "cut",
-    });
+    metrics.record_connection_end(end);
     if !matches!(end, ConnectionEnd::Closed) {
         // A reset shows the client that data may be missing.
         reset_on_drop(&client);

@@ -13,6 +13,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::*;
+use crate::probing::tests::minimal_cluster_config;
 
 /// Much longer than anything here takes. No test measures it.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -53,33 +54,14 @@ impl FallbackFixture {
         let (port, mut listeners) = bind_listeners(&addresses).await;
         // The API fallback's own port. It is free again in a moment, and no other test uses this address.
         let address = listeners.remove(0).local_addr().unwrap();
+        let nodes = addresses[1..]
+            .iter()
+            .enumerate()
+            .map(|(index, address)| NodeConfig::new(format!("n{}", index + 1), (*address).into()))
+            .collect();
         let cluster = ClusterConfig {
-            name: "prod".to_owned(),
-            distribution: None,
-            datastore: None,
-            vip: None,
-            nodes: addresses[1..]
-                .iter()
-                .enumerate()
-                .map(|(index, address)| NodeConfig::new(format!("n{}", index + 1), (*address).into()))
-                .collect(),
-            ports: NodePorts { apiserver: port, etcd: 1, talos: 2 },
-            kubernetes_credential: None,
-            etcd_credential: None,
-            etcd_metrics: None,
-            talos_credential: None,
-            hypervisor: None,
-            allowed_playbooks: Vec::new(),
-            allowed_simulation_only_playbooks: Vec::new(),
-            snapshot_schedule: None,
-            maintenance_windows: Vec::new(),
-            threshold_overrides: defib_engine::finding::threshold::ThresholdOverrides::default(),
             api_fallback: Some(ApiFallbackConfig { listen_address: Some(address), max_connections, kubeconfig: None }),
-            node_logs_parent_dir: None,
-            cluster_api: None,
-            owner_contact: None,
-            runbook: None,
-            ssh: None,
+            ..minimal_cluster_config("prod", nodes, NodePorts { apiserver: port, etcd: 1, talos: 2 })
         };
         let saved_routes = BTreeMap::from([("prod".to_owned(), route)]);
         let fallbacks = ApiFallbackProxies::start(std::slice::from_ref(&cluster), &saved_routes).unwrap();

@@ -33,7 +33,7 @@ use super::kubernetes::{ApiServerClient, ApiServerConnection, connect_to_host, c
 const MAX_TEST_CONNECTIONS: usize = 2;
 /// The timeout for looking up the port that clients use.
 const PORT_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
-/// If no API server answered that request, it is repeated after this time.
+/// The port lookup is repeated after this time if no API server answered it.
 const PORT_LOOKUP_INTERVAL: Duration = Duration::from_secs(60);
 /// While TLS fails at the endpoint, each API server gets a new handshake at most this often.
 const CERTIFICATE_RECHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -61,15 +61,16 @@ struct EndpointState {
     dns_indicates_load_balancer: bool,
     /// Two connections at the same time have led to different API servers.
     has_several_backends: bool,
-    /// The certificate of the previous probe.
-    certificate_sha256: String,
+    /// Identifies the API server that answered the previous probe.
+    last_certificate_sha256: String,
 }
 
 impl ControlPlaneEndpoint {
     /// Returns `None` if the cluster has no endpoint. Opens no file and dials no server.
     pub fn new(cluster: &ClusterConfig, credential: Option<Arc<CredentialCache>>) -> Option<ControlPlaneEndpoint> {
         let vip = cluster.vip.clone()?;
-        // Talos refuses anonymous requests, and has no such ConfigMap. The operator's kubeconfig has the port already.
+        // The lookup reads kubeadm's `cluster-info` ConfigMap anonymously, which does not work on Talos. The operator's
+        // kubeconfig has the port already.
         let uses_operator_kubeconfig = credential.as_ref().is_some_and(|credential| credential.route().is_some());
         let looks_up_port = vip.is_port_omitted && cluster.talos_credential.is_none() && !uses_operator_kubeconfig;
         let state = EndpointState {
@@ -77,7 +78,7 @@ impl ControlPlaneEndpoint {
             port_lookup_at: if looks_up_port { Some(TimeoutInstant::now()) } else { None },
             dns_indicates_load_balancer: false,
             has_several_backends: false,
-            certificate_sha256: String::new(),
+            last_certificate_sha256: String::new(),
         };
         Some(ControlPlaneEndpoint {
             vip,
@@ -109,6 +110,7 @@ impl ControlPlaneEndpoint {
     /// How a request reaches an API server, as far as that is known.
     pub fn access_route(&self) -> ProbeAccessRoute {
         let state = self.state();
+        // The port lookup found that clients use another port of this address, such as HAProxy's.
         if state.port != self.vip.port() {
             return ProbeAccessRoute::LoadBalancer(state.port);
         }
@@ -224,7 +226,7 @@ impl ControlPlaneEndpoint {
         deadline: TimeoutInstant,
     ) -> bool {
         let sha256 = &connection.server_certificate.sha256;
-        let has_changed = std::mem::replace(&mut self.state().certificate_sha256, sha256.clone()) != *sha256;
+        let has_changed = std::mem::replace(&mut self.state().last_certificate_sha256, sha256.clone()) != *sha256;
         if !has_changed || self.vip.provider.is_some() || self.access_route() != ProbeAccessRoute::Vip {
             return false;
         }

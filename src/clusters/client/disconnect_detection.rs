@@ -36,6 +36,7 @@ pub(crate) struct DisconnectNotifier {
     on_disconnect: DisconnectCallback,
     /// The connection has ended, or its end no longer matters.
     closed: Arc<AtomicBool>,
+    /// Why the server rejected the client certificate, if it did.
     rejection: Arc<OnceLock<&'static str>>,
 }
 

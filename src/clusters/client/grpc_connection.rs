@@ -248,6 +248,7 @@ impl<Client: Clone + Send + Sync + 'static> CachedGrpcConnection<Client> {
                 return Err(ProbeFailure::Timeout(TimeoutStage::Response).into());
             }
         };
+        // A status with a source comes from a failed connection, not from the server.
         if status.source().is_some() {
             *self.lock_connection() = None;
         }

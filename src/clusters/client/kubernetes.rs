@@ -59,7 +59,7 @@ pub const BODY_BYTES_MAX: usize = 64 * 1024;
 
 /// An unresponsive server is dialed again at most this long before the deadline. Slightly longer than the connect
 /// timeout, so that the dial finishes first.
-const MAX_REDIAL_TIME_BEFORE_DEADLINE: Duration = CONNECT_TIMEOUT.saturating_add(Duration::from_millis(100));
+const MAX_REDIAL_LEAD_TIME: Duration = CONNECT_TIMEOUT.saturating_add(Duration::from_millis(100));
 
 /// A persistent connection is replaced after this time. An API server reloads its certificate without closing
 /// connections, so only a new handshake reveals a bad one.
@@ -108,14 +108,14 @@ pub struct PresentedCertificate {
 
 impl PresentedCertificate {
     pub fn from_der(der: &[u8]) -> PresentedCertificate {
-        let mut sha256 = String::with_capacity(2 * SHA256.output_len());
-        for byte in digest(&SHA256, der).as_ref() {
-            for nibble in [byte >> 4, byte & 0xf] {
-                sha256.extend(char::from_digit(u32::from(nibble), 16));
-            }
-        }
-        PresentedCertificate { sha256, not_after: not_after(der).and_then(to_unix_ms) }
+        PresentedCertificate { sha256: sha256_hex(der), not_after: not_after(der).and_then(to_unix_ms) }
     }
+}
+
+pub(crate) fn sha256_hex(bytes: &[u8]) -> String {
+    let nibbles = |byte: &u8| [byte >> 4, byte & 0xf];
+    let hash = digest(&SHA256, bytes);
+    hash.as_ref().iter().flat_map(nibbles).filter_map(|nibble| char::from_digit(u32::from(nibble), 16)).collect()
 }
 
 /// Client for one API server, or whichever server listens at its address.
@@ -252,8 +252,7 @@ impl ApiServerClient {
         let has_proxy = route.as_ref().is_some_and(|route| route.proxy().is_some());
         let mut dial_error = None;
         let redial = async {
-            let lead_time =
-                MAX_REDIAL_TIME_BEFORE_DEADLINE.min(deadline.saturating_duration_since(TimeoutInstant::now()) * 2 / 3);
+            let lead_time = MAX_REDIAL_LEAD_TIME.min(deadline.saturating_duration_since(TimeoutInstant::now()) * 2 / 3);
             sleep_until(deadline.checked_sub(lead_time).unwrap_or(deadline)).await;
             dial_error = dial_address(self.address, route.as_deref(), deadline).await.err();
             pending::<Infallible>().await

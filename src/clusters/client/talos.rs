@@ -90,8 +90,8 @@ pub struct TalosClient {
     connection: CachedGrpcConnection,
     /// The hostname that the machine must have. If `None`, any machine at the address is accepted.
     expected_hostname: Option<String>,
-    /// The hostname that the machine first reported, which is also accepted.
-    previously_reported_hostname: Mutex<Option<String>>,
+    /// Accepted in addition to `expected_hostname`: the hostname that the journal recorded for the node.
+    accepted_hostname: Mutex<Option<String>>,
     /// The cluster's VIP, which one of its machines holds.
     vip: Option<IpAddr>,
     /// The node to which this machine forwards the calls, if any.
@@ -150,7 +150,7 @@ impl TalosClient {
             credential,
             connection: CachedGrpcConnection::new(address),
             expected_hostname: None,
-            previously_reported_hostname: Mutex::default(),
+            accepted_hostname: Mutex::default(),
             vip: None,
             proxy_target: ProxyTarget::default(),
             hung_call_limiter: HungCallLimiter::shared_for_address(address),
@@ -164,9 +164,9 @@ impl TalosClient {
         TalosClient { expected_hostname: Some(name.to_owned()), ..self }
     }
 
-    /// Also allows mutating calls to a machine with this hostname, which the journal recorded for the node.
-    pub fn set_previously_reported_hostname(&self, hostname: Option<&str>) {
-        *self.previously_reported_hostname.lock().unwrap_or_else(PoisonError::into_inner) = hostname.map(str::to_owned);
+    /// Also allows mutating calls to a machine with this hostname.
+    pub fn set_accepted_hostname(&self, hostname: Option<&str>) {
+        *self.accepted_hostname.lock().unwrap_or_else(PoisonError::into_inner) = hostname.map(str::to_owned);
     }
 
     /// Makes the client also check whether the machine holds this VIP.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{DiscoveredCluster, NodeSource, config_entry, control_plane};
 use crate::client::kubectl::KubectlClient;
-use crate::client::kubernetes::PresentedCertificate;
+use crate::client::kubernetes::sha256_hex;
 
 const FORMAT_VERSION: u32 = 1;
 const MAX_FILE_BYTES: u64 = 256 * 1024;
@@ -44,7 +44,7 @@ pub struct DiscoveryCache {
 impl DiscoveryCache {
     pub fn new(dir: &Path, client: &KubectlClient) -> DiscoveryCache {
         let key = [format!("{}\n", client.server()).as_bytes(), client.ca_pem().unwrap_or_default()].concat();
-        let digest = PresentedCertificate::from_der(&key).sha256;
+        let digest = sha256_hex(&key);
         DiscoveryCache { file: dir.join(format!("{FILE_PREFIX}{digest:.32}.json")) }
     }
 
@@ -98,9 +98,9 @@ fn is_plausible(cluster: &DiscoveredCluster) -> bool {
 
 fn remove_oldest_files(dir: &Path) -> io::Result<()> {
     let entries = std::fs::read_dir(dir)?.flatten();
-    let own = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(FILE_PREFIX));
+    let cache_entries = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(FILE_PREFIX));
     let mut files: Vec<_> =
-        own.filter_map(|entry| Some((entry.metadata().ok()?.modified().ok()?, entry.path()))).collect();
+        cache_entries.filter_map(|entry| Some((entry.metadata().ok()?.modified().ok()?, entry.path()))).collect();
     files.sort();
     files.iter().rev().skip(MAX_FILES).try_for_each(|(_, file)| std::fs::remove_file(file))
 }

@@ -21,11 +21,11 @@ const MISSING_NODE_RETENTION_MS: i64 = 24 * 3600 * 1000;
 /// kubeadm puts the API server's address and port into this annotation of its static pod.
 pub(super) const ADVERTISE_ANNOTATION: &str = "kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint";
 
-/// Completes `cluster`, which has no nodes yet.
+/// Completes `cluster`, which has no nodes yet. `cached` is the result of an earlier run.
 pub(super) fn interpret_objects(
     mut cluster: DiscoveredCluster,
     objects: &ClusterObjects,
-    remembered: Option<&DiscoveredCluster>,
+    cached: Option<&DiscoveredCluster>,
 ) -> DiscoveredCluster {
     let provider = ManagedProvider::from_version(&objects.git_version).map(EndpointOnlyReason::ManagedCluster);
     cluster.platform = detect_platform(objects).unwrap_or(cluster.platform);
@@ -44,9 +44,10 @@ pub(super) fn interpret_objects(
         return cluster;
     }
     if has_no_nodes || cluster.platform == Platform::K0s && objects.k0s_etcd_members.is_empty() {
-        add_service_endpoints(&mut cluster, objects, remembered);
+        add_service_endpoints(&mut cluster, objects, cached);
     }
-    // A hosted control plane publishes the one address of its load balancer. k0s and k3s servers need no Node.
+    // One address without a Node is the load balancer of a hosted control plane, except on k0s and k3s, whose servers
+    // can run without a Node.
     let needs_node = !matches!(cluster.platform, Platform::K0s | Platform::K3s);
     if !cluster.nodes.iter().any(|node| node.runs_apiserver) || has_no_nodes && needs_node && cluster.nodes.len() == 1 {
         cluster.nodes.clear();
@@ -99,12 +100,13 @@ fn add_kubernetes_nodes(cluster: &mut DiscoveredCluster, objects: &ClusterObject
         let object = objects.nodes.iter().find(|node| node["metadata"]["name"] == name).unwrap_or(&Value::Null);
         let advertised = pods.iter().find(|pod| pod["spec"]["nodeName"] == name).and_then(advertised_address);
         // Several API servers that advertise the same address advertise the VIP.
-        let is_own =
+        let is_unique =
             |address: &SocketAddr| pods.iter().filter(|pod| advertised_address(pod) == Some(*address)).count() == 1;
         let known_addresses = node_addresses(object);
-        let is_published = |address: &&IpAddr| objects.service_endpoints.iter().any(|server| server.ip() == **address);
-        let reported = known_addresses.iter().find(is_published).or(known_addresses.first()).copied();
-        let address = advertised.filter(is_own).map(|address| address.ip()).or(reported);
+        let is_in_endpoint_slice =
+            |address: &&IpAddr| objects.service_endpoints.iter().any(|server| server.ip() == **address);
+        let reported = known_addresses.iter().find(is_in_endpoint_slice).or(known_addresses.first()).copied();
+        let address = advertised.filter(is_unique).map(|address| address.ip()).or(reported);
         let has_other_port = advertised.is_some_and(|address| address.port() != cluster.apiserver_port);
         let (Some(address), false) = (address, has_other_port) else {
             cluster.omitted_nodes.push(defib_formats::sanitize::sanitize_server_text(name));
@@ -146,7 +148,7 @@ fn add_k0s_members(cluster: &mut DiscoveredCluster, objects: &ClusterObjects) {
 fn add_service_endpoints(
     cluster: &mut DiscoveredCluster,
     objects: &ClusterObjects,
-    remembered: Option<&DiscoveredCluster>,
+    cached: Option<&DiscoveredCluster>,
 ) {
     let has_nodes = !cluster.nodes.is_empty();
     for address in objects.service_endpoints.iter().take(MAX_OBJECTS).map(SocketAddr::ip) {
@@ -158,7 +160,7 @@ fn add_service_endpoints(
                 .push(DiscoveredNode { is_only_in_endpoint_slice: true, ..DiscoveredNode::new(None, address) });
         }
     }
-    for earlier in remembered.iter().flat_map(|remembered| &remembered.nodes) {
+    for earlier in cached.iter().flat_map(|cached| &cached.nodes) {
         let missing_since_ms = earlier.missing_since_ms.unwrap_or(cluster.discovered_at_ms);
         let is_recent = cluster.discovered_at_ms.saturating_sub(missing_since_ms) < MISSING_NODE_RETENTION_MS;
         let is_listed = cluster.nodes.iter().any(|node| node.has_address(earlier.address));

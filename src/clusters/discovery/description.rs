@@ -22,7 +22,7 @@ impl DiscoveredCluster {
         if self.endpoint_only.is_none() {
             let count = self.nodes.iter().filter(|node| node.runs_apiserver).count();
             let mut nodes = format!("{count} control plane {}", if count == 1 { "node" } else { "nodes" });
-            if self.is_limited_to_node_flags {
+            if self.is_limited_to_specified_nodes {
                 nodes.push_str(&format!(" and {} skipped", self.omitted_nodes.len()));
             }
             parts.push(nodes);
@@ -57,7 +57,7 @@ impl DiscoveredCluster {
                 NodeSource::Cache => {
                     format!(" defib uses the nodes that it found at {}.", format_utc_date_time(self.discovered_at_ms))
                 }
-                NodeSource::Caller => " defib uses the nodes from --node.".to_owned(),
+                NodeSource::UserSpecified => " defib uses the nodes from --node.".to_owned(),
             };
             notes.push(format!("Cannot list the nodes through {} ({error}).{source}", self.endpoint.authority()));
         }
@@ -67,7 +67,7 @@ impl DiscoveredCluster {
         }
         let has_etcd = matches!(self.datastore, DatastoreKind::StackedEtcd | DatastoreKind::ExternalEtcd);
         if !self.omitted_nodes.is_empty() {
-            let reason = if self.is_limited_to_node_flags {
+            let reason = if self.is_limited_to_specified_nodes {
                 "To probe all nodes, name each one with --node."
             } else {
                 "It supports 9 nodes, each with its own address and the same port."

@@ -39,7 +39,7 @@ fn interpret_at(objects: &ClusterObjects, cached: Option<&DiscoveredCluster>, no
         name: "prod".to_owned(),
         nodes: Vec::new(),
         omitted_nodes: Vec::new(),
-        is_limited_to_node_flags: false,
+        is_limited_to_specified_nodes: false,
         apiserver_port: DEFAULT_APISERVER_PORT,
         etcd_port: DEFAULT_ETCD_PORT,
         endpoint: DiscoveredEndpoint {
@@ -51,8 +51,7 @@ fn interpret_at(objects: &ClusterObjects, cached: Option<&DiscoveredCluster>, no
         is_etcd_reachable: false,
         endpoint_only: None,
         endpoint_error: None,
-        // The nodes come from `--node` flags, of which there are none.
-        node_source: NodeSource::Caller,
+        node_source: NodeSource::UserSpecified,
         discovered_at_ms: now_ms,
     };
     let mut cluster = control_plane::interpret_objects(blank, objects, cached);
@@ -171,7 +170,7 @@ fn a_controller_that_leaves_the_endpoint_slice_is_kept_for_a_day() {
 }
 
 #[test]
-fn managed_and_proxied_clusters_have_one_stand_in_node_and_no_vip() {
+fn managed_and_proxied_clusters_have_only_the_endpoint_as_node_and_no_vip() {
     use EndpointOnlyReason::{HostedControlPlane, ManagedCluster, Proxy};
     for (version, hosts, reason) in [
         ("v1.33.5-eks-113cf36", &[1, 2][..], ManagedCluster(ManagedProvider::Eks)),

@@ -92,10 +92,10 @@ impl HypervisorDriver for ProxmoxDriver {
         &'a self,
         name: &'a str,
         uuid: Option<&'a str>,
-        bypass_cache: bool,
+        with_details: bool,
         deadline: TimeoutInstant,
     ) -> DriverFuture<'a, Option<WorkerVm>> {
-        Box::pin(self.find_worker_vm(name, uuid, bypass_cache, deadline))
+        Box::pin(self.find_worker_vm(name, uuid, with_details, deadline))
     }
 
     fn forget_cluster_vms(&self, cluster: &str) {

@@ -1,7 +1,7 @@
 //! The [`NodeDriver`] for kubeadm, k3s and RKE2 nodes. It sends fixed verbs to a shell script on the node
 //! (`deploy/node/defib-node.sh`) through the system's `ssh`.
 //!
-//! Probes use two lasting sessions with the read-only key. Each action uses a new session with the operator key.
+//! Probes use two persistent sessions with the reader key. Each action uses a new session with the operator key.
 
 mod channel;
 pub mod installation;
@@ -32,9 +32,10 @@ use self::session::{ScriptSession, last_line};
 use super::{NodeDriver, NodeOperation, NodeOperationRequest};
 use crate::hypervisor::DriverFuture;
 
-/// The statuses of `timeout` after it has ended a command, which may already have had its effect.
+/// The script runs each command under `timeout`, which exits with these statuses after SIGTERM and SIGKILL. The command
+/// may already have had its effect.
 const TIMED_OUT_STATUSES: [u16; 2] = [124, 137];
-/// A step starts with the login, which must end this soon after the permit expires. A loaded node needs over 2 s.
+/// Added to a request's `send_before` deadline, because the login comes first and takes over 2 s on a loaded node.
 const LOGIN_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
@@ -69,10 +70,10 @@ impl SshDriver {
     /// Why the login failed.
     pub async fn test_login(&self, role: SshRole, timeout: Duration) -> Result<(), ProbeError> {
         let deadline = TimeoutInstant::now() + timeout;
-        SshChannel::default().request("version", deadline, || self.connect(role)).await.map(drop)
+        SshChannel::default().request("version", deadline, || self.start_session(role)).await.map(drop)
     }
 
-    fn connect(&self, role: SshRole) -> Result<ScriptSession, ProbeError> {
+    fn start_session(&self, role: SshRole) -> Result<ScriptSession, ProbeError> {
         let command = login::login_command(&self.config, self.node.address, role);
         ScriptSession::spawn(command.map_err(ProbeError::from_local_error)?, self.node.address, role)
     }
@@ -108,7 +109,7 @@ impl SshDriver {
         }
         match timeout_clock::timeout(request.timeout, session.request(&verb)).await {
             Ok(Ok(response)) if response.status == 0 => StepOutcome::Done(format!("the node accepted \"{verb}\"")),
-            Ok(Ok(response)) if response.is_declined() => StepOutcome::Refused(last_line(&response.output)),
+            Ok(Ok(response)) if response.is_refused() => StepOutcome::Refused(last_line(&response.output)),
             Ok(Ok(response)) if !TIMED_OUT_STATUSES.contains(&response.status) => {
                 StepOutcome::Failed(last_line(&response.output))
             }
@@ -140,7 +141,7 @@ impl NodeDriver for SshDriver {
 
     fn perform_operation(&self, request: NodeOperationRequest) -> DriverFuture<'_, StepOutcome> {
         Box::pin(async move {
-            match self.connect(SshRole::Operator) {
+            match self.start_session(SshRole::Operator) {
                 Ok(session) => {
                     let send_before = request.send_before + LOGIN_GRACE_PERIOD;
                     self.send_operation(session, NodeOperationRequest { send_before, ..request }).await

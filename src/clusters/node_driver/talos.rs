@@ -31,7 +31,7 @@ impl NodeDriver for TalosClient {
     }
 
     fn accept_hostname(&self, hostname: Option<&str>) {
-        self.set_previously_reported_hostname(hostname);
+        self.set_accepted_hostname(hostname);
     }
 
     fn probe(&self, kind: ProbeKind, bypass_cache: bool, timeout: Duration) -> DriverFuture<'_, ProbeOutcome> {

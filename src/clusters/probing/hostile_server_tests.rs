@@ -63,7 +63,7 @@ const ALL_BEHAVIORS: [HostileBehavior; 9] = [
 ];
 
 impl HostileBehavior {
-    /// Returns the acceptable failure names for this behavior, for any protocol.
+    /// Returns the acceptable values of `ProbeFailure::name`, for any protocol. `garbage` is a malformed response.
     fn expected_failures(self) -> &'static [&'static str] {
         match self {
             HostileBehavior::Unresponsive => &["handshake-timeout"],
@@ -156,29 +156,14 @@ fn cluster_config(
     credential: &defib_config::PemFilePaths,
     talosconfig_file: std::path::PathBuf,
 ) -> ClusterConfig {
+    let ports = NodePorts { apiserver: port, etcd: port, talos: port };
     ClusterConfig {
-        name: format!("{behavior:?}"),
-        distribution: None,
-        datastore: None,
         vip: Some(SocketAddr::new(LOOPBACK, port).into()),
-        nodes: vec![NodeConfig::new("cp1", LOOPBACK)],
-        ports: NodePorts { apiserver: port, etcd: port, talos: port },
         kubernetes_credential: Some(credential.clone().into()),
         etcd_credential: Some(credential.clone()),
         etcd_metrics: Some(EtcdMetricsConfig { uses_tls: true, port }),
         talos_credential: Some(TalosCredential { talosconfig_file, context: None }),
-        hypervisor: None,
-        allowed_playbooks: Vec::new(),
-        allowed_simulation_only_playbooks: Vec::new(),
-        snapshot_schedule: None,
-        maintenance_windows: Vec::new(),
-        threshold_overrides: defib_engine::finding::threshold::ThresholdOverrides::default(),
-        api_fallback: None,
-        node_logs_parent_dir: None,
-        cluster_api: None,
-        owner_contact: None,
-        runbook: None,
-        ssh: None,
+        ..tests::minimal_cluster_config(&format!("{behavior:?}"), vec![NodeConfig::new("cp1", LOOPBACK)], ports)
     }
 }
 

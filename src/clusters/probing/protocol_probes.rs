@@ -1,5 +1,4 @@
-//! One module per protocol. Each has a function that takes a client, a probe kind and a deadline, and returns the
-//! outcome.
+//! One module per protocol. Each has a function that takes a client and a timeout, and returns the outcome.
 //!
 //! A probe converts the client's response into an outcome. It never returns an error: remote failures and local
 //! failures are both observations. Scheduling is in `scheduler`, and diagnosis is in the engine.

@@ -54,7 +54,7 @@ fn is_sign_of_fault(observation: &Observation) -> bool {
     }
 }
 
-/// Each period ends between two scheduled probes.
+/// Returns how long a result is reused. The odd values make it expire between two scheduled probes, not just at one.
 fn reuse_period(outcome: &ProbeOutcome) -> Duration {
     let ProbeOutcome::Healthy(data) = outcome else { return Duration::ZERO };
     Duration::from_secs(match data {

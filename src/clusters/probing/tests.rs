@@ -12,21 +12,19 @@ use crate::client::kubernetes::tests::{TlsFixture, bind_loopback};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) fn cluster_config(fixture: &TlsFixture, port: u16) -> ClusterConfig {
+/// Returns a cluster without a VIP, credentials or optional features.
+pub(crate) fn minimal_cluster_config(name: &str, nodes: Vec<NodeConfig>, ports: NodePorts) -> ClusterConfig {
     ClusterConfig {
-        name: "home".to_owned(),
+        name: name.to_owned(),
         distribution: None,
         datastore: None,
-        vip: Some(SocketAddr::from(([127, 0, 0, 1], port)).into()),
-        nodes: vec![NodeConfig::new("cp1", [127, 0, 0, 1].into())],
-        ports: NodePorts { apiserver: port, etcd: port, talos: port },
-        kubernetes_credential: Some(fixture.client_pem_paths().into()),
-        etcd_credential: Some(fixture.client_pem_paths()),
-        etcd_metrics: Some(EtcdMetricsConfig { uses_tls: true, port }),
-        talos_credential: Some(TalosCredential {
-            talosconfig_file: fixture.directory.path().join("talosconfig"),
-            context: None,
-        }),
+        vip: None,
+        nodes,
+        ports,
+        kubernetes_credential: None,
+        etcd_credential: None,
+        etcd_metrics: None,
+        talos_credential: None,
         hypervisor: None,
         allowed_playbooks: Vec::new(),
         allowed_simulation_only_playbooks: Vec::new(),
@@ -39,6 +37,22 @@ pub(super) fn cluster_config(fixture: &TlsFixture, port: u16) -> ClusterConfig {
         owner_contact: None,
         runbook: None,
         ssh: None,
+    }
+}
+
+/// Returns the cluster `home` with every credential. Its VIP and all servers of its node `cp1` are at this local port.
+pub(super) fn cluster_config(fixture: &TlsFixture, port: u16) -> ClusterConfig {
+    let nodes = vec![NodeConfig::new("cp1", [127, 0, 0, 1].into())];
+    ClusterConfig {
+        vip: Some(SocketAddr::from(([127, 0, 0, 1], port)).into()),
+        kubernetes_credential: Some(fixture.client_pem_paths().into()),
+        etcd_credential: Some(fixture.client_pem_paths()),
+        etcd_metrics: Some(EtcdMetricsConfig { uses_tls: true, port }),
+        talos_credential: Some(TalosCredential {
+            talosconfig_file: fixture.directory.path().join("talosconfig"),
+            context: None,
+        }),
+        ..minimal_cluster_config("home", nodes, NodePorts { apiserver: port, etcd: port, talos: port })
     }
 }
 

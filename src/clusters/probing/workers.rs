@@ -77,7 +77,7 @@ struct WorkersProbeState {
     control_plane_probe_failures: BTreeMap<(usize, ProbeKind), LastFailure>,
     /// The last API server failure. It is the probe's result until a source has reported the workers.
     last_apiserver_failure: Option<ProbeFailure>,
-    /// Start index of the search for a healthy control plane node.
+    /// Where the search for a healthy control plane node starts. Advances after each failed node list request.
     control_plane_search_start: usize,
     /// Why the last Node object in etcd could not be read.
     node_object_read_error: Option<UnknownStateCause>,
@@ -291,7 +291,7 @@ impl WorkersProbe {
                     entry.node_object.as_ref().is_none_or(|(at, _)| now.duration_since(*at) >= WORKER_DETAILS_TTL);
                 is_stale || entry.uuid.is_none() && self.hypervisor.is_some()
             };
-            let mut names = registry.lost_or_recently_flapped_workers(now);
+            let mut names = registry.unstable_workers(now);
             names.retain(|name| registry.worker_mut(name).is_some_and(needs_refresh));
             names.extend(registry.workers_without_node_object().take(MAX_NODE_READS).cloned());
             names
@@ -326,10 +326,10 @@ impl WorkersProbe {
         let credential = self.talos_credential.as_ref()?;
         let (name, address) = {
             let state = &mut *self.lock_state();
-            let unstable = state.registry.lost_or_recently_flapped_workers(now);
+            let unstable = state.registry.unstable_workers(now);
             let candidate_if_due = |name: String| {
                 let entry = state.registry.worker_mut(&name)?;
-                let due_at = entry.talos_query_backoff.map(|(due_at, _)| due_at);
+                let due_at = entry.next_talos_query_at;
                 let address = entry.address()?;
                 let is_off = entry.is_lost() && entry.vm.as_ref().is_some_and(|vm| vm.state.is_off());
                 if due_at.is_none_or(|due_at| due_at <= now) && !is_off { Some((due_at, name, address)) } else { None }
@@ -348,16 +348,14 @@ impl WorkersProbe {
             state.talos_call_budget.release_unused_calls();
         }
         let entry = state.registry.worker_mut(&name)?;
-        let unanswered_count = if report.is_some() {
-            0
-        } else {
-            entry.talos_query_backoff.map_or(0, |(_, count)| count).saturating_add(1)
-        };
-        entry.talos_query_backoff = Some((now + talos_query::worker_query_backoff(unanswered_count), unanswered_count));
-        let first_version =
-            entry.last_talos_result.as_ref().and_then(|(_, report)| Some(report.node_status_resource_version_range?.0));
+        entry.unanswered_query_count =
+            if report.is_some() { 0 } else { entry.unanswered_query_count.saturating_add(1) };
+        entry.next_talos_query_at = Some(now + talos_query::worker_query_backoff(entry.unanswered_query_count));
+        let known_versions =
+            entry.last_talos_result.as_ref().and_then(|(_, report)| report.node_status_resource_version_range);
+        let first_version = known_versions.map(|(first, _)| first);
         let report = report?;
-        // A reboot resets the version counter.
+        // Extend the range of NodeStatus versions seen. A reboot resets the version, so the range then starts again.
         let status_versions = report
             .node_status_resource_version_range
             .map(|(_, latest)| (first_version.unwrap_or(latest).min(latest), latest));
@@ -371,7 +369,7 @@ impl WorkersProbe {
         let hypervisor = self.hypervisor.as_ref()?;
         let mut workers: Vec<_> = {
             let registry = &mut self.lock_state().registry;
-            let names = registry.lost_or_recently_flapped_workers(now);
+            let names = registry.unstable_workers(now);
             names
                 .into_iter()
                 .filter_map(|name| {
@@ -381,15 +379,15 @@ impl WorkersProbe {
         };
         workers.sort_by_key(|(queried_at, ..)| *queried_at);
         for (index, (queried_at, uuid, name)) in workers.into_iter().enumerate() {
-            let bypass_cache = index == 0 && queried_at.is_none_or(|at| now.duration_since(at) >= WORKER_DETAILS_TTL);
-            let found_vm = hypervisor.probe_worker_vm(&name, uuid.as_deref(), bypass_cache, deadline).await;
+            let with_details = index == 0 && queried_at.is_none_or(|at| now.duration_since(at) >= WORKER_DETAILS_TTL);
+            let found_vm = hypervisor.probe_worker_vm(&name, uuid.as_deref(), with_details, deadline).await;
             let mut state = self.lock_state();
             let entry = state.registry.worker_mut(&name)?;
-            entry.vm_queried_at = if bypass_cache { Some(now) } else { queried_at };
+            entry.vm_queried_at = if with_details { Some(now) } else { queried_at };
             let is_unchanged = |previous: &WorkerVm| {
                 found_vm.as_ref().is_none_or(|vm| (&vm.host, &vm.state) == (&previous.host, &previous.state))
             };
-            if bypass_cache && found_vm.is_some() || !entry.vm.as_ref().is_some_and(is_unchanged) {
+            if with_details && found_vm.is_some() || !entry.vm.as_ref().is_some_and(is_unchanged) {
                 entry.vm = found_vm;
             }
         }

@@ -8,6 +8,7 @@ use defib_config::{ApiFallbackConfig, NodeConfig, NodePorts, PemFilePaths};
 use defib_transport::testing::TestCa;
 
 use super::*;
+use crate::probing::tests::minimal_cluster_config;
 
 const ADMIN_KUBECONFIG: &str = r#"
 apiVersion: v1
@@ -54,35 +55,18 @@ impl KubeconfigFixture {
             source_context: None,
             tls_server_name: None,
         };
+        let ports = NodePorts { apiserver: 6443, etcd: 2379, talos: 50000 };
         let cluster = ClusterConfig {
-            name: "prod".to_owned(),
-            distribution: None,
-            datastore: None,
             vip: Some("192.0.2.100:6443".parse::<SocketAddr>().unwrap().into()),
-            nodes: vec![node(1), node(2)],
-            ports: NodePorts { apiserver: 6443, etcd: 2379, talos: 50000 },
             kubernetes_credential: Some(
                 PemFilePaths { ca_file: path("pki/ca.crt"), certificate_file: "c".into(), key_file: "k".into() }.into(),
             ),
-            etcd_credential: None,
-            etcd_metrics: None,
-            talos_credential: None,
-            hypervisor: None,
-            allowed_playbooks: Vec::new(),
-            allowed_simulation_only_playbooks: Vec::new(),
-            snapshot_schedule: None,
-            maintenance_windows: Vec::new(),
-            threshold_overrides: defib_engine::finding::threshold::ThresholdOverrides::default(),
             api_fallback: Some(ApiFallbackConfig {
                 listen_address: None,
                 max_connections: 1,
                 kubeconfig: Some(kubeconfig),
             }),
-            node_logs_parent_dir: None,
-            cluster_api: None,
-            owner_contact: None,
-            runbook: None,
-            ssh: None,
+            ..minimal_cluster_config("prod", vec![node(1), node(2)], ports)
         };
         KubeconfigFixture { directory, cluster }
     }

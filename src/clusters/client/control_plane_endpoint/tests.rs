@@ -141,6 +141,7 @@ async fn without_a_configured_port_the_probe_goes_to_the_port_that_kubeadm_publi
     let fixture = EndpointFixture::new();
     let dead_port = defib_harness::reserve_port();
     let apiserver = fixture.start_backends(1, dead_port, false).await;
+    // `arm: []` only fills the place of the extra key. The VIP is set below.
     let mut cluster = EndpointFixture::cluster("arm: []", apiserver.address.port());
     cluster.nodes[0].address = apiserver.address.ip();
     cluster.vip = Some(VipConfig { is_port_omitted: true, ..apiserver.address.into() });

@@ -131,11 +131,12 @@ impl EtcdMemberClient {
         deadline: Instant,
     ) -> Result<Vec<(String, Instant)>, ProbeError> {
         let prefix = format!("{key_prefix}/");
+        // `0` is the byte after `/`, so the range covers every key with the prefix.
         let end = format!("{key_prefix}0");
         let range = GetOptions::new().with_range(end);
         let counted = self.get_range(prefix.as_bytes(), range.clone().with_count_only(), deadline).await?;
         let checkpoint = RevisionCheckpoint { revision: counted.revision, at: now };
-        let fresh = WorkloadKindState {
+        let up_to_date = WorkloadKindState {
             last_key_count: counted.count,
             last_poll: checkpoint,
             reported_up_to: checkpoint,
@@ -146,7 +147,7 @@ impl EtcdMemberClient {
             before.last_poll.revision <= checkpoint.revision && counted.count <= MAX_KEYS_PER_KIND
         };
         let Some(before) = state.filter(is_comparable) else {
-            *state = Some(fresh);
+            *state = Some(up_to_date);
             return Ok(Vec::new());
         };
         let last_listing_failed = before.last_listing_started_at > before.reported_up_to.at;
@@ -155,7 +156,7 @@ impl EtcdMemberClient {
         *state = Some(WorkloadKindState {
             reported_up_to: before.reported_up_to,
             last_listing_started_at: if should_list { now } else { before.last_listing_started_at },
-            ..fresh
+            ..up_to_date
         });
         if !should_list {
             return Ok(Vec::new());
@@ -179,9 +180,10 @@ impl EtcdMemberClient {
                 break;
             }
             let Some((last, _)) = keys.last() else { break };
+            // The smallest key after `last`.
             start_key = [last.as_slice(), &[0]].concat();
         }
-        *state = Some(fresh);
+        *state = Some(up_to_date);
         Ok(new_objects)
     }
 

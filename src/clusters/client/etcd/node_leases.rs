@@ -1,8 +1,8 @@
 //! Detects node lease renewals by their etcd revisions: every write of a key raises its revision.
 //!
-//! defib reads only keys and revisions, and a quorum confirms each read. The pages are as small as any other response:
-//! [`NODES_MAX`] nodes take 28 of them. Between polls, defib keeps a name, a revision and a time for each lease. The
-//! engine interprets the result.
+//! defib reads only keys and revisions, and a quorum confirms each read. Keys are read in pages, to stay within the
+//! response size limit. Between polls, defib keeps a name, a revision and a time for each lease. The engine interprets
+//! the result.
 
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
@@ -85,6 +85,7 @@ impl EtcdMemberClient {
             if *last < start_key {
                 break;
             }
+            // The smallest key after `last`.
             start_key = [last.as_slice(), &[0]].concat();
             listed.extend(page.iter().filter_map(|(key, revision)| {
                 let name = key.strip_prefix(LEASE_KEY_PREFIX.as_bytes())?;

@@ -122,6 +122,7 @@ async fn endless_bytes_end_at_the_deadline_or_before() {
     let fixture = ChannelFixture::new();
     // HTTP/2 frames that are allowed without limit: PING acknowledgements that nobody requested.
     let server = LoopbackServer::start_tls(fixture.acceptor(), async |mut stream| {
+        // An empty SETTINGS frame, with which a server must begin.
         let _ = stream.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await;
         while stream.write_all(&[0, 0, 8, 6, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]).await.is_ok() {
             tokio::task::yield_now().await;
@@ -134,7 +135,7 @@ async fn endless_bytes_end_at_the_deadline_or_before() {
 }
 
 #[tokio::test]
-async fn a_slow_drip_is_cut_off_at_the_deadline() {
+async fn slow_response_times_out_at_deadline() {
     let fixture = ChannelFixture::new();
     let server = LoopbackServer::start_tls(fixture.acceptor(), async |mut stream| {
         for byte in [0, 0, 0, 4, 0, 0, 0, 0, 0].iter().cycle() {

@@ -99,7 +99,7 @@ impl ConnectionRouting {
             return response;
         }
         let error = match response {
-            // An API server that is not ready lists its failed checks.
+            // A 5xx response that lists failed checks (`[-]etcd`) comes from the API server, not from the proxy.
             Ok(response) if response.status < 500 || response.body.contains("[-]") => return Ok(response),
             Ok(response) => response.into_failure().into(),
             Err(error) => error,

@@ -579,7 +579,7 @@ async fn serve_livez_only(mut stream: TlsStream<TcpStream>) {
 }
 
 #[tokio::test]
-async fn etcd_wait_is_live_and_unresponsive_server_fails_at_first_deadline() {
+async fn hung_readyz_means_not_ready_and_hung_livez_fails_at_first_response_timeout() {
     let fixture = TlsFixture::new();
     let timeouts = ProbeTimeouts { first_response: Duration::from_millis(900), total: Duration::from_millis(1_200) };
     let (address, _) = fixture.serve(serve_livez_only).await;

@@ -20,7 +20,10 @@ use super::cosi_resources::{
 use super::transport::TalosTransport;
 use super::{ProbeError, TalosActionError, TalosClient, sanitize_server_text};
 
+// The IDs of COSI resources.
 const HOSTNAME_ID: &str = "hostname";
+const LOCAL_MEMBER_ID: &str = "local";
+const CURRENT_ADDRESSES_ID: &str = "current";
 
 impl TalosClient {
     /// Returns the identity of the machine at this address. Opens a new connection for each call, because a cached one
@@ -36,9 +39,9 @@ impl TalosClient {
         let query = async {
             tokio::join!(
                 fetch_resource_spec::<HostnameStatus>(transport.clone(), HOSTNAME_ID),
-                fetch_resource_spec::<LocalMember>(transport.clone(), "local"),
+                fetch_resource_spec::<LocalMember>(transport.clone(), LOCAL_MEMBER_ID),
                 fetch_resource_spec::<SystemInformation>(transport.clone(), SYSTEM_INFO_ID),
-                self.has_vip(transport),
+                self.holds_vip(transport),
             )
         };
         let (host, member, system, holds_vip) = timeout_at(deadline, query).await.map_err(|_| response_timeout())?;
@@ -65,14 +68,15 @@ impl TalosClient {
     }
 
     /// Returns whether the machine currently holds the cluster's VIP. `None` if there is no VIP or the query fails.
-    async fn has_vip(&self, transport: TalosTransport) -> Option<bool> {
+    async fn holds_vip(&self, transport: TalosTransport) -> Option<bool> {
         let vip = match self.vip? {
             IpAddr::V4(vip) => vip.octets().to_vec(),
             IpAddr::V6(vip) => vip.octets().to_vec(),
         };
-        let addresses =
-            decode_resource_spec::<NodeAddresses>(fetch_resource_spec::<NodeAddresses>(transport, "current").await)
-                .ok()?;
+        let addresses = decode_resource_spec::<NodeAddresses>(
+            fetch_resource_spec::<NodeAddresses>(transport, CURRENT_ADDRESSES_ID).await,
+        )
+        .ok()?;
         Some(addresses.addresses.iter().any(|address| address.ip == vip))
     }
 
@@ -88,9 +92,8 @@ impl TalosClient {
         let host = host.map_err(|error| TalosActionError::NotSent(error.into()))?;
         let identity =
             MachineIdentity { host_name: sanitize_server_text(&host.hostname), ..MachineIdentity::default() };
-        let recorded = self.previously_reported_hostname.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        if identity.has_hostname_of_node(expected)
-            || recorded.is_some_and(|recorded| identity.has_hostname_of_node(&recorded))
+        let accepted = self.accepted_hostname.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if identity.has_hostname_of_node(expected) || accepted.is_some_and(|name| identity.has_hostname_of_node(&name))
         {
             return Ok(());
         }
@@ -147,11 +150,12 @@ mod tests {
     ) -> Result<Response<impl hyper::body::Body<Data = Bytes, Error = Infallible>>, Infallible> {
         let path = request.uri().path().to_owned();
         let body = request.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default();
+        // A gRPC message follows a five-byte prefix: a compression flag and the length.
         let get_request = GetRequest::decode(body.get(5..).unwrap_or_default()).unwrap_or_default();
         // The bytes as Talos encodes them.
         let (code, content) = match (path.as_str(), get_request.id.as_str()) {
             ("/cosi.resource.State/Get", HOSTNAME_ID) => (GRPC_OK, &b"\x0a\x03cp1"[..]),
-            ("/cosi.resource.State/Get", "local") => (GRPC_OK, &b"\x0a\x100000000052c0d3c9"[..]),
+            ("/cosi.resource.State/Get", LOCAL_MEMBER_ID) => (GRPC_OK, &b"\x0a\x100000000052c0d3c9"[..]),
             ("/cosi.resource.State/Get", SYSTEM_INFO_ID) => {
                 (GRPC_OK, &b"\x2a\x2400000000-0000-4000-8000-0000000001AB"[..])
             }
@@ -208,7 +212,7 @@ mod tests {
         let (talos, _directory) = talos_client(&ca, &server);
         let talos = talos.with_expected_hostname("rack-7");
         for (recorded, sent) in [(None, 0), (Some("cp2"), 0), (Some("cp1"), 1)] {
-            talos.set_previously_reported_hostname(recorded);
+            talos.set_accepted_hostname(recorded);
             talos.restart_service("kubelet", tokio::time::Instant::now() + TIMEOUT, TIMEOUT).await.unwrap_err();
             assert_eq!(calls.lock().unwrap().len(), sent, "{recorded:?}");
         }

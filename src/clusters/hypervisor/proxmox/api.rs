@@ -53,9 +53,13 @@ pub struct ProxmoxClient {
     preferred_endpoint: AtomicUsize,
 }
 
-/// The permissions of the read token, and those of the write token or the error from reading them (`None` without a
-/// write token).
-pub type ReadAndWriteTokenPermissions = (ProxmoxPermissions, Option<Result<ProxmoxPermissions, ProbeError>>);
+/// The permissions of defib's two API tokens.
+#[derive(Clone, Debug)]
+pub struct TokenPermissions {
+    pub read_token: ProxmoxPermissions,
+    /// `None` if no write token is configured.
+    pub write_token: Option<Result<ProxmoxPermissions, ProbeError>>,
+}
 
 /// A virtual machine and its host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,19 +110,18 @@ impl ProxmoxClient {
     ///
     /// # Errors
     /// [`ProbeError`] for the read token. An error for the write token is part of the result.
-    pub async fn token_permissions(
-        &self,
-        deadline: TimeoutInstant,
-    ) -> Result<ReadAndWriteTokenPermissions, ProbeError> {
+    pub async fn token_permissions(&self, deadline: TimeoutInstant) -> Result<TokenPermissions, ProbeError> {
         let path = "access/permissions";
-        let read_permissions = self.get(path, None, deadline).await?;
-        let Some(write_credential) = &self.write_credential else { return Ok((read_permissions, None)) };
+        let read_token = self.get(path, None, deadline).await?;
+        let Some(write_credential) = &self.write_credential else {
+            return Ok(TokenPermissions { read_token, write_token: None });
+        };
         let write_permissions = async {
             let auth = write_credential.client_auth(deadline).await?;
             let (_, response) = self.get_with_failover(&auth, path, None, deadline).await?;
             response.parse_data()
         };
-        Ok((read_permissions, Some(write_permissions.await)))
+        Ok(TokenPermissions { read_token, write_token: Some(write_permissions.await) })
     }
 
     /// Returns all guests and hosts, as the hosts last reported them to each other.
@@ -260,7 +263,8 @@ impl ProxmoxClient {
         deadline: TimeoutInstant,
     ) -> Result<T, ProbeError> {
         let auth = self.read_credential.client_auth(deadline).await?;
-        self.get_with_failover(&auth, path, host, deadline).await?.1.parse_data()
+        let (_, response) = self.get_with_failover(&auth, path, host, deadline).await?;
+        response.parse_data()
     }
 
     /// Tries the endpoints in turn until one responds, and returns its index with the response. `host` is the host that
@@ -308,11 +312,16 @@ impl ProxmoxClient {
     }
 }
 
-/// Returns the deadline of one attempt when `remaining` endpoints are left, including this one. The last gets all of
-/// the time, the others five eighths of it. A hung QEMU takes 3.15 s of a probe's 8 s.
+/// Returns the deadline of one attempt when `remaining` endpoints are left, including this one.
 fn failover_attempt_deadline(deadline: TimeoutInstant, remaining: usize) -> TimeoutInstant {
+    if remaining > 1 { leave_time_for_next_request(deadline) } else { deadline }
+}
+
+/// Returns a deadline after five eighths of the remaining time. That is 5 s of a probe's 8 s: enough for the status of
+/// a VM whose QEMU hangs, which takes 3.15 s.
+fn leave_time_for_next_request(deadline: TimeoutInstant) -> TimeoutInstant {
     let now = TimeoutInstant::now();
-    if remaining > 1 { now + deadline.saturating_duration_since(now) * 5 / 8 } else { deadline }
+    now + deadline.saturating_duration_since(now) * 5 / 8
 }
 
 /// The error to return when no endpoint responds: another host's report about the target host if there is one,

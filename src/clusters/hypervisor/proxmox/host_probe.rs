@@ -20,7 +20,7 @@ use defib_system::timeout_clock::TimeoutInstant;
 use defib_transport::ProbeError;
 use defib_transport::io_errors::dial;
 
-use super::api::{self, ProxmoxGuestKind, ProxmoxHostStatus, ReadAndWriteTokenPermissions, VmRef};
+use super::api::{self, ProxmoxGuestKind, ProxmoxHostStatus, TokenPermissions, VmRef};
 use super::inventory::ProxmoxClusterInventory;
 use super::{DETAILED_QUERY_CACHE_TTL, ProxmoxDriver, ProxmoxVmHandle, defib_location, unknown_state_error};
 
@@ -54,7 +54,7 @@ pub(super) struct DetailedHostStatus {
     scrubbing_zfs_pool: Option<String>,
     recent_tasks: Vec<StartedHostTask>,
     /// The permissions of defib's tokens. `None` if unknown.
-    permissions: Option<ReadAndWriteTokenPermissions>,
+    permissions: Option<TokenPermissions>,
     /// For each of the busiest guests, the percentage of time that it waited for a CPU.
     cpu_pressure: BTreeMap<u64, f64>,
     /// Set if defib itself runs on this host or in one of its guests.
@@ -226,20 +226,21 @@ fn recent_tasks(tasks: &[api::ProxmoxTask]) -> Vec<StartedHostTask> {
     recent
 }
 
-/// Returns whether another host reports this host as unreachable.
+/// Returns whether another host reports this host as unreachable, for which Proxmox uses the statuses 595 to 599.
 fn is_reported_unreachable_by_peer(failure: &ProbeFailure) -> bool {
     matches!(failure, ProbeFailure::ErrorStatus { code: 595..=599, .. })
 }
 
 /// Returns which commands for this VM Proxmox would accept.
-fn vm_permissions(permissions: Option<&ReadAndWriteTokenPermissions>, id: u64) -> VmPermissions {
-    match permissions {
-        Some((_, None)) => VmPermissions::NoWriteToken,
-        Some((_, Some(Err(ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(reason)))))) => {
+fn vm_permissions(permissions: Option<&TokenPermissions>, id: u64) -> VmPermissions {
+    match permissions.map(|permissions| &permissions.write_token) {
+        Some(None) => VmPermissions::NoWriteToken,
+        Some(Some(Err(ProbeError::ServerStateUnknown(UnknownStateCause::Unauthorized(reason))))) => {
             VmPermissions::TokenRejected(reason.clone())
         }
-        None | Some((_, Some(Err(_)))) => VmPermissions::Full,
-        Some((_, Some(Ok(write_token_permissions)))) => {
+        // Permissions that could not be read are assumed to be sufficient.
+        None | Some(Some(Err(_))) => VmPermissions::Full,
+        Some(Some(Ok(write_token_permissions))) => {
             let needed = "VM.PowerMgmt";
             let path = format!("/vms/{id}");
             if !write_token_permissions.has_privilege(needed, &path) {
@@ -261,10 +262,8 @@ fn build_host_observation(
 ) -> HypervisorHost {
     let host = inventory.find_host(name).map(|host| inventory.without_stale_metrics(host));
     let metrics = host.as_ref();
-    let sees_all_guests = detail
-        .permissions
-        .as_ref()
-        .is_some_and(|(read_token_permissions, _)| read_token_permissions.has_privilege("VM.Audit", "/vms"));
+    let sees_all_guests =
+        detail.permissions.as_ref().is_some_and(|permissions| permissions.read_token.has_privilege("VM.Audit", "/vms"));
     let allocated = |amount: fn(&api::ProxmoxGuest) -> Option<u64>| -> Option<u64> {
         if sees_all_guests { inventory.running_guests(name).map(amount).sum() } else { None }
     };

@@ -56,10 +56,8 @@ impl ProxmoxDriver {
         let ttl = if bypass_cache { BYPASS_CACHE_INVENTORY_TTL } else { INVENTORY_CACHE_TTL };
         // A caller that waited during a failed fetch gets the same failure, because another attempt would fail as well.
         let is_fresh = |last: &CachedProxmoxInventory| match last.result {
-            Ok(_) => {
-                !last.requested_at.saturating_duration_since(called_at).is_zero() || last.requested_at.elapsed() <= ttl
-            }
-            Err(_) => !last.finished_at.saturating_duration_since(called_at).is_zero(),
+            Ok(_) => last.requested_at > called_at || last.requested_at.elapsed() <= ttl,
+            Err(_) => last.finished_at > called_at,
         };
         if let Some(last) = last.as_ref()
             && is_fresh(last)

@@ -18,9 +18,7 @@ pub(super) async fn find_missing_privileges(
     settings: &defib_config::HypervisorConfig,
     vm_ids: &[u64],
 ) -> Vec<String> {
-    let Ok((read_token_permissions, write_token_permissions)) =
-        client.token_permissions(TimeoutInstant::now() + PERMISSIONS_TIMEOUT).await
-    else {
+    let Ok(permissions) = client.token_permissions(TimeoutInstant::now() + PERMISSIONS_TIMEOUT).await else {
         return Vec::new();
     };
     let defib_config::HypervisorConfig { name, proxmox } = settings;
@@ -36,11 +34,11 @@ pub(super) async fn find_missing_privileges(
     };
     let mut messages = Vec::from_iter(describe(
         &proxmox.read_token.id,
-        read_token_permissions.missing_privileges(READ_TOKEN_ROLE, "/"),
+        permissions.read_token.missing_privileges(READ_TOKEN_ROLE, "/"),
         "/",
     ));
     if let Some(token) = &proxmox.write_token
-        && let Some(write_token_permissions) = &write_token_permissions
+        && let Some(write_token_permissions) = &permissions.write_token
     {
         match write_token_permissions {
             Ok(write_token_permissions) => {

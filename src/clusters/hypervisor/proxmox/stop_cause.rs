@@ -4,7 +4,8 @@
 //! what matters is whether the whole host was shutting down. A VM that was shut down from inside, crashed or was killed
 //! leaves no task.
 //!
-//! A task's `upid` is its parsed Proxmox ID, which includes its type, user and start time.
+//! A task's `upid` is its parsed Proxmox ID, which includes its type, user and start time. A host runs the task
+//! `startall` when it boots, and `stopall` when it shuts down.
 
 use std::time::Duration;
 

@@ -326,7 +326,7 @@ async fn dials_offline_host_at_its_own_address() {
 }
 
 #[tokio::test]
-async fn a_machine_is_found_on_a_host_that_was_renamed() {
+async fn finds_vm_on_renamed_host() {
     let renamed = Arc::new(std::sync::atomic::AtomicBool::new(false));
     let is_renamed = Arc::clone(&renamed);
     let name = move || if is_renamed.load(std::sync::atomic::Ordering::Relaxed) { "rack-a" } else { "pve1" };
@@ -389,7 +389,7 @@ async fn detects_where_defib_runs() {
 }
 
 #[test]
-fn metric_is_stale_while_uptime_stands_still() {
+fn metric_is_stale_while_uptime_does_not_increase() {
     let read = || -> ProxmoxResources {
         serde_json::from_value(sample_resources(&json!({"status": "running", "cpu": 0.5}))).unwrap()
     };

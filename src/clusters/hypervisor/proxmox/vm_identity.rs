@@ -157,7 +157,8 @@ impl ProxmoxVmHandle {
                 let found = found.join(" and ");
                 Err(unknown_state_error(format!("VMs {found} have the same UUID. Set `vm` for {node} in defib.yaml")))
             }
-            // A stopped VM may be a clone of a VM whose configuration has not been read yet.
+            // While some configurations are unread, a stopped match may be a clone of the node's real VM. So it counts
+            // only if it matched before.
             [id] if unread_count == 0
                 || inventory.find_vm(*id).is_some_and(|vm| vm.state == "running")
                 || self.lock_cache().matched_uuid_and_vm_id.as_ref() == Some(&(uuid.to_owned(), *id)) =>
@@ -180,7 +181,7 @@ impl ProxmoxVmHandle {
             .client
             .token_permissions(deadline)
             .await
-            .map(|(read_token_permissions, _)| read_token_permissions.missing_privileges(READ_TOKEN_ROLE, "/"))
+            .map(|permissions| permissions.read_token.missing_privileges(READ_TOKEN_ROLE, "/"))
             .unwrap_or_default();
         let hint = if missing.is_empty() {
             String::new()

@@ -63,9 +63,10 @@ impl ProxmoxVmHandle {
         if inventory.find_vm(last.id).is_some() {
             return None;
         }
-        let (read_token_permissions, _) = self.driver.client.token_permissions(deadline).await.ok()?;
-        let gone = read_token_permissions.missing_privileges(api::READ_TOKEN_ROLE, "/").is_empty()
-            && self.resolve_vm_id(inventory, false, deadline).await.is_err();
+        let permissions = self.driver.client.token_permissions(deadline).await.ok()?;
+        let bypass_cache = false;
+        let gone = permissions.read_token.missing_privileges(api::READ_TOKEN_ROLE, "/").is_empty()
+            && self.resolve_vm_id(inventory, bypass_cache, deadline).await.is_err();
         if !gone {
             return None;
         }
@@ -112,7 +113,8 @@ impl ProxmoxVmHandle {
             Some(detail) => (detail, host),
             // The VM has migrated since the inventory was fetched.
             None => {
-                let inventory = self.driver.current_inventory(true, deadline).await?;
+                let bypass_cache = true;
+                let inventory = self.driver.current_inventory(bypass_cache, deadline).await?;
                 let host = host_in(&inventory).ok_or_else(|| self.no_host_error(id))?;
                 let detail = self.fetch_detail(id, &host, deadline).await?;
                 (detail.ok_or_else(|| self.no_host_error(id))?, host)
@@ -160,9 +162,8 @@ impl ProxmoxVmHandle {
             return false;
         }
         let permissions = self.driver.client.token_permissions(deadline).await;
-        permissions.is_ok_and(|(read_token_permissions, _)| {
-            read_token_permissions.has_privilege("Sys.Audit", &format!("/nodes/{}", vm.host))
-        })
+        permissions
+            .is_ok_and(|permissions| permissions.read_token.has_privilege("Sys.Audit", &format!("/nodes/{}", vm.host)))
     }
 
     fn no_host_error(&self, id: u64) -> ProbeError {

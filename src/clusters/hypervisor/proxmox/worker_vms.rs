@@ -10,34 +10,34 @@ use super::stop_cause::find_stop_initiator;
 use super::vm_probe::parse_vm_state;
 
 impl ProxmoxDriver {
-    /// See [`HypervisorDriver::probe_worker_vm`](super::HypervisorDriver::probe_worker_vm).
+    /// `with_details` also queries who stopped the VM, or how long it waits for a CPU.
     pub(super) async fn find_worker_vm(
         &self,
         name: &str,
         uuid: Option<&str>,
-        bypass_cache: bool,
+        with_details: bool,
         deadline: TimeoutInstant,
     ) -> Option<WorkerVm> {
-        let bypass_inventory_cache = false;
-        let inventory = self.current_inventory(bypass_inventory_cache, deadline).await.ok()?;
+        let bypass_cache = false;
+        let inventory = self.current_inventory(bypass_cache, deadline).await.ok()?;
         let guest = self.find_worker_guest(&inventory, name, uuid, deadline).await?;
         let id = guest.id;
         let host = guest.host.as_str();
         let mut vm = WorkerVm { id, host: host.to_owned(), state: parse_vm_state(&guest.state), ..WorkerVm::default() };
-        if bypass_cache && vm.state.is_off() {
-            // Without this privilege the task list is empty, as if nobody had stopped the VM.
-            let (read_token_permissions, _) = self.client.token_permissions(deadline).await.ok()?;
+        if with_details && vm.state.is_off() {
+            // Without `Sys.Audit` the task list is empty, as if nobody had stopped the VM.
+            let permissions = self.client.token_permissions(deadline).await.ok()?;
             let (vm_tasks, host_tasks) = tokio::join!(
                 self.client.recent_tasks(host, Some(id), deadline),
                 self.client.recent_tasks(host, None, deadline)
             );
             if let Ok(vm_tasks) = vm_tasks
                 && let Ok(host_tasks) = host_tasks
-                && read_token_permissions.has_privilege("Sys.Audit", &format!("/nodes/{host}"))
+                && permissions.read_token.has_privilege("Sys.Audit", &format!("/nodes/{host}"))
             {
                 vm.stopped_by = Some(find_stop_initiator(&vm_tasks, &host_tasks, guest.ha_state.as_deref()));
             }
-        } else if bypass_cache && inventory.is_host_cpu_busy(host) {
+        } else if with_details && inventory.is_host_cpu_busy(host) {
             let status = self.client.vm_status(VmRef { host, id }, deadline).await.ok().flatten();
             vm.pressure_cpu_percent = status.and_then(|status| status.pressure_cpu_percent);
         }

@@ -1,4 +1,4 @@
-//! A lasting session with a node. Requests run one at a time, and failed logins are repeated with a backoff.
+//! A persistent session with a node. Requests run one at a time, and failed logins are repeated with a backoff.
 
 use std::time::{Duration, Instant};
 
@@ -11,8 +11,9 @@ use super::session::ScriptSession;
 
 /// The script limits its own commands to seconds, so one that is silent for this long is stuck.
 const STUCK_SESSION_AGE: Duration = Duration::from_secs(300);
-const MAX_CONNECT_BACKOFF: Duration = Duration::from_secs(5);
-const MAX_SETUP_BACKOFF: Duration = Duration::from_secs(20);
+const MAX_NETWORK_ERROR_BACKOFF: Duration = Duration::from_secs(5);
+/// For all other errors, such as a changed host key or an outdated script.
+const MAX_SETUP_ERROR_BACKOFF: Duration = Duration::from_secs(20);
 /// Each rejected key is logged on the node, and may count towards a ban.
 const REJECTED_KEY_BACKOFF: Duration = Duration::from_secs(300);
 
@@ -36,7 +37,7 @@ impl SshChannel {
         connect: impl FnOnce() -> Result<ScriptSession, ProbeError>,
     ) -> Result<String, ProbeError> {
         let exchange = async { self.0.lock().await.request(request, connect).await };
-        // ssh does not show whether the node's kernel still responds, which the later timeout stages would assert.
+        // Always a connect timeout: a later stage would mean that the node's kernel responds, which ssh does not show.
         timeout_at(deadline, exchange).await.unwrap_or(Err(ProbeFailure::Timeout(TimeoutStage::Connect).into()))
     }
 }
@@ -52,7 +53,7 @@ impl ChannelState {
         {
             return Err(error.clone());
         }
-        self.session.take_if(|session| session.has_closed() || session.time_waiting() > STUCK_SESSION_AGE);
+        self.session.take_if(|session| session.has_closed() || session.pending_request_age() > STUCK_SESSION_AGE);
         let session = match &mut self.session {
             Some(session) => session,
             empty => empty.insert(connect()?),
@@ -65,7 +66,7 @@ impl ChannelState {
             Err(error) => {
                 let is_network_error =
                     matches!(&error, ProbeError::ServerFailed(failure) if !failure.is_inconclusive());
-                let limit = if is_network_error { MAX_CONNECT_BACKOFF } else { MAX_SETUP_BACKOFF };
+                let limit = if is_network_error { MAX_NETWORK_ERROR_BACKOFF } else { MAX_SETUP_ERROR_BACKOFF };
                 self.backoff = if session.was_key_rejected {
                     REJECTED_KEY_BACKOFF
                 } else {

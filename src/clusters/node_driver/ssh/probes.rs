@@ -10,15 +10,15 @@ use defib_system::timeout_clock::TimeoutInstant;
 use defib_transport::ProbeError;
 
 use super::channel::SshChannel;
-use super::session::setup_error;
+use super::session::ssh_setup_error;
 use super::{SshDriver, SshRole, responses, units};
 
 const EVIDENCE_TIMEOUT: Duration = Duration::from_secs(8);
 const MAX_EVIDENCE_BYTES_PER_REQUEST: usize = 256 << 10;
 
 impl SshDriver {
-    async fn read(&self, channel: &SshChannel, request: &str, deadline: TimeoutInstant) -> Result<String, ProbeError> {
-        channel.request(request, deadline, || self.connect(SshRole::Reader)).await
+    async fn query(&self, channel: &SshChannel, request: &str, deadline: TimeoutInstant) -> Result<String, ProbeError> {
+        channel.request(request, deadline, || self.start_session(SshRole::Reader)).await
     }
 
     pub(super) async fn fetch_probe_data(
@@ -26,26 +26,26 @@ impl SshDriver {
         kind: ProbeKind,
         deadline: TimeoutInstant,
     ) -> Result<ProbeData, ProbeError> {
-        let read_state = |request| self.read(&self.state_channel, request, deadline);
+        let query_state = |request| self.query(&self.state_channel, request, deadline);
         Ok(match kind {
             ProbeKind::NodeContainers => {
-                let output = self.read(&self.runtime_channel, "containers", deadline).await?;
+                let output = self.query(&self.runtime_channel, "containers", deadline).await?;
                 ProbeData::NodeContainers(responses::parse_containers(&output)?)
             }
             ProbeKind::KubeletLog => ProbeData::KubeletLog(self.fetch_kubelet_log(deadline).await?),
             ProbeKind::KernelLog => {
-                ProbeData::KernelLog(responses::parse_kernel_log(&read_state("kernel-log").await?)?)
+                ProbeData::KernelLog(responses::parse_kernel_log(&query_state("kernel-log").await?)?)
             }
             ProbeKind::BootStage => {
                 let has_manifests = self.platform == Platform::Kubeadm && self.node.runs_apiserver();
-                ProbeData::BootStage(responses::parse_stage(&read_state("maintenance").await?, has_manifests)?)
+                ProbeData::BootStage(responses::parse_stage(&query_state("maintenance").await?, has_manifests)?)
             }
             ProbeKind::MachineIdentity => {
-                ProbeData::MachineIdentity(responses::parse_identity(&read_state("identity").await?, self.vip)?)
+                ProbeData::MachineIdentity(responses::parse_identity(&query_state("identity").await?, self.vip)?)
             }
             ProbeKind::MachineMetrics => {
                 let sent_at = SystemTime::now();
-                let output = read_state("metrics").await?;
+                let output = query_state("metrics").await?;
                 let round_trip = sent_at.elapsed().unwrap_or_default();
                 ProbeData::MachineMetrics(Box::new(responses::parse_metrics(&output, sent_at, round_trip)?))
             }
@@ -54,11 +54,12 @@ impl SshDriver {
     }
 
     async fn fetch_services(&self, deadline: TimeoutInstant) -> Result<NodeServices, ProbeError> {
-        let output = self.read(&self.state_channel, "services", deadline).await?;
+        let output = self.query(&self.state_channel, "services", deadline).await?;
         let mut listed = units::parse_services(&output, self.platform)?;
+        // An API server node must have its distribution's kubelet unit.
         if listed.kubelet().is_none() && self.node.runs_apiserver() {
             let unit = self.platform.kubelet_unit().unwrap_or_default();
-            return Err(setup_error(&format!("the node has no {unit}, so `distribution` may be wrong")));
+            return Err(ssh_setup_error(&format!("the node has no {unit}, so `distribution` may be wrong")));
         }
         for service in &mut listed.services {
             if !service.has_failed() || !service.last_event_message.is_empty() {
@@ -66,7 +67,7 @@ impl SshDriver {
             }
             let request =
                 if service.id == ETCD_POD_ID { "pod-log etcd".to_owned() } else { format!("unit-log {}", service.id) };
-            let log = self.read(&self.state_channel, &request, deadline).await.unwrap_or_default();
+            let log = self.query(&self.state_channel, &request, deadline).await.unwrap_or_default();
             service.last_event_message = fatal_line::find_fatal_error(&log).unwrap_or_default();
         }
         Ok(listed)
@@ -80,10 +81,10 @@ impl SshDriver {
     }
 
     async fn fetch_kubelet_log(&self, deadline: TimeoutInstant) -> Result<KubeletLog, ProbeError> {
-        let output = self.read(&self.runtime_channel, &self.kubelet_log_request(), deadline).await?;
+        let output = self.query(&self.runtime_channel, &self.kubelet_log_request(), deadline).await?;
         let last_container_exit = self.fetch_apiserver_exit(deadline).await;
         let log = KubeletLog { last_container_exit, ..responses::parse_kubelet_log(&output)? };
-        let runtime_log = self.read(&self.runtime_channel, "unit-log containerd.service", deadline).await;
+        let runtime_log = self.query(&self.runtime_channel, "unit-log containerd.service", deadline).await;
         Ok(image_pull::merge_runtime_log(log, &runtime_log.unwrap_or_default(), responses::node_time_ms(&output)?))
     }
 
@@ -91,9 +92,10 @@ impl SshDriver {
     async fn fetch_apiserver_exit(&self, deadline: TimeoutInstant) -> Option<ContainerExit> {
         let [state_request, log_request] =
             ["last-container", "pod-log"].map(|verb| format!("{verb} {APISERVER_POD_NAME}"));
-        let state = self.read(&self.runtime_channel, &state_request, deadline).await.ok()?;
+        let state = self.query(&self.runtime_channel, &state_request, deadline).await.ok()?;
+        // The response is `STATE=EXIT_CODE`, with the container runtime's name for the state.
         let exit_code = responses::value_of(&state, "CONTAINER_EXITED")?;
-        let log = self.read(&self.runtime_channel, &log_request, deadline).await.ok()?;
+        let log = self.query(&self.runtime_channel, &log_request, deadline).await.ok()?;
         let exit = apiserver_exit_reason::parse_container_exit(&log, responses::node_time_ms(&log).ok()?)?;
         Some(apiserver_exit_reason::apply_exit_code(exit, Some(exit_code)))
     }
@@ -115,7 +117,7 @@ impl SshDriver {
         let mut sections = Vec::new();
         for request in requests {
             let output =
-                self.read(&self.runtime_channel, request, deadline).await.unwrap_or_else(|error| error.to_string());
+                self.query(&self.runtime_channel, request, deadline).await.unwrap_or_else(|error| error.to_string());
             let start = output.ceil_char_boundary(output.len().saturating_sub(MAX_EVIDENCE_BYTES_PER_REQUEST));
             sections.push(format!("\n== {request}\n{}\n", &output[start..]));
         }

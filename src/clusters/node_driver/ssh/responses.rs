@@ -31,7 +31,7 @@ pub(super) fn number_of<T: FromStr>(output: &str, key: &str) -> Option<T> {
     value_of(output, key)?.parse().ok()
 }
 
-pub(super) fn missing(name: &str) -> ProbeFailure {
+pub(super) fn missing_field(name: &str) -> ProbeFailure {
     ProbeFailure::MalformedResponse(format!("no {name}"))
 }
 
@@ -47,11 +47,11 @@ fn to_ms(time: Duration) -> i64 {
 /// Returns the time in the line `time=SECONDS UTC_OFFSET`, in Unix milliseconds.
 pub(super) fn node_time_ms(output: &str) -> Result<i64, ProbeFailure> {
     let time = value_of(output, "time").and_then(|time| parse_seconds(time.split_once(' ')?.0));
-    time.map(to_ms).ok_or_else(|| missing("time"))
+    time.map(to_ms).ok_or_else(|| missing_field("time"))
 }
 
 pub fn parse_kubelet_log(output: &str) -> Result<KubeletLog, ProbeFailure> {
-    // klog's text format has local times without an offset.
+    // klog's text format has local times without an offset, so "now" must be local too. Its JSON format has Unix times.
     let is_json = output.lines().any(|line| line.starts_with("{\"ts\":"));
     let offset = value_of(output, "time").and_then(|time| log_time::parse_utc_offset_ms(time.split_once(' ')?.1));
     Ok(klog::parse_kubelet_log(output, node_time_ms(output)? + offset.filter(|_| !is_json).unwrap_or(0)))
@@ -59,8 +59,10 @@ pub fn parse_kubelet_log(output: &str) -> Result<KubeletLog, ProbeFailure> {
 
 /// Parses lines of the form `[SECONDS_SINCE_BOOT] MESSAGE`.
 pub fn parse_kernel_log(output: &str) -> Result<KernelLog, ProbeFailure> {
-    let uptime = value_of(output, "uptime").and_then(parse_seconds).ok_or_else(|| missing("uptime"))?;
-    let booted_at = UNIX_EPOCH + Duration::from_millis(node_time_ms(output)?.unsigned_abs()).saturating_sub(uptime);
+    let uptime = value_of(output, "uptime").and_then(parse_seconds).ok_or_else(|| missing_field("uptime"))?;
+    let now_ms = node_time_ms(output)?;
+    let booted_at = UNIX_EPOCH + Duration::from_millis(now_ms.unsigned_abs()).saturating_sub(uptime);
+    // The parsers expect the format of Talos's kernel log.
     let to_dmesg_line = |line: &str| {
         let (time, message) = line.strip_prefix('[')?.split_once("] ")?;
         let time = humantime::format_rfc3339_millis(booted_at + parse_seconds(time.trim())?);
@@ -68,14 +70,17 @@ pub fn parse_kernel_log(output: &str) -> Result<KernelLog, ProbeFailure> {
     };
     let mut parsers = KernelLogParsers::default();
     output.lines().filter_map(to_dmesg_line).for_each(|line| parsers.push_line(&line));
-    Ok(parsers.finish(&[], node_time_ms(output)?))
+    Ok(parsers.finish(&[], now_ms))
 }
 
+/// Parses the `maintenance` response: systemd's state (`system`), and signs of an operator at work. These are a running
+/// kubeadm or package manager (`process`), and a static pod manifest that is `missing` or recently `changed`.
+///
 /// `has_manifests` is false if the node's static pods, if any, are not in `/etc/kubernetes/manifests`.
 pub fn parse_stage(output: &str, has_manifests: bool) -> Result<BootStage, ProbeFailure> {
     let has = |key| value_of(output, key).is_some();
     Ok(match value_of(output, "system").unwrap_or_default() {
-        "" => return Err(missing("system state")),
+        "" => return Err(missing_field("system state")),
         "stopping" => BootStage::ShuttingDown,
         _ if has("process") => BootStage::ManualChange(ManualChange::ToolRunning),
         _ if has_manifests && has("missing") => BootStage::ManualChange(ManualChange::ManifestMissing),
@@ -90,7 +95,8 @@ pub fn parse_identity(output: &str, vip: Option<IpAddr>) -> Result<MachineIdenti
     // `ip -o address` prints `INDEX: DEVICE FAMILY ADDRESS/PREFIX …`.
     let parse_address = |line: &str| line.split_whitespace().nth(3)?.split('/').next()?.parse().ok();
     let addresses: Vec<IpAddr> = output.lines().filter_map(parse_address).collect();
-    let host_name = value_of(output, "hostname").filter(|name| !name.is_empty()).ok_or_else(|| missing("hostname"))?;
+    let host_name =
+        value_of(output, "hostname").filter(|name| !name.is_empty()).ok_or_else(|| missing_field("hostname"))?;
     Ok(MachineIdentity {
         host_name: sanitize_server_text(host_name),
         holds_vip: vip.filter(|_| !addresses.is_empty()).map(|vip| addresses.contains(&vip)),
@@ -101,23 +107,23 @@ pub fn parse_identity(output: &str, vip: Option<IpAddr>) -> Result<MachineIdenti
 
 /// Parses lines from `/proc/meminfo`, `/proc/stat`, `/proc/loadavg` and `df -Pk`.
 pub fn parse_metrics(output: &str, sent_at: SystemTime, round_trip: Duration) -> Result<MachineMetrics, ProbeFailure> {
-    let number = |name: &str, index: usize| {
+    let column = |name: &str, index: usize| {
         let fields = output.lines().find_map(|line| line.strip_prefix(name));
         let number = fields.and_then(|fields| fields.split_whitespace().nth(index)?.parse::<u64>().ok());
-        number.ok_or_else(|| missing(name.trim_end_matches([' ', ':'])))
+        number.ok_or_else(|| missing_field(name.trim_end_matches([' ', ':'])))
     };
-    let cpu = |index| number("cpu ", index).map(|ticks| ticks as f64 / TICKS_PER_SECOND);
+    let cpu = |index| column("cpu ", index).map(|ticks| ticks as f64 / TICKS_PER_SECOND);
     let load_line = output.lines().find(|line| line.starts_with(|first: char| first.is_ascii_digit()));
     let load = |index| {
         let load = load_line.and_then(|line| line.split(' ').nth(index)?.parse::<f64>().ok());
-        load.filter(|load| load.is_finite()).ok_or_else(|| missing("load average"))
+        load.filter(|load| load.is_finite()).ok_or_else(|| missing_field("load average"))
     };
     let local_time = sent_at.duration_since(UNIX_EPOCH).unwrap_or_default() + round_trip / 2;
     let by_mount_point: BTreeMap<_, _> = output.lines().filter_map(parse_df_line).take(MAX_FILESYSTEMS).collect();
     Ok(MachineMetrics {
-        memory_total_bytes: number("MemTotal:", 0)?.saturating_mul(1024),
-        memory_available_bytes: number("MemAvailable:", 0)?.saturating_mul(1024),
-        boot_time_s: number("btime ", 0)?,
+        memory_total_bytes: column("MemTotal:", 0)?.saturating_mul(1024),
+        memory_available_bytes: column("MemAvailable:", 0)?.saturating_mul(1024),
+        boot_time_s: column("btime ", 0)?,
         cpu_times: CpuTimes {
             user_s: cpu(0)?,
             nice_s: cpu(1)?,
@@ -131,8 +137,8 @@ pub fn parse_metrics(output: &str, sent_at: SystemTime, round_trip: Duration) ->
         load_average_1m: load(0)?,
         load_average_5m: load(1)?,
         load_average_15m: load(2)?,
-        processes_running: number("procs_running ", 0)?,
-        processes_blocked: number("procs_blocked ", 0)?,
+        processes_running: column("procs_running ", 0)?,
+        processes_blocked: column("procs_blocked ", 0)?,
         filesystems: by_mount_point.into_values().collect(),
         clock_offset_ms: Some(node_time_ms(output)? - to_ms(local_time)),
         clock_uncertainty_ms: to_ms(round_trip / 2).unsigned_abs(),
@@ -168,7 +174,7 @@ struct CriContainer {
 /// Parses the output of `crictl ps -o json`, which may follow warnings.
 pub fn parse_containers(output: &str) -> Result<Vec<PodContainer>, ProbeFailure> {
     let json = if output.starts_with('{') { output } else { &output[output.find("\n{").unwrap_or(0)..] };
-    let list: CriContainerList = serde_json::from_str(json).map_err(|_| missing("container list"))?;
+    let list: CriContainerList = serde_json::from_str(json).map_err(|_| missing_field("container list"))?;
     if list.containers.len() > MAX_CONTAINERS {
         return Err(ProbeFailure::ResponseTooLarge);
     }

@@ -12,12 +12,19 @@ use super::session::REQUEST_BYTES;
 const RECORDING_FUNCTIONS: &str = r#"
 timeout() { [ "$1" != -k ] || shift 2; shift; "$@"; }
 record() { echo "$*" >> calls; }
-for program in curl date df find ip journalctl ls tail touch uname; do eval "$program() { record $program \"\$@\"; }"; done
+for program in curl date df find ip journalctl ls tail touch uname; do
+  eval "$program() { record $program \"\$@\"; }"
+done
 crictl() { record crictl "$@"; echo ID; }
 systemctl() { record systemctl "$@"; case $* in *-p\ LoadState) echo LoadState=loaded ;; esac; }
 "#;
 const READING_VERBS: [&str; 3] = ["last-container", "pod-log", "unit-log"];
 const CHANGING_VERBS: [&str; 3] = ["start", "restart", "stop-container"];
+
+// The script's statuses for a refused request.
+const INVALID: u8 = 64;
+const UNAVAILABLE: u8 = 69;
+const FORBIDDEN: u8 = 77;
 
 /// Returns a shell that runs the script in `dir`, after these textual replacements.
 fn script_command(dir: &Path, role: &str, replacements: &[(&str, &str)]) -> Command {
@@ -39,6 +46,7 @@ fn script_command(dir: &Path, role: &str, replacements: &[(&str, &str)]) -> Comm
 /// Returns the status of each request, and the recorded calls.
 fn run_requests(role: &str, replacements: &[(&str, &str)], requests: &[String]) -> (Vec<u8>, Vec<String>) {
     let dir = tempfile::tempdir().unwrap();
+    // `T` is the tag that the script repeats around each response.
     let input = Vec::from_iter(requests.iter().map(|request| format!("{:REQUEST_BYTES$}", format!("T {request}"))));
     std::fs::write(dir.path().join("input"), input.concat()).unwrap();
     let stdin = std::fs::File::open(dir.path().join("input")).unwrap();
@@ -78,7 +86,7 @@ fn unlisted_verbs_and_names_run_nothing() {
     let mut requests = Vec::from_iter(verbs.flat_map(|verb| words.map(|word| format!("{verb} {word}"))));
     requests.extend(["restart etcd.service", "stop-container etcd"].map(str::to_owned));
     let (statuses, calls) = run_requests("operator", &[], &requests);
-    assert_eq!((BTreeSet::from_iter(statuses), calls), ([64].into(), Vec::new()));
+    assert_eq!((BTreeSet::from_iter(statuses), calls), ([INVALID].into(), Vec::new()));
 }
 
 #[test]
@@ -86,7 +94,7 @@ fn only_the_operator_role_changes_the_node() {
     let requests = ["start haproxy.service", "restart k3s.service ssh.service", "stop-container kube-vip", "reboot"];
     let requests = requests.map(str::to_owned);
     for role in ["reader", "", "admin"] {
-        assert_eq!(run_requests(role, &[], &requests), (vec![77; 4], Vec::new()));
+        assert_eq!(run_requests(role, &[], &requests), (vec![FORBIDDEN; 4], Vec::new()));
     }
     let (statuses, calls) = run_requests("operator", &[], &requests);
     let changes = Vec::from_iter(calls.iter().filter(|call| call.contains("--no-block") || call.contains(" stop ")));
@@ -101,11 +109,11 @@ fn only_the_operator_role_changes_the_node() {
 }
 
 #[test]
-fn declines_without_systemd_crictl_or_a_safe_kill_mode() {
+fn refuses_without_systemd_crictl_or_a_safe_kill_mode() {
     let replacements = [("/run/systemd/system", "missing"), ("crictl()", "unused()")];
     let requests = ["version", "containers", "restart containerd.service"].map(str::to_owned);
     let (statuses, calls) = run_requests("operator", &replacements, &requests);
-    assert_eq!(statuses, [69; 3]);
+    assert_eq!(statuses, [UNAVAILABLE; 3]);
     assert!(calls.iter().all(|call| call.starts_with("systemctl show")), "{calls:?}");
 }
 

@@ -18,12 +18,13 @@ use super::responses::value_of;
 
 /// Changes whenever defib and an installed script no longer understand each other.
 const PROTOCOL_VERSION: &str = "1";
+/// Every request is padded with spaces to this length.
 pub(super) const REQUEST_BYTES: usize = 64;
 /// Includes any text before the response.
 const MAX_RESPONSE_BYTES: usize = 4 << 20;
 const MAX_STDERR_BYTES: u64 = 16 << 10;
-/// The statuses with which the script declines a request before it changes anything.
-const DECLINED_STATUSES: [u16; 3] = [64, 69, 77];
+/// The statuses with which the script refuses a request before it changes anything: invalid, unavailable, forbidden.
+const REFUSAL_STATUSES: [u16; 3] = [64, 69, 77];
 
 #[derive(Debug)]
 pub(super) struct ScriptSession {
@@ -55,20 +56,20 @@ pub(super) struct ScriptResponse {
 }
 
 impl ScriptResponse {
-    pub(super) fn is_declined(&self) -> bool {
-        DECLINED_STATUSES.contains(&self.status)
+    pub(super) fn is_refused(&self) -> bool {
+        REFUSAL_STATUSES.contains(&self.status)
     }
 
     pub(super) fn into_output(self) -> Result<String, ProbeError> {
         match self.status {
             0 => Ok(self.output),
-            _ if self.is_declined() => Err(setup_error(&format!("on the node, {}", last_line(&self.output)))),
+            _ if self.is_refused() => Err(ssh_setup_error(&format!("on the node, {}", last_line(&self.output)))),
             code => Err(ProbeFailure::ErrorStatus { code, detail: last_line(&self.output) }.into()),
         }
     }
 }
 
-pub(super) fn setup_error(reason: &str) -> ProbeError {
+pub(super) fn ssh_setup_error(reason: &str) -> ProbeError {
     ProbeError::ServerStateUnknown(UnknownStateCause::SshSetup(reason.to_owned()))
 }
 
@@ -102,8 +103,8 @@ impl ScriptSession {
         self.hostname.is_some() && !matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Returns for how long a request has been unanswered.
-    pub(super) fn time_waiting(&self) -> Duration {
+    /// Zero if no request is pending.
+    pub(super) fn pending_request_age(&self) -> Duration {
         self.pending.as_ref().map_or(Duration::ZERO, |pending| pending.requested_at.elapsed())
     }
 
@@ -114,10 +115,10 @@ impl ScriptSession {
         }
         let version = self.resume_or_send("version").await?.into_output()?;
         if value_of(&version, "protocol") != Some(PROTOCOL_VERSION) {
-            return Err(setup_error("the node script belongs to another version of defib"));
+            return Err(ssh_setup_error("the node script belongs to another version of defib"));
         }
         if value_of(&version, "role") != Some(self.role.name()) {
-            return Err(setup_error(&format!("the {} key has another role on the node", self.role.name())));
+            return Err(ssh_setup_error(&format!("the {} key has another role on the node", self.role.name())));
         }
         Ok(self.hostname.insert(sanitize_server_text(value_of(&version, "hostname").unwrap_or_default())).clone())
     }
@@ -126,7 +127,7 @@ impl ScriptSession {
     pub(super) async fn request(&mut self, request: &str) -> Result<ScriptResponse, ProbeError> {
         self.log_in().await?;
         if self.pending.is_some() {
-            // Nobody waits for this response any more.
+            // Discard the response to an earlier request whose caller has stopped waiting.
             self.resume_or_send(request).await?;
         }
         self.resume_or_send(request).await
@@ -159,7 +160,7 @@ impl ScriptSession {
             if read.unwrap_or(0) == 0 {
                 return Err(self.read_exit_reason().await);
             }
-            if let Some(response) = pending.examine_last_line() {
+            if let Some(response) = pending.response_if_complete() {
                 self.pending = None;
                 return Ok(response);
             }
@@ -185,16 +186,16 @@ impl ScriptSession {
         } else if self.hostname.is_some() {
             ProbeFailure::ConnectionReset.into()
         } else if stderr.contains("Host key verification failed") {
-            setup_error("the SSH host key is unknown or has changed")
+            ssh_setup_error("the SSH host key is unknown or has changed")
         } else {
-            setup_error(&format!("the SSH login failed with \"{line}\""))
+            ssh_setup_error(&format!("the SSH login failed with \"{line}\""))
         }
     }
 }
 
 impl PendingResponse {
-    /// Returns the response if the last line ends it.
-    fn examine_last_line(&mut self) -> Option<ScriptResponse> {
+    /// Examines the line that was just read. A response is `TAG begin`, the output, and `TAG end STATUS`.
+    fn response_if_complete(&mut self) -> Option<ScriptResponse> {
         let line_start = std::mem::replace(&mut self.line_start, self.bytes.len());
         let marker = self.bytes[line_start..].strip_prefix(self.tag.as_bytes())?.strip_suffix(b"\n")?;
         if marker == b" begin" {

@@ -7,6 +7,7 @@ use super::*;
 
 const ADDRESS: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// Shell functions for a fake node script: `receive`, `respond STATUS [OUTPUT]`, `log_in ROLE [HOSTNAME] [PROTOCOL]`.
 const FAKE_NODE_FUNCTIONS: &str = r#"
 receive() { set -- $(head -c 64); tag=$1; shift; request=$*; }
 respond() { printf '\n%s begin\n%b\n%s end %s\n' "$tag" "$2" "$tag" "$1"; }
@@ -81,7 +82,8 @@ async fn action_needs_the_right_machine_and_is_unknown_without_a_response() {
     let config = defib_config::UnvalidatedConfig::new("defib.yaml".as_ref(), yaml).into_validated().unwrap();
     let driver = SshDriver::new(&config.clusters[0], &config.clusters[0].nodes[0]).unwrap();
     let accepting = "log_in operator; receive; [ \"$request\" = 'restart k3s.service' ]; respond $?";
-    for (script, permit, expected) in [
+    // The script's status 77 means forbidden, and 124 means that its command timed out.
+    for (script, time_to_send, expected) in [
         (accepting, TIMEOUT, "Done"),
         (accepting, Duration::ZERO, "Failed(\"request not sent: the SSH login took too long"),
         ("log_in operator cp2", TIMEOUT, "Failed(\"request not sent: the address of cp1 belongs to cp2"),
@@ -90,7 +92,7 @@ async fn action_needs_the_right_machine_and_is_unknown_without_a_response() {
         ("log_in operator; receive", TIMEOUT, "Unknown"),
     ] {
         let operation = NodeOperation::RestartService(RestartableService::Kubelet);
-        let request = NodeOperationRequest { operation, send_before: Instant::now() + permit, timeout: TIMEOUT };
+        let request = NodeOperationRequest { operation, send_before: Instant::now() + time_to_send, timeout: TIMEOUT };
         let outcome = driver.send_operation(fake_node(script, SshRole::Operator).unwrap(), request).await;
         assert!(format!("{outcome:?}").starts_with(expected), "{script}: {outcome:?}");
     }

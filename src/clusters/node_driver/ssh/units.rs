@@ -4,7 +4,7 @@ use defib_engine::observation::{NodeService, NodeServices, ProbeFailure, Service
 use defib_engine::platform::Platform;
 use defib_engine::platform::systemd::{self, ETCD_POD_ID, ROLES_BY_ID};
 
-use super::responses::{missing, number_of, value_of};
+use super::responses::{missing_field, number_of, value_of};
 
 /// A unit in a crash loop is briefly active after each automatic restart.
 const MIN_UPTIME_AFTER_RESTART_S: f64 = 3.0;
@@ -13,6 +13,7 @@ const MAX_FAILING_START_S: f64 = 60.0;
 /// These units never reach their start limit, so they fail only by an unclean exit after `systemctl stop`.
 const ALWAYS_RESTARTED_UNITS: [&str; 4] =
     ["kubelet.service", "containerd.service", "k3s.service", "rke2-server.service"];
+// The script reports each health check as curl's exit code.
 const CURL_HTTP_ERROR: &str = "22";
 const CURL_TIMEOUT: &str = "28";
 
@@ -21,7 +22,7 @@ const CURL_TIMEOUT: &str = "28";
 /// # Errors
 /// The output is not such a response.
 pub fn parse_services(output: &str, platform: Platform) -> Result<NodeServices, ProbeFailure> {
-    let uptime_s: f64 = number_of(output, "uptime").ok_or_else(|| missing("uptime"))?;
+    let uptime_s: f64 = number_of(output, "uptime").ok_or_else(|| missing_field("uptime"))?;
     let mut services = Vec::new();
     for (id, role) in ROLES_BY_ID {
         let Some(unit) = output.split("\n\n").find(|unit| value_of(unit, "Id") == Some(id)) else { continue };
@@ -36,7 +37,8 @@ pub fn parse_services(output: &str, platform: Platform) -> Result<NodeServices, 
             services.push(NodeService { is_healthy, last_event_message, ..systemd::new_service(id, state) });
         }
     }
-    // A process with this name may belong to a workload, so only its absence proves something.
+    // With a static pod manifest, etcd is not a unit. The response has `process` if any process is named etcd, which
+    // may be a workload's. So only its absence proves something.
     if value_of(output, "manifest") == Some("etcd") {
         services.retain(|service| service.role != ServiceRole::Etcd);
         if value_of(output, "process").is_none() {

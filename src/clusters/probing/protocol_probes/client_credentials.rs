@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use defib_config::NodePorts;
-use defib_engine::observation::{CredentialInfo, ProbeData, ProbeKind, ProbeOutcome};
+use defib_engine::observation::{CredentialInfo, ProbeData, ProbeOutcome};
 use defib_engine::platform::talos;
 use defib_system::timeout_clock::TimeoutInstant;
 use defib_transport::certificate::to_unix_ms;
@@ -31,7 +31,7 @@ pub struct ClusterCredentials {
 }
 
 /// Reads all credentials concurrently. A hung disk is reported as a credential problem, not as a probe failure.
-pub async fn probe_credentials(credentials: &ClusterCredentials, _: ProbeKind, timeout: Duration) -> ProbeOutcome {
+pub async fn probe_credentials(credentials: &ClusterCredentials, timeout: Duration) -> ProbeOutcome {
     let deadline = TimeoutInstant::now() + timeout;
     let inspect = async |name: &str, cache: &Option<Arc<CredentialCache>>, port: u16| match cache {
         Some(cache) => Some(CredentialInfo {
@@ -111,7 +111,7 @@ mod tests {
         let credentials =
             ClusterCredentials { kubernetes: cache(&valid), etcd: None, talos: cache(&missing), vip: None, ports };
         let ProbeOutcome::Healthy(ProbeData::Credentials(infos)) =
-            probe_credentials(&credentials, ProbeKind::Credentials, Duration::from_secs(10)).await
+            probe_credentials(&credentials, Duration::from_secs(10)).await
         else {
             unreachable!("the credentials probe always succeeds")
         };

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use defib_engine::observation::{EtcdMetrics, HistogramSample, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome};
+use defib_engine::observation::{EtcdMetrics, HistogramSample, ProbeData, ProbeFailure, ProbeOutcome};
 use defib_formats::prometheus_text::PrometheusSample;
 use defib_system::timeout_clock::TimeoutInstant;
 
@@ -43,7 +43,7 @@ const METRIC_NAMES: [&str; 22] = [
 ];
 
 /// Scrapes once. A 200 response without etcd's metrics comes from some other server.
-pub async fn probe_etcd_metrics(client: &EtcdMetricsClient, _: ProbeKind, timeout: Duration) -> ProbeOutcome {
+pub async fn probe_etcd_metrics(client: &EtcdMetricsClient, timeout: Duration) -> ProbeOutcome {
     let mut metrics = EtcdMetrics::default();
     let scraped = client
         .scrape(&METRIC_NAMES, TimeoutInstant::now() + timeout, |sample| record_sample(&mut metrics, &sample))

@@ -3,17 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_engine::observation::{ProbeData, ProbeKind, ProbeOutcome, SnapshotStatus, UnknownStateCause};
+use defib_engine::observation::{ProbeData, ProbeOutcome, SnapshotStatus, UnknownStateCause};
 use defib_system::timeout_clock;
 
 use crate::etcd_snapshot::SnapshotDirectory;
 
 /// Reads the snapshot directory on a blocking thread.
-pub async fn probe_snapshot_directory(
-    directory: &Arc<SnapshotDirectory>,
-    _: ProbeKind,
-    timeout: Duration,
-) -> ProbeOutcome {
+pub async fn probe_snapshot_directory(directory: &Arc<SnapshotDirectory>, timeout: Duration) -> ProbeOutcome {
     let task_directory = Arc::clone(directory);
     let task = tokio::task::spawn_blocking(move || task_directory.read_status());
     let display_path = || AsRef::<std::path::Path>::as_ref(directory.as_ref()).display();

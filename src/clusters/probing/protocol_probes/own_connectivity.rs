@@ -6,13 +6,13 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use defib_engine::observation::{ProbeData, ProbeFailure, ProbeKind, ProbeOutcome};
+use defib_engine::observation::{ProbeData, ProbeFailure, ProbeOutcome};
 use defib_system::timeout_clock::TimeoutInstant;
 use defib_transport::ProbeError;
 use defib_transport::io_errors::dial;
 
 /// Connects to `address`. A refused connection counts as success, because a host sent the refusal.
-pub async fn probe_own_network(address: &SocketAddr, _: ProbeKind, timeout: Duration) -> ProbeOutcome {
+pub async fn probe_own_network(address: &SocketAddr, timeout: Duration) -> ProbeOutcome {
     match dial(*address, TimeoutInstant::now() + timeout).await {
         Ok(_) | Err(ProbeError::ServerFailed(ProbeFailure::ConnectionRefused | ProbeFailure::ConnectionReset)) => {
             ProbeOutcome::Healthy(ProbeData::NetworkCheck)
@@ -30,8 +30,8 @@ mod tests {
         let listener = tokio::net::TcpListener::bind(defib_harness::reserve_unused_address()).await.unwrap();
         let address = listener.local_addr().unwrap();
         let healthy = ProbeOutcome::Healthy(ProbeData::NetworkCheck);
-        assert_eq!(probe_own_network(&address, ProbeKind::NetworkCheck, Duration::from_secs(1)).await, healthy);
+        assert_eq!(probe_own_network(&address, Duration::from_secs(1)).await, healthy);
         drop(listener);
-        assert_eq!(probe_own_network(&address, ProbeKind::NetworkCheck, Duration::from_secs(1)).await, healthy);
+        assert_eq!(probe_own_network(&address, Duration::from_secs(1)).await, healthy);
     }
 }

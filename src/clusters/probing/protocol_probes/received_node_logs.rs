@@ -10,9 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use defib_config::ClusterConfig;
-use defib_engine::observation::{
-    KernelLog, NodeName, ProbeData, ProbeKind, ProbeOutcome, ReceivedLogsSummary, UnknownStateCause,
-};
+use defib_engine::observation::{KernelLog, NodeName, ProbeData, ProbeOutcome, ReceivedLogsSummary, UnknownStateCause};
 use defib_engine::time::UnixMs;
 use defib_node_logs::parsers::disk_errors::DiskErrorCollector;
 use defib_node_logs::parsers::dmesg::OomKillCollector;
@@ -73,7 +71,7 @@ impl ReceivedLogs {
 }
 
 /// Reads the log directory on a blocking thread.
-pub async fn probe_received_logs(received: &Arc<ReceivedLogs>, _: ProbeKind, timeout: Duration) -> ProbeOutcome {
+pub async fn probe_received_logs(received: &Arc<ReceivedLogs>, timeout: Duration) -> ProbeOutcome {
     let unknown = |reason: String| ProbeOutcome::Unknown(UnknownStateCause::LocalError(reason));
     let log_dir = received.log_dir.as_ref().display();
     let disk_timeout = || unknown(format!("timed out reading {log_dir}"));

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_engine::observation::{ProbeData, ProbeKind, ProbeOutcome, ServerCertificate, TlsServer};
+use defib_engine::observation::{ProbeData, ProbeOutcome, ServerCertificate, TlsServer};
 use defib_formats::sanitize::sanitize_server_text;
 use defib_system::timeout_clock::TimeoutInstant;
 use defib_transport::server_route::KubeconfigRoute;
@@ -27,7 +27,7 @@ pub struct NodeTlsEndpoints {
 }
 
 /// Probes all servers concurrently. Returns the first failure if none presents a certificate.
-pub async fn probe_serving_certificates(servers: &NodeTlsEndpoints, _: ProbeKind, timeout: Duration) -> ProbeOutcome {
+pub async fn probe_serving_certificates(servers: &NodeTlsEndpoints, timeout: Duration) -> ProbeOutcome {
     let deadline = TimeoutInstant::now() + timeout;
     let fetch = |server, port| fetch_certificate(servers, server, port, deadline);
     let (apiserver, etcd, peers, talos) = tokio::join!(
@@ -91,11 +91,11 @@ mod tests {
             talos_port: Some(1),
             route: None,
         };
-        let outcome = probe_serving_certificates(&servers, ProbeKind::Certificates, Duration::from_secs(5)).await;
+        let outcome = probe_serving_certificates(&servers, Duration::from_secs(5)).await;
         let ProbeOutcome::Healthy(ProbeData::Certificates(certificates)) = outcome else { panic!("{outcome:?}") };
         assert_eq!(certificates.iter().map(|certificate| certificate.server).collect::<Vec<_>>(), [TlsServer::Etcd]);
         let closed_ports = NodeTlsEndpoints { etcd_port: Some(1), ..servers };
-        let outcome = probe_serving_certificates(&closed_ports, ProbeKind::Certificates, Duration::from_secs(5)).await;
+        let outcome = probe_serving_certificates(&closed_ports, Duration::from_secs(5)).await;
         assert!(matches!(outcome, ProbeOutcome::Unhealthy(_)), "{outcome:?}");
     }
 }

@@ -8,18 +8,13 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use defib_engine::observation::{ProbeKind, ProbeOutcome, UnknownStateCause};
+use defib_engine::observation::{ProbeOutcome, UnknownStateCause};
 use defib_system::timeout_clock::TimeoutInstant;
 use defib_transport::server_route::{KubeconfigRoute, dial_address};
 
 /// Returns `Unknown` for an open port, which says nothing about the health of the server behind it.
 /// `route` holds the server and proxy of the kubeconfig, if defib uses one.
-pub async fn probe_tcp_port(
-    address: &SocketAddr,
-    route: Option<&KubeconfigRoute>,
-    _: ProbeKind,
-    timeout: Duration,
-) -> ProbeOutcome {
+pub async fn probe_tcp_port(address: &SocketAddr, route: Option<&KubeconfigRoute>, timeout: Duration) -> ProbeOutcome {
     match dial_address(*address, route, TimeoutInstant::now() + timeout).await {
         Ok(_) => ProbeOutcome::Unknown(UnknownStateCause::NoCredential),
         Err(error) => error.into(),
@@ -36,7 +31,7 @@ mod tests {
     async fn open_port_is_unknown_and_closed_port_is_refused() {
         let listener = tokio::net::TcpListener::bind(defib_harness::reserve_unused_address()).await.unwrap();
         let address = listener.local_addr().unwrap();
-        let poll = || probe_tcp_port(&address, None, ProbeKind::Apiserver, Duration::from_secs(1));
+        let poll = || probe_tcp_port(&address, None, Duration::from_secs(1));
         assert_eq!(poll().await, ProbeOutcome::Unknown(UnknownStateCause::NoCredential));
         drop(listener);
         assert_eq!(poll().await, ProbeOutcome::Unhealthy(ProbeFailure::ConnectionRefused));

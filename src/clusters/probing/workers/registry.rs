@@ -43,6 +43,7 @@ pub(super) struct WorkerEntry {
     lease_age: Option<Duration>,
     /// Its lease has stopped, and not because of the control plane.
     lease_stopped: bool,
+    /// Its `Ready` condition in the node list. `None` if it is not listed.
     ready: Option<bool>,
     /// `None` while the node is joining.
     liveness: Option<Liveness>,
@@ -50,8 +51,9 @@ pub(super) struct WorkerEntry {
     /// The last result from its Talos API, and when that was read.
     pub(super) last_talos_result: Option<(Instant, WorkerTalosReport)>,
     pub(super) vm: Option<WorkerVm>,
-    /// When its Talos API may be queried again, and the number of consecutive unanswered queries.
-    pub(super) talos_query_backoff: Option<(Instant, u32)>,
+    pub(super) next_talos_query_at: Option<Instant>,
+    /// The number of consecutive Talos queries without a response.
+    pub(super) unanswered_query_count: u32,
     /// When the hypervisor was last queried about it in detail.
     pub(super) vm_queried_at: Option<Instant>,
 }
@@ -81,8 +83,12 @@ impl WorkerEntry {
                 .is_some_and(|at| now.duration_since(*at) < WorkerPool::STABILIZATION_PERIOD)
     }
 
+    fn node_details(&self) -> Option<&KubernetesNodeDetails> {
+        self.node_object.as_ref().map(|(_, details)| details)
+    }
+
     pub(super) fn address(&self) -> Option<IpAddr> {
-        self.node_object.as_ref()?.1.internal_ip
+        self.node_details()?.internal_ip
     }
 
     fn to_worker_node(&self, name: &str, now: Instant) -> WorkerNode {
@@ -96,7 +102,7 @@ impl WorkerEntry {
         WorkerNode {
             name: name.to_owned(),
             address: self.address().map(|address| address.to_string()),
-            kubelet_version: self.node_object.as_ref().and_then(|(_, node)| node.kubelet_version.clone()),
+            kubelet_version: self.node_details().and_then(|node| node.kubelet_version.clone()),
             is_lost: self.is_lost(),
             readiness_change_count: self.readiness_change_times.len() as u64,
             last_readiness_change_age: self
@@ -177,7 +183,7 @@ impl WorkerRegistry {
         self.nodes.retain(|_, entry| entry.lease_age.is_some() || entry.ready.is_some());
         for entry in self.nodes.values_mut() {
             let not_ready = entry.is_not_ready();
-            let cordoned = entry.node_object.as_ref().is_some_and(|(_, node)| node.is_cordoned);
+            let cordoned = entry.node_details().is_some_and(|node| node.is_cordoned);
             let is_lost = not_ready && !cordoned;
             match entry.liveness {
                 None if not_ready => {}
@@ -218,7 +224,7 @@ impl WorkerRegistry {
                 configured_name == *name || entry.address() == Some(*address)
             };
             !self.configured_control_planes.iter().any(is_same_node)
-                && !entry.node_object.as_ref().is_some_and(|(_, node)| node.is_control_plane)
+                && !entry.node_details().is_some_and(|node| node.is_control_plane)
         })
     }
 
@@ -231,8 +237,8 @@ impl WorkerRegistry {
         workers
     }
 
-    /// Returns the names of the workers that may be queried, worst first.
-    pub(super) fn lost_or_recently_flapped_workers(&self, now: Instant) -> Vec<String> {
+    /// Returns the names of the workers that are lost or recently changed state, worst first.
+    pub(super) fn unstable_workers(&self, now: Instant) -> Vec<String> {
         self.lost_or_flapping()
             .into_iter()
             .filter(|(_, entry)| entry.is_unstable(now))
@@ -257,7 +263,7 @@ impl WorkerRegistry {
     pub(super) fn to_worker_pool(&self, now: Instant) -> WorkerPool {
         let healthy = self.workers().filter(|(_, entry)| !entry.is_unstable(now));
         let versions: BTreeSet<_> =
-            healthy.filter_map(|(_, entry)| entry.node_object.as_ref()?.1.kubelet_version.as_ref()).collect();
+            healthy.filter_map(|(_, entry)| entry.node_details()?.kubelet_version.as_ref()).collect();
         WorkerPool {
             total_count: if self.has_leases || self.has_node_list { Some(self.workers().count() as u64) } else { None },
             lost_count: self.workers().filter(|(_, entry)| entry.is_lost()).count() as u64,

@@ -54,6 +54,7 @@ pub(super) async fn query_worker_machine(
     let remaining = || deadline.saturating_duration_since(timeout_clock::TimeoutInstant::now());
     let (memory_total_bytes, memory_available_bytes) = talos.total_and_available_memory(remaining()).await.ok()?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    // Until the boot time is known, the uptime is the time since 1970, so that it does not look like a recent reboot.
     let mut report =
         WorkerTalosReport { memory_total_bytes, memory_available_bytes, uptime: now, ..WorkerTalosReport::default() };
     let optional_calls = async {

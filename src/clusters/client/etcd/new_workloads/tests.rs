@@ -10,7 +10,7 @@ use defib_transport::tls::PemCredentialLoader;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
-use hyper_util::rt::TokioIo;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
 
 use super::*;
@@ -101,15 +101,6 @@ impl FakeEtcdStore {
     }
 }
 
-#[derive(Clone)]
-struct SpawnExecutor;
-
-impl<F: Future<Output: Send + 'static> + Send + 'static> hyper::rt::Executor<F> for SpawnExecutor {
-    fn execute(&self, future: F) {
-        tokio::spawn(future);
-    }
-}
-
 struct WorkloadsFixture {
     tracker: WorkloadTracker,
     store: Arc<std::sync::Mutex<FakeEtcdStore>>,
@@ -132,6 +123,7 @@ impl WorkloadsFixture {
                 let store = Arc::clone(&store);
                 async move {
                     let bytes = request.into_body().collect().await.unwrap().to_bytes();
+                    // A gRPC message follows a five-byte prefix. Status 0 is OK, and 8 is RESOURCE_EXHAUSTED.
                     let response = store.lock().unwrap().range(&RangeRequestProto::decode(&bytes[5..]).unwrap());
                     let status = HeaderValue::from_static(if response.is_some() { "0" } else { "8" });
                     let trailers = HeaderMap::from_iter([(HeaderName::from_static("grpc-status"), status)]);
@@ -143,7 +135,8 @@ impl WorkloadsFixture {
                 }
             });
             tokio::spawn(
-                hyper::server::conn::http2::Builder::new(SpawnExecutor).serve_connection(TokioIo::new(stream), service),
+                hyper::server::conn::http2::Builder::new(TokioExecutor::new())
+                    .serve_connection(TokioIo::new(stream), service),
             );
             async {}
         })
@@ -186,7 +179,7 @@ fn summary(names: &str, omitted_name_count: u64, created_within_minutes: u64) ->
 }
 
 #[tokio::test]
-async fn reports_only_created_keys_and_only_counts_idle_cluster() {
+async fn reports_new_keys_and_lists_none_while_counts_are_unchanged() {
     let fixture = WorkloadsFixture::with_dead_members(0).await;
     (0..250).for_each(|number| fixture.store().put(&format!("deployments/a/old-{number}")));
     assert_eq!(fixture.poll_at_minute(0).await.unwrap(), PollSummary::default());
@@ -248,7 +241,7 @@ async fn resets_baseline_after_failover_restore_or_too_many_keys() {
 }
 
 #[tokio::test]
-async fn another_prefix_is_unreadable_and_an_empty_etcd_only_until_its_first_namespace() {
+async fn reads_fail_until_a_namespace_exists_under_the_registry_prefix() {
     let fixture = WorkloadsFixture::with_dead_members(0).await;
     let member = &fixture.tracker.etcd_clients[0];
     fixture.store().keys = BTreeMap::from([(b"/other/namespaces/default".to_vec(), 1)]);

@@ -22,7 +22,8 @@ use tokio::time::Instant;
 use super::response::{ProxmoxResponse, send_request};
 use super::wire::{ProxmoxTask, ProxmoxTaskId, ProxmoxTaskList, ProxmoxVmConfig};
 use super::{
-    BestErrorAcrossEndpoints, ProxmoxClient, VmRef, failover_attempt_deadline, percent_encode, tasks_api_path,
+    BestErrorAcrossEndpoints, ProxmoxClient, VmRef, failover_attempt_deadline, leave_time_for_next_request,
+    percent_encode, tasks_api_path,
 };
 
 /// How often defib checks a running task.
@@ -69,7 +70,7 @@ pub enum VmCommandError {
     OutcomeUnknown(String),
 }
 
-/// The configuration has no token for commands.
+/// The configuration has no write token, whose key is `act`.
 #[derive(Debug, thiserror::Error)]
 #[error("no Proxmox token for actions is configured (`act`)")]
 struct MissingWriteTokenError;
@@ -184,7 +185,7 @@ impl ProxmoxClient {
                 return Err(VmCommandError::NotSent(ProbeFailure::Timeout(TimeoutStage::Handshake).into()));
             }
             // Reserve the remaining time for finding out what happened if no response arrives.
-            match send_request(stream, request, failover_attempt_deadline(deadline, 2)).await {
+            match send_request(stream, request, leave_time_for_next_request(deadline)).await {
                 Ok(response) if response.was_not_forwarded_to_host() => {
                     failover_error.record_failure(response.to_probe_error())
                 }

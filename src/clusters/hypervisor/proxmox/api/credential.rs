@@ -68,7 +68,10 @@ pub fn authorization_header(token: &ProxmoxTokenConfig) -> Result<HeaderValue, P
 /// [`TlsCredentialError`]: the CA cannot be read.
 pub fn tls_config_for_trust(trust: &ProxmoxCertificateTrust) -> Result<Arc<ClientConfig>, TlsCredentialError> {
     let verifier = match trust {
-        ProxmoxCertificateTrust::CaFile(file) => load_ca_verifier(&PemSource::File(file.clone()))?.0,
+        ProxmoxCertificateTrust::CaFile(file) => {
+            let (verifier, _ca_expiry) = load_ca_verifier(&PemSource::File(file.clone()))?;
+            verifier
+        }
         ProxmoxCertificateTrust::Fingerprints(pinned) => {
             let pinned = pinned.clone();
             custom_verifier::verifier_from_fn(move |leaf, _, _, _| {

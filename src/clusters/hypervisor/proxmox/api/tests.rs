@@ -274,7 +274,7 @@ pub(crate) fn ok_response(data: &str) -> String {
 }
 
 #[tokio::test]
-async fn errors_keep_their_message_and_do_not_fail_over() {
+async fn errors_keep_their_message_and_only_status_595_tries_next_endpoint() {
     let mut cases = JoinSet::new();
     for (name, expected) in ERROR_SAMPLES {
         cases.spawn(async move {
@@ -390,8 +390,11 @@ fn endpoint_at(address: SocketAddr) -> defib_config::ProxmoxEndpointConfig {
     defib_config::ProxmoxEndpointConfig { host: address.ip().to_string(), port: address.port() }
 }
 
-/// Maps a request line and form to a response. `None` closes the connection; an empty string leaves it open.
+/// Maps a request line and form to a response. `None` closes the connection; see also [`HANG`].
 type ProxmoxStubHandler = dyn Fn(&str) -> Option<String> + Send + Sync;
+
+/// Instead of a response: the stub sends nothing and leaves the connection open.
+const HANG: &str = "HANG";
 
 async fn serve(
     listener: TcpListener,
@@ -408,7 +411,7 @@ async fn serve(
             let Some(request) = read_request(&mut stream).await else { return };
             requests.lock().unwrap().push(request.clone());
             if let Some(response) = handler(&request) {
-                if response.is_empty() {
+                if response == HANG {
                     return std::future::pending().await;
                 }
                 if response.starts_with("HTTP/1.1 401") {
@@ -455,8 +458,8 @@ async fn misbehaving_server_is_bounded_in_time_and_bytes() {
     );
     let (large, _) = failure(|| Some(ok_response(&format!("[\"{}\"]", "x".repeat(16 * 1024 * 1024))))).await;
     assert_eq!(large, ProbeError::ServerFailed(ProbeFailure::ResponseTooLarge));
-    let (empty, _) = failure(|| Some(ok_response(&format!("[{}{{}}]", "{},".repeat(100_000))))).await;
-    assert!(empty.to_string().contains("more than 32768 rows"), "{empty}");
+    let (too_many_rows, _) = failure(|| Some(ok_response(&format!("[{}{{}}]", "{},".repeat(100_000))))).await;
+    assert!(too_many_rows.to_string().contains("more than 32768 rows"), "{too_many_rows}");
     for garbage in
         [|| Some("SSH-2.0-OpenSSH_9.2\r\n\r\n".to_owned()), || Some(ok_response("7")), || Some(ok_response("[{]"))]
     {
@@ -464,7 +467,7 @@ async fn misbehaving_server_is_bounded_in_time_and_bytes() {
         assert!(matches!(error, ProbeError::ServerFailed(ProbeFailure::MalformedResponse(_))), "{error:?}");
     }
 
-    let hangs = ProxmoxStub::new(|_| Some(String::new())).await;
+    let hangs = ProxmoxStub::new(|_| Some(HANG.to_owned())).await;
     let error = hangs.client().version(TimeoutInstant::now() + SHORT_TIMEOUT).await.unwrap_err();
     assert_eq!(error, ProbeError::ServerFailed(ProbeFailure::Timeout(TimeoutStage::Response)));
     // Accepts connections but never responds.
@@ -479,7 +482,7 @@ async fn misbehaving_server_is_bounded_in_time_and_bytes() {
 }
 
 #[tokio::test]
-async fn ten_thousand_guests_fit() {
+async fn ten_thousand_guests_are_within_the_size_limits() {
     let row = load_sample_response("9/cluster_resources_vm.json")["data"][0].to_string();
     let rows = ok_response(&format!("[{}{row}]", format!("{row},").repeat(9_999)));
     let stub = ProxmoxStub::new(move |_| Some(rows.clone())).await;
@@ -528,15 +531,15 @@ async fn sends_token_only_to_trusted_certificate() {
 async fn fails_over_and_then_prefers_working_endpoint() {
     let closed = defib_harness::reserve_unused_address();
     let host_down = error_response("9/error_595_host_down.json");
-    let cut_off = ProxmoxStub::new(move |_| Some(host_down.clone())).await;
+    let partitioned = ProxmoxStub::new(move |_| Some(host_down.clone())).await;
     let good = ProxmoxStub::new(|_| Some(ok_response(r#"{"release":"9.2"}"#))).await;
-    let mut config = cut_off.config_with_peer(&good);
+    let mut config = partitioned.config_with_peer(&good);
     config.endpoints.insert(0, endpoint_at(closed));
     let client = ProxmoxClient::new(&config);
     assert_eq!(client.version(deadline()).await.unwrap().release, "9.2");
-    assert_eq!((cut_off.received_requests().len(), good.received_requests().len()), (1, 1));
+    assert_eq!((partitioned.received_requests().len(), good.received_requests().len()), (1, 1));
     client.version(deadline()).await.unwrap();
-    assert_eq!((cut_off.received_requests().len(), good.received_requests().len()), (1, 2));
+    assert_eq!((partitioned.received_requests().len(), good.received_requests().len()), (1, 2));
     config.endpoints.pop();
     let error = ProxmoxClient::new(&config).host_status("pve2", deadline()).await.unwrap_err();
     assert!(error.to_string().contains("595 \"No route to host\""), "another host's report takes precedence: {error}");
@@ -584,10 +587,10 @@ async fn tries_recently_unresponsive_endpoint_last() {
     config.endpoints.push(endpoint_at(closed));
     let client = ProxmoxClient::new(&config);
     client.cluster_status(deadline()).await.unwrap();
-    let first = || client.endpoints_by_preference(Some("pve1"))[0].0;
-    assert_eq!(first(), 1, "an endpoint on another host is preferred");
+    let first_endpoint_index = || client.endpoints_by_preference(Some("pve1"))[0].0;
+    assert_eq!(first_endpoint_index(), 1, "an endpoint on another host is preferred");
     drop(client.host_status("pve1", deadline()).await);
-    assert_eq!(first(), 0, "the unresponsive endpoint is tried last");
+    assert_eq!(first_endpoint_index(), 0, "the unresponsive endpoint is tried last");
 }
 
 #[tokio::test]
@@ -621,11 +624,11 @@ const UPID: &str = "UPID:pve1:000046C5:0002BBA8:6B0EEAB9:qmreset:101:defib@pve!a
 const OLD_UPID: &str = "UPID:pve1:00000001:0002BBA8:6B0EEAB0:qmreset:101:defib@pve!act:";
 
 /// Starts a stub that answers each request with the first entry whose prefix matches. Closes the connection if none
-/// matches or the response is empty.
+/// matches.
 async fn scripted_stub(script: Vec<(&'static str, String)>) -> ProxmoxStub {
     ProxmoxStub::new(move |request| {
         let response = script.iter().find(|(prefix, _)| request.starts_with(prefix));
-        response.map(|(_, response)| response.clone()).filter(|response| !response.is_empty())
+        response.map(|(_, response)| response.clone())
     })
     .await
 }
@@ -717,17 +720,17 @@ async fn sets_cpu_units_with_config_digest() {
     assert_eq!(stub.received_requests(), ["PUT nodes/pve1/qemu/101/config cpuunits=1024&digest=fa0d"]);
     let stub = scripted_stub(vec![("PUT", error_response("9/error_500_digest.json"))]).await;
     assert!(matches!(send_command(&stub, command, LONG_TIMEOUT).await, Err(VmCommandError::Refused(_))));
-    // The response is lost: the configuration shows the result.
+    // The stub closes the connection instead of answering the PUT, so only the configuration shows the result.
     for (units, expected) in [(1_024, "Ok(Done)"), (100, "Err(OutcomeUnknown(")] {
         let config = ok_response(&format!(r#"{{"cpuunits":"{units}"}}"#));
-        let stub = scripted_stub(vec![("PUT", String::new()), ("GET nodes/pve1/qemu/101/config", config)]).await;
+        let stub = scripted_stub(vec![("GET nodes/pve1/qemu/101/config", config)]).await;
         let result = format!("{:?}", send_command(&stub, command, SHORT_TIMEOUT * 4).await);
         assert!(result.starts_with(expected) && count_writes(&stub) == 1, "{result}");
     }
 }
 
 #[tokio::test]
-async fn sends_nothing_after_send_before_or_without_act_token() {
+async fn command_is_not_sent_late_or_without_write_token() {
     let stub = scripted_stub(vec![("PUT", ok_response("null"))]).await;
     let command = VmCommand::SetCpuUnits { cpu_units: 1_024, config_digest: "fa0d" };
     let late = stub.client().execute_vm_command(TEST_VM, command, tokio::time::Instant::now(), LONG_TIMEOUT).await;

@@ -1,4 +1,7 @@
 //! All guests and hosts of a Proxmox cluster, as the hosts last reported them to each other.
+//!
+//! The `Raw…` types have Proxmox's own field names. A `Lenient…` value holds `None` if it is missing or unusable;
+//! `nonzero()` treats 0 as missing too.
 
 use std::net::IpAddr;
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! The detailed status and the configuration of one virtual machine.
+//!
+//! The `Raw…` types have Proxmox's own field names. A `Lenient…` value holds `None` if it is missing or unusable;
+//! `nonzero()` treats 0 as missing too.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -129,8 +132,6 @@ pub struct ProxmoxVmConfig {
     pub starts_on_host_boot: Option<bool>,
     /// The configuration lock, such as `backup`.
     pub config_lock: Option<String>,
-    /// Whether the VM is a template, which never runs.
-    pub template: bool,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -143,7 +144,6 @@ struct RawVmConfig {
     balloon: LenientU64,
     onboot: LenientBool,
     lock: LenientString,
-    template: LenientBool,
     /// `net0` and others, among many other keys.
     #[serde(flatten)]
     rest: BTreeMap<String, LenientString>,
@@ -163,7 +163,6 @@ impl From<RawVmConfig> for ProxmoxVmConfig {
             cpu_limit: raw.cpulimit.nonzero(),
             starts_on_host_boot: raw.onboot.0,
             config_lock: raw.lock.0,
-            template: raw.template.0 == Some(true),
         }
     }
 }
