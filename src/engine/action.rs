@@ -258,8 +258,8 @@ pub enum VmOperation {
     RaiseCpuWeight,
 }
 
-/// The CPU weight (`cpuunits`) given to a control-plane VM, and the most that defib ever sets. The value comes from
-/// the "incident A" example in `docs/incidents`.
+/// The CPU weight (`cpuunits`) given to a control-plane VM, and the most that defib ever sets. About ten times
+/// the default of 100. It comes from the outage "incident A" in `docs/incidents`.
 pub const CONTROL_PLANE_CPU_WEIGHT: u64 = 1_024;
 
 impl VmOperation {
@@ -311,7 +311,7 @@ impl RestartableService {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestartableContainer {
     KubeApiserver,
-    /// Holds the VIP when Talos does not manage it.
+    /// Holds the control plane's virtual IP (VIP) when Talos does not manage it.
     KubeVip,
 }
 
@@ -356,7 +356,7 @@ impl ActionRiskLevel {
         ActionRiskLevel::ErasesMachine,
     ];
 
-    /// Returns the public name.
+    /// Returns the name used in the journal and in JSON output.
     pub fn name(self) -> &'static str {
         match self {
             ActionRiskLevel::ReadOnly => "harmless",
@@ -493,7 +493,8 @@ impl Action {
     }
 }
 
-/// Splits a journaled action, such as `reboot-node default on cp1`, into a verb, its past tense and its object.
+/// Turns a journaled action into words for a sentence: `reboot-node default on cp1` gives the verb `reboot`, its past
+/// tense `rebooted` and the object `cp1`.
 pub fn action_words(action: &str) -> (&'static str, &'static str, String) {
     match action.split(' ').collect::<Vec<_>>().as_slice() {
         ["collect-evidence", "on", node] => ("collect", "collected", format!("logs from {node}")),

@@ -37,7 +37,7 @@ impl Severity {
         }
     }
 
-    /// Whether something is already lost, not only at risk: an outage or a degraded node.
+    /// Whether something is already lost, not only at risk.
     pub fn is_failure(self) -> bool {
         matches!(self, Severity::Outage | Severity::Degraded(_))
     }
@@ -59,13 +59,11 @@ pub enum StackLayer {
     Defib,
     /// The machine's hypervisor host. Evaluated only if a hypervisor is configured.
     Host,
-    /// The machine of the node.
+    /// The node's operating system, kubelet and container runtime.
     Machine,
-    /// etcd.
     Etcd,
-    /// The API servers.
     Apiserver,
-    /// The VIP.
+    /// The control plane endpoint: a virtual IP or a load balancer.
     Vip,
 }
 
@@ -87,7 +85,7 @@ impl StackLayer {
         }
     }
 
-    /// The public name.
+    /// The name in JSON output, where defib itself is `observer`.
     pub fn name(self) -> &'static str {
         match self {
             StackLayer::Defib => "observer",
@@ -135,12 +133,10 @@ impl fmt::Display for FindingSubject {
     }
 }
 
-/// A finding by name and subject.
+/// Identifies a finding, such as `apiserver-down` on `cp1`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FindingKey {
-    /// The rule's name.
     pub rule_name: &'static str,
-    /// What the finding is about.
     pub subject: FindingSubject,
 }
 
@@ -158,7 +154,6 @@ impl fmt::Display for FindingKey {
 pub enum RuleVerdict {
     /// The condition is present.
     Raised(Evidence),
-    /// The condition is absent.
     ConditionAbsent,
     /// The condition is unknown, and why.
     Unknown(UnknownVerdictReason),
@@ -184,7 +179,7 @@ pub struct CausalLinkModifiers {
     pub is_too_minor_for_cause: bool,
     /// The onset is estimated from a sampled average, so the condition may have begun this much earlier.
     pub onset_uncertainty: Duration,
-    /// The finding names its own reason, so no warning explains it.
+    /// The evidence already states the cause, so an earlier warning is not taken to be the cause.
     pub evidence_names_cause: bool,
     /// The finding is a fault of the etcd leader, which handles every write, so it affects etcd's clients on all nodes.
     pub is_etcd_leader_fault: bool,

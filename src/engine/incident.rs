@@ -1,16 +1,17 @@
 //! Incidents: one for each cause, however often the cause returns and however many nodes it affects.
 //!
-//! Findings are known immediately, and every decision uses only them. An incident groups them for operators:
+//! A *finding* is a detected problem. A *warning* is a finding that is neither an outage nor a degradation. Repair
+//! decisions use only findings. An incident groups them for operators:
 //!
 //! - **Findings belong together** when one explains the other. The *root* is the finding that no other finding
-//!   explains. Of several, the one that explains most outages comes first, then the lowest component, then the
+//!   explains. Of several, the one that explains most outages comes first, then the lowest in the stack, then the
 //!   earliest. If an incident has split into groups, the group that reaches the highest layer has the root, because
 //!   users notice that group.
 //! - **An incident remembers its findings** for ten minutes. A recurring finding is part of the same incident. If that
 //!   incident was closed, it reopens under its old ID. The same applies to the same root on another node. A recurring
 //!   cause stays the root in between.
 //! - **A warning stays the root while its effect lasts**, for ten minutes after its own end. An OOM kill frees memory,
-//!   and an I/O burst ends by itself: neither was repaired. A failure that has ended yields to the remaining findings.
+//!   and an I/O burst ends by itself: neither was repaired. Any other root is replaced as soon as it has ended.
 //! - **An incident stays open between OOM kills**, while the last kill is still reported.
 //! - **A change is written to the journal when it has lasted for five seconds.** By then defib has seen the findings
 //!   that follow from one cause, and knows whether its own network is down. The end of an incident, and an incident
@@ -35,7 +36,7 @@ use std::time::Duration;
 pub use self::graph::FindingGraph;
 pub(crate) use self::graph::{CausalGraphNode, ClusterTopology};
 use self::messages::{RESOLUTION_UNKNOWN_MESSAGE, describe_changes, incident_record};
-use self::root_cause::{find_root, root_rank};
+use self::root_cause::{RootRank, find_root, root_rank};
 use crate::diagnosis::{self, Component, causal_map};
 use crate::finding::{FindingKey, Severity, StackLayer};
 use crate::interface::record::{IncidentState, JournalRecord};
@@ -80,14 +81,21 @@ pub struct IncidentTracker {
     grouped_at: MonotonicTime,
     /// Incidents that an earlier process left open and that this process has not seen yet.
     inherited_incidents: Vec<OpenIncident>,
-    /// The IDs of inherited incidents that the journal already records as unverifiable.
-    journaled_unverifiable_ids: BTreeSet<String>,
+    /// The IDs of inherited incidents that the journal already records as [`IncidentState::ResolutionUnknown`].
+    journaled_as_unknown: BTreeSet<String>,
     /// The number of the newest incident.
     last_number: u64,
     /// Records of incidents that became part of another one, still to be written.
     pending_merge_records: Vec<JournalRecord>,
-    /// The input of the last grouping: the open findings, and the run that may be to blame, with its time.
-    last_input: Option<(FindingGraph, Option<(String, MonotonicTime)>)>,
+    last_input: Option<GroupingInput>,
+}
+
+/// The arguments of [`IncidentTracker::group_findings`], kept to skip a grouping that would change nothing.
+#[derive(Clone, Debug)]
+struct GroupingInput {
+    graph: FindingGraph,
+    /// The run ID and `suspect_since` of the step that may have caused new findings.
+    suspect_step: Option<(String, MonotonicTime)>,
 }
 
 /// An incident and its history.
@@ -132,7 +140,8 @@ impl IncidentTracker {
         IncidentTracker { inherited_incidents, last_number, ..IncidentTracker::default() }
     }
 
-    /// Continues the numbers of a renamed cluster. If it has no incidents of its own, it takes the open ones, too.
+    /// Continues the numbering from the cluster's previous name. Without incidents of its own, the tracker also takes
+    /// over the open ones.
     pub fn inherit_from_renamed_cluster(&mut self, last_number: u64, inherited: Vec<OpenIncident>) {
         self.last_number = self.last_number.max(last_number);
         if self.tracked.is_empty() {
@@ -199,8 +208,8 @@ impl IncidentTracker {
         now: MonotonicTime,
     ) {
         let suspect = step.map(|step| (step.run_id, step.suspect_since));
-        let is_unchanged = |(last_graph, last_step): &(FindingGraph, Option<(String, MonotonicTime)>)| {
-            last_graph == graph && last_step.as_ref().map(|(run, since)| (run.as_str(), *since)) == suspect
+        let is_unchanged = |last: &GroupingInput| {
+            last.graph == *graph && last.suspect_step.as_ref().map(|(run, since)| (run.as_str(), *since)) == suspect
         };
         // Most polls change nothing. But a closed root may expire after a while, which requires regrouping.
         if self.last_input.as_ref().is_some_and(is_unchanged)
@@ -208,7 +217,8 @@ impl IncidentTracker {
         {
             return self.refresh_timestamps(now);
         }
-        self.last_input = Some((graph.clone(), suspect.map(|(run, since)| (run.to_owned(), since))));
+        let suspect_step = suspect.map(|(run, since)| (run.to_owned(), since));
+        self.last_input = Some(GroupingInput { graph: graph.clone(), suspect_step });
         self.resume_inherited(graph, now);
         let last_grouped_at = self.prune_expired(now);
         let findings = self.tracked.iter_mut().flat_map(|tracked| std::mem::take(&mut tracked.current.open_findings));
@@ -396,7 +406,7 @@ impl IncidentTracker {
                     text: "resolved (not seen since defib restarted)".to_owned(),
                 });
             } else if state_of(&open.id, &open.findings) == IncidentState::ResolutionUnknown
-                && self.journaled_unverifiable_ids.insert(open.id.clone())
+                && self.journaled_as_unknown.insert(open.id.clone())
             {
                 records.push(JournalRecord::IncidentChanged {
                     incident_id: open.id.clone(),
@@ -425,7 +435,7 @@ impl TrackedIncident {
             },
             last_journaled_state: None,
             dirty_since: None,
-            // The findings are not grouped with others, so nothing waits.
+            // Findings that follow a step are never merged into earlier incidents, so there is no reason to wait.
             is_write_urgent: preceding_run_id.is_some(),
             preceding_playbook_run_id: preceding_run_id.map(str::to_owned),
             predates_defib_restart: false,
@@ -494,7 +504,7 @@ impl TrackedIncident {
         let ranked = |group: &BTreeSet<FindingKey>| {
             Some((Reverse(highest_layer(group)), root_rank(&find_root(group, graph)?, graph)))
         };
-        let Some((_, (.., root))) = subgroups.iter().filter_map(ranked).min() else { return };
+        let Some((_, RootRank { key: root, .. })) = subgroups.iter().filter_map(ranked).min() else { return };
         if root != self.current.root_cause && !self.keeps_root(&root, graph, now) {
             self.current.root_cause = root;
         }
@@ -515,10 +525,12 @@ impl TrackedIncident {
                 _ => false,
             };
         let stays = if history.join_count >= RECURRENCE_THRESHOLD {
+            // A recurring cause stays the root between its occurrences.
             current.rule_name == candidate.rule_name
                 || graph.absent_intermittent_findings.contains(candidate)
                 || causes_candidate()
         } else {
+            // A warning that has ended stays the root of a failure that began while it lasted.
             !graph.contains_key(current)
                 && is_failure(candidate)
                 && graph.onset_at(candidate) <= Some(SignedMonotonicTime::from(history.last_seen))

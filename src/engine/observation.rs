@@ -88,6 +88,8 @@ impl ProbeTarget {
     }
 }
 
+/// Formats the target's name in messages and JSON output. The released names `own` (the whole cluster) and `canary`
+/// (a network check address) never change.
 impl fmt::Display for ProbeTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -135,6 +137,14 @@ pub struct Observation {
     pub outcome: ProbeOutcome,
 }
 
+impl Observation {
+    /// Returns the node and its data, if the target is a node and responded with data.
+    pub(crate) fn node_and_data(&self) -> Option<(&NodeName, &ProbeData)> {
+        let ProbeOutcome::Healthy(data) = &self.outcome else { return None };
+        Some((self.target.node()?, data))
+    }
+}
+
 /// The three possible results of a probe.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ProbeOutcome {
@@ -147,7 +157,8 @@ pub enum ProbeOutcome {
 }
 
 impl ProbeOutcome {
-    /// Whether defib's own network worked. A request on an open connection also times out if that network has failed.
+    /// Whether defib's own network worked. A response timeout does not prove that: a request on an existing connection
+    /// also times out if defib's network has failed since.
     pub(crate) fn proves_connectivity(&self) -> bool {
         self.has_responded() && *self != ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response))
     }
@@ -404,7 +415,7 @@ pub struct EtcdStatus {
 }
 
 impl EtcdStatus {
-    /// The members that the alarm CORRUPT names; see [`Self::alarmed_members`].
+    /// The members that have etcd's CORRUPT alarm; see [`Self::alarmed_members`].
     pub fn corrupt_members(&self) -> impl Iterator<Item = Option<u64>> {
         self.alarmed_members("CORRUPT")
     }

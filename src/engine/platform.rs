@@ -1,7 +1,7 @@
 //! What differs between Kubernetes distributions: which components an action takes down, and which advice applies.
 //!
-//! Guards must ask [`Platform::disruption_caused_by`] and never infer it from the action. Restarting the kubelet leaves
-//! etcd running on Talos, but stops it on k3s.
+//! Safety checks must ask [`Platform::disruption_caused_by`] and never infer it from the action. Restarting the kubelet
+//! leaves etcd running on Talos, but stops it on k3s.
 
 pub mod systemd;
 pub mod talos;

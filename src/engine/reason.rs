@@ -2,7 +2,7 @@
 //!
 //! An [`UnknownVerdictReason`] says why a condition is unknown, and decisions match on it. A [`ReasonMessage`] is a
 //! message whose values are stored separately from its template. Both become text only in their `Display`, when they
-//! are shown or written to the journal. No decision reads that text, so rewording a message never changes behaviour.
+//! are shown or written to the journal. No decision reads that text, so rewording a message never changes behavior.
 
 use std::fmt;
 use std::time::Duration;

@@ -32,7 +32,7 @@ pub(crate) const PREFLIGHT_TTL: Duration = Duration::from_secs(20);
 /// Probes with at least this interval are repeated immediately when a step ends.
 pub(crate) const INFREQUENT_PROBE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The driver must report a step's end within its deadline plus this time. After that, the outcome is unknown.
+/// The daemon must report a step's end within its timeout plus this time. After that, the outcome is unknown.
 pub(crate) const STEP_REPORT_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// A run in progress.
@@ -55,7 +55,7 @@ pub(crate) struct ActiveRun {
 
 #[derive(Clone, Debug)]
 pub(crate) enum RunPhase {
-    /// Announced. A pause can prevent the run before `veto_deadline`.
+    /// The run was announced. Until `veto_deadline`, an operator can cancel it with `defib pause`.
     InVetoWindow { veto_deadline: MonotonicTime, starts_at: UnixMs },
     /// Waiting for fresh probes.
     Preflight { probes: Vec<(ProbeTarget, ProbeKind)> },
@@ -125,7 +125,7 @@ impl ActiveRun {
         self.playbook.name == playbook && self.target_node == *node
     }
 
-    /// Whether the run has a reservation in the ledger.
+    /// Whether the run's step already counts against the rate limits.
     pub(crate) fn has_reserved_rate_limit(&self) -> bool {
         !matches!(self.phase, RunPhase::InVetoWindow { .. } | RunPhase::Preflight { .. })
     }
@@ -157,11 +157,8 @@ pub(crate) fn require_probe_results_since<'a>(
     mut probes: impl Iterator<Item = &'a (ProbeTarget, ProbeKind)>,
     since: MonotonicTime,
 ) -> Result<(), (ProbeTarget, ProbeKind)> {
-    let outstanding = probes.find(|(target, kind)| {
+    let missing = probes.find(|(target, kind)| {
         store.latest_observation(target, *kind).is_none_or(|observation| observation.sent_at < since)
     });
-    match outstanding {
-        Some(missing) => Err(missing.clone()),
-        None => Ok(()),
-    }
+    missing.cloned().map_or(Ok(()), Err)
 }

@@ -1,12 +1,15 @@
-//! Selects the route to a working API server while the VIP is down. A route is not a step: it changes nothing in the
-//! cluster, so no permission, limit or mode applies.
+//! Selects the route to a working API server while the VIP is down. Choosing a route changes nothing in the
+//! cluster, so no permission, rate limit or operating mode applies.
 //!
-//! The route is re-evaluated at every poll. A *direct* route begins when `vip-lost` or `vip-refuses` is open while an
-//! API server is known to be ready. It ends when the VIP has worked continuously for [`VIP_FAILBACK_DELAY`]. The order
-//! of the ready API servers is stable: the first stays first while it is ready, even if another is slightly faster. One
-//! failed probe makes a server *suspect*: others are preferred, but it is dropped only when a finding confirms the
-//! fault. A dropped server rejoins only after [`REJOIN_AFTER`]. A short failure therefore moves no client that is
-//! connected to that server. A server in an unknown state neither joins nor leaves. The API fallback uses the route.
+//! The route is re-evaluated at every poll. It starts to bypass the VIP when a finding reports the VIP as down while an
+//! API server is known to be ready, and returns once the VIP has worked continuously for [`VIP_FAILBACK_DELAY`].
+//!
+//! defib's local proxy (the API fallback) forwards clients along the route, so the order of the servers is stable:
+//!
+//! - The first server stays first while it is ready, even if another is slightly faster.
+//! - One failed probe makes a server *suspect*: others are preferred, but it is dropped only when a finding confirms
+//!   the fault. A short failure therefore disconnects no client.
+//! - A dropped server rejoins only after [`REJOIN_AFTER`]. A server in an unknown state neither joins nor leaves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -79,7 +82,7 @@ impl RouteSelector {
         vip_lost: bool,
         nodes_with_open_finding: &BTreeSet<NodeName>,
     ) -> Option<String> {
-        let was_direct = self.route.bypasses_vip;
+        let was_bypassing_vip = self.route.bypasses_vip;
         let readiness: BTreeMap<&NodeName, ServerReadiness> =
             view.apiserver_nodes().map(|node| (node, server_readiness(view, node))).collect();
         self.rank_servers(&readiness, view, nodes_with_open_finding);
@@ -95,10 +98,10 @@ impl RouteSelector {
         {
             self.route.bypasses_vip = false;
         }
-        if self.route.bypasses_vip != was_direct {
+        if self.route.bypasses_vip != was_bypassing_vip {
             self.route.bypasses_vip_since = if self.route.bypasses_vip { Some(view.wall_clock_now) } else { None };
         }
-        self.describe_change(was_direct)
+        self.describe_change(was_bypassing_vip)
     }
 
     fn rank_servers(
@@ -158,9 +161,9 @@ impl RouteSelector {
         }
     }
 
-    fn describe_change(&mut self, was_direct: bool) -> Option<String> {
+    fn describe_change(&mut self, was_bypassing_vip: bool) -> Option<String> {
         let first = self.route.ready_apiserver_nodes.first();
-        match (was_direct, self.route.bypasses_vip, first) {
+        match (was_bypassing_vip, self.route.bypasses_vip, first) {
             (false, true, Some(first)) => {
                 self.last_announced_node = Some(first.clone());
                 Some(format!("defib now connects directly to {first} because the VIP is unavailable"))

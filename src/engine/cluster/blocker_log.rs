@@ -11,7 +11,8 @@ use crate::observation::NodeName;
 use crate::safety::blocker::{Blocker, UnblockCondition};
 use crate::time::MonotonicTime;
 
-/// While the journal is unresponsive, the resulting blockers are rewritten this often, to detect its recovery.
+/// An unresponsive journal blocks every playbook, and only a successful write shows that it has recovered. So the
+/// blockers that it causes are recorded again at this interval.
 const JOURNAL_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The names of the playbook, the node and the safety check.

@@ -3,9 +3,9 @@
 //!
 //! Before a step, defib records how many etcd voters are serving and whether the API works. Neither may get worse until
 //! five minutes after the run ends. What the step takes down by design is exempt only while the run is in progress.
-//! Only a known loss counts: a target in an unknown state, or a defib that is cut off from the network, proves no harm.
-//! Neither does the loss of a machine that someone else took down on purpose afterwards. If something broke by
-//! coincidence, an operator acknowledges it and defib continues.
+//! Only a known loss counts: a target in an unknown state, or a defib that is cut off from the network, is no
+//! regression. Neither is the loss of a machine that someone else took down on purpose afterwards. If something broke
+//! by coincidence, an operator acknowledges it and defib continues.
 //!
 //! A *run* is one execution of a repair playbook, and a *step* is one of its actions.
 
@@ -16,14 +16,14 @@ use crate::action::{Action, ActionRiskLevel};
 use crate::diagnosis::defib_self::network_isolated::count_recent_probe_responses;
 use crate::observation::{BootStage, NodeName, ProbeData, ProbeKind, ProbeTarget, VirtualMachine, VmStopInitiator};
 use crate::safety::post_repair_regression::{PostRepairRegression, RegressionKind};
-use crate::state::view::ClusterView;
+use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::MonotonicTime;
 
 /// How long after a run ends a loss is still attributed to it.
 const REGRESSION_WATCH_PERIOD: Duration = Duration::from_secs(5 * 60);
 
-/// A loss must last this long: an election takes up to 1.3 s, and reads time out after 2.5 s and repeat every 2 s.
-/// defib must be connected at the start and at the end of this time.
+/// A loss must last this long, so that an etcd election does not count: one takes up to 1.3 s, and defib's reads time
+/// out after 2.5 s and repeat every 2 s. defib must be connected at the start and at the end of this time.
 const MIN_LOSS_DURATION: Duration = Duration::from_secs(10);
 
 /// The runs that are monitored for a regression, and the regression found.
@@ -60,6 +60,7 @@ enum LossState {
     Absent,
     /// No probe that was sent since this time got a response, so defib's own network may have failed.
     SuspectedSince(MonotonicTime),
+    /// Some other target has responded since, so the loss is real.
     ConfirmedSince(MonotonicTime),
 }
 
@@ -198,6 +199,7 @@ impl CircuitBreaker {
 
 impl RegressionWatch {
     fn current_loss(&self, view: &ClusterView<'_>, exempt: ExemptVoters) -> Option<RegressionKind> {
+        // If others shut down so many voters that no quorum is left, every loss follows from that.
         if !self.shut_down_by_others.is_empty()
             && self.etcd_serving_before_step.len() - self.shut_down_by_others.len() < view.quorum_size()
         {
@@ -213,12 +215,12 @@ impl RegressionWatch {
             ExemptVoters::TargetNode => *node == self.regression_template.node,
             ExemptVoters::AllNodes => true,
         };
-        let fails =
+        let fails_reads =
             |node: &&NodeName| view.lookup_node_probe(node, ProbeKind::EtcdReadLinearizable).failure().is_some();
         let failed = view
             .nodes()
             .iter()
-            .filter(fails)
+            .filter(fails_reads)
             .filter(|node| !is_exempt(node) && !self.shut_down_by_others.contains(*node))
             .count();
         let serving_now = view.nodes().len() - failed;
@@ -229,7 +231,7 @@ impl RegressionWatch {
     }
 }
 
-/// Whether the boot stage or the hypervisor shows that the machine was shut down on request.
+/// Whether the node itself or its hypervisor shows that the machine was shut down on request.
 pub(super) fn is_shut_down_on_request(view: &ClusterView<'_>, node: &NodeName) -> bool {
     let stopped = |vm: &VirtualMachine| vm.state.is_off() && matches!(vm.stopped_by, Some(VmStopInitiator::User(_)));
     view.last_known_boot_stage(node).is_some_and(BootStage::is_going_down)
@@ -247,7 +249,7 @@ fn is_api_up(view: &ClusterView<'_>) -> Option<bool> {
     let lookups = nodes.chain([view.lookup_probe(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip)]);
     let mut all_known = true;
     let mut any_probed = false;
-    for lookup in lookups.filter(|lookup| !matches!(lookup, crate::state::view::ProbeLookup::NotConfigured)) {
+    for lookup in lookups.filter(|lookup| !matches!(lookup, ProbeLookup::NotConfigured)) {
         any_probed = true;
         if lookup.probe_data().is_some_and(ready) {
             return Some(true);

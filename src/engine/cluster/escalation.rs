@@ -1,9 +1,9 @@
 //! Escalations: which playbook failed on which node, and which one follows.
 //!
 //! A playbook can name the next level of its escalation (`on-failure`). When its verification fails, the next level may
-//! run, subject to every safety check and rate limit. The failed playbook yields to the next level if that level is
-//! allowed. Once the last level has failed, no level runs on that node until an operator acknowledges it (`defib ack`).
-//! A read-only playbook runs once per node.
+//! run, subject to every safety check and rate limit. The failed playbook does not run again if the configuration
+//! allows the next level. Once the last level has failed, no level runs on that node until an operator acknowledges it
+//! (`defib ack`). A read-only playbook runs once per node.
 //!
 //! This state ends when the finding closes or is acknowledged. It survives a restart of defib because the journal
 //! records how each run ended. A playbook without an escalation runs again as often as its limits allow.
@@ -100,8 +100,8 @@ impl EscalationTracker {
         count(self) < before
     }
 
-    /// Returns this playbook's position in its escalation on this node. `is_allowed` tells whether a playbook is
-    /// allowed.
+    /// Returns this playbook's position in its escalation on this node. `is_allowed` tells whether the configuration
+    /// lets a playbook run.
     pub(crate) fn playbook_position(
         &self,
         playbooks: &[Arc<Playbook>],

@@ -1,7 +1,7 @@
 //! Detects repairs that do not last: if a finding recurs within minutes, the run did not fix it.
 //!
 //! For example, a kubelet restart starts the API server again, but with a slow disk or too little memory it is killed
-//! again before it is useful. Another restart would do the same. `action_ledger` applies the consequences.
+//! again before it is useful. Another restart would do the same, so the rate limits then delay the playbook.
 //!
 //! A *run* is one execution of a playbook.
 

@@ -14,7 +14,7 @@ const JOURNAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct JournalOutbox {
-    /// Records from events, for the next batch.
+    /// Records that were created between two batches.
     pub(super) pending_records: Vec<JournalRecord>,
     pub(super) pending_step_outcomes: Vec<(PlaybookStepId, StepOutcome)>,
     /// The ID of the last batch sent.

@@ -1,12 +1,12 @@
 //! Decides whether an observation is significant enough to trigger an immediate *poll* (a re-evaluation of the
 //! cluster by the engine).
 //!
-//! While no outage is pending and nothing is in progress, only a significant observation does. Otherwise the cluster is
-//! polled when a timer expires, or after a second. A lasting outage therefore costs little more than a healthy cluster.
+//! Every observation triggers a poll while a fault awaits confirmation or a repair is in progress. At other times only
+//! a significant one does, and the others wait for up to a second. A lasting outage therefore costs little more than a
+//! healthy cluster.
 //!
 //! Values that change constantly (raft index, latency, bytes, load) are not significant by themselves: the rules that
-//! read them wait for seconds anyway. `diagnosis` interprets observations, and `cluster` decides when all of them
-//! count.
+//! read them wait for seconds anyway.
 
 use crate::observation::{KernelLog, KubeletLog, Observation, ProbeData, ProbeOutcome};
 
@@ -30,6 +30,7 @@ fn probe_data_differs_significantly(previous: &ProbeData, current: &ProbeData) -
         | (ProbeData::EtcdMetrics(_), ProbeData::EtcdMetrics(_))
         | (ProbeData::MachineMetrics(_), ProbeData::MachineMetrics(_))
         | (ProbeData::ControlPlaneObjects(_), ProbeData::ControlPlaneObjects(_))
+        | (ProbeData::Logs(_), ProbeData::Logs(_))
         | (ProbeData::HypervisorHost(_), ProbeData::HypervisorHost(_)) => false,
         (ProbeData::EtcdStatus(old), ProbeData::EtcdStatus(new)) => {
             (old.cluster_id, old.member_id, old.leader_id, old.raft_term, old.is_learner)
@@ -63,7 +64,6 @@ fn probe_data_differs_significantly(previous: &ProbeData, current: &ProbeData) -
         (ProbeData::Workers(old), ProbeData::Workers(new)) => {
             (old.total_count, old.lost_count) != (new.total_count, new.lost_count)
         }
-        (ProbeData::Logs(_), ProbeData::Logs(_)) => false,
         (ProbeData::HypervisorVm(old), ProbeData::HypervisorVm(new)) => {
             (&old.host, &old.state, &old.config_lock, &old.running_task, &old.ha_state, old.cpu_units)
                 != (&new.host, &new.state, &new.config_lock, &new.running_task, &new.ha_state, new.cpu_units)

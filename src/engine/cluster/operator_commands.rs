@@ -168,7 +168,8 @@ fn unsaved_reply(reply: &CommandReply, reason: &str) -> CommandReply {
 }
 
 impl ClusterEngine {
-    /// Replaces the pause, ledger, breaker and escalations with inherited ones. No run may be in progress.
+    /// Takes over the pause, ledger, breaker and escalations that were saved under this cluster's previous name. No run
+    /// may be in progress.
     pub(crate) fn inherit_safety_state(&mut self, inherited: RestoredClusterState) {
         self.operator_commands.command_pause =
             CommandQueue::from_saved_pause(inherited.pause.as_ref(), inherited.now).command_pause;
@@ -182,8 +183,8 @@ impl ClusterEngine {
         self.incidents.inherit_from_renamed_cluster(inherited.last_incident_number, inherited.open_incidents);
     }
 
-    /// Applies the queued commands and ends an expired pause. Returns the preview, recover and approve commands for
-    /// later.
+    /// Applies the queued commands and ends an expired pause. Returns the preview, recover and approve commands,
+    /// which must wait until this poll has updated the findings.
     pub(super) fn apply_commands(&mut self, poll: &mut PollContext) -> Vec<OperatorCommand> {
         let now = poll.now;
         self.operator_commands.maintenance_windows.update(&self.settings.maintenance_windows, now);
@@ -306,12 +307,12 @@ impl ClusterEngine {
         let had_escalated =
             definition.is_some_and(|candidate| self.past_runs.escalations.acknowledge(candidate, &node));
         let had_regression = self.past_runs.circuit_breaker.acknowledge(&playbook, &node);
-        // The backoff ignores ineffective runs on the node that is passed in. An empty name includes this node's runs.
-        let ineffective =
+        // An ineffective run delays the playbook only on *other* nodes, so ask about a name that no node has.
+        let backoff =
             self.past_runs.action_ledger.ineffective_run_backoff(&self.id, &NodeName::new(), &playbook, None, now);
-        let needs_ack = ineffective.is_some_and(|(run, _)| run.node == node);
+        let had_backoff = backoff.is_some_and(|(run, _)| run.node == node);
         let is_exhausted = self.past_runs.action_ledger.has_too_many_ineffective_runs(&self.id, &node, &playbook, now);
-        if !is_exhausted && !had_escalated && !had_regression && !needs_ack {
+        if !is_exhausted && !had_escalated && !had_regression && !had_backoff {
             return Err(CommandReply::NothingToDo(format!("there is nothing to acknowledge for {playbook} on {node}")));
         }
         self.past_runs.action_ledger.acknowledge(playbook.clone(), node.clone(), now);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::interface::status::{ClusterStatus, OutagePeriod};
-use crate::time::{MonotonicTime, UnixMs};
+use crate::time::ClockReading;
 
 /// An outage that has ended is shown for this long.
 const ENDED_OUTAGE_RETENTION: Duration = Duration::from_secs(3_600);
@@ -12,7 +12,7 @@ const ENDED_OUTAGE_RETENTION: Duration = Duration::from_secs(3_600);
 pub(super) struct OutageTracker {
     newest: Option<OutagePeriod>,
     /// When the last outage ended, or defib last lost its network. No later outage began before that.
-    earliest_next_outage_start: Option<(UnixMs, MonotonicTime)>,
+    earliest_next_start: Option<ClockReading>,
 }
 
 impl OutageTracker {
@@ -24,7 +24,7 @@ impl OutageTracker {
             // The start is fixed here: the findings that make up an outage change while it lasts.
             (Some(since), None) => {
                 let started_at =
-                    self.earliest_next_outage_start.map_or(since, |(boundary, _)| since.max(boundary)).min(now.wall);
+                    self.earliest_next_start.map_or(since, |earliest| since.max(earliest.wall)).min(now.wall);
                 self.newest = Some(OutagePeriod { started_at, ended_at: None });
             }
             // What defib observed just before it noticed being cut off was not an outage.
@@ -32,16 +32,16 @@ impl OutageTracker {
                 if ongoing.is_some() {
                     self.newest = None;
                 }
-                self.earliest_next_outage_start = Some((now.wall, now.monotonic));
+                self.earliest_next_start = Some(now);
             }
             (None, Some(outage)) => {
                 self.newest = Some(OutagePeriod { ended_at: Some(now.wall), ..outage });
-                self.earliest_next_outage_start = Some((now.wall, now.monotonic));
+                self.earliest_next_start = Some(now);
             }
             (None, None)
                 if self
-                    .earliest_next_outage_start
-                    .is_some_and(|(_, at)| now.monotonic.duration_since(at) > ENDED_OUTAGE_RETENTION) =>
+                    .earliest_next_start
+                    .is_some_and(|at| now.monotonic.duration_since(at.monotonic) > ENDED_OUTAGE_RETENTION) =>
             {
                 self.newest = None
             }

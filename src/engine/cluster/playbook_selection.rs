@@ -2,7 +2,8 @@
 //!
 //! A *run* is one execution of a playbook. A *blocker* is a failed safety check. An *escalation* is a chain of
 //! playbooks, each tried after its predecessor has failed. A *proposal* is a run that awaits an operator's approval.
-//! During the *veto window*, an operator can still cancel an announced run. *Guards* are the mandatory safety checks.
+//! During the *veto window*, an operator can still cancel an announced run. *Guards* are the safety checks that apply
+//! to every playbook. The *preflight* repeats the probes that the checks need just before a run acts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -223,13 +224,14 @@ impl ClusterEngine {
             let debouncer = &self.tracked_findings.get(&key)?.debouncer;
             debouncer.open_since().or(debouncer.pending_since())
         };
-        let Some(node_start) = finding_onset(node) else { return Vec::new() };
+        let Some(own_onset) = finding_onset(node) else { return Vec::new() };
         let peer_offset = |peer: &NodeName| {
             if peer == node {
                 return None;
             }
-            finding_onset(peer).map(|at| at.duration_since(node_start).max(node_start.duration_since(at)))
+            finding_onset(peer).map(|at| at.duration_since(own_onset).max(own_onset.duration_since(at)))
         };
+        // A fault on most nodes counts as shared within a longer time window than a fault on a few.
         let peers = self.nodes_with_onset_within(MAJORITY_FAULT_ONSET_WINDOW, peer_offset).nodes;
         if self.is_node_majority(peers.len() + 1) {
             return peers;
@@ -254,6 +256,7 @@ impl ClusterEngine {
             return Some(Blocker::not_triggered(reason, UnblockCondition::TargetNodeStateChange));
         }
         let open_for = now.monotonic.duration_since(since);
+        // If a run repaired one VIP holder and the VIP moved to another broken one, do not wait a second time.
         let continues_partial_vip_repair = name == holder_apiserver_not_ready::RULE.name
             && self.past_runs.partly_repaired_vip_finding_opened_at == Some(since);
         if open_for >= required
@@ -290,7 +293,7 @@ impl ClusterEngine {
         results.blockers.push(Blocker::not_triggered(reason, UnblockCondition::TargetNodeStateChange));
     }
 
-    /// Blocks a playbook until it is known whether its last repair held.
+    /// Blocks a playbook while the finding that it last repaired may be recurring.
     fn block_if_repair_unconfirmed(&self, results: &mut SafetyCheckResults, playbook: &Playbook) {
         if !results.blockers.is_empty() {
             return;
@@ -341,7 +344,7 @@ impl ClusterEngine {
             let outdated = self.probes_to_expedite(evaluations, poll.now.monotonic);
             self.observation_state.expedited_probes.extend(outdated.iter().map(|(request, at)| (request.clone(), *at)));
             poll.output.probes_to_send.extend(outdated.into_keys());
-            // In this mode, only the repair of an interrupted restart runs without an approval.
+            // In mode `ask`, the missing approval is itself a blocker, so playbooks that await one end up here.
             if self.action_policy.mode == OperatingMode::Ask {
                 self.update_proposal(evaluations, poll);
             }
@@ -567,8 +570,8 @@ impl PlaybookEvaluation {
     }
 }
 
-/// Hashes the names in a plan, without its values, with FNV-1a. The hash is only compared for equality, and a collision
-/// gains an attacker nothing.
+/// Hashes a plan's steps and which checks pass or block, without their measured values. FNV-1a is enough: the hash only
+/// detects that the plan changed after the operator saw it, and a collision gains an attacker nothing.
 fn plan_fingerprint(playbook: &str, node: &str, steps: &[String], results: &SafetyCheckResults) -> String {
     let label = |mark: char, name: &str| format!("{mark}{name}");
     let passed = results.passed_checks.iter().map(|(name, _)| label('+', name));

@@ -24,12 +24,11 @@ impl ClusterEngine {
                 recurrence.finding,
                 HumanDuration(recurrence.time_after_run)
             );
-            poll.journal_batch.records.push(JournalRecord::RunEnded {
-                run_id: recurrence.run_id,
-                outcome: RunOutcome::FindingRecurred,
+            poll.journal_batch.records.push(JournalRecord::run_ended(
+                recurrence.run_id,
+                RunOutcome::FindingRecurred,
                 text,
-                unresolved_findings: None,
-            });
+            ));
         }
         let current_run = self.run_state.active_run.as_ref().map(|run| run.id.as_str());
         let mut breaker = std::mem::take(&mut self.past_runs.circuit_breaker);

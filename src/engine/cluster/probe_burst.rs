@@ -1,5 +1,5 @@
-//! Probe bursts: when defib suspects a fault or a target has just failed, it probes again at short intervals, over
-//! every path that could contradict or complete the result.
+//! Probe bursts: when defib suspects a fault or a target has just failed, it sends extra probes at short intervals to
+//! confirm or rule out the fault quickly.
 //!
 //! A dropped connection starts a *narrow* burst, which repeats one probe. A failure makes it *wide*. A wide burst
 //! probes the failed target again, and everything related whose last result is older than [`REPROBE_AGE`]: the target's
@@ -108,17 +108,17 @@ impl BurstScheduler {
         if !is_liveness_probe(kind) {
             return;
         }
-        if is_failure(&observation.outcome) {
+        if has_probe_failed(&observation.outcome) {
             if let Some(burst) = self.active.get_mut(target) {
                 // The suspicion is confirmed: restart the burst as a wide one.
                 if burst.scope == BurstScope::Narrow {
                     burst.next_round = 0;
                 }
                 burst.scope = BurstScope::Wide;
-            } else if previous.is_some_and(|previous| is_success(&previous.outcome)) {
+            } else if previous.is_some_and(|previous| has_target_answered(&previous.outcome)) {
                 self.start_burst(target.clone(), Some(kind), BurstScope::Wide, now);
             }
-        } else if is_success(&observation.outcome)
+        } else if has_target_answered(&observation.outcome)
             && let Some(burst) = self.active.get(target)
             && burst.trigger == Some(kind)
             && burst.started_at <= observation.sent_at
@@ -225,10 +225,10 @@ impl BurstScheduler {
             for (related, kind) in related_probes(cluster, settings) {
                 let latest = store.latest_observation(&related, kind);
                 let is_old = latest.is_none_or(|latest| now.duration_since(latest.sent_at) > REPROBE_AGE);
-                // Talos knows whether a process is gone only a moment after its port refuses.
+                // Talos reports a process as exited only a moment after its port closes, so keep listing the services.
                 let is_services_probe = kind == ProbeKind::NodeServices;
-                let succeeded_during_burst =
-                    latest.is_some_and(|latest| is_success(&latest.outcome) && latest.sent_at >= burst.started_at);
+                let succeeded_during_burst = latest
+                    .is_some_and(|latest| has_target_answered(&latest.outcome) && latest.sent_at >= burst.started_at);
                 if is_old || (related == *target && (is_services_probe || !succeeded_during_burst)) {
                     requests.insert((related, kind));
                 }
@@ -263,7 +263,7 @@ fn related_probes<'a>(
 fn should_repeat(store: &ObservationStore, target: &ProbeTarget, kind: ProbeKind, now: MonotonicTime) -> bool {
     store
         .latest_observation(target, kind)
-        .is_some_and(|latest| is_success(&latest.outcome) && now.duration_since(latest.sent_at) > REPROBE_AGE)
+        .is_some_and(|latest| has_target_answered(&latest.outcome) && now.duration_since(latest.sent_at) > REPROBE_AGE)
 }
 
 fn is_liveness_probe(kind: ProbeKind) -> bool {
@@ -271,12 +271,12 @@ fn is_liveness_probe(kind: ProbeKind) -> bool {
 }
 
 /// Whether the target responded, with data or by rejecting defib's credentials.
-fn is_success(outcome: &ProbeOutcome) -> bool {
+fn has_target_answered(outcome: &ProbeOutcome) -> bool {
     matches!(outcome, ProbeOutcome::Healthy(_) | ProbeOutcome::Unknown(UnknownStateCause::Unauthorized(_)))
 }
 
-/// Whether the probe failed. A 429 is not a failure, and must not cause more requests.
-fn is_failure(outcome: &ProbeOutcome) -> bool {
+/// HTTP 429 (Too Many Requests) does not count as a failure, because it must not cause more requests.
+fn has_probe_failed(outcome: &ProbeOutcome) -> bool {
     let ProbeOutcome::Unhealthy(failure) = outcome else { return false };
     !matches!(failure, ProbeFailure::ErrorStatus { code: 429, .. })
 }

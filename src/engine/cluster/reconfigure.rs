@@ -35,7 +35,7 @@ pub(super) fn possible_findings(settings: &ClusterSettings) -> Vec<(FindingKey, 
     let is_configured = |kind: &ProbeKind| settings.enabled_probes.contains(kind);
     let has_hypervisor =
         ProbeKind::with_config_prerequisite(ProbeConfigPrerequisite::Hypervisor).any(|kind| is_configured(&kind));
-    let optional = |kind: &ProbeKind| {
+    let is_optional = |kind: &ProbeKind| {
         matches!(
             kind.spec().config_prerequisite,
             ProbeConfigPrerequisite::SnapshotSchedule
@@ -47,17 +47,18 @@ pub(super) fn possible_findings(settings: &ClusterSettings) -> Vec<(FindingKey, 
     // The API is a second source of node leases.
     let has_other_source =
         |kind: &ProbeKind| *kind == ProbeKind::EtcdNodeLeases && is_configured(&ProbeKind::ControlPlaneObjects);
-    let missing = |kind: &ProbeKind| optional(kind) && !is_configured(kind) && !has_other_source(kind);
+    let is_missing = |kind: &ProbeKind| is_optional(kind) && !is_configured(kind) && !has_other_source(kind);
     let applies = |rule: &&&'static DiagnosisRule| match rule.layer() {
         StackLayer::Host => has_hypervisor,
+        // Without a Kubernetes credential, a VIP may exist although defib cannot probe it.
         StackLayer::Vip => is_configured(&ProbeKind::Vip) || !is_configured(&ProbeKind::Apiserver),
-        _ => !rule.probe_kinds.iter().any(missing),
+        _ => !rule.probe_kinds.iter().any(is_missing),
     };
-    let other_driver = if settings.ssh_access.is_some() { RuleTag::RequiresTalos } else { RuleTag::RequiresSsh };
+    let inapplicable_tag = if settings.ssh_access.is_some() { RuleTag::RequiresTalos } else { RuleTag::RequiresSsh };
     diagnosis::ALL_RULES
         .iter()
         .filter(applies)
-        .filter(|rule| !rule.has_tag(other_driver))
+        .filter(|rule| !rule.has_tag(inapplicable_tag))
         .flat_map(|rule| keys(rule))
         .collect()
 }

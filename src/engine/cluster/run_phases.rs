@@ -29,8 +29,8 @@ use crate::time::{ClockReading, HumanDuration, MonotonicTime};
 const PREFLIGHT_RETRY_DELAY: std::time::Duration = std::time::Duration::from_secs(2);
 
 impl ClusterEngine {
-    /// Whether a run is in progress or anything was reserved. If not, this cluster is not taking and has not taken a
-    /// machine down.
+    /// Whether a run is in progress or anything was reserved. If not, the limits on reboots across all clusters can
+    /// ignore this cluster.
     pub(crate) fn has_run_or_reservation(&self) -> bool {
         self.run_state.active_run.is_some() || !self.past_runs.action_ledger.is_empty()
     }
@@ -56,6 +56,7 @@ impl ClusterEngine {
 
     pub(super) fn on_step_ended(&mut self, step_id: PlaybookStepId, outcome: StepOutcome, now: ClockReading) {
         let Some(action_description) = self.run_state.in_flight_steps.remove(&step_id) else { return };
+        // A step ID has the form `cluster/run/step number`.
         let run_id = step_id.0.split('/').nth(1).unwrap_or_default().to_owned();
         self.journal_outbox.pending_records.push(JournalRecord::StepEnded {
             run_id,
@@ -82,12 +83,7 @@ impl ClusterEngine {
                     return;
                 }
             };
-            self.journal_outbox.pending_records.push(JournalRecord::RunEnded {
-                run_id: run.id.clone(),
-                outcome: run_outcome,
-                text,
-                unresolved_findings: None,
-            });
+            self.journal_outbox.pending_records.push(JournalRecord::run_ended(run.id.clone(), run_outcome, text));
             self.run_state.active_run = None;
         }
     }
@@ -191,12 +187,11 @@ impl ClusterEngine {
         self.past_runs.action_ledger.record_step_outcome(&run.id, &withdrawn);
         poll.journal_batch.step_outcomes.push((run.step_id(&self.id, run.step_index), withdrawn));
         let text = format!("canceled just before the action; {reason}");
-        poll.journal_batch.records.push(JournalRecord::RunEnded {
-            run_id: run.id.clone(),
-            outcome: RunOutcome::CancelledBeforeStart,
+        poll.journal_batch.records.push(JournalRecord::run_ended(
+            run.id.clone(),
+            RunOutcome::CancelledBeforeStart,
             text,
-            unresolved_findings: None,
-        });
+        ));
     }
 
     /// Ends a step whose end was not reported within `timeout`. Its outcome is unknown.
@@ -216,9 +211,9 @@ impl ClusterEngine {
         run.phase = RunPhase::StepEnded { ended_at: poll.now.monotonic };
     }
 
-    /// Checks that every preflight probe has returned since it was requested. A run that takes nothing down does not
-    /// wait for another unresponsive machine, nor for an unresponsive VIP unless the run repairs the VIP: each timeout
-    /// takes seconds while the API is down. A machine that came back would respond before its timeout.
+    /// Checks that every preflight probe has returned since it was requested. A run that affects only one service
+    /// does not wait for other targets that are known to be unresponsive, because their timeouts would prolong the
+    /// outage by seconds. If such a target had recovered, it would respond without that delay.
     fn check_preflight_complete(
         &self,
         probes: &[(ProbeTarget, ProbeKind)],
@@ -263,12 +258,11 @@ impl ClusterEngine {
         self.run_state.next_run_not_before = poll.now.monotonic + PREFLIGHT_RETRY_DELAY;
         if run.is_requested_or_announced() {
             let text = format!("not started; {reason}");
-            poll.journal_batch.records.push(JournalRecord::RunEnded {
-                run_id: run.id.clone(),
-                outcome: RunOutcome::CancelledBeforeStart,
+            poll.journal_batch.records.push(JournalRecord::run_ended(
+                run.id.clone(),
+                RunOutcome::CancelledBeforeStart,
                 text,
-                unresolved_findings: None,
-            });
+            ));
         }
         None
     }
@@ -382,7 +376,7 @@ impl ClusterEngine {
         }
     }
 
-    /// Records in the circuit breaker what is working now. Raising a VM's CPU weight harms nothing else, so such a step
+    /// Records in the circuit breaker what is working now. Raising a VM's CPU weight stops nothing, so such a step
     /// is not watched.
     fn watch_for_regression(&mut self, run: &ActiveRun, action: &Action, poll: &PollContext) {
         if run.playbook.only_raises_cpu_weight() {
@@ -407,6 +401,7 @@ impl ClusterEngine {
         poll: &mut PollContext,
     ) -> ActiveRun {
         self.start_read_only_steps(&run, run.step_index + 1..run.playbook.steps.len(), poll);
+        // Do not wait for the next regular result of a probe that is rarely sent.
         let is_infrequent = |kind: ProbeKind| {
             kind.max_result_age_with_talos_watch().unwrap_or(kind.interval()) >= INFREQUENT_PROBE_INTERVAL
         };

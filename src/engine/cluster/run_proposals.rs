@@ -48,7 +48,7 @@ struct PendingProposal {
 
 impl ClusterEngine {
     /// Proposes the first evaluation that lacks only an approval. Withdraws a proposal that has expired, is no longer
-    /// triggered or is outranked: an unanswered suggestion must not hide the repair of an outage.
+    /// triggered or is outranked: an unanswered proposal must not hide the repair of an outage.
     pub(super) fn update_proposal(&mut self, evaluations: &[PlaybookEvaluation], poll: &mut PollContext) {
         let now = poll.now;
         if let Some(proposal) = &self.run_state.proposals.current {
@@ -69,12 +69,11 @@ impl ClusterEngine {
             };
             let key = (proposal.playbook.clone(), proposal.node.clone());
             let text = format!("not started because {reason}");
-            poll.journal_batch.records.push(JournalRecord::RunEnded {
-                run_id: proposal.run_id.clone(),
-                outcome: RunOutcome::CancelledBeforeStart,
+            poll.journal_batch.records.push(JournalRecord::run_ended(
+                proposal.run_id.clone(),
+                RunOutcome::CancelledBeforeStart,
                 text,
-                unresolved_findings: None,
-            });
+            ));
             if now.monotonic >= proposal.expires_at {
                 self.run_state.proposals.cooldowns.insert(key, now.monotonic + PROPOSAL_COOLDOWN);
             }
@@ -110,12 +109,11 @@ impl ClusterEngine {
         };
         if let Some(withdrawn) = self.run_state.proposals.current.take_if(|proposal| !allowed(proposal)) {
             let text = "not started because the configuration changed and no longer allows this proposal".to_owned();
-            self.journal_outbox.pending_records.push(JournalRecord::RunEnded {
-                run_id: withdrawn.run_id,
-                outcome: RunOutcome::CancelledBeforeStart,
+            self.journal_outbox.pending_records.push(JournalRecord::run_ended(
+                withdrawn.run_id,
+                RunOutcome::CancelledBeforeStart,
                 text,
-                unresolved_findings: None,
-            });
+            ));
         }
     }
 
@@ -137,12 +135,11 @@ impl ClusterEngine {
             .take_if(|proposal| run.matches_playbook_and_node(&proposal.playbook, &proposal.node));
         if let Some(proposal) = superseded {
             let text = format!("not started because {} performs the same repair", run.id);
-            poll.journal_batch.records.push(JournalRecord::RunEnded {
-                run_id: proposal.run_id,
-                outcome: RunOutcome::CancelledBeforeStart,
+            poll.journal_batch.records.push(JournalRecord::run_ended(
+                proposal.run_id,
+                RunOutcome::CancelledBeforeStart,
                 text,
-                unresolved_findings: None,
-            });
+            ));
         }
     }
 

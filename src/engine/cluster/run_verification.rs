@@ -25,8 +25,8 @@ const BOOT_TIME_TOLERANCE_S: u64 = 15;
 const MIN_REPORTED_RECOVERY_TIME: Duration = Duration::from_millis(100);
 
 impl ClusterEngine {
-    /// Returns a message if the run's restart lost its connection and left the service stopped. There is nothing to
-    /// verify then, and starting the service is a separate run.
+    /// Returns a message if defib lost its connection during a service restart, so that Talos left the service stopped.
+    /// There is nothing to verify then, and starting the service is a separate run.
     fn describe_interrupted_restart(&self, run: &ActiveRun, now: ClockReading) -> Option<String> {
         let left_stopped = kubelet_left_stopped::RULE.finding_key(&run.target_node);
         let open =
@@ -87,12 +87,7 @@ impl ClusterEngine {
         };
         if let Some(text) = self.describe_interrupted_restart(&run, now) {
             self.past_runs.action_ledger.record_run_effect(&run.id, RunEffectOnFinding::Ineffective);
-            poll.journal_batch.records.push(JournalRecord::RunEnded {
-                run_id: run.id,
-                outcome: RunOutcome::Interrupted,
-                text,
-                unresolved_findings: None,
-            });
+            poll.journal_batch.records.push(JournalRecord::run_ended(run.id, RunOutcome::Interrupted, text));
             return None;
         }
         let verification = &run.playbook.verification;
@@ -102,7 +97,7 @@ impl ClusterEngine {
             && require_probe_results_since(&self.observation_state.store, probes.iter(), step_ended_at).is_ok();
         let booted = has_booted(view, &run, step_ended_at);
         if booted && let Some((holder, since)) = self.unhealthy_vip_holder(&run, &view) {
-            // The outage continues, so the repair of the new VIP holder need not wait for its trigger again.
+            // The outage continues, so the repair of the new VIP holder need not wait out the playbook's `for` again.
             self.past_runs.partly_repaired_vip_finding_opened_at = Some(since);
             if run.playbook.trigger.rule.layer() != StackLayer::Vip {
                 self.past_runs.recent_repairs.record_successful_run(
@@ -116,12 +111,7 @@ impl ClusterEngine {
                 "the API server on {} is ready, but the VIP is on {holder}, where the API server is not ready",
                 run.target_node
             );
-            poll.journal_batch.records.push(JournalRecord::RunEnded {
-                run_id: run.id,
-                outcome: RunOutcome::PartiallyRecovered,
-                text,
-                unresolved_findings: None,
-            });
+            poll.journal_batch.records.push(JournalRecord::run_ended(run.id, RunOutcome::PartiallyRecovered, text));
             return None;
         }
         let node_problem = if booted { remaining_problem(&view, &run) } else { Some("has still not booted") };
@@ -140,12 +130,7 @@ impl ClusterEngine {
         }
         let text = self.describe_recovery(&run, since.duration_since(step_ended_at));
         self.past_runs.recent_repairs.record_successful_run(&run.id, &run.playbook, &run.target_node, now.monotonic);
-        poll.journal_batch.records.push(JournalRecord::RunEnded {
-            run_id: run.id.clone(),
-            outcome: RunOutcome::Recovered,
-            text,
-            unresolved_findings: None,
-        });
+        poll.journal_batch.records.push(JournalRecord::run_ended(run.id.clone(), RunOutcome::Recovered, text));
         None
     }
 
@@ -216,7 +201,7 @@ impl ClusterEngine {
 }
 
 /// Returns why the node is not serving although the run's findings may have cleared, as text to append to the node's
-/// name. No node can serve without quorum, so that counts only against a repair of the API server itself.
+/// name. Without etcd quorum no node can serve, so this then applies only to a repair of the API server itself.
 fn remaining_problem(view: &ClusterView<'_>, run: &ActiveRun) -> Option<&'static str> {
     let has_quorum = view.nodes().iter().any(|node| view.etcd_serves_linearizable_reads(node));
     if run.playbook.only_raises_cpu_weight()
@@ -225,7 +210,7 @@ fn remaining_problem(view: &ClusterView<'_>, run: &ActiveRun) -> Option<&'static
         return None;
     }
     let unready = view.node_probe_data::<ApiserverStatus>(&run.target_node).is_ok_and(|server| !server.is_ready);
-    // The VIP was moved because that node is not ready.
+    // A VIP repair moves the VIP away from an unready API server, and is not expected to fix that server.
     let unready = unready && run.playbook.trigger.rule.layer() != StackLayer::Vip;
     if voter_state::is_member_starting(view, &run.target_node) {
         Some("is still waiting for etcd")

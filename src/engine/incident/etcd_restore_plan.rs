@@ -51,7 +51,7 @@ pub enum EtcdCopySource {
 }
 
 impl EtcdCopySource {
-    /// The public name.
+    /// The name in JSON output.
     pub fn name(self) -> &'static str {
         match self {
             EtcdCopySource::MemberSnapshot => "member",
@@ -119,7 +119,7 @@ fn incomparable_reason(
     if let Some(corrupt) = voters.iter().find(|node| last_report(node).is_some_and(|report| report.is_corrupt)) {
         return Some(format!("etcd on {corrupt} reported data corruption. Compare the data of all members manually"));
     }
-    // A voter that never started has no data.
+    // A voter without a name has never started, so it has no data.
     if let Some(unconfigured) = view.voters_missing_from_config().iter().find(|member| !member.name.is_empty()) {
         let unconfigured = &unconfigured.name;
         return Some(format!("voting member {unconfigured} is not in defib.yaml and may have newer data"));

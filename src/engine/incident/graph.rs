@@ -1,5 +1,8 @@
 //! The causal graph of a cluster's open findings: the causal map, applied to actual nodes and times. The causal map
 //! is the static table of which kind of fault can cause which.
+//!
+//! A *warning* is a finding that is neither an outage nor a degradation. `Component` and `StackLayer` are ordered from
+//! the bottom of the stack up, so `<=` means "at or below".
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,7 +16,7 @@ use crate::time::{MonotonicTime, SignedMonotonicTime};
 
 /// A cause may be observed this much later than its effect: the effect triggers the probes that find the cause.
 const DETECTION_LAG: Duration = Duration::from_millis(500);
-/// After a reboot, defib sees a node's closed ports up to this long before it sees the node's services.
+/// After a reboot, defib sees a node's closed ports up to this long before SSH reconnects and shows the failed service.
 const SSH_RECONNECT_LAG: Duration = Duration::from_secs(30);
 /// A warning explains what begins within this time after its onset, or after it was last severe. Equals the kubelet's
 /// longest back-off.
@@ -51,7 +54,8 @@ impl CausalGraphNode<'_> {
         {
             return self.onset_at <= effect.onset_at.later_by(SSH_RECONNECT_LAG);
         }
-        // Timeouts follow their cause at once, often before an average shows the cause. An exit takes longer.
+        // Timeouts follow their cause at once, often before an averaged metric shows the cause, so the cause may appear
+        // to begin later. A process exit takes longer and gets no such tolerance.
         let is_immediate = matches!(effect.rule.failure_mode, FailureMode::Unresponsive | FailureMode::Slow);
         let uncertainty = if is_immediate { self.causal_link_modifiers.onset_uncertainty } else { Duration::ZERO };
         let is_earlier = self.onset_at <= effect.onset_at.later_by(DETECTION_LAG + uncertainty)
@@ -108,7 +112,7 @@ impl ClusterTopology<'_> {
 pub struct FindingGraph {
     pub(crate) open_since: BTreeMap<FindingKey, MonotonicTime>,
     /// Findings that were not observed recently and that other evidence contradicts. They explain nothing. Each maps to
-    /// the finding that hides it.
+    /// the fault on its node that keeps defib from observing it, if there is one.
     pub(crate) stale_contradicted_findings: BTreeMap<FindingKey, Option<FindingKey>>,
     /// Intermittent findings that are currently absent.
     pub(crate) absent_intermittent_findings: BTreeSet<FindingKey>,

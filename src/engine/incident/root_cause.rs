@@ -17,18 +17,24 @@ pub(super) fn find_root(group: &BTreeSet<FindingKey>, graph: &FindingGraph) -> O
     group.iter().filter(|key| is_cycle || !is_explained(key)).min_by_key(|key| root_rank(key, graph)).cloned()
 }
 
-/// Sort key for root candidates. Contradicted findings come last, and the one that explains most outages comes first.
-/// Ties are broken by lowest component, time and name.
-pub(super) fn root_rank(
-    key: &FindingKey,
-    graph: &FindingGraph,
-) -> (bool, Reverse<usize>, Option<Component>, Option<MonotonicTime>, FindingKey) {
-    let component = diagnosis::find_rule(key.rule_name).map(|rule| rule.component);
-    (
-        graph.stale_contradicted_findings.contains_key(key),
-        Reverse(graph.caused_outage_count(key)),
-        component,
-        graph.get(key).copied(),
-        key.clone(),
-    )
+/// Sort key for root candidates. The smallest is the best, and the fields are compared in order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct RootRank {
+    /// The finding was not observed recently, and other evidence contradicts it.
+    is_contradicted: bool,
+    caused_outages: Reverse<usize>,
+    /// Components are ordered from the bottom of the stack up.
+    component: Option<Component>,
+    open_since: Option<MonotonicTime>,
+    pub(super) key: FindingKey,
+}
+
+pub(super) fn root_rank(key: &FindingKey, graph: &FindingGraph) -> RootRank {
+    RootRank {
+        is_contradicted: graph.stale_contradicted_findings.contains_key(key),
+        caused_outages: Reverse(graph.caused_outage_count(key)),
+        component: diagnosis::find_rule(key.rule_name).map(|rule| rule.component),
+        open_since: graph.get(key).copied(),
+        key: key.clone(),
+    }
 }

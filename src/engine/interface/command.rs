@@ -1,10 +1,10 @@
 //! Operator commands and the engine's replies.
 //!
 //! A command enters as an event, in order with all other events, and is written to the journal. Its [`CommandReply`] is
-//! sent only after that record is durable. A recovery that an operator starts needs neither the mode `act` nor an
-//! allowed playbook, and it runs despite a pause that began before the command. On request it also skips the rate
-//! limits and the trigger wait (the playbook's `for`: how long the finding must be open). It cannot skip any other
-//! safety check. Authorization is not done here.
+//! sent only after that record is durable. A recovery that an operator starts runs in any operating mode, even if
+//! the configuration does not allow its playbook, and despite a pause that began before the command. On request it also
+//! skips the rate limits and the trigger wait (the playbook's `for`: how long the finding must be open). It cannot skip
+//! any other safety check. Authorization is not done here.
 
 use std::time::Duration;
 
@@ -80,9 +80,9 @@ pub struct RecoveryRequest {
     pub node: Option<NodeName>,
     /// The fingerprint of the plan that the operator saw. If the plan has changed since, nothing is done.
     pub plan_fingerprint: Option<String>,
-    /// Do not wait for the playbook's `for`.
+    /// Do not wait until the finding has been open for the playbook's `for` duration.
     pub skip_trigger_wait: bool,
-    /// Ignore the limits and cooldowns. An unresponsive journal and an exhausted playbook still block.
+    /// Ignore the limits and cooldowns. An unresponsive journal and a playbook that awaits `defib ack` still block.
     pub ignore_limits: bool,
 }
 
@@ -93,9 +93,9 @@ pub struct ManualRunOptions {
     pub requested_by: String,
     /// When the operator sent the command. Only a later pause blocks the run.
     pub requested_at: MonotonicTime,
-    /// The run skips the playbook's `for`.
+    /// See [`RecoveryRequest::skip_trigger_wait`].
     pub skip_trigger_wait: bool,
-    /// The run ignores the limits.
+    /// See [`RecoveryRequest::ignore_limits`].
     pub ignore_limits: bool,
     /// The operator named both the playbook and the node.
     pub specifies_playbook_and_node: bool,
@@ -136,13 +136,9 @@ pub struct RecoveryPlan {
     pub node: NodeName,
     /// The open finding that triggers the playbook, if any.
     pub trigger_finding: Option<FindingKey>,
-    /// The steps, in order.
     pub steps: Vec<String>,
-    /// The risk level of the steps.
     pub risk_level: ActionRiskLevel,
-    /// The evidence that the playbook works.
     pub playbook_test_evidence: PlaybookTestEvidence,
-    /// The result of each check.
     pub check_results: SafetyCheckResults,
     /// Describes how many more runs the rate limits allow.
     pub remaining_runs_text: String,

@@ -61,10 +61,10 @@ pub enum JournalRecord {
         unblock_condition: String,
         /// The playbook has nothing to do on this node, so it does not count as blocked there.
         is_not_applicable: bool,
-        /// Mode `act` and a permission in the configuration would clear the blocker.
+        /// The blocker is only the operating mode, a missing permission in the configuration, or a missing approval.
         lacks_operator_permission: bool,
     },
-    /// A run was selected. It starts after a delay unless an operator pauses it.
+    /// A run was selected. It starts after a delay unless an operator pauses it, or in mode `ask` once it is approved.
     RunScheduled {
         run_id: String,
         playbook: String,
@@ -118,8 +118,15 @@ pub enum JournalRecord {
     },
 }
 
-/// The findings that a run left open, which determine the escalation level on that node. Cleared when the findings
-/// close or an operator acknowledges them.
+impl JournalRecord {
+    /// Builds a [`JournalRecord::RunEnded`] without unresolved findings.
+    pub(crate) fn run_ended(run_id: String, outcome: RunOutcome, text: String) -> JournalRecord {
+        JournalRecord::RunEnded { run_id, outcome, text, unresolved_findings: None }
+    }
+}
+
+/// The findings that a run left open. They determine which playbook of an escalation (a chain linked by `on-failure`)
+/// runs next on that node. Cleared when the findings close or an operator acknowledges them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FindingsLeftOpenByPlaybook {
     pub playbook: String,
@@ -164,8 +171,8 @@ pub enum IncidentState {
     Recovering,
     /// A run has ended and is being verified.
     Verifying,
-    /// A playbook for the incident is exhausted, or its escalation has no further level. An operator must acknowledge
-    /// it (`ack`).
+    /// A playbook for the incident has run too often, or the last playbook of its escalation has failed. Repairs resume
+    /// after `defib ack`.
     PlaybookExhausted,
     /// All findings have been unknown for 15 minutes, so defib cannot tell whether the incident is over.
     ResolutionUnknown,
@@ -173,6 +180,7 @@ pub enum IncidentState {
     Closed,
 }
 
+/// Formats the name in the journal and in JSON output. Released names never change, so some differ from the variants.
 impl fmt::Display for IncidentState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -226,6 +234,7 @@ impl RunOutcome {
     }
 }
 
+/// Formats the name in the journal and in JSON output. Released names never change, so some differ from the variants.
 impl fmt::Display for RunOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -241,7 +250,7 @@ impl fmt::Display for RunOutcome {
     }
 }
 
-/// A step ID, unique across all clusters and processes that write to one journal.
+/// A step ID of the form `cluster/run/step number`, unique within one journal.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PlaybookStepId(pub String);
 
@@ -267,7 +276,7 @@ pub enum StepOutcome {
 }
 
 impl StepOutcome {
-    /// The public name.
+    /// The name in the journal and in JSON output.
     pub fn name(&self) -> &'static str {
         match self {
             StepOutcome::Done(_) => "done",
@@ -294,7 +303,7 @@ impl StepOutcome {
     }
 }
 
-/// A step that defib intends to run: the reservation and the intent in one row.
+/// A step that defib is about to run. Its journal row is also its reservation against the rate limits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StepIntent {
     pub step_id: PlaybookStepId,

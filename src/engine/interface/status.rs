@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::finding::{FindingKey, FindingSubject, NodeImpact, Severity, StackLayer};
+use crate::finding::{FindingKey, NodeImpact, Severity, StackLayer};
 use crate::incident::Incident;
 use crate::incident::etcd_restore_plan::EtcdRestorePlan;
 use crate::interface::settings::{ControlPlaneTopology, OperatingMode};
@@ -32,14 +32,13 @@ pub struct ClusterStatus {
     pub detected_platform: Option<Platform>,
     /// The open findings.
     pub findings: Vec<Finding>,
-    /// The open findings that are flapping and currently absent. One that has reopened repeatedly counts as a risk
-    /// while absent.
+    /// The entries of `findings` that are listed only because they keep returning, and are absent at the moment.
     pub currently_clear_flapping_findings: BTreeSet<FindingKey>,
     /// Set if the root cause is a fault that most nodes share.
     pub fault_on_node_majority: Option<FaultOnSeveralNodes>,
-    /// Neither a cluster nor an outside test address responds, so defib's own network is down, not the clusters.
+    /// Neither a cluster nor a network check address responds, so defib's own network is down, not the clusters.
     pub is_own_network_down: bool,
-    /// The conditions that are unknown.
+    /// The findings that may or may not be present, because their rules lack data.
     pub findings_with_unknown_state: Vec<UnevaluableRule>,
     /// The open incidents, the oldest first.
     pub open_incidents: Vec<Incident>,
@@ -175,7 +174,7 @@ impl Finding {
     }
 }
 
-/// A condition that could not be evaluated.
+/// A finding that defib can neither confirm nor rule out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnevaluableRule {
     pub key: FindingKey,
@@ -185,14 +184,14 @@ pub struct UnevaluableRule {
 }
 
 impl UnevaluableRule {
-    /// Whether this condition may hide a failure, so that its layer cannot be reported as healthy. Does not count a
-    /// condition that needs an unconfigured probe other than the layer's own.
+    /// Whether this may be an outage or a degradation, so that its layer cannot be reported as healthy. An optional
+    /// probe that is not configured does not count; only the layer's own health probe does.
     pub fn makes_layer_unknown(&self) -> bool {
         self.severity.is_failure()
             && self.reason.unconfigured_probe().is_none_or(|probe| probe == self.layer.layer_health_probe())
     }
 
-    /// Whether the condition is unknown only because the configuration has no source for it.
+    /// Whether the finding is unknown only because the configuration has no source for it.
     pub fn is_not_configured(&self) -> bool {
         self.reason.unconfigured_probe().is_some()
     }
@@ -250,12 +249,11 @@ impl ClusterStatus {
         if self.unreadable_credentials.is_some() { OperatingMode::Observe } else { mode }
     }
 
-    /// Whether an outage or a component failure is open.
     pub fn has_failure(&self) -> bool {
         self.findings.iter().any(|finding| finding.severity.is_failure())
     }
 
-    /// Returns the outages and component failures that no other current failure explains. Each needs its own repair.
+    /// Returns the current outages and degradations that no other one explains. Each needs its own repair.
     pub fn independent_failures(&self) -> impl Iterator<Item = &Finding> {
         let is_failure = |finding: &&Finding| {
             finding.severity.is_failure() && !self.currently_clear_flapping_findings.contains(&finding.key)
@@ -309,11 +307,6 @@ impl ClusterStatus {
         self.findings_with_unknown_state
             .iter()
             .all(|unknown| unknown.reason.unconfigured_probe() != Some(layer.layer_health_probe()))
-    }
-
-    /// The open findings of one layer about one subject.
-    pub fn findings_for(&self, layer: StackLayer, subject: &FindingSubject) -> impl Iterator<Item = &Finding> {
-        self.findings.iter().filter(move |finding| finding.layer == layer && finding.key.subject == *subject)
     }
 
     /// Returns the most severe incident. Prefers one with an outage, then one with a currently observed finding, then

@@ -56,7 +56,7 @@ pub enum VmPermissions {
     NoWriteToken,
     /// The hypervisor rejects the token, with this message.
     TokenRejected(String),
-    /// The token may start and stop the VM, but not change its CPU share.
+    /// The token may start and stop the VM, but not change its CPU weight.
     StartAndStopOnly,
 }
 
@@ -157,15 +157,15 @@ pub struct VirtualMachine {
     pub config_lock: Option<String>,
     /// A running task on it or on its whole host, such as `vzdump` or `startall`.
     pub running_task: Option<String>,
-    /// Its state in the cluster's resource manager (HA); `None`: HA does not manage it.
+    /// Its state in Proxmox VE's high-availability (HA) resource manager; `None` if HA does not manage it.
     pub ha_state: Option<String>,
-    /// Its effective CPU share on the host.
+    /// Its effective CPU weight (`cpuunits`) on the host.
     pub cpu_units: Option<u64>,
-    /// The share of a guest without a configured share: 100 under cgroup v2, 1024 under v1.
+    /// The weight of a guest without a configured one: 100 under cgroup v2, 1024 under v1.
     pub cpu_units_default: Option<u64>,
-    /// The largest CPU share among the host's running guests that are not nodes of this cluster; 0 if there are none.
+    /// The largest CPU weight among the host's running guests that are not nodes of this cluster; 0 if there are none.
     pub max_neighbour_cpu_units: Option<u64>,
-    /// The most CPUs that it may use (`cpulimit`), whatever its share; `None` if unlimited or not reported.
+    /// The most CPUs that it may use (`cpulimit`), whatever its weight; `None` if unlimited or not reported.
     pub cpu_limit: Option<f64>,
     /// Its recent CPU usage, in percent of its vCPUs. An exact 0 counts as unknown, because Proxmox VE reports 0 before
     /// its first measurement.
@@ -228,7 +228,8 @@ impl VirtualMachine {
         [lock, task, manager, state].into_iter().flatten()
     }
 
-    /// Describes why the VM looks unhealthy to its hypervisor; `None` if it runs normally, or its state is unknown.
+    /// Returns a phrase such as `is paused` if the VM is not running, or its CPU usage suggests a hang. `None` if it
+    /// runs normally, or its state is unknown.
     pub fn describe_problem(&self) -> Option<String> {
         match (&self.state, self.nonzero_cpu_percent()) {
             (VmState::Running, Some(cpu)) if cpu < Self::HUNG_BELOW_CPU_PERCENT => {

@@ -122,11 +122,11 @@ pub enum ServiceState {
     Other,
 }
 
-/// How far a node has booted, or why it is going down.
+/// Where a node is in its lifecycle: starting, running, being changed or going down.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BootStage {
     Installing,
-    /// Waits for its first configuration.
+    /// Talos's maintenance mode: the node waits for its first configuration.
     Maintenance,
     Booting,
     Running,
@@ -134,7 +134,7 @@ pub enum BootStage {
     ShuttingDown,
     Upgrading,
     Resetting,
-    /// The node is running, and an administrator is changing it. Talos has no such stage.
+    /// The node is running, and an administrator is changing it. Detected only over SSH.
     ManualChange(ManualChange),
     /// A stage that defib does not know, with its description.
     Other(String),
@@ -145,7 +145,9 @@ pub enum BootStage {
 pub enum ManualChange {
     /// kubeadm, etcdutl or a package manager is running.
     ToolRunning,
+    /// A control plane static pod manifest is missing.
     ManifestMissing,
+    /// A static pod manifest changed recently.
     ManifestChanged,
 }
 

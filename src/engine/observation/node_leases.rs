@@ -77,7 +77,8 @@ mod tests {
         assert_eq!(summarize(&[50, 55, 70, 3]), (4, 3, true));
         assert_eq!(summarize(&[50, 55, 3, 3]), (4, 2, false), "only half of the leases stopped");
         assert_eq!(summarize(&[600]), (1, 1, false), "a single lease stopped");
-        assert!(!summarize(&[50, 4_000, 8_000, 12_000, 3]).2, "the leases stopped at different times");
+        let (_, _, have_most_stopped) = summarize(&[50, 4_000, 8_000, 12_000, 3]);
+        assert!(!have_most_stopped, "the leases stopped at different times");
         assert_eq!(summarize(&[60, 900, 905, 910, 920]), (5, 4, true), "a later stop must not hide the group");
         assert_eq!(summarize(&[60, 61, 9_000]), (2, 2, true), "a lease that stopped earlier does not count");
     }

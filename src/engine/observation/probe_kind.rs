@@ -2,6 +2,9 @@
 //!
 //! The settings, the probe scheduler, the simulation and the reference all read this table. To add a kind, add a row.
 //! `probing::protocol_probes` implements the probes.
+//!
+//! A released `name` never changes. That is why the node probes are named `talos.*` although they also work over SSH,
+//! and why `canary` and `safety-nets` differ from their variants.
 
 use std::time::Duration;
 
@@ -358,7 +361,7 @@ pub enum ProbeData {
     HypervisorHost(Box<HypervisorHost>),
     /// The virtual machine of a node.
     HypervisorVm(Box<VirtualMachine>),
-    /// The result of [`ProbeKind::BootStage`]: the boot stage, such as `running` or `upgrading`.
+    /// The node's stage, such as `running` or `upgrading`.
     BootStage(BootStage),
     ClusterApi(ClusterApiState),
     MachineIdentity(MachineIdentity),
@@ -493,7 +496,8 @@ impl ProbeKind {
         self.spec().interval
     }
 
-    /// Returns how long a result stays valid while Talos's watches report no change; `None` if every round probes.
+    /// Returns how long a result is reused while Talos's event streams (watches) report no change. `None` if the probe
+    /// is sent at every interval.
     pub fn max_result_age_with_talos_watch(self) -> Option<Duration> {
         match self {
             ProbeKind::NodeServices | ProbeKind::NodeContainers => Some(ms(60_000)),

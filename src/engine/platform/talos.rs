@@ -1,4 +1,4 @@
-//! Translates Talos's service names, service states and roles into the engine's neutral facts.
+//! Translates Talos's service names, service states and roles into the engine's platform-independent types.
 //!
 //! The Talos client applies it to responses, and the journal to recordings, which store Talos's names.
 
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waiting_after_a_crash_is_not_a_transition() {
+    fn waiting_after_a_crash_counts_as_failed_not_starting() {
         let waiting_after = |event: &str| {
             let service = NodeService { state_name: "Waiting".to_owned(), ..NodeService::default() };
             with_derived_role_and_state(NodeService { last_event_message: event.to_owned(), ..service })

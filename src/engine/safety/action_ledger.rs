@@ -1,4 +1,5 @@
-//! Rate limits for repairs: sliding windows over the durable reservations.
+//! Rate limits for repairs: sliding windows over the *reservations*, the journal rows that defib writes before each
+//! step that changes something. A *run* is one execution of a playbook.
 //!
 //! A reservation counts from the moment it is written, even if its step failed, was withdrawn or has an unknown result.
 //! While the process runs, everything ages by the monotonic clock, so no wall clock jump frees a window early. The age
@@ -23,7 +24,7 @@ use crate::reason::ReasonMessage;
 use crate::safety::rate_limit::{DisruptiveRepairLimits, PlaybookLimits, RateLimit};
 use crate::time::{ClockReading, MonotonicTime, UnixMs};
 
-/// One reserved step that may cause harm.
+/// One step that counts against the rate limits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StepReservation {
     pub cluster: ClusterId,
@@ -58,7 +59,7 @@ pub enum RunEffectOnFinding {
     /// The journal has no end of the run: it may still be under way or waiting for verification.
     #[default]
     Unverified,
-    /// The run ended, and nothing more follows from it.
+    /// The run helped, or its step was not carried out. Either way, it does not delay the playbook.
     EndedWithoutEscalation,
     /// The finding was still open at the end.
     Ineffective,
@@ -188,7 +189,7 @@ pub struct RateLimitRequest<'a> {
     pub playbook: &'a str,
     /// The playbook's own limits.
     pub playbook_limits: &'a PlaybookLimits,
-    /// The playbook's one step that may cause harm, if any.
+    /// The playbook's only step that is not read-only, if any.
     pub mutating_step: Option<&'a Action>,
     /// How often machines may be rebooted.
     pub disruption_limits: DisruptiveRepairLimits,
@@ -248,20 +249,21 @@ pub const MAX_RATE_LIMIT_WINDOW: Duration = Duration::from_secs(30 * 24 * 3600);
 /// The shortest time between two disruptive steps in one cluster, whatever their playbooks and nodes.
 pub const MIN_DISRUPTION_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
-/// A playbook that ran this often on a node within [`INEFFECTIVE_RUN_WINDOW`] is exhausted there.
+/// A playbook that ran this often on a node within [`INEFFECTIVE_RUN_WINDOW`], even successfully, fixes nothing for
+/// long. It is *exhausted*: it does not run there again until an operator acknowledges it.
 pub const MAX_INEFFECTIVE_RUNS: usize = 5;
 
+/// See [`MAX_INEFFECTIVE_RUNS`].
+pub const INEFFECTIVE_RUN_WINDOW: Duration = Duration::from_secs(24 * 3600);
+
 /// A playbook that did not help on one node waits this long before it runs on another node, because it would probably
-/// not help there either. If its finding came back after it had helped, it waits on all nodes. In the field the same
-/// restart went from node to node while the cause, a missing image or a slow disk, affected all of them.
+/// not help there either. If its finding came back after it had helped, it waits on all nodes. In real outages, the
+/// same restart went from node to node while the cause, a missing image or a slow disk, affected all of them.
 pub const INEFFECTIVE_RUN_BACKOFF: Duration = Duration::from_secs(3_600);
 
 /// How long defib waits for a step that an earlier process reserved and that may have interrupted a machine or its
 /// data.
 pub(crate) const UNVERIFIED_DISRUPTION_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-
-/// See [`MAX_INEFFECTIVE_RUNS`].
-pub const INEFFECTIVE_RUN_WINDOW: Duration = Duration::from_secs(24 * 3600);
 
 impl ActionLedger {
     /// How long ago a playbook's newest run on a node was reserved; `None`: there is no run that is still remembered.

@@ -1,6 +1,6 @@
 //! Blockers: which check did not pass, why, and when the blocker clears.
 //!
-//! The checks themselves are in `safety_check`. A *guard* is a check that applies to every playbook.
+//! The checks themselves are in `safety_check`. The check names below are released, so they never change.
 
 use std::fmt;
 
@@ -24,13 +24,13 @@ impl SafetyCheckResults {
     }
 }
 
-/// The guard that blocks until an operator allows the playbook.
+/// The check that blocks until an operator allows the playbook.
 pub const OPERATOR_PERMISSION_CHECK_NAME: &str = "authority";
 
-/// The guard that blocks while a limit is reached, or while the journal does not respond.
+/// The check that blocks while a rate limit is reached, or while the journal does not respond.
 pub const RATE_LIMIT_CHECK_NAME: &str = "budget";
 
-/// Pseudo-check: no open finding triggers the playbook.
+/// Not a safety check, but the playbook's `when` clause: it is not yet, or no longer, this playbook's turn.
 pub const TRIGGER_FINDING_CHECK_NAME: &str = "when";
 
 /// A check that did not pass, its reason, and the condition that unblocks it.
@@ -43,7 +43,7 @@ pub struct Blocker {
 }
 
 impl Blocker {
-    /// Creates the blocker of a playbook that no open finding triggers.
+    /// Creates the blocker of a playbook that is not due: for example, its finding is not open or not old enough.
     pub(crate) fn not_triggered(reason: ReasonMessage, unblock_condition: UnblockCondition) -> Blocker {
         Blocker { check_name: TRIGGER_FINDING_CHECK_NAME, reason, unblock_condition }
     }
@@ -78,7 +78,7 @@ pub enum UnblockCondition {
     OperatorApproval,
     /// When an operator runs `defib ack`.
     OperatorAck,
-    /// When the state of the target node changes; defib cannot be more specific.
+    /// When the blocker's reason no longer applies; defib cannot be more specific.
     TargetNodeStateChange,
     /// Never: the playbook has nothing to do on this node.
     NotApplicableToNode,

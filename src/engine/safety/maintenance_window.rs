@@ -65,9 +65,9 @@ impl MaintenanceWindow {
         i64::from(self.last_transition(at_ms).map_or(self.utc_offset_minutes, |(_, minutes)| *minutes)) * 60_000
     }
 
-    /// Returns the first and the last instant of a local time. They differ if the clock is set back over it. If the
-    /// clock jumps over it, they are the jump, and the instant that it would be without the jump. So no window is
-    /// skipped or split.
+    /// Converts a local time to the earliest and the latest matching UTC instant, so that daylight saving neither skips
+    /// nor splits a window. A time that occurs twice gives both occurrences. A time that is skipped gives the instant
+    /// of the transition, and the instant that it would be under the old offset.
     fn local_to_utc(&self, local_ms: i64) -> (i64, i64) {
         let before = local_ms - self.offset_ms(local_ms - DAY_MS);
         let after = local_ms - self.offset_ms(local_ms + DAY_MS);

@@ -36,7 +36,7 @@ impl PlaybookTestEvidence {
         }
     }
 
-    /// Whether the playbook may be allowed under the `arm` key. Other playbooks need `arm-unproven`.
+    /// Whether the configuration may allow the playbook under the key `arm`. Other playbooks need `arm-unproven`.
     pub fn is_lab_tested_or_read_only(self) -> bool {
         matches!(self, PlaybookTestEvidence::LabTested { .. } | PlaybookTestEvidence::NotNeededForReadOnly)
     }

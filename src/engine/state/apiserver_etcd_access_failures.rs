@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::observation::{ApiserverStatus, NodeName, Observation, ProbeData, ProbeOutcome, ProbeTarget};
+use crate::observation::{ApiserverStatus, NodeName, Observation, ProbeData};
 use crate::time::MonotonicTime;
 
 /// A failure counts when it has lasted this long.
@@ -25,11 +25,7 @@ impl EtcdAccessFailures {
     /// Updates the failures from one observation. `etcd_serves` tells whether a linearizable read through the same
     /// node's member just succeeded.
     pub fn record(&mut self, observation: &Observation, etcd_serves: bool) {
-        let (ProbeTarget::Node(_, node), ProbeOutcome::Healthy(ProbeData::Apiserver(apiserver))) =
-            (&observation.target, &observation.outcome)
-        else {
-            return;
-        };
+        let Some((node, ProbeData::Apiserver(apiserver))) = observation.node_and_data() else { return };
         if !etcd_serves || !has_failing_etcd_check(apiserver) {
             self.0.remove(node);
             return;
@@ -64,7 +60,7 @@ pub(crate) fn is_etcd_readyz_check(check: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observation::{ProbeAccessRoute, ProbeKind};
+    use crate::observation::{ProbeAccessRoute, ProbeKind, ProbeOutcome, ProbeTarget};
 
     #[test]
     fn only_lasting_failures_while_etcd_serves_count() {

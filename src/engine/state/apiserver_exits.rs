@@ -6,15 +6,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::observation::{
-    ApiserverStatus, ContainerExit, KubeletLog, NodeName, Observation, ProbeData, ProbeOutcome, ProbeTarget,
-};
+use crate::observation::{ApiserverStatus, ContainerExit, KubeletLog, NodeName, Observation, ProbeData};
 use crate::time::MonotonicTime;
 
 /// A kubelet retries at least every 5 minutes, and each attempt writes a new log.
 const RETENTION: Duration = Duration::from_secs(3_600);
 
-/// Two readings of one log differ by less than this. Two distinct exits are further apart.
+/// Two readings of the same log give exit times that differ by less than this. Two distinct exits are further apart.
 const MIN_EXIT_GAP: Duration = Duration::from_secs(8);
 
 /// The last exit of each node's API server.
@@ -32,11 +30,7 @@ struct RecordedExit {
 impl ApiserverExits {
     /// Updates the exits from one observation.
     pub fn record(&mut self, observation: &Observation) {
-        let (ProbeTarget::Node(_, node), ProbeOutcome::Healthy(probe_data)) =
-            (&observation.target, &observation.outcome)
-        else {
-            return;
-        };
+        let Some((node, probe_data)) = observation.node_and_data() else { return };
         match probe_data {
             ProbeData::KubeletLog(KubeletLog { last_container_exit: Some(exit), .. }) => {
                 // Uses the response time, not the request time: a one-shot check sends all probes at once, so the pod
@@ -81,7 +75,7 @@ impl ApiserverExits {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observation::{ExitCause, ProbeAccessRoute, ProbeKind};
+    use crate::observation::{ExitCause, ProbeAccessRoute, ProbeKind, ProbeOutcome, ProbeTarget};
 
     #[test]
     fn exit_is_kept_until_ready_pod_change_or_one_hour() {

@@ -48,7 +48,7 @@ impl MemberLivenessTracker {
         };
         match (observation.kind, &observation.outcome) {
             (ProbeKind::EtcdStatus, ProbeOutcome::Unhealthy(failure)) => {
-                // No response, but the preceding handshake completed.
+                // A direct request timed out only after the TLS handshake, which the etcd process itself performs.
                 let handshake_ok = *failure == ProbeFailure::Timeout(TimeoutStage::Response)
                     && observation.access_route == ProbeAccessRoute::NodeAddress;
                 state.has_current_process_responded = handshake_ok

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::observation::{NodeName, Observation, ProbeData, ProbeOutcome, ProbeTarget};
+use crate::observation::{NodeName, Observation, ProbeData};
 use crate::time::MonotonicTime;
 
 /// What a member last reported about itself.
@@ -41,11 +41,7 @@ pub struct EtcdMembership {
 impl EtcdMembership {
     /// Updates the history from one observation.
     pub fn record(&mut self, observation: &Observation) {
-        let (ProbeTarget::Node(_, node), ProbeOutcome::Healthy(probe_data)) =
-            (&observation.target, &observation.outcome)
-        else {
-            return;
-        };
+        let Some((node, probe_data)) = observation.node_and_data() else { return };
         match probe_data {
             ProbeData::EtcdStatus(status) if status.member_id != 0 => {
                 let report = EtcdMemberReport {
@@ -84,7 +80,7 @@ impl EtcdMembership {
         {
             self.rollbacks.insert(node.clone(), (*old, report.reported_at));
         }
-        // A member that was replaced catches up with the others.
+        // A replaced member starts with no data. Once it has caught up, that no longer counts as a rollback.
         if self
             .rollbacks
             .get(node)

@@ -8,8 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::observation::{
-    KubeletLog, NodeName, Observation, PodStartFailure, PodStartFailureKind, ProbeData, ProbeOutcome, ProbeTarget,
-    is_apiserver_running,
+    KubeletLog, NodeName, Observation, PodStartFailure, PodStartFailureKind, ProbeData, is_apiserver_running,
 };
 use crate::time::MonotonicTime;
 
@@ -20,18 +19,14 @@ pub struct PodStartFailures(BTreeMap<NodeName, (PodStartFailure, MonotonicTime)>
 impl PodStartFailures {
     /// Updates the failures from one observation.
     pub fn record(&mut self, observation: &Observation) {
-        let (ProbeTarget::Node(_, node), ProbeOutcome::Healthy(probe_data)) =
-            (&observation.target, &observation.outcome)
-        else {
-            return;
-        };
+        let Some((node, probe_data)) = observation.node_and_data() else { return };
         match probe_data {
             ProbeData::KubeletLog(KubeletLog { pod_start_failure: Some(failure), .. }) => {
                 self.0.insert(node.clone(), (failure.clone(), observation.sent_at));
             }
             // The kubelet waits to start an existing container, so it has made progress.
             ProbeData::KubeletLog(KubeletLog { apiserver_back_off: Some(_), .. }) => drop(self.0.remove(node)),
-            // The runtime also logs the end of a pull.
+            // The runtime also logs the end of a pull, so a log without a failure means that the pull is over.
             ProbeData::KubeletLog(_)
                 if self.0.get(node).is_some_and(|(previous, _)| previous.kind == PodStartFailureKind::PullingImage) =>
             {
@@ -54,7 +49,9 @@ impl PodStartFailures {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observation::{APISERVER_POD_NAME, CrashLoopBackOff, PodContainer, ProbeAccessRoute, ProbeKind};
+    use crate::observation::{
+        APISERVER_POD_NAME, CrashLoopBackOff, PodContainer, ProbeAccessRoute, ProbeKind, ProbeOutcome, ProbeTarget,
+    };
 
     fn observation(at_s: u64, probe_data: ProbeData) -> Observation {
         let target = ProbeTarget::Node("prod".to_owned(), "cp1".to_owned());

@@ -46,7 +46,7 @@ pub enum DebounceSignal {
 pub struct Debouncer {
     /// Since when the finding is open: the time at which the condition was first seen, not the end of the delay.
     open_since: Option<MonotonicTime>,
-    /// Since when the result differs from the state. Unknown time does not count.
+    /// Since when the signal has disagreed with the open or closed state. Time with an unknown signal does not count.
     differs_since: Option<MonotonicTime>,
     /// When the result was last known.
     known_at: Option<MonotonicTime>,
@@ -111,7 +111,7 @@ impl Debouncer {
         self.open_since
     }
 
-    /// Since when it is open, without unknown time. A playbook's `for` counts from here.
+    /// Since when it is open, without unknown time. A playbook waits its `for` duration from this time.
     pub fn confirmed_open_since(&self) -> Option<MonotonicTime> {
         self.confirmed_since
     }
@@ -168,7 +168,7 @@ mod tests {
         assert_eq!(
             (debouncer.clear_since(), debouncer.open_since()),
             (None, Some(MonotonicTime(0))),
-            "it was there all along"
+            "a short absence must not reset the opening time"
         );
         apply(
             &mut debouncer,
@@ -201,7 +201,7 @@ mod tests {
         assert_eq!(
             apply(&mut debouncer, &[(60_000, DebounceSignal::Raised)]),
             [],
-            "the minute of ignorance does not count"
+            "the time with an unknown verdict does not count"
         );
         assert_eq!(apply(&mut debouncer, &[(62_000, DebounceSignal::Raised)]), [(62_000, DebounceTransition::Opened)]);
         assert_eq!(apply(&mut debouncer, &[(63_000, DebounceSignal::Clear)]), []);

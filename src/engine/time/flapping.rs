@@ -14,7 +14,7 @@ use crate::time::{HumanDuration, MonotonicTime};
 
 /// Flaps are counted over this time.
 const FLAP_WINDOW: Duration = Duration::from_secs(600);
-/// One flap is a blip. Two may be a restart and its after-effect.
+/// One flap is noise, and a single restart can cause two.
 const FLAP_THRESHOLD: usize = 3;
 /// The largest number of flaps that are remembered.
 const MAX_HISTORY: usize = 64;
@@ -74,7 +74,7 @@ impl FlapTracker {
 
 /// A finding that has closed this often within `RECURRENCE_WINDOW` is recurring.
 pub const RESOLUTIONS_TO_COUNT_AS_FLAPPING: usize = 3;
-/// Longer than two back-offs and a reboot in between.
+/// Long enough for two kubelet crash-loop back-offs and a reboot in between.
 const RECURRENCE_WINDOW: Duration = Duration::from_secs(30 * 60);
 
 /// The times at which a finding recently closed, oldest first.
@@ -123,7 +123,8 @@ mod tests {
             (debouncer.confirmed_open_since().is_some(), flaps.describe_if_flapping())
         };
         // This flap lasts, so it is not a short one.
-        assert_eq!([0, 2, 4].map(|at_s| update(at_s, DebounceSignal::Raised).0), [false, false, true]);
+        let results = [0, 2, 4].map(|at_s| update(at_s, DebounceSignal::Raised));
+        assert_eq!(results.map(|(is_open, _)| is_open), [false, false, true]);
         update(6, DebounceSignal::Clear);
         assert_eq!(update(8, DebounceSignal::Clear), (false, None));
         for at_s in [10, 20] {

@@ -3,6 +3,8 @@
 //! A *run* is one execution of a playbook. A *reservation* is a repair step that counts against the rate limits. The
 //! *ledger* lists the recent reservations. A *disruptive* step interrupts a machine, as a reboot does. The *fleet* is
 //! all monitored clusters.
+//!
+//! The placeholder names in `reason!`, such as `said` and `by`, are released JSON keys and never change.
 
 use std::time::Duration;
 

@@ -270,7 +270,7 @@ fn acknowledgement_ends_backoff_of_earlier_runs_only() {
 }
 
 #[test]
-fn limit_usages_agree_with_the_budget() {
+fn limit_usages_agree_with_the_rate_limit_check() {
     let ledger = ActionLedger::from_saved_reservations(
         vec![reservation("n", "a", 10_000), reservation("n", "b", 11_000)],
         &[],
@@ -369,7 +369,7 @@ fn ledger_is_empty_without_new_or_inherited_reservations() {
 }
 
 #[test]
-fn cpu_share_raise_is_kept_permanently_and_causes_no_cooldown() {
+fn cpu_weight_raise_is_kept_permanently_and_causes_no_cooldown() {
     let cluster = "c".to_owned();
     let node = "n".to_owned();
     let cpu_weight_raise = |run: &str, wall_s| StepReservation {
@@ -391,7 +391,7 @@ fn cpu_share_raise_is_kept_permanently_and_causes_no_cooldown() {
     assert_eq!(
         check_limits(&ledger, "n", &restart_playbook(), clocks(5, 12_005)).retry_after,
         None,
-        "raising the CPU share starts no cooldown"
+        "raising the CPU weight starts no cooldown"
     );
     ledger.record_step_outcome("a", &StepOutcome::Done(String::new()));
     let year_s = 365 * 24 * 3_600;

@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::observation::{HypervisorHost, NodeName, Observation, ProbeData, ProbeOutcome};
+use crate::observation::{HypervisorHost, NodeName, Observation, ProbeData};
 use crate::time::MonotonicTime;
 
-/// A host that uses this much of its CPU is busy: `host-busy` clears below that by default.
+/// A host that uses this much of its CPU is busy. By default, the finding `host-busy` clears below it.
 const BUSY_CPU_PERCENT: f64 = 75.0;
 /// How long the guests that made a host busy are remembered.
 const BUSY_SNAPSHOT_TTL: Duration = Duration::from_secs(3_600);
@@ -26,9 +26,7 @@ pub(crate) struct HostHistory {
 impl HostHistory {
     /// Records one observation. The caller must pass observations in order.
     pub(crate) fn observe(&mut self, observation: &Observation) {
-        let (Some(node), ProbeOutcome::Healthy(probe_data)) = (observation.target.node(), &observation.outcome) else {
-            return;
-        };
+        let Some((node, probe_data)) = observation.node_and_data() else { return };
         let name = match probe_data {
             ProbeData::HypervisorVm(vm) => &vm.host,
             ProbeData::HypervisorHost(host) => {

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use crate::observation::{NodeName, Observation, ProbeData, ProbeOutcome};
+use crate::observation::{NodeName, Observation, ProbeData};
 use crate::time::MonotonicTime;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -65,9 +65,7 @@ impl MemoryHistories {
     /// Records one observation. The caller must pass observations in order.
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "sizes in bytes")]
     pub(crate) fn observe(&mut self, observation: &Observation) {
-        let (Some(node), ProbeOutcome::Healthy(probe_data)) = (observation.target.node(), &observation.outcome) else {
-            return;
-        };
+        let Some((node, probe_data)) = observation.node_and_data() else { return };
         let at = observation.sent_at;
         match probe_data {
             ProbeData::MachineMetrics(machine) if machine.memory_total_bytes > 0 => self.update(node, |history| {

@@ -13,7 +13,7 @@ use crate::observation::{
 /// ready takes the VIP.
 const VIP_TAKEOVER_TIME: Duration = Duration::from_secs(20);
 
-/// A server that responds at the VIP but is not a recognised, working API server of the cluster.
+/// A server that responds at the VIP but is not a recognized, working API server of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnexpectedVipServer {
     pub is_cluster_node: bool,
