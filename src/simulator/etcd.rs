@@ -94,7 +94,7 @@ impl SimulatedEtcd {
         };
         // A leader whose disk or CPU is too slow loses its followers every few seconds.
         let is_slow =
-            |name: &NodeName| nodes.get(name).is_some_and(|node| node.faults.is_cpu_starved || node.faults.slow_disk);
+            |name: &NodeName| nodes.get(name).is_some_and(|node| node.faults.is_cpu_throttled || node.faults.slow_disk);
         let slow_leader_steps_down = self.leader.as_ref().is_some_and(is_slow) && now >= self.next_slow_leader_loss_at;
         if self.leader.as_ref().is_some_and(|leader| !may_lead(leader)) || slow_leader_steps_down {
             self.leader = None;

@@ -1,4 +1,5 @@
-//! The faults that can be injected into the model. Each has a command-line name and can be cleared from outside.
+//! The faults that can be injected into the model. Each can be cleared from outside. Each has a released
+//! command-line name (`defib rehearse NAME`), which never changes and so may differ from its variant.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -118,7 +119,8 @@ pub enum FaultKind {
     ApiserverOverloaded,
 }
 
-/// Every kind of fault that needs no hypervisor, with its name.
+/// The common faults that need no hypervisor, with their names. The randomized simulation picks from this list. Adding
+/// an entry would change what its regression seeds produce. Other faults have their own lists.
 pub const NON_HYPERVISOR_FAULTS: [(FaultKind, &str); 31] = [
     (FaultKind::KillEtcd, "kill-etcd"),
     (FaultKind::EtcdCannotStart, "etcd-cannot-start"),
@@ -153,7 +155,7 @@ pub const NON_HYPERVISOR_FAULTS: [(FaultKind, &str); 31] = [
     (FaultKind::HangContainerRuntime, "hang-runtime"),
 ];
 
-/// Faults that no playbook repairs, with their names. The simulation draws them separately.
+/// Faults that no playbook repairs, with their names.
 pub const UNREPAIRABLE_FAULTS: [(FaultKind, &str); 1] = [(FaultKind::ImageUnavailable, "image-away")];
 
 /// Faults of the virtual machine or its host, with their names. Only for a model with a hypervisor.
@@ -174,13 +176,12 @@ pub const HYPERVISOR_FAULTS: [(FaultKind, &str); 14] = [
     (FaultKind::HypervisorHostWithoutMetrics, "host-figureless"),
 ];
 
-/// Faults that most probes do not show, with their names. No playbook repairs them, and none may try. The simulation
-/// draws them separately.
+/// Faults that most probes do not show, with their names. No playbook repairs them, and none may try.
 pub const HARD_TO_DETECT_FAULTS: [(FaultKind, &str); 2] =
     [(FaultKind::ApiserversRejectKubeletWrites, "refuse-writes"), (FaultKind::CloseEtcdPeerPort, "close-peer-port")];
 
 /// Faults in which a running server is refused, or refuses requests, with their names. No playbook repairs them, and
-/// none may try. The simulation draws them separately.
+/// none may try.
 pub const REJECTED_REQUEST_FAULTS: [(FaultKind, &str); 3] = [
     (FaultKind::ApiserverCertExpired, "apiserver-expired"),
     (FaultKind::EtcdCertExpired, "etcd-expired"),
@@ -282,8 +283,8 @@ impl FaultKind {
         }
     }
 
-    /// Returns a second fault that makes this one visible. Without it, running containers keep running without a
-    /// kubelet or a runtime.
+    /// Returns a second fault that makes this one visible. A hung kubelet or runtime has no effect until a container
+    /// needs to be restarted.
     pub fn fault_that_exposes_it(self) -> Option<FaultKind> {
         match self {
             FaultKind::StallKubeletReportingHealthy | FaultKind::HangContainerRuntime => Some(FaultKind::KillApiserver),
@@ -465,7 +466,7 @@ fn set_machine_fault(node: &mut SimulatedNode, kind: FaultKind, active: bool, no
         FaultKind::PowerOff if node.machine_state == MachineState::Off => node.reboot(now),
         // A machine that is off stays off until it is switched on.
         FaultKind::Reboot if active && node.machine_state != MachineState::Off => node.reboot(now),
-        FaultKind::ThrottleCpu => node.faults.is_cpu_starved = active,
+        FaultKind::ThrottleCpu => node.faults.is_cpu_throttled = active,
         FaultKind::CpuStealDelaysEtcdHeartbeats => node.faults.is_host_overcommitted = active,
         FaultKind::ApiserverOomKillLoop => node.set_memory_undersized(active, now),
         FaultKind::LowMemory => node.faults.low_memory = active,

@@ -41,7 +41,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const QMP_STATUS_TIMEOUT: Duration = Duration::from_millis(3_150);
 const RESET_TIMEOUT: Duration = Duration::from_secs(6);
 const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a host waits for another host before it responds with 595.
+/// How long a host waits for another host before it responds with Proxmox VE's HTTP status 595 (connection failed).
 const PEER_PROXY_TIMEOUT: Duration = Duration::from_millis(3_070);
 /// How long a machine needs to shut down from inside.
 const SHUTDOWN_DURATION: Duration = Duration::from_secs(20);
@@ -56,7 +56,7 @@ pub struct SimulatedHost {
     pub api_hung: bool,
     /// Other guests use all free CPU time.
     pub is_cpu_saturated: bool,
-    /// Other guests use so much CPU that a guest without a larger share gets almost none.
+    /// Other guests use so much CPU that a guest without a larger CPU weight gets almost none.
     pub starves_guests: bool,
     /// The host reports states but no metrics.
     pub no_metrics: bool,
@@ -75,7 +75,7 @@ pub struct SimulatedGuest {
     /// The VM's CPU weight on its host.
     pub cpu_units: u64,
     /// The VM hangs in a busy loop, rather than without using CPU.
-    pub spinning: bool,
+    pub is_busy_looping: bool,
     /// The VM's QEMU process does not respond.
     pub qemu_hung: bool,
     /// The VM was reset while it was paused.
@@ -92,7 +92,7 @@ pub struct SimulatedHypervisor {
 }
 
 impl SimulatedHypervisor {
-    /// Distributes these nodes over at most three hosts.
+    /// Puts the given number of nodes on host `pve1`, and distributes the others round-robin over three hosts.
     pub fn new<'a>(
         nodes: impl Iterator<Item = &'a NodeName>,
         node_count_on_first_hypervisor_host: usize,
@@ -108,7 +108,7 @@ impl SimulatedHypervisor {
                 stopped_from_guest_os: false,
                 config_lock: None,
                 cpu_units: CONTROL_PLANE_CPU_WEIGHT,
-                spinning: false,
+                is_busy_looping: false,
                 qemu_hung: false,
                 was_reset_while_paused: false,
             };
@@ -121,10 +121,10 @@ impl SimulatedHypervisor {
         self.hosts.get(&self.guests.get(node)?.host)
     }
 
-    /// Whether the node's host is busy and the VM's share is no larger than that of other guests.
+    /// Whether the node's host is busy and the VM's CPU weight is no larger than that of other guests.
     fn is_cpu_contended(&self, node: &NodeName) -> bool {
-        let share = self.guests.get(node).map_or(0, |guest| guest.cpu_units);
-        share <= DEFAULT_CPU_UNITS && self.host(node).is_some_and(|host| host.is_cpu_saturated)
+        let weight = self.guests.get(node).map_or(0, |guest| guest.cpu_units);
+        weight <= DEFAULT_CPU_UNITS && self.host(node).is_some_and(|host| host.is_cpu_saturated)
     }
 }
 
@@ -155,7 +155,7 @@ pub(super) enum VmFault {
 pub(super) enum HostFault {
     /// The host is off.
     Down,
-    /// The host has no free CPU time, and the VM's share is no larger than that of other guests.
+    /// The host has no free CPU time, and the VM's CPU weight is no larger than that of other guests.
     CpuSaturated,
     /// Like `CpuSaturated`, and the VM gets almost no CPU time.
     StarvesGuests,
@@ -222,7 +222,7 @@ impl ClusterModel {
             if node.machine_state != MachineState::UserspaceHung
                 && let Some(guest) = hypervisor.guests.get_mut(name)
             {
-                guest.spinning = false;
+                guest.is_busy_looping = false;
                 guest.qemu_hung = false;
             }
         }
@@ -352,7 +352,7 @@ fn inject_vm_fault(node: &mut SimulatedNode, guest: &mut SimulatedGuest, fault: 
         VmFault::PausedAndReset if node.machine_state != MachineState::Off => reset_paused(node, guest, now),
         VmFault::GuestBusyLoop if node.machine_state == MachineState::Up => {
             node.machine_state = MachineState::UserspaceHung;
-            guest.spinning = true;
+            guest.is_busy_looping = true;
         }
         VmFault::QemuHung if node.machine_state == MachineState::Up => {
             node.machine_state = MachineState::UserspaceHung;
@@ -473,7 +473,7 @@ fn vm_probe_data(guest: &SimulatedGuest, node: &SimulatedNode) -> VirtualMachine
         MachineState::Up if node.faults.lacks_cpu() => Some(12.0),
         MachineState::Up => Some(20.0),
         MachineState::BootingUntil(_) => Some(60.0),
-        MachineState::UserspaceHung if guest.spinning => Some(100.0),
+        MachineState::UserspaceHung if guest.is_busy_looping => Some(100.0),
         MachineState::UserspaceHung | MachineState::KernelFrozen => Some(0.2),
         MachineState::Off | MachineState::Paused | MachineState::PausedOnDiskError => None,
     };

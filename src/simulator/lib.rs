@@ -95,7 +95,7 @@ impl ClusterModel {
         }
     }
 
-    /// The same cluster on a hypervisor with three hosts.
+    /// The same cluster on a hypervisor with up to three hosts.
     pub fn with_hypervisor(self, node_count_on_first_hypervisor_host: usize) -> ClusterModel {
         let hypervisor = Some(SimulatedHypervisor::new(self.nodes.keys(), node_count_on_first_hypervisor_host));
         ClusterModel { hypervisor, ..self }

@@ -1,7 +1,7 @@
 //! The memory of a simulated machine, and what its kernel logs when that runs out.
 //!
-//! The sizes of the machine and of the API server, and the API server's `oom_score_adj`, are those of incident B of
-//! 2025-04. The other rows of the table of tasks are made up to fit them.
+//! The sizes of the machine and of the API server, and the API server's `oom_score_adj`, are those of a real outage
+//! (the scenario `incident-b`). The other processes in the kernel's OOM report are made up to fit them.
 
 use std::time::Duration;
 
@@ -23,9 +23,10 @@ const NORMAL_USED_MEMORY_BYTES: u64 = 3 * GIB;
 /// The kernel's log has room for this many kills.
 const MAX_OOM_KILLS: usize = 32;
 
+const APISERVER_MIB_AT_OOM: u64 = 1_536;
 /// The kernel's task dump at an OOM kill, largest first: name, MiB, `oom_score_adj`.
 const TASKS_AT_OOM: [(&str, u64, i64); 6] = [
-    (APISERVER_POD_NAME, 1_536, 827),
+    (APISERVER_POD_NAME, APISERVER_MIB_AT_OOM, 827),
     ("etcd", 410, -998),
     ("prometheus", 330, 914),
     ("kube-controller", 190, 914),
@@ -34,7 +35,7 @@ const TASKS_AT_OOM: [(&str, u64, i64); 6] = [
 ];
 /// The memory in use at an OOM kill, including tasks that are not listed above.
 const ALL_TASKS_MIB: u64 = 2_850;
-/// The kernel kills these rows first.
+/// The indexes in [`TASKS_AT_OOM`] of the processes that the kernel kills first.
 const FIRST_VICTIMS: [usize; 3] = [0, 2, 3];
 
 impl SimulatedNode {
@@ -71,7 +72,7 @@ impl SimulatedNode {
     pub(super) fn kernel_log(&self, now: MonotonicTime) -> KernelLog {
         let kill = |at: &MonotonicTime| OomKill {
             process_name: APISERVER_POD_NAME.to_owned(),
-            rss_bytes: TASKS_AT_OOM[0].1 * MIB,
+            rss_bytes: APISERVER_MIB_AT_OOM * MIB,
             age: now.duration_since(*at),
             kernel_report: if self.oom_kill_times.last() == Some(at) { Some(oom_report()) } else { None },
         };

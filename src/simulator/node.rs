@@ -78,10 +78,10 @@ pub struct NodeFaults {
     /// again.
     pub kubelet_restart_interrupted: bool,
     /// The hypervisor gives the node a tenth of the CPU that it needs.
-    pub is_cpu_starved: bool,
+    pub is_cpu_throttled: bool,
     /// The hypervisor is overcommitted. Processes respond late, and etcd misses every heartbeat.
     pub is_host_overcommitted: bool,
-    /// The host has no free CPU time, and the node's share is no larger than that of other guests.
+    /// The host has no free CPU time, and the node's CPU weight is no larger than that of other guests.
     pub is_host_cpu_saturated: bool,
     /// Like `is_host_cpu_saturated`, and the node gets almost no CPU time. etcd misses every heartbeat.
     pub is_fully_starved_by_host: bool,
@@ -116,7 +116,7 @@ pub struct NodeFaults {
 impl NodeFaults {
     /// Whether other guests take the node's CPU time.
     pub fn lacks_cpu(&self) -> bool {
-        self.is_cpu_starved || self.is_host_overcommitted || self.is_host_cpu_saturated
+        self.is_cpu_throttled || self.is_host_overcommitted || self.is_host_cpu_saturated
     }
 }
 
@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn kubelet_restart_fixes_wedged_kubelet_but_lost_pods_and_hung_runtime_need_reboot() {
+    fn kubelet_restart_fixes_hung_kubelet_but_other_pod_faults_need_reboot() {
         let restart_after = |inject: fn(&mut SimulatedNode)| {
             let mut node = SimulatedNode::healthy(1, MonotonicTime(0));
             inject(&mut node);
@@ -462,8 +462,8 @@ mod tests {
             run_until(&mut node, 60, 70, true);
             node
         };
-        let wedged = restart_after(|node| node.kubelet = ProcessState::Hung);
-        assert!(wedged.is_apiserver_ready(true, MonotonicTime(70_000)) && wedged.vip_agent.is_running());
+        let restarted = restart_after(|node| node.kubelet = ProcessState::Hung);
+        assert!(restarted.is_apiserver_ready(true, MonotonicTime(70_000)) && restarted.vip_agent.is_running());
         for inject in [(|node| node.faults.static_pods_not_restarted = true) as fn(&mut SimulatedNode), |node| {
             node.faults.runtime_hangs = true
         }] {

@@ -26,7 +26,7 @@ const CERTIFICATE_EXPIRY: UnixMs = UnixMs(2_086_819_200_000);
 /// A slow disk delays a read by this much.
 const SLOW_DISK_DELAY: Duration = Duration::from_millis(600);
 
-/// Whether this probe kind was added after the first regression seeds were recorded. Such kinds draw no random numbers
+/// Whether this probe kind was added after the regression tests got their seeds. Such kinds draw no random numbers
 /// and have a separate schedule, so that those seeds still give the same results. New kinds are appended to
 /// [`ProbeKind`], so they are included automatically.
 pub(super) fn is_newer_than_regression_seeds(kind: ProbeKind) -> bool {
@@ -335,7 +335,7 @@ fn services(node: &SimulatedNode) -> NodeServices {
                 ..NodeService::default()
             })
         } else {
-            // The health check only tests whether the main loop runs, which it still does in a wedged kubelet.
+            // The health check only tests whether the main loop runs, which it still does in a hung kubelet.
             NodeService {
                 started_or_exited_at,
                 ..service("kubelet", node.kubelet, !matches!(node.kubelet, ProcessState::ExitedAt(_)))

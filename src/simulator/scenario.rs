@@ -15,8 +15,8 @@ use crate::vip::SimulatedVipProvider;
 /// A single fault is cleared after this long. Faults that clear by themselves do so sooner.
 const DEFAULT_FAULT_DURATION: Duration = Duration::from_secs(120);
 
-/// The duration of faults that defib detects or repairs late, such as those that need the hypervisor. Longer than a
-/// playbook's longest wait, its cancellation window and a reboot together.
+/// The duration of faults that defib detects or repairs late, such as those that need the hypervisor. Covers the
+/// longest wait before a playbook starts, the time in which an operator can cancel it, and a reboot.
 const SLOW_REPAIR_FAULT_DURATION: Duration = Duration::from_secs(900);
 /// The duration if defib first tries restarts that do not help. The reboot after them must wait for its cooldown.
 const ESCALATED_REPAIR_FAULT_DURATION: Duration = Duration::from_secs(1_500);

@@ -29,7 +29,7 @@ use crate::vip::SimulatedVipProvider;
 
 /// The name of the simulated cluster.
 pub const SIMULATED_CLUSTER_NAME: &str = "model";
-/// The wall clock at tick 0: 2026-02-17, the day of incident A.
+/// The wall clock at virtual time 0: 2026-02-17.
 pub const SIMULATION_START_TIME: UnixMs = UnixMs(1_771_286_400_000);
 /// Always responds, unless defib is isolated.
 const NETWORK_CHECK_ADDRESS: &str = "192.0.2.254:53";
@@ -77,22 +77,21 @@ impl SimulatedStep {
 pub struct SimulatedWorld {
     pub model: ClusterModel,
     now: MonotonicTime,
-    /// Probe kinds that were added after the regression tests got their random seeds come last. They have a separate
-    /// schedule, so that those seeds still produce the same timing.
+    /// The *newer* probe kinds, added after the regression tests got their random seeds, come last. They have a
+    /// separate schedule, so that those seeds still produce the same timing.
     probes: Vec<(ProbeTarget, ProbeKind)>,
     /// The probes in flight, by index. `true` if requested again since.
     in_flight: BTreeMap<usize, bool>,
     schedule: ProbeSchedule,
-    later_added_probes_schedule: ProbeSchedule,
-    /// The index of the first kind that was added later.
-    first_later_added_probe_index: usize,
+    newer_probes_schedule: ProbeSchedule,
+    first_newer_probe_index: usize,
     queue: BTreeMap<(MonotonicTime, u64), QueuedEvent>,
     sequence: u64,
     /// Kubelet restarts in progress, and when each ends. If defib exits earlier, Talos leaves the kubelet stopped.
     kubelet_restarts: Vec<(NodeName, MonotonicTime)>,
     /// The next restart loses its connection.
     pub disconnect_next_service_restart: bool,
-    /// See [`restrict_to_talos_probes`].
+    /// defib has no etcd credential, so it queries etcd through Talos.
     has_only_talos_credential: bool,
 }
 
@@ -155,7 +154,7 @@ impl SimulatedWorld {
             enabled_probes(&cluster, settings).into_iter().partition(|(_, kind)| is_newer_than_regression_seeds(*kind));
         let intervals = |probes: &[(ProbeTarget, ProbeKind)]| probes.iter().map(|(_, kind)| kind.interval()).collect();
         let newer_intervals = intervals(&newer);
-        let first_later_added_probe_index = probes.len();
+        let first_newer_probe_index = probes.len();
         let has_only_talos_credential = !probes.iter().any(|(_, kind)| *kind == ProbeKind::EtcdReadSerializable);
         let schedule = ProbeSchedule::new(intervals(&probes), seed, MonotonicTime(0));
         probes.extend(newer);
@@ -163,8 +162,8 @@ impl SimulatedWorld {
             model,
             now: MonotonicTime(0),
             schedule,
-            later_added_probes_schedule: ProbeSchedule::new(newer_intervals, seed, MonotonicTime(0)),
-            first_later_added_probe_index,
+            newer_probes_schedule: ProbeSchedule::new(newer_intervals, seed, MonotonicTime(0)),
+            first_newer_probe_index,
             probes,
             in_flight: BTreeMap::new(),
             queue: BTreeMap::new(),
@@ -178,10 +177,7 @@ impl SimulatedWorld {
     /// The time of the next event if the daemon does nothing.
     pub fn next_event_at(&self) -> Option<MonotonicTime> {
         let queued = self.queue.keys().next().map(|(at, _)| *at);
-        [queued, self.schedule.next_due_at(), self.later_added_probes_schedule.next_due_at()]
-            .into_iter()
-            .flatten()
-            .min()
+        [queued, self.schedule.next_due_at(), self.newer_probes_schedule.next_due_at()].into_iter().flatten().min()
     }
 
     /// Advances the time and returns the events for the daemon. Only a running daemon sends probes.
@@ -215,7 +211,11 @@ impl SimulatedWorld {
 
     /// Sends a probe immediately, or right after the same probe that is in flight.
     pub fn request_probe(&mut self, target: &ProbeTarget, kind: ProbeKind) {
-        let Some(index) = self.probes.iter().position(|probe| (&probe.0, probe.1) == (target, kind)) else { return };
+        let Some(index) =
+            self.probes.iter().position(|(known_target, known_kind)| (known_target, *known_kind) == (target, kind))
+        else {
+            return;
+        };
         match self.in_flight.get_mut(&index) {
             Some(requested_again) => *requested_again = true,
             None => self.send_probe(index),
@@ -257,10 +257,10 @@ impl SimulatedWorld {
     }
 
     fn take_due_probe_index(&mut self) -> Option<usize> {
-        let to_index = |due: usize| self.first_later_added_probe_index + due;
+        let to_index = |due: usize| self.first_newer_probe_index + due;
         self.schedule
             .take_due_probe_index(self.now)
-            .or_else(|| self.later_added_probes_schedule.take_due_probe_index(self.now).map(to_index))
+            .or_else(|| self.newer_probes_schedule.take_due_probe_index(self.now).map(to_index))
     }
 
     fn send_probe(&mut self, index: usize) {
@@ -273,9 +273,9 @@ impl SimulatedWorld {
         if relayed {
             (delay, outcome) = self.relay_through_talos(&target, kind, delay, outcome);
         }
-        let path = if relayed { ProbeAccessRoute::TalosApi } else { kind.spec().access_route };
+        let access_route = if relayed { ProbeAccessRoute::TalosApi } else { kind.spec().access_route };
         let finished_at = sent_at + delay;
-        let observation = Observation { target, access_route: path, kind, sent_at, finished_at, outcome };
+        let observation = Observation { target, access_route, kind, sent_at, finished_at, outcome };
         self.enqueue(finished_at, QueuedEvent::ProbeResult(index, observation));
     }
 
